@@ -60,6 +60,19 @@ impl Netfilter {
 
     /// Sends messages. `answer` gets the sequence number of each that the kernel answers, and 0 or its error.
     pub(crate) fn ask(&self, messages: &[u8], mut answer: impl FnMut(u32, i32)) -> io::Result<()> {
+        self.exchange(messages, |message| {
+            if let Some(code) = message.answer() {
+                answer(message.sequence, code);
+            }
+        })
+    }
+
+    /// Sends messages. `each` gets all that the kernel sends back.
+    pub(crate) fn exchange(
+        &self,
+        messages: &[u8],
+        mut each: impl FnMut(dump::Message<'_>),
+    ) -> io::Result<()> {
         if messages.len() > USUAL_MESSAGE {
             let room = i32::try_from(messages.len()).unwrap_or(i32::MAX);
             sys::set_option(&self.socket, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, room)?;
@@ -72,10 +85,7 @@ impl Netfilter {
                 Err(error) => return Err(error),
             };
             for message in dump::split(&answers) {
-                let message = message?;
-                if let Some(code) = message.answer() {
-                    answer(message.sequence, code);
-                }
+                each(message?);
             }
         }
     }

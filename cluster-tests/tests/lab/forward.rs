@@ -4,6 +4,7 @@
 mod dead;
 mod direct;
 mod life;
+mod logged;
 mod names;
 mod transparent;
 

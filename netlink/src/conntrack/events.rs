@@ -8,7 +8,7 @@ use socket2::{SockFilter, SockRef};
 use tokio::io::unix::AsyncFd;
 
 use super::Event;
-use super::message::{DELETE, STATUS, TRANSLATED, entry};
+use super::message::{DELETE, STATUS, TRANSLATED, counted, entry};
 use crate::capture::{TAKE, ancillary, op};
 use crate::netfilter::{HEADER, NETFILTER};
 use crate::{dump, sys};
@@ -72,8 +72,9 @@ pub(super) fn read(bytes: &[u8], events: &mut Vec<Event>) {
     for message in dump::split(bytes).map_while(Result::ok).filter(|message| message.port == 0) {
         let event = entry(message.body).and_then(|entry| match message.kind {
             // One that another node has told may have ended without a packet here.
-            DELETE => entry.answered.then_some(Event::Ended(entry.connection)),
-            _ => entry.begun.then_some(Event::Begun(entry.connection)),
+            DELETE if entry.answered => Some(Event::Ended(counted(message.body, entry.connection))),
+            DELETE => Some(Event::Unanswered(counted(message.body, entry.connection))),
+            _ => entry.change(),
         });
         events.extend(event);
     }
@@ -81,9 +82,12 @@ pub(super) fn read(bytes: &[u8], events: &mut Vec<Event>) {
 
 /// Accepts only events of connections whose destination is translated. Those of others, such as all
 /// connections of the proxy, do not even wake this process up.
-fn filter() -> [SockFilter; 8] {
+fn filter() -> [SockFilter; 10] {
     let (load, word) = (libc::BPF_LD, libc::BPF_W);
     [
+        // The sender's port is 0 unless a program has caused the event, as a standby does for each connection.
+        op(load | word | libc::BPF_ABS, 0, 0, 12),
+        op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 7, 0),
         // Where is the status among the attributes?
         op(load | libc::BPF_IMM, 0, 0, HEADER as u32),
         op(libc::BPF_LDX | libc::BPF_IMM, 0, 0, STATUS.into()),

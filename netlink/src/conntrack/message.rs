@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::{Connection, Counted, Transport};
+use super::{Connection, Counted, Event, Transport};
 use crate::dump::{self, attribute};
 use crate::netfilter::{Attributes, CREATE, HEADER, Header, REQUEST, append};
 
@@ -36,6 +36,9 @@ pub(super) const TRANSLATED: u32 = 1 << 5;
 /// States of a TCP connection (TCP_CONNTRACK): both ends may speak, or one of them still does.
 const ESTABLISHED: u8 = 3;
 const LAST_ACK: u8 = 6;
+/// ... both have closed it, or one has reset it.
+const TIME_WAIT: u8 = 7;
+const CLOSE: u8 = 8;
 
 /// How long an inserted entry stays without a packet, seconds. It gets none as long as another node has the
 /// address; the first one sets what the host has configured. The kernel tells of the end of a TCP connection
@@ -53,6 +56,21 @@ pub(super) struct Entry {
     pub(super) begun: bool,
     /// A TCP connection is established, and has not ended. Only a list tells.
     pub(super) lives: bool,
+    /// The state of a TCP connection, if the message has it.
+    state: Option<u8>,
+}
+
+impl Entry {
+    /// What it means that the kernel reports a change of this entry.
+    pub(super) fn change(&self) -> Option<Event> {
+        match self.state {
+            None | Some(ESTABLISHED) => self.begun.then_some(Event::Begun(self.connection)),
+            Some(state @ (TIME_WAIT | CLOSE)) => {
+                Some(Event::Closed { connection: self.connection, reset: state == CLOSE })
+            }
+            Some(_) => None,
+        }
+    }
 }
 
 /// Appends the request for all entries whose status has these values under this mask. Kernels before 6.0 list
@@ -93,6 +111,11 @@ pub(super) fn prolong(bytes: &mut Vec<u8>, sequence: u32, connection: &Connectio
         answer(it, connection);
         timeout(it, connection.transport);
     });
+}
+
+/// Appends the request for one entry.
+pub(super) fn get(bytes: &mut Vec<u8>, connection: &Connection) {
+    message(bytes, (GET, 0), 0, connection, |it| answer(it, connection));
 }
 
 /// Appends the message that deletes a connection.
@@ -182,23 +205,32 @@ fn translation(it: &mut Attributes<'_>, kind: u16, to: SocketAddr) {
 
 /// Reads the body of a message. `None`: malformed, not TCP or UDP, or its destination is not translated.
 pub(super) fn entry(body: &[u8]) -> Option<Entry> {
+    read(body, TRANSLATED)
+}
+
+/// The same for an entry whose destination is not translated.
+pub(super) fn untranslated(body: &[u8]) -> Option<Connection> {
+    read(body, 0).map(|entry| entry.connection)
+}
+
+fn read(body: &[u8], translated: u32) -> Option<Entry> {
     let attributes = body.get(HEADER - dump::HEADER..)?;
     let status = u32::from_be_bytes(*attribute(attributes, STATUS)?.first_chunk()?);
-    if status & TRANSLATED == 0 {
+    if status & TRANSLATED != translated {
         return None;
     }
     let (transport, client, service) = read_tuple(attribute(attributes, ORIGINAL)?)?;
     let (_, server, source) = read_tuple(attribute(attributes, REPLY)?)?;
-    let answered = status & SEEN_REPLY != 0;
+    let (answered, state) = (status & SEEN_REPLY != 0, state(attributes));
     let (begun, lives) = match transport {
         Transport::Udp => (answered, answered),
         Transport::Tcp => {
-            let is_open = state(attributes).is_some_and(|state| (ESTABLISHED..=LAST_ACK).contains(&state));
+            let is_open = state.is_some_and(|state| (ESTABLISHED..=LAST_ACK).contains(&state));
             (status & ASSURED != 0, answered && is_open)
         }
     };
     let connection = Connection { transport, client, service, server, source };
-    Some(Entry { connection, answered, begun, lives })
+    Some(Entry { connection, answered, begun, lives, state })
 }
 
 /// Reads what the kernel has counted for an entry.
@@ -245,8 +277,9 @@ pub fn understood(bytes: &[u8]) -> Vec<Connection> {
     let mut events = Vec::new();
     super::events::read(bytes, &mut events);
     let connection = |event| match event {
-        super::Event::Begun(connection) | super::Event::Ended(connection) => Some(connection),
-        super::Event::Lost => None,
+        Event::Begun(connection) | Event::Closed { connection, .. } => Some(connection),
+        Event::Ended(counted) | Event::Unanswered(counted) => Some(counted.connection),
+        Event::Lost => None,
     };
     events.into_iter().filter_map(connection).collect()
 }

@@ -56,8 +56,17 @@ pub struct Counted {
 pub enum Event {
     /// Both ends have spoken. May come more than once.
     Begun(Connection),
-    /// It has ended, or was silent for too long.
-    Ended(Connection),
+    /// Both ends have closed it, or one has reset it. The kernel remembers it for a while, and only says this if the rules ask for it.
+    Closed {
+        /// The connection.
+        connection: Connection,
+        /// One end has reset it; the kernel does not say which.
+        reset: bool,
+    },
+    /// The kernel has forgotten it: it has ended, or was silent for too long.
+    Ended(Counted),
+    /// The same of one that the server has refused, or never answered.
+    Unanswered(Counted),
     /// The kernel had more events than room for them: only [`Table::list`] tells what there is now.
     Lost,
 }

@@ -1,14 +1,18 @@
 //! Lists, inserts and deletes entries of the kernel's table.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::SocketAddr;
 
 use super::message::{self, Entry};
-use super::{Connection, Counted, Done};
+use super::{Connection, Counted, Done, Transport};
 use crate::dump;
 use crate::netfilter::Netfilter;
 
 /// Entries per message to the kernel. All of them may be refused, and so many answers fit into the socket.
 const AT_ONCE: usize = 200;
+/// The same where each answer is a whole entry, for which the kernel may count 8 KiB.
+const READ_AT_ONCE: usize = 20;
 
 /// The kernel's table of connections. All methods block for the kernel's answer: some 5 us a connection.
 #[derive(Debug)]
@@ -46,6 +50,23 @@ impl Table {
                 found.push(message::counted(body, entry.connection));
             }
         })?;
+        Ok(found)
+    }
+
+    /// What the kernel has counted of these connections, as far as it still knows them.
+    ///
+    /// # Errors
+    /// As [`Table::list`].
+    pub fn count(&mut self, connections: &[Connection]) -> io::Result<Vec<Counted>> {
+        let (mut found, mut bytes) = (Vec::new(), Vec::new());
+        for some in connections.chunks(READ_AT_ONCE) {
+            bytes.clear();
+            some.iter().for_each(|connection| message::get(&mut bytes, connection));
+            self.netfilter.exchange(&bytes, |answer| {
+                let entry = message::entry(answer.body).filter(|_| answer.kind == message::NEW);
+                found.extend(entry.map(|entry| message::counted(answer.body, entry.connection)));
+            })?;
+        }
         Ok(found)
     }
 
@@ -115,6 +136,20 @@ impl Table {
     /// As [`Table::insert`].
     pub fn delete(&mut self, connections: &[Connection]) -> io::Result<Done> {
         self.each(connections, message::delete, |_, _| {})
+    }
+
+    /// Deletes the flows of datagrams to and from these addresses whose destination is not translated.
+    pub(crate) fn delete_untranslated_flows(&mut self, addresses: &BTreeSet<SocketAddr>) -> io::Result<Done> {
+        let (mut request, mut found) = (Vec::new(), Vec::new());
+        message::list(&mut request, 0, message::TRANSLATED);
+        let is_meant = |flow: &Connection| {
+            flow.transport == Transport::Udp
+                && (addresses.contains(&flow.service) || addresses.contains(&flow.client))
+        };
+        self.netfilter.list(&request, |answers| {
+            dump::messages(answers, &mut |_, body| found.extend(message::untranslated(body).filter(is_meant)))
+        })?;
+        self.delete(&found)
     }
 
     /// Sends a message for each connection. `refused` gets those that the kernel refuses, and its error.

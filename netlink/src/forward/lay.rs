@@ -6,11 +6,14 @@ use std::sync::atomic::Ordering;
 
 use super::counters::Counts;
 use super::direct::{self, Wanted};
-use super::plan::{self, Plan, plan};
+use super::plan::{self, Endpoint, Plan, plan};
 use super::rate::new_clients;
 use super::router::{Guarded, Router, change};
 use super::rules::{new_counter, write_all, write_rules};
+use super::stale::StaleFlows;
+use super::untracked::{Proxied, has_firewall};
 use super::{Change, Counters, OURS, Service, Settings, reset, trial, unanswered};
+use crate::conntrack::Table;
 use crate::nft::objects::{delete_rules, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel};
 
@@ -34,6 +37,12 @@ pub struct Forward {
     /// ... for the services whose servers answer clients themselves.
     direct: Wanted,
     counts: Counts,
+    proxied: Proxied,
+    /// Whether the present rules hide it from connection tracking.
+    exempts: bool,
+    /// The addresses at which the kernel may have translated connections.
+    led: BTreeSet<Endpoint>,
+    stale: StaleFlows,
 }
 
 impl Forward {
@@ -45,6 +54,8 @@ impl Forward {
         trial::run(&settings)?;
         let kernel = Kernel::connect(OURS)?;
         let router = Router::open(&kernel)?;
+        // An earlier process may have left connections of a service that the proxy has by now.
+        let left = if kernel.marked()?.is_empty() { Vec::new() } else { Table::open()?.list(|_| true)? };
         Ok(Self {
             kernel,
             settings,
@@ -55,7 +66,16 @@ impl Forward {
             laid: BTreeMap::new(),
             direct: Wanted::default(),
             counts: Counts::default(),
+            proxied: Proxied::default(),
+            exempts: false,
+            led: left.iter().map(|connection| (connection.transport, connection.service)).collect(),
+            stale: StaleFlows::default(),
         })
+    }
+
+    /// From the next [`Forward::lay`] on, this traffic is not tracked, as long as the host has no firewall.
+    pub fn exempt(&mut self, proxied: Proxied) {
+        self.proxied = proxied;
     }
 
     /// Has the kernel forward packets that arrive on these interfaces, in the address families of the
@@ -98,6 +118,7 @@ impl Forward {
     /// # Errors
     /// The kernel's.
     pub fn upkeep(&mut self) -> io::Result<bool> {
+        self.stale.sweep();
         self.apply(None)
     }
 
@@ -127,7 +148,7 @@ impl Forward {
     /// # Errors
     /// The kernel's. It is no error if there are none.
     pub fn clear() -> io::Result<()> {
-        for table in [OURS, reset::RESETS] {
+        for table in [OURS, reset::RESETS, super::close::CLOSING] {
             let kernel = Kernel::connect(table)?;
             kernel.delete(kernel.marked()?)?;
         }
@@ -147,21 +168,22 @@ impl Forward {
         let addresses = translated.flat_map(|service| &service.listen);
         let families: BTreeSet<Family> = addresses.map(|address| address.ip().into()).collect();
         // The guard must be there before the host forwards anything.
-        let wanted = self.router.survey(families);
+        let wanted = self.router.survey(families, services.iter().any(|service| service.logged));
         let there = self.kernel.marked()?;
         let guards = FAMILIES.map(|family| self.router.guarded(family).clone());
         let complete = self.laid.keys().all(|family| there.contains(family)) && guards == self.guards;
+        let exempts = self.proxied != Proxied::default() && !has_firewall(&self.kernel)?;
         if let Some(services) = new {
-            self.replace(services)?;
+            self.replace(services, exempts)?;
             self.counts.keep(&plan::names(services));
             self.services = Some(services.to_vec());
-        } else if !complete {
+        } else if !complete || exempts != self.exempts {
             let services = self.services.take().unwrap_or_default();
-            let replaced = self.replace(&services);
+            let replaced = self.replace(&services, exempts);
             self.services = Some(services);
             replaced?;
         }
-        self.guards = guards;
+        (self.guards, self.exempts) = (guards, exempts);
         let direct = self.follow_directly(there.contains(&Family::Netdev))?;
         let changed = direct || !wanted.is_empty();
         change(wanted, &mut self.changes)?;
@@ -188,21 +210,30 @@ impl Forward {
     }
 
     /// Makes the kernel's tables what the services need.
-    fn replace(&mut self, services: &[Service]) -> io::Result<()> {
-        match self.replace_once(services) {
+    fn replace(&mut self, services: &[Service], exempts: bool) -> io::Result<()> {
+        for service in services {
+            self.led.extend(service.listen.iter().map(|at| (service.transport, *at)));
+        }
+        let untracked =
+            if exempts { self.proxied.apart_from(services, &self.led) } else { Proxied::default() };
+        match self.replace_once(services, &untracked) {
             // Another program has deleted them at this very moment.
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => self.replace_once(services),
+            Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
+                self.replace_once(services, &untracked)
+            }
             done => done,
         }
     }
 
     /// Does so in one transaction.
-    fn replace_once(&mut self, services: &[Service]) -> io::Result<()> {
+    fn replace_once(&mut self, services: &[Service], untracked: &Proxied) -> io::Result<()> {
         let there = self.kernel.marked()?;
         let mut plans = BTreeMap::new();
         for family in FAMILIES {
             let mut plan = plan(services, family, &self.settings, self.router.guarded(family))?;
-            if plan.chains.is_empty() && (there.contains(&family) || self.laid.contains_key(&family)) {
+            if !plan.chains.is_empty() {
+                untracked.exempt(&mut plan, family);
+            } else if there.contains(&family) || self.laid.contains_key(&family) {
                 plan = plan::empty();
             }
             plans.insert(family, plan);
@@ -233,6 +264,7 @@ impl Forward {
             self.kernel.apply(&batch.finish())?;
         }
         gone.iter().for_each(|family| self.counts.begin_anew(*family));
+        self.stale.laid(services, !gone.is_empty());
         self.laid = plans;
         Ok(())
     }

@@ -6,6 +6,7 @@
 //! this name without our comment belongs to somebody else, and is never changed.
 
 mod access;
+mod close;
 mod counters;
 mod direct;
 mod firewall;
@@ -16,22 +17,26 @@ mod rate;
 mod reset;
 mod router;
 mod rules;
+mod stale;
 #[cfg(test)]
 mod tests;
 mod trial;
 mod unanswered;
+mod untracked;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::ops::RangeInclusive;
 use std::sync::atomic::AtomicBool;
 
+pub use close::close_connections;
 pub use firewall::obstacle;
 pub use hash::place;
 pub use lay::Forward;
 pub use rate::Rate;
 pub use reset::{Down, Resets};
 pub use trial::run_direct as try_direct_return;
+pub use untracked::Proxied;
 
 use crate::conntrack::Transport;
 use crate::nft::Table;
@@ -80,6 +85,8 @@ pub struct Service {
     /// Servers have the virtual address, too, and answer clients themselves: packets go on as they are. They come over these
     /// interfaces, and the server must be behind the same one.
     pub direct: Option<BTreeSet<String>>,
+    /// The kernel counts the bytes and the time of each connection, and says when it is closed.
+    pub logged: bool,
 }
 
 /// The server of each place, for both families. Each list has [`PLACES`] entries, or none: then nobody can

@@ -11,6 +11,7 @@
 //! | `strays` | filter forward | where servers see their clients: drops answers that belong to no known connection |
 //! | `silent` | filter input | what is here has no server; most of it gets no answer |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
+//! | `proxy_in`, `proxy_out` | filter prerouting, output | hide the packets of the proxy from connection tracking (`untracked.rs`) |
 //!
 //! A chain of type nat only sees the first packet of a connection. Packets that are not ours leave `silent`,
 //! which sees all of them, with its first rules.
@@ -27,12 +28,14 @@ use super::{PLACES, Rate, Service, Settings};
 use crate::conntrack::Transport;
 use crate::nft::Family;
 use crate::nft::objects::{FORWARD, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING};
+use crate::nft::rule::End;
 use crate::nft::set::NAME_MAX;
 
 /// Before the chains of other programs, which mostly have the round numbers.
 const BEFORE_DESTINATION: i32 = -105;
 const BEFORE_SOURCE: i32 = 95;
 pub(super) const BEFORE_FILTER: i32 = -5;
+pub(super) const BEFORE_TRACKING: i32 = -300;
 
 /// An address and port, of TCP or UDP.
 pub(super) type Endpoint = (Transport, SocketAddr);
@@ -74,8 +77,8 @@ pub(super) enum Line {
     Count(String),
     /// Counts the first segment of a TCP connection.
     CountBeginning(String),
-    /// Reports when a connection is established and when it ends, and nothing between.
-    Report(Transport),
+    /// Reports when a connection is established and when it ends, and its states between only if it is `logged`.
+    Report { transport: Transport, logged: bool },
     /// Chooses the server by a hash of the client's address, and of its port if `with_port`.
     Lead { transport: Transport, with_port: bool, places: Vec<SocketAddr> },
     /// Passes by packets to other destinations.
@@ -85,6 +88,8 @@ pub(super) enum Line {
     Source(BTreeMap<IpAddr, IpAddr>, Option<RangeInclusive<u16>>),
     /// Passes by what belongs to a known connection.
     PassKnown,
+    /// The same, and what is hidden from connection tracking.
+    PassKnownOrUntracked,
     /// Passes by packets to other addresses.
     PassOtherAddresses(BTreeSet<IpAddr>),
     /// Drops packets from these.
@@ -108,10 +113,14 @@ pub(super) enum Line {
     DropStrays(BTreeSet<Endpoint>),
     /// Resets connections whose clients asked the first, and were led to one of the others. Beginnings pass.
     ResetTo(Endpoint, BTreeSet<Endpoint>),
+    /// Resets both ends of the connections in which the others, as clients, asked the first. Beginnings pass.
+    ResetClients(Endpoint, BTreeSet<Endpoint>),
     /// Drops the packet.
     Drop,
-    /// Hides packets of these from connection tracking.
-    Untrack(BTreeSet<Endpoint>),
+    /// Hides packets from, or to, these from connection tracking, and passes by them.
+    Untrack(End, BTreeSet<Endpoint>),
+    /// The same if that end has one of these addresses, and the other end is one of the endpoints.
+    UntrackBetween(End, BTreeSet<IpAddr>, BTreeSet<Endpoint>),
 }
 
 /// Services whose servers see their clients, and those servers.
@@ -225,7 +234,14 @@ impl Plan {
         self.chains.push(Chain { name: name.into(), hook: None, rules });
     }
 
-    fn hooked(&mut self, name: &str, kind: &'static str, number: u32, priority: i32, rules: Vec<Line>) {
+    pub(super) fn hooked(
+        &mut self,
+        name: &str,
+        kind: &'static str,
+        number: u32,
+        priority: i32,
+        rules: Vec<Line>,
+    ) {
         self.chains.push(Chain { name: name.into(), hook: Some(Hook { kind, number, priority }), rules });
     }
 
@@ -240,7 +256,7 @@ impl Plan {
                     Transport::Tcp => Line::CountBeginning(begun.clone()),
                     Transport::Udp => Line::Count(begun.clone()),
                 },
-                Line::Report(transport),
+                Line::Report { transport, logged: service.logged },
                 Line::Lead { transport, with_port, places },
             ],
         };
@@ -281,7 +297,7 @@ impl Plan {
         let beginning = Line::BeginningGoTo("refuse".to_owned());
         self.chain("unknown", vec![beginning, Line::PassOwnSockets, Line::DropTcp, go_to("refuse")]);
         let silent = vec![
-            Line::PassKnown,
+            Line::PassKnownOrUntracked,
             Line::PassLed,
             Line::PassOtherAddresses(addresses),
             Line::Dispatch(arrivals),
@@ -307,7 +323,9 @@ impl Plan {
             Guarded::From(interfaces) => vec![Line::PassOtherInterfaces(interfaces.clone())],
             Guarded::Everywhere => Vec::new(),
         };
-        rules.extend([Line::PassTranslated, Line::PassKnown, Line::Drop]);
+        // Nearly all packets leave with this one.
+        rules.insert(0, Line::PassTranslated);
+        rules.extend([Line::PassKnown, Line::Drop]);
         self.hooked(GUARD, "filter", FORWARD, BEFORE_FILTER, rules);
     }
 }

@@ -13,10 +13,11 @@ use std::net::SocketAddr;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::plan::{BEFORE_FILTER, Line};
+use super::plan::{BEFORE_FILTER, BEFORE_TRACKING, Endpoint, Line};
 use super::rules::{protocol, write_line};
-use crate::conntrack::{Connection, Table, Transport};
+use crate::conntrack::{Connection, Counted, Table, Transport};
 use crate::nft::objects::{FORWARD, Hook, OUTPUT, delete_table, new_chain, new_table};
+use crate::nft::rule::End;
 use crate::nft::{Batch, Family, Kernel};
 use crate::sys;
 use crate::wire::checksum::Sum;
@@ -26,8 +27,6 @@ use crate::wire::{ip, tcp};
 /// must be there at once, and they take longer.
 pub(super) const RESETS: crate::nft::Table =
     crate::nft::Table { name: "cygnet_reset", mark: "made by Cygnet to end connections" };
-/// Before connection tracking.
-const BEFORE_TRACKING: i32 = -300;
 /// We write the IP header too (linux/in6.h).
 const IPV6_HDRINCL: libc::c_int = 36;
 /// Length of a TCP header with a time stamp, bytes.
@@ -51,8 +50,10 @@ impl Resets {
     /// # Errors
     /// The kernel's.
     pub fn open() -> io::Result<Self> {
-        let mut resets = Self { kernel: Kernel::connect(RESETS)?, table: Table::open()?, down: Down::new() };
+        let resets = Self { kernel: Kernel::connect(RESETS)?, table: Table::open()?, down: Down::new() };
         resets.write(&BTreeSet::new())?;
+        let closing = Kernel::connect(super::close::CLOSING)?;
+        closing.delete(closing.marked()?)?;
         Ok(resets)
     }
 
@@ -74,8 +75,9 @@ impl Resets {
     ///
     /// # Errors
     /// The kernel's.
-    pub fn reset(&mut self, down: Down, lost: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
-        let connections = self.table.list(lost)?;
+    pub fn reset(&mut self, down: Down, lost: impl Fn(&Connection) -> bool) -> io::Result<Vec<Counted>> {
+        let counted = self.table.counted(usize::MAX, lost)?;
+        let connections: Vec<Connection> = counted.iter().map(|counted| counted.connection).collect();
         if connections.iter().all(|connection| connection.transport != Transport::Tcp) {
             self.answer_for(down)?;
         } else {
@@ -84,7 +86,7 @@ impl Resets {
         }
         self.table.delete(&connections)?;
         self.ask(&connections)?;
-        Ok(connections)
+        Ok(counted)
     }
 
     /// Lists connections that were inserted, and of which no packet has come since ([`Table::silent`]).
@@ -107,50 +109,61 @@ impl Resets {
             return Ok(());
         }
         self.write(&services)?;
-        let sent = nudge(tcp());
+        let sent = nudge(tcp().map(|connection| (connection.service, connection.client)));
         self.write(&BTreeSet::new())?;
         sent
     }
 
-    /// Lays the rules. `speaking`: connection tracking ignores what this host sends as these services. It would take
-    /// the segments for connections of this host, and the answers of clients for part of these.
-    fn write(&mut self, speaking: &BTreeSet<SocketAddr>) -> io::Result<()> {
-        let there = self.kernel.marked()?;
-        let mut batch = Batch::new(RESETS);
-        let before = batch.sequence();
-        for family in [Family::Ip, Family::Ip6] {
-            let is_ours = |address: &SocketAddr| Family::from(address.ip()) == family;
-            let endpoint = |address: &SocketAddr| (Transport::Tcp, *address);
-            if there.contains(&family) {
-                delete_table(&mut batch, family);
-            }
-            let speaking: BTreeSet<_> =
-                speaking.iter().filter(|service| is_ours(service)).map(endpoint).collect();
-            let mut down = self.down.iter().filter(|(service, _)| is_ours(service)).peekable();
-            if speaking.is_empty() && down.peek().is_none() {
-                continue;
-            }
-            new_table(&mut batch, family);
-            if !speaking.is_empty() {
-                let hook = Hook { kind: "filter", number: OUTPUT, priority: BEFORE_TRACKING };
-                new_chain(&mut batch, family, "out", Some(hook));
-                write_line(&mut batch, family, "out", &Line::Untrack(speaking));
-            }
-            if down.peek().is_some() {
-                let hook = Hook { kind: "filter", number: FORWARD, priority: BEFORE_FILTER };
-                new_chain(&mut batch, family, "down", Some(hook));
-            }
-            for (service, servers) in down {
-                let servers = servers.iter().filter(|server| is_ours(server)).map(endpoint);
-                let line = Line::ResetTo(endpoint(service), servers.collect());
-                write_line(&mut batch, family, "down", &line);
-            }
-        }
-        if batch.sequence() > before { self.kernel.apply(&batch.finish()) } else { Ok(()) }
+    fn write(&self, speaking: &BTreeSet<SocketAddr>) -> io::Result<()> {
+        write(&self.kernel, Batch::new(RESETS), speaking, &self.down, Line::ResetTo)
     }
 }
 
-fn nudge<'c>(connections: impl Iterator<Item = &'c Connection>) -> io::Result<()> {
+/// Replaces a table by one with a rule `reset` for each service and its `hosts`.
+/// `speaking`: connection tracking ignores what this host sends from these addresses. It would take
+/// the segments for connections of this host, and the answers of clients for part of these.
+pub(super) fn write(
+    kernel: &Kernel,
+    mut batch: Batch,
+    speaking: &BTreeSet<SocketAddr>,
+    hosts: &Down,
+    reset: fn(Endpoint, BTreeSet<Endpoint>) -> Line,
+) -> io::Result<()> {
+    let there = kernel.marked()?;
+    let before = batch.sequence();
+    for family in [Family::Ip, Family::Ip6] {
+        let is_ours = |address: &SocketAddr| Family::from(address.ip()) == family;
+        let endpoint = |address: &SocketAddr| (Transport::Tcp, *address);
+        if there.contains(&family) {
+            delete_table(&mut batch, family);
+        }
+        let speaking: BTreeSet<_> =
+            speaking.iter().filter(|service| is_ours(service)).map(endpoint).collect();
+        let mut down = hosts.iter().filter(|(service, _)| is_ours(service)).peekable();
+        if speaking.is_empty() && down.peek().is_none() {
+            continue;
+        }
+        new_table(&mut batch, family);
+        if !speaking.is_empty() {
+            let hook = Hook { kind: "filter", number: OUTPUT, priority: BEFORE_TRACKING };
+            new_chain(&mut batch, family, "out", Some(hook));
+            write_line(&mut batch, family, "out", &Line::Untrack(End::Source, speaking));
+        }
+        if down.peek().is_some() {
+            let hook = Hook { kind: "filter", number: FORWARD, priority: BEFORE_FILTER };
+            new_chain(&mut batch, family, "down", Some(hook));
+        }
+        for (service, hosts) in down {
+            let hosts = hosts.iter().filter(|host| is_ours(host)).map(endpoint);
+            let line = reset(endpoint(service), hosts.collect());
+            write_line(&mut batch, family, "down", &line);
+        }
+    }
+    if batch.sequence() > before { kernel.apply(&batch.finish()) } else { Ok(()) }
+}
+
+/// Sends empty segments, each from the first address to the second.
+pub(super) fn nudge(ways: impl Iterator<Item = (SocketAddr, SocketAddr)>) -> io::Result<()> {
     let v4 = Socket::new(Domain::IPV4, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW)))?;
     let v6 =
         Socket::new(Domain::IPV6, Type::RAW, Some(Protocol::from(libc::IPPROTO_RAW))).and_then(|socket| {
@@ -158,21 +171,21 @@ fn nudge<'c>(connections: impl Iterator<Item = &'c Connection>) -> io::Result<()
             Ok(socket)
         });
     let random = RandomState::new();
-    for connection in connections {
-        let number = random.hash_one(connection) as u32;
+    for (from, host) in ways {
+        let number = random.hash_one((from, host)) as u32;
         // Newer kernels do not answer a segment whose number and time stamp are both older than what they
         // expect. One of two numbers from opposite halves is not.
         for number in [number, number ^ 1 << 31] {
-            let packet = segment(connection.service, connection.client, number);
-            let to = SocketAddr::new(connection.client.ip(), 0).into();
-            let sent = match (connection.client.is_ipv4(), &v6) {
+            let packet = segment(from, host, number);
+            let to = SocketAddr::new(host.ip(), 0).into();
+            let sent = match (host.is_ipv4(), &v6) {
                 (true, _) => v4.send_to(&packet, &to),
                 (false, Ok(v6)) => v6.send_to(&packet, &to),
                 (false, Err(error)) => Err(error.kind().into()),
             };
-            // A client that cannot be reached must not keep the others waiting.
+            // A host that cannot be reached must not keep the others waiting.
             if let Err(error) = sent {
-                tracing::debug!(%error, client = %connection.client, "the client cannot be asked");
+                tracing::debug!(%error, %host, "the host cannot be asked");
             }
         }
     }

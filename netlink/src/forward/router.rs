@@ -16,6 +16,8 @@ const ROOT: &str = "/proc/sys";
 /// Otherwise a node that gets an address back takes the segments of connections that went on elsewhere for
 /// invalid: it still has their old sequence numbers.
 const LIBERAL: &str = "net/netfilter/nf_conntrack_tcp_be_liberal";
+/// With these the kernel counts the bytes of each connection, and notes when it began.
+const COUNTING: [&str; 2] = ["net/netfilter/nf_conntrack_acct", "net/netfilter/nf_conntrack_timestamp"];
 
 /// From where nothing but our packets is forwarded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,13 +58,17 @@ impl Router {
     }
 
     /// Finds out what has to be changed for these families, and what then needs a guard. The guard must be
-    /// there before [`change`].
-    pub(super) fn survey(&mut self, families: BTreeSet<Family>) -> Vec<Wanted> {
+    /// there before [`change`]. `logged`: a service has a log.
+    pub(super) fn survey(&mut self, families: BTreeSet<Family>, logged: bool) -> Vec<Wanted> {
         let mut wanted = Vec::new();
         if self.interfaces.is_empty() {
             return wanted;
         }
         want(&mut wanted, LIBERAL.to_owned(), "1");
+        // A kernel may be built without time stamps, which is no reason not to forward.
+        for setting in COUNTING.into_iter().filter(|setting| logged && read(setting).is_some()) {
+            want(&mut wanted, setting.to_owned(), "1");
+        }
         for family in families {
             let (version, host, interface) = match family {
                 Family::Ip6 => ("ipv6", "net/ipv6/conf/all/forwarding", "force_forwarding"),

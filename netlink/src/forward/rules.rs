@@ -32,12 +32,14 @@ const IN: u32 = 6;
 const OUT: u32 = 7;
 /// The states `established` and `related`.
 const KNOWN: u32 = 6;
+const UNTRACKED: u32 = 64;
 /// IPS_DST_NAT.
 const TRANSLATED: u32 = 0x20;
-/// IPCT_DESTROY, IPCT_REPLY, IPCT_ASSURED.
+/// IPCT_DESTROY, IPCT_REPLY, IPCT_ASSURED, IPCT_PROTOINFO.
 const ENDED: u32 = 1 << 2;
 const ANSWERED: u32 = 1 << 3;
 const ESTABLISHED: u32 = 1 << 4;
+const STATES: u32 = 1 << 5;
 
 /// Creates a table's counters, sets and chains, with their rules.
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
@@ -101,7 +103,7 @@ impl Writer<'_, '_> {
             Line::CountBeginning(counter) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));
             }
-            Line::Report(transport) => self.rule(|it| _ = it.report(*transport)),
+            Line::Report { transport, logged } => self.rule(|it| _ = it.report(*transport, *logged)),
             Line::Lead { transport, with_port, places } => self.lead(*transport, *with_port, places),
             Line::PassOthers(servers) => {
                 let set = self.endpoints(servers);
@@ -115,6 +117,9 @@ impl Writer<'_, '_> {
             }
             Line::Source(sources, udp_ports) => self.source(sources, udp_ports.as_ref()),
             Line::PassKnown => self.rule(|it| _ = it.has(CT_STATE, KNOWN).verdict(Verdict::Accept)),
+            Line::PassKnownOrUntracked => {
+                self.rule(|it| _ = it.has(CT_STATE, KNOWN | UNTRACKED).verdict(Verdict::Accept));
+            }
             Line::PassTranslated => {
                 self.rule(|it| _ = it.has(CT_STATUS, TRANSLATED).verdict(Verdict::Accept));
             }
@@ -128,7 +133,11 @@ impl Writer<'_, '_> {
                     it.endpoint(End::Source).lookup(set, FIRST, false).not_beginning().verdict(Verdict::Drop);
                 });
             }
-            Line::ResetTo(service, servers) => self.reset_to(*service, servers),
+            Line::ResetTo(service, servers) => self.reset(*service, End::Destination, servers),
+            Line::ResetClients(service, clients) => {
+                self.reset(*service, End::Source, clients);
+                self.reset(*service, End::Destination, clients);
+            }
             Line::PassOtherAddresses(addresses) => self.pass_other_addresses(addresses),
             Line::BeginningGoTo(chain) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).go_to(chain));
@@ -141,26 +150,39 @@ impl Writer<'_, '_> {
             }
             Line::PassOtherInterfaces(interfaces) => self.pass_other_interfaces(interfaces),
             Line::Drop => self.rule(|it| _ = it.verdict(Verdict::Drop)),
-            Line::Untrack(services) => {
-                let set = self.endpoints(services);
-                self.rule(|it| {
-                    it.endpoint(End::Source).lookup(set, FIRST, false).expression("notrack", |_| {});
-                });
+            Line::Untrack(end, endpoints) => {
+                let set = self.endpoints(endpoints);
+                self.rule(|it| _ = it.endpoint(*end).lookup(set, FIRST, false).untrack());
             }
+            Line::UntrackBetween(end, addresses, others) => self.untrack_between(*end, addresses, others),
         }
     }
 
-    fn reset_to(&mut self, service: Endpoint, servers: &BTreeSet<Endpoint>) {
-        let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(servers));
+    fn untrack_between(&mut self, end: End, addresses: &BTreeSet<IpAddr>, others: &BTreeSet<Endpoint>) {
+        let (addresses, others) = (self.addresses(addresses), self.endpoints(others));
+        let other = if end == End::Source { End::Destination } else { End::Source };
         self.rule(|it| {
-            it.endpoint(End::Destination).lookup(set, FIRST, false).not_beginning();
+            let (at, length) = it.address_at(end);
+            it.load(Base::Network, at, length, FIRST).lookup(addresses, FIRST, false);
+            it.endpoint(other).lookup(others, FIRST, false).untrack();
+        });
+    }
+
+    fn reset(&mut self, service: Endpoint, end: End, hosts: &BTreeSet<Endpoint>) {
+        let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(hosts));
+        self.rule(|it| {
+            it.endpoint(end).lookup(set, FIRST, false).not_beginning();
             it.asked().lookup(service, FIRST, false).reject(1, 0);
         });
     }
 
-    fn pass_other_addresses(&mut self, addresses: &BTreeSet<IpAddr>) {
+    fn addresses(&mut self, addresses: &BTreeSet<IpAddr>) -> crate::nft::set::Anonymous {
         let keys: Vec<Vec<u8>> = addresses.iter().copied().map(octets).collect();
-        let set = new_set(self.batch, self.family, Type::Address, &keys);
+        new_set(self.batch, self.family, Type::Address, &keys)
+    }
+
+    fn pass_other_addresses(&mut self, addresses: &BTreeSet<IpAddr>) {
+        let set = self.addresses(addresses);
         self.rule(|it| {
             let (at, length) = it.address_at(End::Destination);
             it.load(Base::Network, at, length, FIRST).lookup(set, FIRST, true);
@@ -335,9 +357,14 @@ impl Rule<'_, '_> {
         self.connection(key, false).mask(&bits.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
     }
 
-    fn report(&mut self, transport: Transport) -> &mut Self {
+    fn untrack(&mut self) -> &mut Self {
+        self.expression("notrack", |_| {}).verdict(Verdict::Accept)
+    }
+
+    fn report(&mut self, transport: Transport, logged: bool) -> &mut Self {
         let begins = if transport == Transport::Tcp { ESTABLISHED } else { ANSWERED };
-        self.value(FIRST, &(begins | ENDED).to_ne_bytes()).expression("ct", |it| {
+        let states = if logged { STATES } else { 0 };
+        self.value(FIRST, &(begins | states | ENDED).to_ne_bytes()).expression("ct", |it| {
             it.number(2, CT_EVENTS);
             it.number(4, FIRST);
         })

@@ -1,5 +1,6 @@
 mod direct;
 mod lab;
+mod proxied;
 mod rate;
 
 use std::io::Read;
@@ -596,6 +597,6 @@ fn the_beginning_and_the_end_of_a_connection_are_told_once() {
         drop(stream);
         let list = || conntrack::Table::open().expect("ctnetlink").list(|_| true).expect("listed");
         until(|| inside("a", list).len() == 1);
-        assert_eq!(heard(1), [Event::Ended(first)]);
+        assert!(matches!(heard(1)[..], [Event::Ended(counted)] if counted.connection == first));
     });
 }

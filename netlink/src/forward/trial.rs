@@ -41,6 +41,7 @@ fn services() -> [Service; 2] {
         rate: Some(Rate { connections: 1, within: Duration::from_secs(1) }),
         transparent: (transport == Transport::Tcp).then(|| [String::from("lo")].into()),
         direct: None,
+        logged: false,
     })
 }
 
@@ -115,7 +116,7 @@ fn module(line: &Line) -> &'static str {
         Line::Source(..) => "nft_nat",
         Line::Limit(..) => "nft_limit",
         Line::PassOwnSockets => "nft_socket",
-        Line::Report(_) | Line::PassKnown | Line::PassTranslated => "nft_ct",
+        Line::Report { .. } | Line::PassKnown | Line::PassKnownOrUntracked | Line::PassTranslated => "nft_ct",
         Line::Refuse => "nft_reject",
         _ => "nf_tables",
     }

@@ -44,6 +44,15 @@ impl Kernel {
         Ok(ours)
     }
 
+    /// Whether there is a table that no part of this program has made.
+    pub(crate) fn has_foreign_tables(&self) -> io::Result<bool> {
+        let mut found = false;
+        self.list(&list_tables(), |answers| {
+            tables(answers, &mut |table| found |= !table.comment.starts_with("made by Cygnet"))
+        })?;
+        Ok(found)
+    }
+
     /// Whether our table of this family has this chain.
     pub(crate) fn has_chain(&self, family: Family, name: &str) -> io::Result<bool> {
         let wanted = request(GET_CHAIN, REQUEST | ACK, family as u8, |it| {

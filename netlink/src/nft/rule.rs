@@ -50,7 +50,7 @@ pub(crate) enum Is {
 }
 
 /// One of the two addresses of an IP packet.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Source,
     Destination,

@@ -28,10 +28,6 @@ pub(super) fn unfit(key: &str) -> Fault {
             "the kernel forgets silent connections by its own settings",
             "remove it, and set net.netfilter.nf_conntrack_tcp_timeout_established on the nodes if need be",
         ),
-        "log" | "log_format" => (
-            "the kernel forwards its connections, and this program sees none of them",
-            "remove it, or remove forward = \"kernel\"",
-        ),
         "fast_close" | "keepalive" => ("client and server end their connection themselves", "remove it"),
         "max" | "hard" => {
             ("the kernel does not limit the connections of a server", "remove it, and use `weight`")

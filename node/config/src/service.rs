@@ -52,6 +52,14 @@ pub(super) fn service(
         }
         service.log_format = LogFormat::default();
     }
+    if service.direct_return && service.log.take().is_some() && section.has("log") {
+        let what = "with `direct_return` the kernel remembers no connections";
+        section.fault(
+            report,
+            "log",
+            Fault::new(what, "remove it; the servers see their clients, and can log them"),
+        );
+    }
     let service =
         Service { emergency: emergency?, abuse: abuse?, check: check?, http: http?, tls: tls?, ..service };
     dsr.filter(|_| is_whole).map(|_| service)

@@ -73,6 +73,7 @@ const PURE: &[&str] = &[
     "node/traffic/src/tls/session.rs",
     "node/traffic/src/tls/tickets.rs",
     "node/traffic/src/tls/wire.rs",
+    "node/daemon/src/run/forward/ledger",
     "node/daemon/src/run/hooks/core",
     "node/daemon/src/run/hooks/message.rs",
     "node/daemon/src/run/names/judge.rs",

@@ -27,6 +27,14 @@ pub(super) fn hash_of_client(peer: SocketAddr, with_port: bool) -> u64 {
     mix(mix((bits >> 64) as u64 ^ 0x9e37_79b9_7f4a_7c15) ^ mix(bits as u64 ^ port.rotate_left(32)))
 }
 
+/// The number of a connection that the kernel forwards, the same on all nodes. Its lowest ten bits are set: in the numbers of proxied
+/// connections they name the worker, so the two kinds do not meet.
+#[must_use]
+pub fn number_of_forwarded(client: SocketAddr, service: SocketAddr, is_udp: bool) -> u64 {
+    let service = mix(hash_of_client(service, true) ^ u64::from(is_udp));
+    mix(hash_of_client(client, true) ^ service) >> 12 | 0x3ff
+}
+
 /// The hash of a place in the kernel's table, which stands for the clients that come to it.
 pub(super) fn hash_of_place(place: usize) -> u64 {
     mix(place as u64 ^ 0x9e37_79b9_7f4a_7c15)

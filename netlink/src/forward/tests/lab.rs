@@ -51,6 +51,7 @@ pub(super) fn services(servers: &[&str]) -> Vec<Service> {
         rate: None,
         transparent: None,
         direct: None,
+        logged: false,
     };
     [Transport::Tcp, Transport::Udp].map(service).into()
 }

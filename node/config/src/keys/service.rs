@@ -132,11 +132,11 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// systemd); `"syslog"`, the syslog daemon of the node; `"syslog:192.0.2.5:514"`, one elsewhere, by UDP; or a file, such as
     /// `"/var/log/cygnet/web.log"`, which may be rotated. `"off"`: no lines, where `[defaults.service]` says otherwise. See
     /// docs/logging.md.
-    log = log, fits: Fits::Proxied, common: true;
+    log = log, fits: Fits::Passing, common: true;
 
     /// How these lines look: `"json"`; `"haproxy"`, as HAProxy's `tcplog`, or as its `httplog` with `[service.http]`;
     /// `"combined"`, as those of web servers, only with `[service.http]`.
-    log_format = word::<LogFormat>, fits: Fits::Proxied, common: true;
+    log_format = word::<LogFormat>, fits: Fits::Passing, common: true;
 
     /// What the servers are asked, to know whether they are well.
     check, table: Some("[service.check]"), show: |service| table(service.check.as_ref());

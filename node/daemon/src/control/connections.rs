@@ -287,17 +287,10 @@ async fn end<A: NodeApi>(State(api): State<Arc<A>>, request: Body<EndConnections
                 "say which: a number, --client, --service or --server",
             ));
         }
-        let open = api.connections(which.clone()).await?;
-        let ours = open.iter().filter(|open| !open.by_kernel).count();
-        if ours == 0 && !open.is_empty() {
-            let error = format!(
-                "the kernel forwards these connections ({}), and they cannot be ended one by one",
-                open.len()
-            );
-            let remedy = "`cygnet server drain SERVER --move` sends the clients of a server elsewhere";
-            return Err(ApiError::new(ErrorCode::Refused, error, remedy));
-        }
-        let ended = if wish.dry_run { ours as u64 } else { api.end_connections(which).await? };
+        let ended = match wish.dry_run {
+            true => api.connections(which).await?.len() as u64,
+            false => api.end_connections(which).await?,
+        };
         Ok(ConnectionsEnded { node: api.facts().await?.node, ended })
     })
     .await

@@ -272,7 +272,8 @@ impl NodeApi for Api {
         let node = Arc::clone(&self.0);
         self.ask_workers(move |workers| {
             let mut open = workers.list(&which, LOOKED_AT_MAX);
-            open.extend(connections::forwarded(&node, &which, LOOKED_AT_MAX - open.len()));
+            let forwarded = connections::forwarded(&node, &which, LOOKED_AT_MAX - open.len());
+            open.extend(forwarded.into_iter().map(|(_, open)| open));
             open
         })
         .await
@@ -286,7 +287,15 @@ impl NodeApi for Api {
     }
 
     async fn end_connections(&self, which: Which) -> Result<u64, ApiError> {
-        self.ask_workers(move |workers| workers.end_those(&which) as u64).await
+        let node = Arc::clone(&self.0);
+        let end =
+            move |workers: &Workers| (workers.end_those(&which), connections::end_forwarded(&node, &which));
+        let (proxied, forwarded) = self.ask_workers(end).await?;
+        let forwarded = forwarded.map_err(|error| {
+            let what = format!("the kernel does not end the connections that it forwards: {error}");
+            ApiError::new(ErrorCode::Error, what, "see `cygnet connections list` for those that are left")
+        })?;
+        Ok((proxied + forwarded) as u64)
     }
 
     async fn clients(&self, query: ClientsQuery) -> Result<Clients, ApiError> {

@@ -1,28 +1,32 @@
 //! The open connections of the pair: those that the workers carry, those that the kernel forwards, and those through other nodes.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_ha::consensus::join::unix_ms;
-use cygnet_netlink::conntrack::Table;
+use cygnet_netlink::conntrack::{Counted, Table};
+use cygnet_netlink::forward::close_connections;
+use cygnet_traffic::ending::By;
 use cygnet_traffic::proxy::{Open, Which};
 use tokio::task::JoinSet;
 
 use super::drill::{Done, Errand, ask};
+use super::forward::number;
 use super::node::Node;
-use crate::control::connections::{Connections, ConnectionsQuery};
+use crate::control::connections::{Connections, ConnectionsQuery, LOOKED_AT_MAX};
 
 /// How much longer another node may take than rates are measured. It answers within a few milliseconds, unless it hangs or is of an
 /// older version.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// At most `limit` of the connections that are meant and that this node's kernel forwards. Blocks for the kernel's answer.
-pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<Open> {
+pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<(Counted, Open)> {
     let task = node.forward.task();
-    if task.listen.is_empty() || which.id.is_some() {
+    if task.listen.is_empty() {
         return Vec::new();
     }
     let running = Arc::clone(&node.running.borrow());
@@ -42,7 +46,8 @@ pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<Open> {
     let is_meant = |connection: &cygnet_netlink::conntrack::Connection| {
         task.service(connection).is_some_and(|service| {
             let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
-            held.contains(&connection.service.ip()) && which.has(None, connection.client, service, server)
+            held.contains(&connection.service.ip())
+                && which.has(Some(number(connection)), connection.client, service, server)
         })
     };
     let listed = Table::open().and_then(|mut table| table.counted(limit, is_meant)).unwrap_or_else(|error| {
@@ -54,8 +59,8 @@ pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<Open> {
     let open = listed.into_iter().filter_map(|counted| {
         let service = task.service(&counted.connection)?;
         let [from_client, to_client] = counted.bytes.unwrap_or_default();
-        Some(Open {
-            id: None,
+        let open = Open {
+            id: Some(number(&counted.connection)),
             client: counted.connection.client,
             service: Arc::clone(names.get(service)?),
             server: servers.get(&(service.as_str(), counted.connection.server)).cloned(),
@@ -64,9 +69,21 @@ pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<Open> {
             from_client,
             to_client,
             by_kernel: true,
-        })
+        };
+        Some((counted, open))
     });
     open.collect()
+}
+
+/// Ends them, and returns how many there were. Blocks for half a second if there are any.
+pub(super) fn end_forwarded(node: &Node, which: &Which) -> io::Result<usize> {
+    let meant = forwarded(node, which, LOOKED_AT_MAX);
+    if !meant.is_empty() {
+        // Before the kernel reports the resets, so that the log names their cause.
+        node.forward.has_ended(meant.iter().map(|(counted, _)| (*counted, By::Operator)));
+        close_connections(&meant.iter().map(|(counted, _)| counted.connection).collect::<Vec<_>>())?;
+    }
+    Ok(meant.len())
 }
 
 /// Asks all other nodes with traffic at once.

@@ -17,9 +17,19 @@ pub enum Kind {
     Request,
     /// The datagrams of one client.
     Flow,
+    /// A TCP connection, or the datagrams of one client, that the kernel has forwarded.
+    Forwarded {
+        /// It began on another node, whose bytes are not counted.
+        taken_over: bool,
+        /// It may be older than the clock of this process, so [`Record::begun`] cannot say when it began.
+        lasted: Duration,
+    },
 }
 
 impl End {
+    /// Client or server has reset a connection that the kernel forwards; it does not say which of them.
+    pub const RESET: Self = Self { by: By::Nobody, phase: Phase::Data };
+
     /// HAProxy's codes for it (section 8.5 of its manual).
     pub(super) fn codes(self) -> [u8; 2] {
         let by = match self.by {
@@ -82,6 +92,15 @@ pub struct Record {
     pub status: u16,
     /// The version of TLS with the client; empty: none.
     pub tls: &'static str,
+}
+
+impl Record {
+    pub(super) fn lasted(&self) -> Duration {
+        match self.kind {
+            Kind::Forwarded { lasted, .. } => lasted,
+            _ => self.ended.since(self.begun),
+        }
+    }
 }
 
 /// What clients said. Anything may be in it.

@@ -159,7 +159,8 @@ impl Writer {
                 last = Some(Arc::as_ptr(service));
                 (load, place) = (load_of(service, node), self.place(to));
             }
-            let (begun, ended) = (at(record.begun), at(record.ended));
+            let ended = at(record.ended);
+            let begun = ended.saturating_sub(milliseconds(record.lasted()));
             let line = Line { service, record, words, load, begun };
             let format = service.settings.log_format;
             let written = self.line(place, format, ended, |dates, out| line.write(format, dates, out));

@@ -101,6 +101,7 @@ pub struct Workers {
     held: Mutex<Option<Vec<Opened>>>,
     inherited: InheritedSockets,
     log: Log,
+    kernel_log: Mutex<Option<Queue>>,
     events: EventLog,
 }
 
@@ -145,7 +146,8 @@ impl Workers {
             pipes: PIPES_MAX.div_ceil(count),
             flows: udp::Limits::of_one(count, settings.connections_max, descriptors()),
         };
-        let (log, queues) = Log::new(count);
+        let (log, mut queues) = Log::new(count + 1);
+        let kernel_log = Mutex::new(queues.pop());
         let threads = queues
             .into_iter()
             .enumerate()
@@ -168,6 +170,7 @@ impl Workers {
             held: Mutex::new(settings.closed.then(Vec::new)),
             inherited: settings.inherited,
             log,
+            kernel_log,
             events: settings.events,
         })
     }
@@ -263,6 +266,11 @@ impl Workers {
         if let Err(error) = self.log.start(around) {
             self.events.record(Severity::Alert, "log", "no thread can be started for it", error.to_string());
         }
+    }
+
+    /// The way into the log for connections that the kernel forwards. Only the first caller gets it.
+    pub fn take_kernel_log(&self) -> Option<Queue> {
+        self.kernel_log.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// The time by the workers' clock.

@@ -6,10 +6,10 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use cygnet_ha::connections::CONNECTIONS_MAX;
 use cygnet_ha::events::Severity;
 use cygnet_netlink::conntrack::{Connection, Transport};
 use cygnet_netlink::forward::{Down, Resets};
+use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Plan;
 use tokio::task::block_in_place;
 use tokio::time::{MissedTickBehavior, interval};
@@ -99,17 +99,18 @@ impl Ends {
             };
             let lost = resets.reset(down(&task, &dead), |connection| of(connection).is_some())?;
             let mut counts = BTreeMap::new();
-            lost.iter().filter_map(of).for_each(|server| *counts.entry(server).or_insert(0) += 1);
+            lost.iter()
+                .filter_map(|lost| of(&lost.connection))
+                .for_each(|server| *counts.entry(server).or_insert(0) += 1);
             for (server, count) in counts {
                 let what = format!("{count} connections to server {} were reset", server.name);
                 let subject = format!("service {}", server.service);
                 let why = if server.is_away { machines::MOVED } else { "it is down from here" };
                 node.events.record(Severity::Info, &subject, what, why);
             }
-            // The kernel does not tell of what this node deletes.
-            let mut known = node.forward.known();
-            let room = CONNECTIONS_MAX.saturating_sub(known.ended.len());
-            known.ended.extend(lost.into_iter().take(room));
+            let by = |server: &Dead| if server.is_away { By::Operator } else { By::Down };
+            node.forward
+                .has_ended(lost.into_iter().filter_map(|lost| Some((lost, by(of(&lost.connection)?)))));
             self.reset.extend(new);
         }
         let asked = self.doubts.turn(Instant::now(), held, |held| {

@@ -99,6 +99,7 @@ impl Rules {
             Some((_, forward)) => forward,
             None => Forward::open(Settings { udp_ports: ports.clone() })?,
         };
+        forward.exempt(rules::proxied(plan, &running.cluster));
         forward.lay(&rules::rules(plan, &running.cluster, serving, &self.interfaces))?;
         let interfaces: Vec<String> = self.interfaces.iter().cloned().collect();
         for change in forward.enable_forwarding(&interfaces)? {

@@ -7,6 +7,8 @@
 
 mod ends;
 mod kernel;
+mod ledger;
+mod lines;
 mod refusals;
 mod rules;
 mod state;
@@ -23,6 +25,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 
 use super::node::Node;
 use kernel::Rules;
+pub(super) use lines::number;
 #[cfg(test)]
 pub(super) use state::FAREWELL;
 pub(crate) use state::ForwardState;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, Endpoint, Transport, Way};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
-use cygnet_netlink::forward::{Access, Network, PLACES, Places, Rate, Service};
+use cygnet_netlink::forward::{Access, Network, PLACES, Places, Proxied, Rate, Service};
 use cygnet_traffic::balance::{places, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
@@ -69,6 +69,24 @@ pub(super) fn listen(plan: &Plan) -> BTreeMap<(conntrack::Transport, SocketAddr)
     forwarded(plan).flat_map(of).collect()
 }
 
+/// The traffic of the other services. Of one that listens on all addresses, only that to the virtual ones counts.
+pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
+    let mut all = Proxied::default();
+    let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
+    for service in plan.services.iter().filter(|service| service.settings.way() == Way::Proxy) {
+        let transport = transport(service.settings.transport);
+        for at in service.settings.listen.iter().filter_map(Endpoint::inet) {
+            let addresses = if at.ip().is_unspecified() { &vips[..] } else { &[at.ip()] };
+            all.listen.extend(addresses.iter().map(|ip| (transport, SocketAddr::new(*ip, at.port()))));
+        }
+        for server in &service.servers {
+            all.servers.extend(server.address.inet().map(|at| (transport, at)));
+            all.sources.extend(server.source.as_ref().ok().and_then(|start| start.address()));
+        }
+    }
+    all
+}
+
 /// The rules for all services. `interfaces`: over which packets of clients and servers come.
 pub(super) fn rules(
     plan: &Plan,
@@ -111,6 +129,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
         rate: settings.client_rate.map(|rate| Rate { connections: rate.connections, within: rate.within }),
         transparent: None,
         direct: None,
+        logged: service.is_logged,
     }
 }
 

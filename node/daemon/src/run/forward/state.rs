@@ -6,9 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Way};
-use cygnet_ha::connections::Figures;
-use cygnet_netlink::conntrack::{Connection, Transport, Usage};
+use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
+use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
 use cygnet_netlink::forward::Counters;
+use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::ListenAt;
 use cygnet_traffic::proxy::Stats;
 use tokio::sync::watch;
@@ -69,7 +70,7 @@ pub(super) struct Known {
     /// The services whose servers answer no client.
     pub(super) unanswered: Vec<String>,
     /// Connections that this node has ended by itself, and that the other nodes still have to be told of.
-    pub(super) ended: Vec<Connection>,
+    pub(super) ended: Vec<(Counted, By)>,
     /// How full the host's table of connections is.
     pub(super) usage: Option<Usage>,
 }
@@ -113,6 +114,13 @@ impl ForwardState {
     pub(super) fn known(&self) -> MutexGuard<'_, Known> {
         // Each change is an assignment, so a poisoned lock guards something whole.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// This node has ended these connections. The kernel does not tell of that.
+    pub(crate) fn has_ended(&self, connections: impl Iterator<Item = (Counted, By)>) {
+        let mut known = self.known();
+        let room = CONNECTIONS_MAX.saturating_sub(known.ended.len());
+        known.ended.extend(connections.take(room));
     }
 
     /// This process is alone on its node from now on.

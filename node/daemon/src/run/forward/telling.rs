@@ -12,12 +12,13 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::VipHandle;
-use cygnet_netlink::conntrack::{Event, Events, Table, usage};
+use cygnet_netlink::conntrack::{Counted, Event, Events, Table, usage};
 use tokio::sync::{mpsc, watch};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
 
 use super::kernel::SUBJECT;
+use super::lines::Lines;
 use super::state::Task;
 use crate::run::node::Node;
 
@@ -46,6 +47,7 @@ pub(super) async fn tell(node: &Node) {
     let Some(mut frames) = node.log.told_connections() else { return std::future::pending().await };
     let mut tasks = node.forward.changes();
     let mut told = None;
+    let mut lines = node.traffic.as_ref().and_then(|traffic| Lines::new(&traffic.workers));
     loop {
         while tasks.borrow_and_update().listen.is_empty() {
             tokio::select! {
@@ -55,7 +57,9 @@ pub(super) async fn tell(node: &Node) {
                 frame = frames.recv() => if frame.is_none() { return std::future::pending().await },
             }
         }
-        let Err(error) = run(node, &mut frames, &mut tasks).await else { continue };
+        // Only nodes with traffic have such services.
+        let Some(lines) = &mut lines else { return std::future::pending().await };
+        let Err(error) = run(node, &mut frames, &mut tasks, lines).await else { continue };
         let why = error.to_string();
         if told.as_ref() != Some(&why) {
             let what = "the other nodes are not told of connections: they would break if this node died";
@@ -67,7 +71,12 @@ pub(super) async fn tell(node: &Node) {
 }
 
 /// Runs until no service needs it.
-async fn run(node: &Node, frames: &mut Frames, tasks: &mut watch::Receiver<Task>) -> io::Result<()> {
+async fn run(
+    node: &Node,
+    frames: &mut Frames,
+    tasks: &mut watch::Receiver<Task>,
+    lines: &mut Lines<'_>,
+) -> io::Result<()> {
     // Before the first list, so that nothing is missed between the two.
     let (mut events, mut news) = (Events::open()?, Vec::new());
     let mut teller = Teller::new(node)?;
@@ -77,13 +86,13 @@ async fn run(node: &Node, frames: &mut Frames, tasks: &mut watch::Receiver<Task>
             node.forward.tell_figures(None);
             return Ok(());
         }
-        block_in_place(|| teller.turn(task))?;
+        block_in_place(|| teller.turn(task, lines))?;
         let wait = teller.machine.due().since(teller.now()).min(LOOK_AGAIN);
         let mut is_busy = true;
         tokio::select! {
             read = events.read(&mut news) => {
                 read?;
-                news.drain(..).for_each(|event| teller.take(&event));
+                news.drain(..).for_each(|event| lines.take(&event, teller.take(&event)));
             }
             frame = frames.recv() => {
                 let Some((from, bytes)) = frame else { return std::future::pending().await };
@@ -144,7 +153,8 @@ impl<'n> Teller<'n> {
         Time(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    fn take(&mut self, event: &Event) {
+    /// Returns whether a connection has begun that no node had before.
+    fn take(&mut self, event: &Event) -> bool {
         let now = self.now();
         match event {
             Event::Begun(connection) => {
@@ -153,17 +163,30 @@ impl<'n> Teller<'n> {
                 {
                     *self.begun.entry((service.clone(), connection.server)).or_default() += 1;
                     self.last = Instant::now();
+                    return true;
                 }
             }
-            Event::Ended(connection) if self.task.service(connection).is_some() => {
+            Event::Ended(Counted { connection, .. }) if self.task.service(connection).is_some() => {
                 self.machine.ended(now, connection);
             }
             Event::Lost => self.list = None,
-            Event::Ended(_) => {}
+            Event::Ended(_) | Event::Closed { .. } | Event::Unanswered(_) => {}
         }
+        false
     }
 
-    fn turn(&mut self, task: Task) -> io::Result<()> {
+    fn turn(&mut self, task: Task, lines: &mut Lines<'_>) -> io::Result<()> {
+        // First, as the kernel reports what this node has reset like any other reset.
+        let ended = std::mem::take(&mut self.node.forward.known().ended);
+        if !ended.is_empty() {
+            let now = self.now();
+            for (counted, by) in ended {
+                self.machine.ended(now, &counted.connection);
+                lines.cut(counted, by);
+            }
+            self.poll()?;
+        }
+        lines.turn(&mut self.table)?;
         if task.listen != self.task.listen {
             self.list = None;
         }
@@ -186,12 +209,7 @@ impl<'n> Teller<'n> {
             let listed = self.table.list(|connection| self.task.service(connection).is_some())?;
             let now = self.now();
             self.machine.listed(now, &listed);
-            self.poll()?;
-        }
-        let ended = std::mem::take(&mut self.node.forward.known().ended);
-        if !ended.is_empty() {
-            let now = self.now();
-            ended.iter().for_each(|connection| self.machine.ended(now, connection));
+            lines.listed(&listed, &self.addresses);
             self.poll()?;
         }
         self.node.forward.tell_last(self.machine.all_know().then_some(self.last));

@@ -4,6 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use super::{Dates, Line, escaped};
+use crate::ending::Phase;
 use crate::log::record::Kind;
 
 /// Milliseconds; -1 for a step that was not reached.
@@ -31,8 +32,14 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     let server = line.server();
     let _ = write!(out, "] {0}{mark} {0}/", service.name);
     out.extend_from_slice(server.map_or("<NOSRV>", |server| &server.name).as_bytes());
-    let (spans, all) = (record.spans, record.ended.since(record.begun).as_millis());
-    let (queue, connect) = (Ms(spans.queue), Ms(spans.connect));
+    let (spans, all) = (record.spans, record.lasted().as_millis());
+    let (queue, connect) = match record.kind {
+        // The kernel does not time these steps, and parsers take -1 for a failure.
+        Kind::Forwarded { .. } => {
+            (Ms(Some(Duration::ZERO)), Ms((record.end.phase != Phase::Connect).then_some(Duration::ZERO)))
+        }
+        _ => (Ms(spans.queue), Ms(spans.connect)),
+    };
     let [by, phase] = record.end.codes().map(char::from);
     if is_http {
         let _ = write!(out, " {}/{queue}/{connect}/{}/{all} ", Ms(spans.request), Ms(spans.answer));

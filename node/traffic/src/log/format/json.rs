@@ -3,7 +3,10 @@
 use std::io::Write;
 use std::time::Duration;
 
+use cygnet_config::model::Transport;
+
 use super::{Dates, Line};
+use crate::ending::End;
 use crate::log::record::Kind;
 
 pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
@@ -28,19 +31,23 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     span("queue_ms", spans.queue, out);
     span("connect_ms", spans.connect, out);
     span("first_byte_ms", spans.answer, out);
-    span("total_ms", Some(record.ended.since(record.begun)), out);
+    span("total_ms", Some(record.lasted()), out);
+    let is_forwarded = matches!(record.kind, Kind::Forwarded { .. });
     let [by, phase] = record.end.codes().map(char::from);
     let _ = write!(
         out,
         ",\"bytes_in\":{},\"bytes_out\":{},\"end\":\"{}\",\"state\":\"{by}{phase}\"",
         record.from_client,
         record.to_client,
-        record.end.by.word()
+        if is_forwarded && record.end == End::RESET { "reset" } else { record.end.by.word() }
     );
     if record.retries > 0 {
         let _ = write!(out, ",\"retries\":{}", record.retries);
     }
-    if record.kind == Kind::Flow {
+    if let Kind::Forwarded { taken_over, .. } = record.kind {
+        let _ = write!(out, ",\"forward\":\"kernel\",\"taken_over\":{taken_over}");
+    }
+    if service.settings.transport == Transport::Udp {
         out.extend_from_slice(b",\"transport\":\"udp\"");
     }
     text("tls", record.tls.as_bytes(), out);

@@ -1,0 +1,105 @@
+//! Each connection that the kernel forwards gets one line in the log, on the node on which it ends, and an operator can end it.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+
+use cygnet_lab::inside;
+use serde_json::Value;
+
+use super::*;
+
+const LOGGED: u16 = 6000;
+
+/// Opens a socket in a node.
+fn open_in<T: Send + 'static>(
+    node: &str,
+    open: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Result<T> {
+    let runtime = inside::runtime(node)?;
+    Ok(runtime.block_on(runtime.spawn(async { open() }))??)
+}
+
+/// Both ends of a connection, after the client has sent 1,000 bytes.
+fn both_ends(service: IpAddr, listener: &TcpListener) -> Result<[TcpStream; 2]> {
+    let mut client = open_in(CLIENT, move || TcpStream::connect((service, LOGGED)))?;
+    client.write_all(&[0; 1000])?;
+    let mut server = listener.accept()?.0;
+    server.read_exact(&mut [0; 1000])?;
+    Ok([client, server])
+}
+
+/// The number that a node shows for the connection of a client.
+fn number(all: &CygnetPair, node: &str, client: &TcpStream) -> Result<String> {
+    let client = client.local_addr()?.to_string();
+    until(LIMIT, &format!("{node} to list {client}"), || {
+        let listed = all.node(node)?.get("/v1/connections")?;
+        let row = listed["rows"].as_array().into_iter().flatten().find(|row| row["client"] == client);
+        Ok(row.and_then(|row| row["id"].as_str()).map(str::to_owned))
+    })
+}
+
+#[test]
+fn a_connection_has_one_line_and_one_number_however_and_wherever_it_ends() -> Result<()> {
+    enter::lab(|| {
+        let (mut all, _standing) = start()?;
+        let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
+        // Both nodes write to it.
+        let file = Path::new(enter::FILES).join("kernel.log");
+        all.node("lb1")?.apply(&format!(
+            "{}[[service]]\nname = \"logged\"\nforward = \"kernel\"\nlog = {file:?}\n\
+             listen = [\"{VIP}:{LOGGED}\", \"[{VIP6}]:{LOGGED}\"]\n\
+             server = [{{ name = \"four\", address = \"192.0.2.21:{LOGGED}\" }}, {{ name = \"six\", address = \"[fd00:2::21]:{LOGGED}\" }}]\n",
+            cluster().text()
+        ))?;
+        let read = || std::fs::read_to_string(&file).unwrap_or_default();
+        let line = |key: &str, value: &str| {
+            let find =
+                || read().lines().flat_map(serde_json::from_str::<Value>).find(|line| line[key] == value);
+            until(LIMIT, &format!("a line with {value}"), || Ok(find())).with_context(read)
+        };
+        for service in [VIP, VIP6.parse()?] {
+            let id = number(&all, "lb1", &both_ends(service, &listener)?[0])?;
+            let done = line("id", &id)?;
+            ensure!(done["end"] == "done" && done["taken_over"] == false, "{done}");
+            ensure!(
+                done["bytes_in"].as_u64() > Some(1000) && done["bytes_out"].as_u64() < Some(1000),
+                "{done}"
+            );
+
+            let ends = both_ends(service, &listener)?;
+            let id = number(&all, "lb1", &ends[0])?;
+            ensure!(all.node("lb1")?.json(&["connections", "close", &id])?["ended"] == 1);
+            for mut end in ends {
+                end.set_read_timeout(Some(LIMIT))?;
+                let heard = end.read(&mut [0]).map_err(|error| error.kind());
+                ensure!(heard == Err(ErrorKind::ConnectionReset), "{end:?}: {heard:?}");
+            }
+            ensure!(line("id", &id)?["end"] == "operator", "{}", read());
+        }
+
+        let mut ends = both_ends(VIP, &listener)?;
+        let id = number(&all, "lb1", &ends[0])?;
+        all_told(&all, "lb1", 1)?;
+        until(LIMIT, "lb2 to acknowledge it", || {
+            let status = all.node("lb1")?.json(&["status"])?;
+            Ok((status["forward"]["connections"]["nodes"][0]["behind_ms"] == 0).then_some(()))
+        })?;
+        crash(&mut all, "lb1")?;
+        ensure!(number(&all, "lb2", &ends[0])? == id);
+        ends[0].write_all(b"?")?;
+        ends[1].read_exact(&mut [0])?;
+        drop(ends);
+        let moved = line("id", &id)?;
+        ensure!(
+            moved["end"] == "done" && moved["taken_over"] == true && moved["server"] == "four",
+            "{moved}"
+        );
+
+        drop(listener);
+        ensure!(open_in(CLIENT, || TcpStream::connect((VIP, LOGGED))).is_err());
+        line("state", "SC")?;
+        ensure!(read().lines().count() == 6, "{}", read());
+        Ok(())
+    })
+}

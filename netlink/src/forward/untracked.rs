@@ -1,0 +1,79 @@
+//! Keeps the proxy's packets out of the kernel's table of connections. Our rules switch tracking on for the whole host, and each proxied
+//! connection would pay for two entries and a dozen events.
+//!
+//! A firewall or a translation of another program needs these entries, so nothing is exempted on a host that has one.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+
+use super::Service;
+use super::plan::{BEFORE_TRACKING, Endpoint, Line, Plan};
+use crate::nft::objects::{OUTPUT, PREROUTING};
+use crate::nft::rule::End;
+use crate::nft::{Family, Kernel};
+
+/// The traffic of the proxy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proxied {
+    /// Where its clients come to.
+    pub listen: BTreeSet<Endpoint>,
+    /// Its servers.
+    pub servers: BTreeSet<Endpoint>,
+    /// The addresses from which it connects to them. None of them is virtual.
+    pub sources: BTreeSet<IpAddr>,
+}
+
+impl Proxied {
+    /// Leaves out what may belong to a translated connection, which would break without its entry. `led`: the addresses of services that
+    /// the kernel forwards, or has forwarded.
+    pub(super) fn apart_from(&self, services: &[Service], led: &BTreeSet<Endpoint>) -> Self {
+        let mut rest =
+            Self { listen: &self.listen - led, servers: &self.servers - led, sources: self.sources.clone() };
+        for service in services {
+            for server in service.servers.iter().map(|server| (service.transport, *server)) {
+                rest.listen.remove(&server);
+                if service.transparent.is_some() {
+                    rest.servers.remove(&server);
+                }
+            }
+        }
+        rest
+    }
+
+    /// Adds the chains to the table of a family.
+    pub(super) fn exempt(&self, plan: &mut Plan, family: Family) {
+        let of_family = |all: &BTreeSet<Endpoint>| -> BTreeSet<Endpoint> {
+            all.iter().filter(|(_, at)| Family::from(at.ip()) == family).copied().collect()
+        };
+        let (listen, servers) = (of_family(&self.listen), of_family(&self.servers));
+        let sources: BTreeSet<IpAddr> =
+            self.sources.iter().filter(|ip| Family::from(**ip) == family).copied().collect();
+        for (name, hook, here) in
+            [("proxy_in", PREROUTING, End::Destination), ("proxy_out", OUTPUT, End::Source)]
+        {
+            let of_clients = (!listen.is_empty()).then(|| Line::Untrack(here, listen.clone()));
+            let of_servers = (!servers.is_empty() && !sources.is_empty())
+                .then(|| Line::UntrackBetween(here, sources.clone(), servers.clone()));
+            let rules: Vec<Line> = of_servers.into_iter().chain(of_clients).collect();
+            if !rules.is_empty() {
+                plan.hooked(name, "filter", hook, BEFORE_TRACKING, rules);
+            }
+        }
+    }
+}
+
+/// Whether another program has rules on this host, whatever they do.
+pub(super) fn has_firewall(kernel: &Kernel) -> io::Result<bool> {
+    let has_old_tables = |family: &str| match fs::read(format!("/proc/thread-self/net/{family}_tables_names"))
+    {
+        Ok(names) => !names.is_empty(),
+        // Only root may read that. The modules are loaded with the first rule.
+        Err(_) => ["filter", "nat", "mangle"]
+            .iter()
+            .any(|table| Path::new(&format!("/sys/module/{family}table_{table}")).exists()),
+    };
+    Ok(kernel.has_foreign_tables()? || ["ip", "ip6"].into_iter().any(has_old_tables))
+}

@@ -1,0 +1,196 @@
+//! Decides which connections of the kernel get a line in the log, and when: each gets one, on the node on which it ends. Pure.
+//!
+//! The kernel may report the same end three times (closed, reset, forgotten), and it also forgets the copies that a standby has. So only
+//! connections that are entered here get a line, and leave with it.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+
+use cygnet_ha::connections::CONNECTIONS_MAX;
+use cygnet_ha::time::Time;
+use cygnet_netlink::conntrack::{Connection, Counted, Transport};
+use cygnet_traffic::ending::{By, End, Phase};
+
+/// Transport, client and service: what stays the same when a client's packets are led to another server.
+type Key = (Transport, SocketAddr, SocketAddr);
+
+fn key(connection: &Connection) -> Key {
+    (connection.transport, connection.client, connection.service)
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Open,
+    /// Its line waits for what the kernel has counted.
+    Closed(End),
+    /// This node has ended it, and has written its line. What its client still sends is no new attempt.
+    Cut,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    seen: Time,
+    taken_over: bool,
+    state: State,
+    /// Lists of the kernel in a row that did not have it.
+    missed: u8,
+}
+
+/// What a line says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Line {
+    pub(super) counted: Counted,
+    pub(super) end: End,
+    /// When this node first saw it, for kernels that do not say when it began.
+    pub(super) seen: Option<Time>,
+    pub(super) taken_over: bool,
+}
+
+/// The connections through this node that are still to get their line.
+#[derive(Debug, Default)]
+pub(super) struct Ledger {
+    entries: HashMap<Key, Entry>,
+}
+
+impl Ledger {
+    /// Returns false if there is no room for it.
+    pub(super) fn begun(&mut self, now: Time, connection: &Connection, taken_over: bool) -> bool {
+        let new = Entry { seen: now, taken_over, state: State::Open, missed: 0 };
+        let is_full = self.entries.len() >= CONNECTIONS_MAX;
+        match self.entries.get_mut(&key(connection)) {
+            Some(entry) if entry.state == State::Cut => *entry = new,
+            Some(entry) => entry.missed = 0,
+            None if is_full => return false,
+            None => _ = self.entries.insert(key(connection), new),
+        }
+        true
+    }
+
+    /// Returns whether the kernel is to be asked for its counts, which then go to [`Ledger::counted`].
+    pub(super) fn closed(&mut self, connection: &Connection, reset: bool) -> bool {
+        let open = self.entries.get_mut(&key(connection)).filter(|entry| entry.state == State::Open);
+        open.map(|entry| entry.state = State::Closed(if reset { End::RESET } else { End::PROPER })).is_some()
+    }
+
+    pub(super) fn counted(&mut self, counted: Counted) -> Option<Line> {
+        // The client may have a new connection from the same port by now.
+        let is_closed = matches!(self.entries.get(&key(&counted.connection))?.state, State::Closed(_));
+        if is_closed { self.forgotten(counted) } else { None }
+    }
+
+    /// The kernel has forgotten a connection.
+    pub(super) fn forgotten(&mut self, counted: Counted) -> Option<Line> {
+        let entry = self.entries.remove(&key(&counted.connection))?;
+        let end = match (entry.state, counted.connection.transport) {
+            (State::Cut, _) => return None,
+            (State::Closed(end), _) => end,
+            (State::Open, Transport::Udp) => End::PROPER,
+            (State::Open, Transport::Tcp) => End::new(By::SilentClient, Phase::Data),
+        };
+        Some(entry.line(counted, end))
+    }
+
+    /// The same of one that got no answer. Many datagrams need none.
+    pub(super) fn unanswered(&self, counted: Counted) -> Option<Line> {
+        let end = match counted.connection.transport {
+            Transport::Udp => End::PROPER,
+            Transport::Tcp if self.entries.contains_key(&key(&counted.connection)) => return None,
+            Transport::Tcp => End::new(By::Server, Phase::Connect),
+        };
+        Some(Line { counted, end, seen: None, taken_over: false })
+    }
+
+    /// This node has ended a connection.
+    pub(super) fn cut(&mut self, counted: Counted, by: By) -> Option<Line> {
+        let entry =
+            self.entries.get_mut(&key(&counted.connection)).filter(|entry| entry.state != State::Cut)?;
+        (entry.state, entry.missed) = (State::Cut, 0);
+        Some(entry.line(counted, End::new(by, Phase::Data)))
+    }
+
+    /// Compares with all that the kernel has. Returns the service of each connection whose end was missed.
+    /// `is_here`: whether this node logs that service now. `is_gained`: whether it has just got its address from another node.
+    pub(super) fn listed(
+        &mut self,
+        now: Time,
+        connections: &[Connection],
+        is_here: impl Fn(Transport, SocketAddr) -> bool,
+        is_gained: impl Fn(SocketAddr) -> bool,
+    ) -> Vec<(Transport, SocketAddr)> {
+        self.entries.values_mut().for_each(|entry| entry.missed += 1);
+        for connection in
+            connections.iter().filter(|connection| is_here(connection.transport, connection.service))
+        {
+            // One that this node is ending may still be listed.
+            if self.entries.get(&key(connection)).is_none_or(|entry| entry.state != State::Cut) {
+                self.begun(now, connection, is_gained(connection.service));
+            }
+        }
+        let mut lost = Vec::new();
+        self.entries.retain(|(transport, _, service), entry| {
+            // After the first list without it, the event of its end may still wait to be read.
+            let (is_here, is_gone) = (is_here(*transport, *service), entry.missed > 1);
+            lost.extend((is_here && is_gone && entry.state != State::Cut).then_some((*transport, *service)));
+            is_here && !is_gone
+        });
+        lost
+    }
+}
+
+impl Entry {
+    fn line(&self, counted: Counted, end: End) -> Line {
+        Line { counted, end, seen: Some(self.seen), taken_over: self.taken_over }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_one() -> (Ledger, Counted) {
+        let [client, service, server, source] =
+            [1, 2, 3, 4].map(|port| SocketAddr::from(([192, 0, 2, 1], port)));
+        let connection = Connection { transport: Transport::Tcp, client, service, server, source };
+        let mut ledger = Ledger::default();
+        assert!(ledger.begun(Time(1), &connection, false));
+        (ledger, Counted { connection, bytes: Some([1, 2]), begun: None })
+    }
+
+    #[test]
+    fn an_end_that_is_reported_three_times_gets_one_line() {
+        let (mut ledger, one) = with_one();
+        assert!(ledger.closed(&one.connection, false) && !ledger.closed(&one.connection, true));
+        assert_eq!(ledger.counted(one).map(|line| line.end), Some(End::PROPER));
+        assert_eq!(ledger.forgotten(one), None);
+    }
+
+    #[test]
+    fn a_port_that_is_used_again_at_once_does_not_end_the_new_connection() {
+        let (mut ledger, one) = with_one();
+        ledger.closed(&one.connection, true);
+        assert_eq!(ledger.forgotten(one).map(|line| line.end), Some(End::RESET));
+        ledger.begun(Time(2), &one.connection, false);
+        assert_eq!(ledger.counted(one), None);
+    }
+
+    #[test]
+    fn the_last_segments_of_a_client_that_was_cut_off_are_no_failed_attempt() {
+        let (mut ledger, one) = with_one();
+        assert_eq!(ledger.cut(one, By::Down).map(|line| line.end.by), Some(By::Down));
+        assert_eq!(ledger.unanswered(one), None);
+        assert!((0..2).all(|_| ledger.listed(Time(2), &[], |_, _| true, |_| false).is_empty()));
+        assert_eq!(ledger.unanswered(one).map(|line| line.end.phase), Some(Phase::Connect));
+    }
+
+    #[test]
+    fn a_missed_end_counts_as_a_lost_line_and_a_move_does_not() {
+        for (is_here, expected) in [(true, [0, 1, 0]), (false, [0; 3])] {
+            let (mut ledger, one) = with_one();
+            assert_eq!(
+                [(); 3].map(|()| ledger.listed(Time(2), &[], |_, _| is_here, |_| false).len()),
+                expected
+            );
+            assert_eq!(ledger.forgotten(one), None);
+        }
+    }
+}

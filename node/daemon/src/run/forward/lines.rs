@@ -1,0 +1,146 @@
+//! Writes the log of services that the kernel forwards. `ledger.rs` decides which connection gets a line.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use cygnet_netlink::conntrack::{Connection, Counted, Event, Table, Transport};
+use cygnet_traffic::ending::By;
+use cygnet_traffic::hash::number_of_forwarded;
+use cygnet_traffic::log::{Kind, Queue, Record, Spans, Words};
+use cygnet_traffic::plan::ServicePlan;
+use cygnet_traffic::proxy::Workers;
+
+use super::ledger::{Ledger, Line};
+use super::rules;
+
+/// The number by which lines and `cygnet connections` name a connection, on all nodes.
+pub(crate) fn number(connection: &Connection) -> u64 {
+    number_of_forwarded(connection.client, connection.service, connection.transport == Transport::Udp)
+}
+
+pub(super) struct Lines<'w> {
+    workers: &'w Workers,
+    queue: Queue,
+    /// The services with a log, by their addresses, and the plan that they are from.
+    services: BTreeMap<(Transport, SocketAddr), Arc<ServicePlan>>,
+    generation: u64,
+    ledger: Ledger,
+    /// Connections whose counts are to be asked for.
+    closed: Vec<Connection>,
+    /// The virtual addresses that were here at the last list.
+    held: Option<BTreeSet<IpAddr>>,
+}
+
+impl<'w> Lines<'w> {
+    /// `None`: there is one already.
+    pub(super) fn new(workers: &'w Workers) -> Option<Self> {
+        let (services, ledger, closed) = Default::default();
+        Some(Self {
+            workers,
+            queue: workers.take_kernel_log()?,
+            services,
+            generation: 0,
+            ledger,
+            closed,
+            held: None,
+        })
+    }
+
+    fn is_logged(&self, connection: &Connection) -> bool {
+        self.services.contains_key(&(connection.transport, connection.service))
+    }
+
+    /// `is_new`: no node had the connection before, if one begins.
+    pub(super) fn take(&mut self, event: &Event, is_new: bool) {
+        let line = match *event {
+            Event::Begun(connection) if self.is_logged(&connection) => {
+                if !self.ledger.begun(self.workers.now(), &connection, !is_new) {
+                    self.lose((connection.transport, connection.service));
+                }
+                None
+            }
+            Event::Closed { connection, reset } => {
+                self.closed.extend(self.ledger.closed(&connection, reset).then_some(connection));
+                None
+            }
+            Event::Ended(counted) => self.ledger.forgotten(counted),
+            Event::Unanswered(counted) => self.ledger.unanswered(counted),
+            Event::Begun(_) | Event::Lost => None,
+        };
+        self.write(line);
+    }
+
+    /// This node has ended a connection.
+    pub(super) fn cut(&mut self, counted: Counted, by: By) {
+        let line = self.ledger.cut(counted, by);
+        self.write(line);
+    }
+
+    /// The kernel has these connections, and this node these virtual addresses.
+    pub(super) fn listed(&mut self, connections: &[Connection], held: &BTreeSet<IpAddr>) {
+        let before = self.held.replace(held.clone());
+        let is_here = |transport, at: SocketAddr| {
+            self.services.contains_key(&(transport, at)) && held.contains(&at.ip())
+        };
+        let is_gained = |at: SocketAddr| before.as_ref().is_some_and(|before| !before.contains(&at.ip()));
+        for service in self.ledger.listed(self.workers.now(), connections, is_here, is_gained) {
+            self.lose(service);
+        }
+    }
+
+    /// Follows the plan, and sends the lines that are due to the log's thread.
+    pub(super) fn turn(&mut self, table: &mut Table) -> io::Result<()> {
+        let plan = self.workers.plan();
+        if std::mem::replace(&mut self.generation, plan.generation) != plan.generation {
+            let logged = |name: String| {
+                plan.services.iter().find(|service| service.is_logged && *service.name == name)
+            };
+            let all = rules::listen(&plan).into_iter();
+            self.services = all.filter_map(|(at, name)| Some((at, Arc::clone(logged(name)?)))).collect();
+        }
+        for counted in table.count(&std::mem::take(&mut self.closed))? {
+            let line = self.ledger.counted(counted);
+            self.write(line);
+        }
+        self.queue.tick();
+        Ok(())
+    }
+
+    fn lose(&self, service: (Transport, SocketAddr)) {
+        if let Some(service) = self.services.get(&service) {
+            service.state.shard(0).unlogged.add(1);
+        }
+    }
+
+    fn write(&mut self, line: Option<Line>) {
+        let Some(Line { counted: Counted { connection, bytes, begun }, end, seen, taken_over }) = line else {
+            return;
+        };
+        let Some(service) = self.services.get(&(connection.transport, connection.service)) else { return };
+        let ended = self.workers.now();
+        let lasted = begun.and_then(|begun| SystemTime::now().duration_since(UNIX_EPOCH + begun).ok());
+        let lasted = lasted.unwrap_or_else(|| ended.since(seen.unwrap_or(ended)));
+        let server =
+            service.servers.iter().position(|server| server.address.inet() == Some(connection.server));
+        let [from_client, to_client] = bytes.unwrap_or_default();
+        let record = Record {
+            kind: Kind::Forwarded { taken_over, lasted },
+            id: number(&connection),
+            client: connection.client,
+            begun: ended,
+            ended,
+            spans: Spans::default(),
+            server: server.and_then(|position| position.try_into().ok()),
+            retries: 0,
+            to_client,
+            from_client,
+            end,
+            status: 0,
+            tls: "",
+        };
+        self.queue.push(service, &record, &Words::default());
+    }
+}
