@@ -266,3 +266,27 @@ fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the
         Ok(())
     })
 }
+
+#[test]
+fn the_standby_leaves_the_asking_to_the_active_node_until_that_one_has_doubts_or_is_gone() -> Result<()> {
+    enter::patient(|| {
+        let mut checked = Checked::start("", "standby_interval = \"1h\"\n")?;
+        let passed =
+            |checked: &Checked, node| checked.check(node, "backend2")?["passed"].as_u64().context("a count");
+        let five_more = |checked: &Checked, node| {
+            let before = passed(checked, node)?;
+            until(LIMIT, "five more checks", || Ok((passed(checked, node)? >= before + 5).then_some(())))
+        };
+        until(LIMIT, "lb2 to stop asking", || {
+            let before = passed(&checked, "lb2")?;
+            five_more(&checked, "lb1")?;
+            Ok((passed(&checked, "lb2")? == before).then_some(()))
+        })?;
+        for (status, state) in [(503, "down"), (200, "up")] {
+            checked.health[0].answer(status)?;
+            checked.becomes("lb2", "backend1", state, LIMIT)?;
+        }
+        checked.all.node_mut("lb1")?.kill()?;
+        five_more(&checked, "lb2")
+    })
+}

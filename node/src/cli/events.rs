@@ -33,7 +33,7 @@ const NODE_WIDTH: usize = 8;
                           cygnet events --since 02:00 --until 02:30            what happened at 02:13\n\n\
                         Times are UTC. Kinds are: command; active, standby, down, cost (virtual addresses); appeared, changed, \
                         resigned, timed-out, second-holder, second-holder-gone, priority-changed, flapping, nothing-heard \
-                        (other routers); server-up, server-down (health checks); and the names of what is wrong on the wire \
+                        (other routers); server-up, server-down, serving (health checks); and the names of what is wrong on the wire \
                         that `cygnet vip` shows.\n\n\
                         With -o json --follow, each event is one line of JSON.")]
 pub struct EventsArgs {

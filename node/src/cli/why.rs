@@ -8,7 +8,8 @@ use cygnet_ha::vip::shown;
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Screen, Shown, Table, or_dash};
+use super::output::{Cell, Screen, Shown, Table, moment, or_dash};
+use crate::control::periods::{Period, ServiceHistory};
 use crate::control::status::age;
 use crate::control::types::Why;
 use crate::control::why::{ReportedEvent, Story};
@@ -17,10 +18,10 @@ use crate::control::why::{ReportedEvent, Story};
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet why www\n\n\
                         Each node tells the others its newest events about the addresses, so that a node's part is \
-                        known when it is gone. Times are ages: no clock is compared with another.")]
+                        known when it is gone. Their times are ages: no clock is compared with another.")]
 pub struct WhyArgs {
-    /// The virtual address, by its name, or a machine that is drained; without it, all
-    #[arg(value_name = "VIP")]
+    /// The virtual address, by its name, a service with roles, or a machine that is drained; without it, all
+    #[arg(value_name = "NAME")]
     vip: Option<String>,
 }
 
@@ -35,16 +36,44 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
         }
         tell(story, &mut session.screen)?;
     }
-    if !answer.stories.is_empty() && !answer.machines.is_empty() {
+    for (at, history) in answer.services.iter().enumerate() {
+        if at > 0 || !answer.stories.is_empty() {
+            writeln!(session.screen.out)?;
+        }
+        tell_periods(history, &mut session.screen)?;
+    }
+    let has_told = !answer.stories.is_empty() || !answer.services.is_empty();
+    if has_told && !answer.machines.is_empty() {
         writeln!(session.screen.out)?;
     }
     for machine in &answer.machines {
         session.screen.line(&machine.describe())?;
     }
-    if answer.stories.is_empty() && answer.machines.is_empty() {
+    if !has_told && answer.machines.is_empty() {
         session.screen.line("no virtual address is configured")?;
     }
     Ok(Exit::Ok)
+}
+
+fn tell_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result<()> {
+    /// So many fit on a screen; `-o wide` shows all.
+    const SHOWN: usize = 16;
+    let ServiceHistory { service, periods } = history;
+    let Some(last) = periods.last() else { return Ok(()) };
+    screen.line(&format!("service {service}: {}", last.what))?;
+    let columns: [Shown<'_, Period>; 5] = [
+        ("SINCE", &|period| Cell::from(moment(period.unix_ms))),
+        (">FOR", &|period| Cell::from(or_dash(period.lasted_ms.map(age)))),
+        ("+NODE", &|period| Cell::from(&period.node)),
+        ("WHAT", &|period| Cell::from(&period.what)),
+        ("WHY", &|period| Cell::from(&period.why)),
+    ];
+    let older = if screen.is_wide() { 0 } else { periods.len().saturating_sub(SHOWN) };
+    screen.table(&Table::of(&periods[older..], &columns))?;
+    if older > 0 {
+        screen.line(&format!("{older} earlier ones: -o wide"))?;
+    }
+    Ok(())
 }
 
 fn tell(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {

@@ -73,6 +73,10 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// The same while a server goes up or down: after a check that contradicts what is believed.
     fast_interval = every, default: Some("as `interval`"), common: true;
 
+    /// The same on a node without a virtual address, while the active node finds the same as it does; never less than
+    /// `interval`.
+    standby_interval = every, default: Some("3 times `interval`"), common: true;
+
     /// A check that takes longer has failed; no more than `interval`, and that is the default where it is shorter.
     timeout = |v| duration(v, Duration::from_millis(10)..=CHECK_INTERVAL_MAX), told: Told::Given, common: true;
 

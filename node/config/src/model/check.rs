@@ -32,6 +32,8 @@ pub struct Check {
     pub interval: Duration,
     /// The same while a server goes up or down; `None`: as `interval`.
     pub fast_interval: Option<Duration>,
+    /// The same on a standby that agrees with the active node; `None`: [`Check::interval_on_standby`] has the default.
+    pub standby_interval: Option<Duration>,
     /// A check that has not ended by then has failed.
     pub timeout: Duration,
     /// Checks in a row that must pass before a server that is down is up, at least 1.
@@ -56,6 +58,7 @@ impl Check {
             kind,
             interval: DEFAULT_CHECK_INTERVAL,
             fast_interval: None,
+            standby_interval: None,
             timeout: DEFAULT_CHECK_TIMEOUT,
             rise: DEFAULT_RISE,
             fall: DEFAULT_FALL,
@@ -64,6 +67,12 @@ impl Check {
             password: None,
             tls: None,
         }
+    }
+
+    /// How often a standby confirms what the active node finds.
+    #[must_use]
+    pub fn interval_on_standby(&self) -> Duration {
+        self.standby_interval.map_or(self.interval * 3, |given| given.max(self.interval))
     }
 
     /// [`Check::closes`] when the file does not say. Datagrams that never cease would go to a server that is down for ever: nobody

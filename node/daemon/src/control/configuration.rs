@@ -203,7 +203,7 @@ pub fn not_too_much(excessive: &[String]) -> Answer<()> {
 /// reached are returned by name and do not block the change: the log decides whether there is a quorum.
 async fn ask_all<A: NodeApi>(api: &A, text: &str) -> Answer<Vec<String>> {
     let checks = api.preflight(text).await?;
-    let objections: Vec<String> = checks.iter().filter_map(objection).collect();
+    let objections = objections(&checks);
     if objections.is_empty() {
         return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
     }
@@ -211,8 +211,20 @@ async fn ask_all<A: NodeApi>(api: &A, text: &str) -> Answer<Vec<String>> {
     Err(ApiError::new(ErrorCode::Refused, objections.join("; "), remedy))
 }
 
-fn objection(check: &PeerCheck) -> Option<String> {
-    check.objection.as_ref().map(|objection| format!("{} cannot run it: {objection}", check.node))
+/// One line for each node that objects. A reason that several nodes have is given once.
+#[must_use]
+pub fn objections(checks: &[PeerCheck]) -> Vec<String> {
+    let line = |check: &PeerCheck| {
+        let reasons: Vec<&str> = check.objection.as_ref()?.lines().collect();
+        let first = checks.iter().find(|other| other.objection == check.objection)?;
+        let why = if first.node == check.node {
+            reasons.join("; ")
+        } else {
+            format!("the same as on {}", first.node)
+        };
+        Some(format!("{} cannot run it: {why}", check.node))
+    };
+    checks.iter().filter_map(line).collect()
 }
 
 /// The configuration version of each node with traffic, as far as it is known.
@@ -295,4 +307,17 @@ async fn confirm<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfirmCon
         Ok(ConfigConfirmed { version: api.confirm_config(version, &author).await? })
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_reasons_stand_in_one_line_and_only_once() {
+        let check =
+            |node: &str| PeerCheck { node: node.into(), reached: true, objection: Some("a\nb".into()) };
+        let expected = ["lb1 cannot run it: a; b", "lb2 cannot run it: the same as on lb1"];
+        assert_eq!(objections(&["lb1", "lb2"].map(check)), expected);
+    }
 }

@@ -9,6 +9,8 @@ use super::status::age;
 /// Maximum number of servers in a node's report. With names of 63 bytes they take some 8 KiB, half of the
 /// maximum length of a report. The other nodes know nothing about servers beyond that.
 pub const SERVERS_REPORTED: usize = 64;
+/// Maximum number of servers in it that are about to go up or down.
+pub const WAVERING_REPORTED: usize = 8;
 
 /// The health check results that a node reports to the others. Every checked server that is not listed is up
 /// from there.
@@ -22,6 +24,10 @@ pub struct HealthReport {
     /// There are more than [`SERVERS_REPORTED`], so nothing is known about servers that are not listed.
     #[serde(default)]
     pub cut: bool,
+    /// Servers whose last check contradicts their state: service and name. `None`: there are more than [`WAVERING_REPORTED`], or the node
+    /// is of a version that does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wavering: Option<Vec<(String, String)>>,
 }
 
 impl HealthReport {

@@ -18,6 +18,7 @@ pub mod load;
 pub mod machines;
 mod metrics;
 mod page;
+pub mod periods;
 mod remote;
 pub mod roles;
 mod router;
@@ -32,7 +33,7 @@ pub(crate) mod tests;
 
 pub use api::NodeApi;
 
-pub use configuration::{nodes, not_too_much};
+pub use configuration::{nodes, not_too_much, objections};
 pub use metrics::serve_metrics;
 pub use remote::{REMOTE_CONNECTIONS_MAX, serve_remote};
 pub use router::known_server;

@@ -11,12 +11,14 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use cygnet_config::{TEXT_BYTES_MAX, shortened};
+use cygnet_ha::events::Event;
 use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::api::NodeApi;
 use super::audit::{NotDone, command};
 use super::machines::{MachineFacts, SetMachine};
+use super::periods;
 use super::status::Status;
 use super::types::{
     Admin, ApiError, CLIENTS_PAGE_MAX, Clients, ClientsQuery, DRAIN_LISTED_MAX, DrainQuery, Drains, Drill,
@@ -360,13 +362,31 @@ async fn why<A: NodeApi>(State(api): State<Arc<A>>, which: Params<WhichVip>) -> 
         let stories = why::stories(&facts, which.as_deref());
         let is_meant = |machine: &MachineFacts| which.as_ref().is_none_or(|name| machine.has_name(name));
         let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();
-        if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty()) {
+        let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
+        let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
+        let services = periods::histories(all_events(&*api).await?, is_meant);
+        if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty())
+        {
+            if exists(name) {
+                let error = format!("no change of roles is remembered for service {name}");
+                let remedy =
+                    format!("see `cygnet server list --service {name}` and `cygnet events --cluster`");
+                return Err(ApiError::new(ErrorCode::NotFound, error, remedy));
+            }
             let names: Vec<&str> = facts.vips.iter().map(|vip| vip.name.as_str()).collect();
             let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
             let error = format!("no virtual address {}", shortened(name));
             return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
         }
-        Ok(Why { node: facts.node, stories, machines })
+        Ok(Why { node: facts.node, stories, services, machines })
     };
     answer(work).await
+}
+
+/// The events that all nodes remember, and those of this node, which wait while there is no quorum. Each has the name of its node.
+async fn all_events<A: NodeApi>(api: &A) -> Answer<Vec<(String, Event)>> {
+    let all = || EventsQuery { after: 0, limit: Some(usize::MAX) };
+    let (shared, own) = (api.cluster_events(all()).await?, api.events(all()).await?);
+    let shared = shared.events.into_iter().map(|shared| (shared.node, shared.event));
+    Ok(shared.chain(own.events.into_iter().map(|event| (own.node.clone(), event))).collect())
 }

@@ -3,15 +3,16 @@
 //! belong to virtual addresses are checked beside the servers ([`local`]).
 
 pub(super) mod local;
+mod primary;
+mod standby;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use cygnet_config::model::{Check, CheckKind, Endpoint, HttpCheck, Server, Vip, WhenNone};
-use cygnet_ha::consensus::MemberStatus;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::{Keys, Target, probe};
@@ -24,7 +25,7 @@ use tokio::time::{MissedTickBehavior, sleep_until};
 use super::facts::millis;
 use super::node::Node;
 use super::passwords::Passwords;
-use crate::control::health::{CheckState, CheckView, HealthReport};
+use crate::control::health::{CheckState, CheckView, HealthReport, WAVERING_REPORTED};
 
 /// The results of the checks. Locked for moments, never by a worker.
 pub(crate) struct Health {
@@ -81,13 +82,17 @@ impl Health {
 
     /// The report for the other nodes; `None` if nothing is checked.
     pub(crate) fn report(&self) -> Option<HealthReport> {
-        let not_up = {
+        let (not_up, wavering) = {
             let checks = self.checks();
-            (!checks.is_empty()).then(|| checks.not_up())?
+            let wavering =
+                checks.wavering().map(|(service, server)| (service.to_string(), server.to_string()));
+            let wavering: Vec<_> = wavering.take(WAVERING_REPORTED + 1).collect();
+            ((!checks.is_empty()).then(|| checks.not_up())?, wavering)
         };
+        let wavering = (wavering.len() <= WAVERING_REPORTED).then_some(wavering);
         let named =
             not_up.iter().map(|(service, server, state)| (&**service, &**server, *state == State::Down));
-        Some(HealthReport::of(named))
+        Some(HealthReport { wavering, ..HealthReport::of(named) })
     }
 
     /// The results for a server; `None` if it is not checked.
@@ -133,10 +138,8 @@ struct Checked {
 
 type Key = (Arc<str>, Arc<str>);
 
-/// How often this node looks whether it still hears the others, and after which time without a word it does not. They speak ten times a
-/// second.
+/// How often this node looks whether it still hears the others, and what they say.
 const LISTEN_EVERY: Duration = Duration::from_millis(500);
-const SILENT_MS: u64 = 1000;
 
 /// The state of the task.
 struct Driver {
@@ -147,6 +150,9 @@ struct Driver {
     event_limit: EventLimit,
     passwords: Arc<Passwords>,
     contexts: local::Contexts,
+    /// The services whose clients come to a virtual address.
+    behind_vips: HashSet<String>,
+    primaries: primary::Primaries,
 }
 
 /// Runs checks forever.
@@ -160,6 +166,8 @@ pub(super) async fn watch(node: Arc<Node>) {
         event_limit: EventLimit::default(),
         passwords: Arc::default(),
         contexts: local::Contexts::default(),
+        behind_vips: HashSet::new(),
+        primaries: primary::Primaries::default(),
     };
     let mut listen = tokio::time::interval(LISTEN_EVERY);
     listen.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -175,11 +183,16 @@ pub(super) async fn watch(node: Arc<Node>) {
                     return std::future::pending().await;
                 }
                 if let Some(traffic) = &node.traffic {
-                    let vips = Arc::clone(&running.borrow().cluster);
-                    driver.configure(&traffic.workers.plan(), &vips.vips);
+                    let cluster = Arc::clone(&running.borrow().cluster);
+                    driver.behind_vips = standby::behind_vips(&cluster);
+                    driver.configure(&traffic.workers.plan(), &cluster.vips);
                 }
             }
-            _ = listen.tick() => driver.listen(),
+            _ = listen.tick() => {
+                driver.listen();
+                driver.follow();
+                driver.record_primaries();
+            }
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.take(ended),
             () = sleep_until(wake.unwrap_or_else(tokio::time::Instant::now)), if wake.is_some() => driver.report_suppressed(),
         }
@@ -187,16 +200,6 @@ pub(super) async fn watch(node: Arc<Node>) {
 }
 
 impl Driver {
-    /// A node that hears no other one may be cut off from its servers too, and then has to know it soon.
-    fn listen(&self) {
-        let status = self.node.log.status();
-        let mut others = status.members.iter().filter(|member| member.id != status.id).peekable();
-        let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
-        let alone = others.peek().is_some() && others.all(is_silent);
-        let health = &self.node.health;
-        health.checks().set_alone(health.now(), alone);
-    }
-
     fn next(&self) -> Option<Time> {
         let due = self.node.health.checks().next();
         [due, self.event_limit.ends()].into_iter().flatten().min()
@@ -314,13 +317,13 @@ impl Driver {
             server.set_down(false);
         }
         if let Some(flip) = flip {
-            self.flipped(&ticket, &flip);
+            self.flipped(&key, &flip);
         }
     }
 
-    fn flipped(&mut self, ticket: &Ticket, flip: &Flip) {
-        let Ticket { service, server, .. } = ticket;
-        let Some(checked) = self.servers.get(&(Arc::clone(service), Arc::clone(server))) else { return };
+    fn flipped(&mut self, key: &Key, flip: &Flip) {
+        let (service, server) = key;
+        let Some(checked) = self.servers.get(key) else { return };
         if let Some(state) = checked.state.upgrade() {
             state.set_down(!flip.up);
             if flip.up {

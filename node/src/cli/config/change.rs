@@ -120,13 +120,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
 
 fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {
     let checked: ConfigChecked = session.client.post("/v1/config/check", text)?;
-    let objections: Vec<String> = checked
-        .peers
-        .iter()
-        .filter_map(|peer| {
-            peer.objection.as_ref().map(|objection| format!("{} cannot run it: {objection}", peer.node))
-        })
-        .collect();
+    let objections = crate::control::objections(&checked.peers);
     if !objections.is_empty() {
         return Err(ApiError::new(ErrorCode::Refused, objections.join("; "), "").into());
     }

@@ -1,5 +1,7 @@
 //! Schedules the health checks, and keeps the verdict on each server. Without sockets and clock.
 
+mod standby;
+
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use cygnet_config::model::{Check, Endpoint};
 use cygnet_ha::time::Time;
 
 use super::verdict::{Flip, Outcome, State, Verdict};
+pub use standby::Heard;
 
 /// The most checks in progress. Each has a socket, and lasts as long as its timeout if the server does not
 /// answer: at 1 s this is 256 silent servers a second. Further checks wait, the longest overdue first.
@@ -78,9 +81,10 @@ struct Target {
     /// Identifies this target: results of an earlier one with the same name do not count.
     serial: u64,
     verdict: Verdict,
+    heard: Heard,
     /// When the next check is due; `None`: one is in progress.
     due: Option<Time>,
-    /// When the check in progress began.
+    /// When the latest check began.
     began: Time,
     passed: u64,
     failed: u64,
@@ -99,6 +103,8 @@ pub struct Checks {
     random: u64,
     /// This node hears no other one.
     alone: bool,
+    /// When all servers that rested were last given their usual interval back.
+    rest_ended: Option<Time>,
     /// Servers that start as down, because the process before this one had found them down.
     down: BTreeSet<(String, String)>,
 }
@@ -108,7 +114,7 @@ impl Checks {
     #[must_use]
     pub fn new(seed: u64) -> Self {
         let (targets, due, down) = (HashMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { targets, due, in_flight: 0, serial: 0, random: seed, alone: false, down }
+        Self { targets, due, in_flight: 0, serial: 0, random: seed, alone: false, rest_ended: None, down }
     }
 
     /// Lets these servers (service and name) be down until their checks say otherwise.
@@ -163,6 +169,7 @@ impl Checks {
             check,
             serial: self.serial,
             verdict,
+            heard: Heard::Nothing,
             due: Some(due),
             began: now,
             passed: 0,
@@ -186,6 +193,10 @@ impl Checks {
     /// Applies a shorter interval at once, not when the longer one is over.
     fn hasten(&mut self, key: &Key, old: &mut Target, now: Time, interval: Duration) {
         let soonest = now + self.part_of(interval);
+        self.ask_by(key, old, soonest);
+    }
+
+    fn ask_by(&mut self, key: &Key, old: &mut Target, soonest: Time) {
         if let Some(due) = old.due.filter(|due| *due > soonest) {
             self.due.remove(&(due, key.clone()));
             self.due.insert((soonest, key.clone()));
@@ -228,12 +239,15 @@ impl Checks {
             Outcome::NotAsked(_) => target.not_asked += 1,
         }
         let rules = (target.check.rise, target.check.fall);
+        let was_resting = target.rests();
+        let is_first_failure = target.verdict.state() == State::Up && matches!(outcome, Outcome::Failed(_));
         let flip = target.verdict.take(now, rules, outcome);
         target.flips += u64::from(flip.as_ref().is_some_and(|flip| !flip.first));
         let usual = target.check.interval;
         let interval = match target.verdict.is_uncertain() {
             true if self.alone => target.check.fast_interval.unwrap_or(usual).min(ALONE_INTERVAL),
             true => target.check.fast_interval.unwrap_or(usual),
+            false if target.rests() => target.check.interval_on_standby(),
             false => usual,
         };
         // A check that took longer than the interval is followed by the next at once: there are never two of
@@ -241,6 +255,9 @@ impl Checks {
         let due = (target.began + (interval - fraction(interval, shorter) / JITTER_PART as u32)).max(now);
         target.due = Some(due);
         self.due.insert((due, key));
+        if was_resting && is_first_failure {
+            self.end_all_rest(now);
+        }
         flip
     }
 

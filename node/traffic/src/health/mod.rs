@@ -16,7 +16,7 @@ pub mod probe;
 mod protocol;
 mod verdict;
 
-pub use checks::{Checks, Figures, PROBES_AT_ONCE, Ticket, Wanted};
+pub use checks::{Checks, Figures, Heard, PROBES_AT_ONCE, Ticket, Wanted};
 pub use event_limit::{EVENTS_AT_ONCE, EventLimit, WINDOW};
 pub use password::{PASSWORD_BYTES_MAX, Password};
 pub use verdict::{Flip, Outcome, State, Verdict};

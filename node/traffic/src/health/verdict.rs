@@ -127,14 +127,22 @@ impl Verdict {
                 }
             }
         }
-        let first = self.state == State::Unknown;
         let up = match self.state {
             State::Unknown => self.passed > 0,
             State::Up if self.failed >= fall => false,
             State::Down if self.passed >= rise => true,
             State::Up | State::Down => return None,
         };
-        let lasted = now.since(self.since);
+        Some(self.flip(now, (rise, fall), up))
+    }
+
+    /// Another node has found the server down. A single check that has failed here confirms that.
+    pub fn confirm_down(&mut self, now: Time) -> Option<Flip> {
+        (self.state == State::Up && self.failed > 0).then(|| self.flip(now, (0, self.failed), false))
+    }
+
+    fn flip(&mut self, now: Time, (rise, fall): (u32, u32), up: bool) -> Flip {
+        let (first, lasted) = (self.state == State::Unknown, now.since(self.since));
         self.state = if up { State::Up } else { State::Down };
         self.since = now;
         let row = if up { (self.passed, rise) } else { (self.failed, fall) };
@@ -142,7 +150,7 @@ impl Verdict {
             self.reason = None;
         }
         let reason = self.reason.as_deref().unwrap_or_default().to_owned();
-        Some(Flip { up, first, reason, row, lasted })
+        Flip { up, first, reason, row, lasted }
     }
 }
 

@@ -225,3 +225,56 @@ fn a_node_that_is_cut_off_knows_it_within_four_seconds_after_the_others_fell_sil
         assert!(now.since(silent) <= 4 * SECOND, "{:?}", now.since(silent));
     }
 }
+
+/// A standby that has just found these servers up, as the active node has. The interval is 10 s.
+fn standby(servers: usize) -> (Checks, Time) {
+    let (mut checks, now) = (Checks::new(7), Time::ZERO + SECOND);
+    checks.configure(Time::ZERO, (0..servers).map(|n| wanted(n, 80, &check(10 * SECOND))));
+    checks.follow(Time::ZERO, |_| Heard::Up);
+    for ticket in checks.start(now) {
+        checks.result(now, &ticket, PASSED);
+    }
+    (checks, now)
+}
+
+fn seconds_to_next(checks: &Checks, now: Time) -> u64 {
+    checks.next().expect("something is due").since(now).as_secs()
+}
+
+#[test]
+fn a_standby_asks_a_third_as_often_until_the_active_node_is_silent() {
+    let (mut checks, now) = standby(1);
+    assert!((27..=30).contains(&seconds_to_next(&checks, now)));
+    checks.follow(now + SECOND, |_| Heard::Nothing);
+    assert_eq!(seconds_to_next(&checks, now), 10);
+}
+
+#[test]
+fn a_server_that_is_dead_for_both_is_down_on_the_standby_as_soon_as_on_the_active_node() {
+    let (mut checks, now) = standby(1);
+    assert_eq!(checks.follow(now, |_| Heard::Wavering), []);
+    let tickets = checks.start(now);
+    assert_eq!(checks.result(now, &tickets[0], failed()), None);
+    assert_eq!(checks.wavering().count(), 1);
+    assert_eq!(checks.follow(now, |_| Heard::Down).len(), 1);
+    assert_eq!(checks.state("web", "s0"), Some(State::Down));
+}
+
+#[test]
+fn a_server_that_only_the_active_node_has_lost_stays_up_and_is_asked_at_the_full_rate() {
+    let (mut checks, now) = standby(1);
+    assert_eq!(checks.follow(now, |_| Heard::Down), []);
+    let tickets = checks.start(now);
+    checks.result(now, &tickets[0], PASSED);
+    assert_eq!(checks.follow(now, |_| Heard::Down), []);
+    assert_eq!(checks.state("web", "s0"), Some(State::Up));
+    assert!((9..=10).contains(&seconds_to_next(&checks, now)));
+}
+
+#[test]
+fn a_standby_that_loses_one_server_asks_the_others_soon() {
+    let (mut checks, mut now) = standby(20);
+    let first = turn(&mut checks, &mut now);
+    checks.result(now, &first[0], failed());
+    assert_eq!(checks.start(now + FIRST_WITHIN).len(), 19);
+}
