@@ -47,6 +47,10 @@ fn lb1_is_asked_and_changed_from_another_machine_by_a_certificate_and_by_nothing
         })?;
         let status: Value = serde_json::from_slice(&status)?;
         ensure!(status["node"] == "lb1", "{status}");
+        wait::until(LIMIT, "the connections of both nodes", || {
+            let open: Value = serde_json::from_slice(&ask(&["connections", "list", "-o", "json"])?.stdout)?;
+            Ok((open["nodes"] == serde_json::json!(BALANCERS)).then_some(()))
+        })?;
         let drained = ask(&["server", "drain", "web", "backend1", "--yes"])?;
         ensure!(drained.status.success(), "{}", String::from_utf8_lossy(&drained.stderr));
         let events = all.node("lb1")?.json(&["events", "--kind", "command"])?.to_string();
@@ -56,6 +60,11 @@ fn lb1_is_asked_and_changed_from_another_machine_by_a_certificate_and_by_nothing
         let curl = |more: &[&str]| elsewhere(Path::new("curl"), &[&["-sk", &url], more].concat());
         let known = curl(&["--cert", &file])?;
         ensure!(known.stdout.starts_with(b"{\"schema\":1"), "any HTTP client will do: {known:?}");
+        let imported = Path::new(enter::FILES).join("anna.p12").display().to_string();
+        let made = all.node("lb1")?.json(&["access", "create", "anna", "--browser", "--file", &imported])?;
+        let imported = format!("{imported}:{}", made["password"].as_str().unwrap_or_default());
+        let page = curl(&["--cert-type", "P12", "--cert", &imported, "--request-target", "/"])?;
+        ensure!(String::from_utf8_lossy(&page.stdout).contains("page.js"), "{page:?}");
         let stranger = curl(&[])?;
         ensure!(!stranger.status.success() && stranger.stdout.is_empty(), "{stranger:?}");
         Ok(())

@@ -4,6 +4,12 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use cygnet_ha::consensus::authority::new_key;
+use openssl::base64::encode_block;
+use openssl::error::ErrorStack;
+use openssl::pkcs12::Pkcs12;
+use openssl::pkey::{PKey, Private};
+use openssl::rand::rand_bytes;
+use openssl::x509::X509;
 use serde::Serialize;
 
 use super::Session;
@@ -29,9 +35,12 @@ enum Verb {
         /// How long the file is good
         #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=i64::from(ACCESS_DAYS_MAX)))]
         days: u32,
-        /// The file; by default NAME.pem. One that is there is not replaced
+        /// The file; by default NAME.pem, or NAME.p12 for a browser. One that is there is not replaced
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
+        /// Make the file for a browser, which then may open the node's page (PKCS #12, with a password)
+        #[arg(long)]
+        browser: bool,
     },
 }
 
@@ -41,26 +50,69 @@ struct Made<'m> {
     file: String,
     listen: Option<std::net::SocketAddr>,
     role: Option<&'m str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    password: Option<&'m str>,
+}
+
+/// The file that browsers import, and its password: some refuse a file without one. The authority is left out, because a browser that
+/// trusted it would believe the nodes about any site.
+fn for_browser(
+    name: &str,
+    given: &AccessGiven,
+    key: &PKey<Private>,
+) -> Result<(Vec<u8>, Option<String>), ErrorStack> {
+    let mut random = [0; 12];
+    rand_bytes(&mut random)?;
+    let (password, certificate) = (encode_block(&random), X509::from_pem(given.certificate.as_bytes())?);
+    let file =
+        Pkcs12::builder().name(&format!("Cygnet: {name}")).pkey(key).cert(&certificate).build2(&password)?;
+    Ok((file.to_der()?, Some(password)))
 }
 
 pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
-    let Verb::Create { name, days, file } = &args.verb;
-    let file = file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.pem")));
-    let internal = |error: openssl::error::ErrorStack| ApiError::new(ErrorCode::Error, error.to_string(), "");
+    let Verb::Create { name, days, file, browser } = &args.verb;
+    let ending = if *browser { "p12" } else { "pem" };
+    let file = file.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.{ending}")));
+    let internal = |error: ErrorStack| ApiError::new(ErrorCode::Error, error.to_string(), "");
     // The private key is created here, and no node ever sees it.
     let key = new_key().map_err(internal)?;
     let public_key = String::from_utf8_lossy(&key.public_key_to_pem().map_err(internal)?).into_owned();
     let new = NewAccess { name: name.clone(), public_key, days: *days, author: session.author.to_owned() };
     let given: AccessGiven = session.client.post("/v1/access", &new)?;
-    let key = key.private_key_to_pem_pkcs8().map_err(internal)?;
-    let text = [given.certificate.as_bytes(), &key, given.authority.as_bytes()].concat();
-    write_private(&file, &text)?;
+    let (bytes, password) = if *browser {
+        for_browser(name, &given, &key).map_err(internal)?
+    } else {
+        let key = key.private_key_to_pem_pkcs8().map_err(internal)?;
+        ([given.certificate.as_bytes(), &key, given.authority.as_bytes()].concat(), None)
+    };
+    write_private(&file, &bytes)?;
+    let password = password.as_deref();
     let (shown, role) = (file.display().to_string(), given.role.as_deref());
-    if session.screen.has_written(&Made { name, file: shown.clone(), listen: given.listen, role })? {
+    if session.screen.has_written(&Made {
+        name,
+        file: shown.clone(),
+        listen: given.listen,
+        role,
+        password,
+    })? {
         return Ok(Exit::Ok);
     }
     session.screen.line(&format!("{shown} is good for {days} days; whoever has it is {name}"))?;
+    if let Some(password) = password {
+        session
+            .screen
+            .line(&format!("import it into the browser's own certificates; password: {password}"))?;
+    }
     match (given.listen, role) {
+        (Some(listen), Some(_)) if *browser => {
+            session.screen.line(&format!("then open https://{listen}/"))?;
+            if let Some(fingerprint) = &given.fingerprint {
+                session
+                    .screen
+                    .line("the browser warns of the node's certificate; go on if its SHA-256 is")?;
+                session.screen.line(fingerprint)?;
+            }
+        }
         (Some(listen), Some(role)) => {
             session.screen.line(&format!("as {role}: cygnet --node {listen} --identity {shown} status"))?;
         }

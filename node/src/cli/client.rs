@@ -98,11 +98,6 @@ impl Client {
         Ok(Self { node, runtime })
     }
 
-    /// Whether it is the node of this machine.
-    pub(super) fn is_local(&self) -> bool {
-        matches!(self.node, Target::Local(_))
-    }
-
     /// Runs other network tasks on the same runtime.
     pub(super) fn block_on<T>(&self, work: impl Future<Output = T>) -> T {
         self.runtime.block_on(work)

@@ -31,7 +31,7 @@ pub struct ConnectionsArgs {
 enum Verb {
     /// Who is connected, through which node and to which server, and how much that carries
     #[command(
-        after_help = "It shows the connections through all nodes; with --node, only those through that one.\n\nExamples:\n  cygnet connections list --by client                 # who causes the load\n  \
+        after_help = "It shows the connections through all nodes.\n\nExamples:\n  cygnet connections list --by client                 # who causes the load\n  \
                             cygnet connections list --service web --sort idle"
     )]
     List {
@@ -132,9 +132,6 @@ pub(super) fn ask(
         ("over_ms", Some(over.as_millis().to_string())),
     ];
     let own = with_query("/v1/connections", &query);
-    if !session.client.is_local() {
-        return Ok(session.client.get(&own)?);
-    }
     match session.client.get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
         // The node still runs an older version than this command.
         Err(error) if error.code == ErrorCode::Usage && error.error.contains("`cluster`") => {

@@ -145,6 +145,8 @@ fn context(credentials: &Credentials) -> Result<SslContext, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
     store.add_cert(credentials.authority.clone())?;
     builder.set_cert_store(store.build());
+    // A browser then offers its user only the certificates that will do.
+    builder.add_client_ca(&credentials.authority)?;
     // The authority also signs node certificates, which are not valid here.
     builder.set_verify_callback(
         SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{ApiRoles, Whom};
-use cygnet_ha::consensus::authority::Authority;
+use cygnet_ha::consensus::authority::{Authority, fingerprint};
 use cygnet_ha::events::Severity;
 use cygnet_netlink::occupant;
 use openssl::error::ErrorStack;
@@ -101,7 +101,9 @@ pub(super) fn give(node: &Node, new: &NewAccess) -> Result<AccessGiven, ApiError
     })?;
     let remote = node.config.remote.as_ref();
     let role = remote.and_then(|remote| role(&remote.roles, &new.name)).map(str::to_owned);
-    Ok(AccessGiven { certificate, authority, listen: remote.map(|remote| remote.listen), role })
+    let in_hex = |hash: [u8; 32]| hash.map(|byte| format!("{byte:02x}")).concat();
+    let fingerprint = fingerprint(&credentials.certificate).ok().map(in_hex);
+    Ok(AccessGiven { certificate, authority, listen: remote.map(|remote| remote.listen), role, fingerprint })
 }
 
 fn sign(signer: &Authority, cluster: &str, new: &NewAccess) -> Result<(String, String), ErrorStack> {

@@ -444,7 +444,13 @@ impl NodeApi for FakeNode {
         let text = |certificate: &X509| String::from_utf8(certificate.to_pem().unwrap()).unwrap();
         let role = Some("operator".to_owned()).filter(|_| new.name == "anna");
         let (certificate, authority) = (text(&certificate), text(&world.authority.certificate));
-        Ok(AccessGiven { certificate, authority, listen: "10.0.0.1:7301".parse().ok(), role })
+        Ok(AccessGiven {
+            certificate,
+            authority,
+            listen: "10.0.0.1:7301".parse().ok(),
+            role,
+            fingerprint: None,
+        })
     }
 
     async fn recovery(&self) -> Result<RecoveryOutlook, ApiError> {

@@ -32,4 +32,7 @@ pub struct AccessGiven {
     pub listen: Option<SocketAddr>,
     /// The role of `name` there: `operator`, `reader` or none.
     pub role: Option<String>,
+    /// SHA-256 of this node's own certificate, in hexadecimal, as a browser shows it.
+    #[serde(default)]
+    pub fingerprint: Option<String>,
 }
