@@ -19,6 +19,8 @@ const REASONS_SHOWN: usize = 8;
 /// `-o wide` shows all.
 const SERVICES_MAX: usize = 12;
 const SERVICES_SHOWN: usize = 6;
+/// Fewer are shown, but at least one, if the verdict would otherwise scroll off a screen of 24 lines with its prompt.
+const LINES_MAX: usize = 23;
 
 /// `cygnet status`.
 #[derive(Debug, Args)]
@@ -34,7 +36,11 @@ pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
     if session.screen.is_json() {
         session.screen.json(&status)?;
     } else {
-        print(&status, session)?;
+        let Screen { format, colour, folds, .. } = session.screen;
+        let (mut text, err) = (Vec::new(), &mut std::io::sink());
+        print(&status, SERVICES_SHOWN, &mut Screen { format, colour, folds, out: &mut text, err })?;
+        let too_many = String::from_utf8_lossy(&text).lines().count().saturating_sub(LINES_MAX);
+        print(&status, SERVICES_SHOWN.saturating_sub(too_many).max(1), &mut session.screen)?;
     }
     Ok(if args.check && status.verdict != Verdict::Ok { Exit::Degraded } else { Exit::Ok })
 }
@@ -66,8 +72,7 @@ pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) ->
     Ok(())
 }
 
-fn print(status: &Status, session: &mut Session<'_>) -> std::io::Result<()> {
-    let screen = &mut session.screen;
+fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std::io::Result<()> {
     let shown = if screen.is_wide() { status.reasons.len() } else { REASONS_SHOWN };
     verdict(status, shown, screen)?;
     screen.line("")?;
@@ -79,7 +84,7 @@ fn print(status: &Status, session: &mut Session<'_>) -> std::io::Result<()> {
     if !status.facts.services.is_empty() {
         screen.line("")?;
         let most = if screen.is_wide() { usize::MAX } else { SERVICES_MAX };
-        let (table, left_out) = services(status, screen.is_wide(), (most, SERVICES_SHOWN));
+        let (table, left_out) = services(status, screen.is_wide(), (most, services_shown));
         screen.table(&table)?;
         if left_out > 0 {
             screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;

@@ -21,7 +21,9 @@ const SIZE: (usize, usize) = (80, 24);
 /// How many reasons for the verdict, and events, are shown.
 const REASONS: usize = 2;
 const EVENTS: usize = 4;
-/// The part of the screen that services may take at least: one line in so many.
+/// So many events are shown even where services have to make room for them.
+const EVENTS_MIN: usize = 2;
+/// The part of the screen that services may take otherwise: one line in so many.
 const SERVICES_PART: usize = 3;
 /// So many rows are shown before any event is.
 const ROWS_MIN: usize = 5;
@@ -128,10 +130,14 @@ fn picture(
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
     status::verdict(status, REASONS, &mut screen)?;
     screen.line("")?;
+    // The rows below are those of all nodes.
+    screen.line(&format!("services as {} counts them:", status.facts.node))?;
     let heading = screen_lines(&text).len();
     // Services may also take the lines that nothing else needs.
     let others = heading + FRAME + answer.rows.len().max(ROWS_MIN) + answer.silent.len() + events.len();
-    let most = (height / SERVICES_PART).max(height.saturating_sub(others)).saturating_sub(2).max(1);
+    let needed = heading + FRAME + ROWS_MIN + answer.silent.len() + events.len().min(EVENTS_MIN);
+    let share = (height / SERVICES_PART).min(height.saturating_sub(needed));
+    let most = share.max(height.saturating_sub(others)).saturating_sub(2).max(1);
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
     let (services, left_out) = status::services(status, false, (most, most));
     screen.table(&services)?;
@@ -141,7 +147,8 @@ fn picture(
     let above = screen_lines(&text);
     let room = height.saturating_sub(above.len() + FRAME + answer.silent.len());
     // Who causes the load comes before what has happened.
-    let events = &events[events.len() - events.len().min(room.saturating_sub(ROWS_MIN))..];
+    let events =
+        &events[events.len() - events.len().min(room.saturating_sub(answer.rows.len().clamp(1, ROWS_MIN)))..];
     let left = room.saturating_sub(events.len()).max(1);
     let mut rows = Vec::new();
     let mut screen = Screen { format, colour, folds: true, out: &mut rows, err: &mut errors };

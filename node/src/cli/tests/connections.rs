@@ -109,7 +109,23 @@ fn top_fits_on_a_small_screen_with_many_services_and_their_problems() {
     }
     let out = run(&served, &["top", "--every", "500ms"]).out;
     assert!(out.lines().count() <= 24, "{out}");
-    for word in ["web-8", "and 44 more", "CLIENT", "192.0.2."] {
+    let latest = served.node.world().events.last().expect("an event").what.clone();
+    assert!(out.contains(&latest), "{out}");
+    for word in ["web-8", "more: cygnet status", "CLIENT", "192.0.2."] {
         assert!(out.contains(word), "{word}: {out}");
     }
+}
+
+#[test]
+fn status_shows_fewer_services_to_keep_its_verdict_on_the_screen() {
+    let served = Served::start();
+    {
+        let facts = &mut served.node.world().facts;
+        let failing = |n: u32| (n < 7).then(|| format!("reason {n}"));
+        let service =
+            |n| ServiceFacts { name: format!("web-{n}"), unable: failing(n), ..facts.services[0].clone() };
+        facts.services = (0..50).map(service).collect();
+    }
+    let out = run(&served, &["status"]).out;
+    assert!(out.lines().count() == 23 && !out.contains("and 44 more"), "{out}");
 }
