@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check check sim bench bench-quick matrix bars crashes integrity busy-code manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim bench bench-quick matrix bars crashes integrity busy-code manual man vagrant-check install deb deb-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -48,6 +48,10 @@ page-check: ## the page in a browser: what breaks shows within 2 s (Chromium; PI
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet
 	CYGNET_PICTURES=$(if $(PICTURES),$(abspath $(PICTURES))) cargo nextest run --locked -p cygnet-cluster-tests --test lab -E 'test(/^page::/)'
+
+examples-check: ## all examples before real servers, also the large ones (installs Postfix, RabbitMQ, FreeRADIUS, rsyslog, xrdp, nginx)
+	@scripts/deps.sh examples
+	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test.sh
 
 check: deps ## formatting, lints, dependencies, documentation
 	@scripts/check.sh

@@ -6,6 +6,7 @@
 #   scripts/deps.sh bench      the same, and what the benchmarks need: nginx, wrk, strace
 #   scripts/deps.sh fast-tls   the same as without a word, and what `--features fast-tls` needs: cmake, clang
 #   scripts/deps.sh page       the same as without a word, and a browser for `make page-check`
+#   scripts/deps.sh examples   the same as without a word, and the servers of `make examples-check`
 #   scripts/deps.sh man        what `make man` needs
 #   scripts/deps.sh debian     what `make deb-check` needs
 #   scripts/deps.sh vagrant    what `make vagrant-check` needs
@@ -90,6 +91,19 @@ want_page() {
     want chromium have chromium
 }
 
+want_examples() {
+    want_build
+    if have sendmail && ! have postfix; then die "Postfix would replace the mail server of this machine: use a machine for tests"; fi
+    want postfix have postfix
+    want rabbitmq-server have rabbitmq-server
+    want amqp-tools have amqp-declare-queue
+    want freeradius have freeradius
+    want freeradius-utils have radclient
+    want rsyslog have rsyslogd
+    want xrdp have xrdp
+    want nginx-light have nginx
+}
+
 want_debian() {
     want debootstrap have debootstrap
     want util-linux have unshare
@@ -109,7 +123,8 @@ units_of() {
             mariadb-server) say mariadb.service ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
-            slapd | mosquitto | kamailio) say "$package.service" ;;
+            slapd | mosquitto | kamailio | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;
+            xrdp) say xrdp.service xrdp-sesman.service ;;
             nginx-light) say nginx.service ;;
             nftables) ;; # its unit is disabled as it comes
         esac
@@ -180,6 +195,7 @@ case $level in
     bench) want_bench ;;
     fast-tls) want_fast_tls ;;
     page) want_page ;;
+    examples) want_examples ;;
     man) want lowdown have lowdown ;;
     debian) want_debian ;;
     vagrant) want_vagrant ;;
@@ -190,5 +206,5 @@ esac
 
 if [ -n "$missing" ] && [ -n "$only_check" ]; then die "missing:$missing"; fi
 # Before the packages: a machine that cannot build them needs none.
-case $level in build | bench | fast-tls | page) check_rust ;; esac
+case $level in build | bench | fast-tls | page | examples) check_rust ;; esac
 if [ -n "$missing" ]; then install_missing; fi

@@ -21,7 +21,7 @@ const MARIADB: &str = include_str!("../../../examples/mariadb-galera/cluster.tom
 const INSIDE: &str = "[vip.inside]\ninterface = \"eth1\"\n";
 /// The machines of the servers, as the examples have them.
 const MACHINES: [&str; 2] = ["backend1", "backend2"];
-/// How often the primary of PostgreSQL changes.
+/// How often the primary of PostgreSQL changes, unless `CYGNET_SWITCHES` says it.
 const SWITCHES: usize = 3;
 
 /// The pair with a file of the examples.
@@ -41,10 +41,20 @@ impl Deployed {
         Ok(Self { nodes, _pair: pair })
     }
 
+    /// Waits until `cygnet why` on the standby names these primaries, in this order.
+    fn remembers(&self, service: &str, primaries: &[&str]) -> Result<()> {
+        until(LIMIT, &format!("`why` to say {primaries:?}"), || {
+            let said = String::from_utf8(self.nodes[1].command(&["why", service])?.stdout)?;
+            let mut rows = said.lines().skip(1);
+            Ok(primaries.iter().all(|primary| rows.any(|row| row.contains(primary))).then_some(()))
+        })
+    }
+
     /// Waits until the checks of both nodes have this result for each server of a service.
     fn agree(&self, service: &str, states: [&str; 2]) -> Result<()> {
         for (node, name) in self.nodes.iter().zip(BALANCERS) {
-            until(LIMIT, &format!("{name} to see the servers of {service} {states:?}"), || {
+            // RabbitMQ takes half a minute to start.
+            until(LIMIT * 4, &format!("{name} to see the servers of {service} {states:?}"), || {
                 let shown = node.get(&format!("/v1/servers?service={service}"))?;
                 let servers = shown["servers"].as_array().cloned().unwrap_or_default();
                 let seen = servers.iter().take(2).map(|server| &server["check"]["state"]);
@@ -84,13 +94,15 @@ fn clients_of_redis_follow_the_primary() -> Result<()> {
         let write = || told(CLIENT, "redis-cli", &["-h", &vip, "set", "key", "value"]);
         ensure!(write()? == "OK", "{}", write()?);
 
+        all.remembers("redis", &["redis1 is the primary"])?;
         told("backend2", "redis-cli", &["-h", "10.1.0.12", "replicaof", "no", "one"])?;
         told("backend1", "redis-cli", &["-h", "10.1.0.11", "replicaof", "10.1.0.12", "6379"])?;
         all.agree("redis", ["down", "up"])?;
         until(LIMIT, "a write through the balancers", || Ok((write()? == "OK").then_some(())))?;
         let role = told("backend2", "redis-cli", &["-h", "10.1.0.12", "get", "key"])?;
         ensure!(role == "value", "{role}");
-        Ok(())
+        // The standby knows it from the other node.
+        all.remembers("redis", &["redis1 is the primary", "redis2 is the primary"])
     })
 }
 
@@ -177,7 +189,13 @@ fn writers_to_postgresql_follow_the_primary_and_reach_no_replica() -> Result<()>
             told(CLIENT, one.programs.join("psql"), &["-h", &vip, "-U", "postgres", "-qc", line])
         };
         let (mut primary, mut replica) = (&one, &two);
-        for _ in 0..SWITCHES {
+        // Another client writes all the while.
+        let mut writer = in_node(CLIENT, "bash");
+        let again = "for _ in $(seq 5000); do $0 -h $1 -U postgres -c 'INSERT INTO written VALUES (2)'; sleep 0.05; done";
+        writer.args(["-c", again]).arg(one.programs.join("psql")).arg(&vip);
+        let writer = Process::start("writer", writer)?;
+        let switches = std::env::var("CYGNET_SWITCHES").ok().and_then(|count| count.parse().ok());
+        for _ in 0..switches.unwrap_or(SWITCHES) {
             primary.control(&["stop", "-m", "fast"])?;
             let refused = write()?;
             ensure!(
@@ -194,6 +212,8 @@ fn writers_to_postgresql_follow_the_primary_and_reach_no_replica() -> Result<()>
                 ensure!(answer.is_empty(), "{answer}");
             }
         }
+        let heard = writer.log();
+        ensure!(heard.contains("INSERT 0 1") && !heard.contains("read-only"), "{heard}");
         Ok(())
     })
 }
@@ -234,7 +254,10 @@ fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
         // The second service has no checks: its port is only knocked at.
         let plain = "[[service]]\nname = \"plain\"\nlisten = [\"192.0.2.100:3307\"]\n\
                      server = [{ name = \"db1\", address = \"10.1.0.11:3306\" }]\n";
-        let all = Deployed::start(pair, &format!("{MARIADB}\n{plain}"))?;
+        let all = Deployed::start(
+            pair,
+            &format!("{MARIADB}\n{plain}[defaults.check]\nstandby_interval = \"1s\"\n"),
+        )?;
         all.agree("mysql", ["up", "down"])?;
         let said = server.log();
         let checked = || {

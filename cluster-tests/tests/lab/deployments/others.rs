@@ -1,8 +1,13 @@
 //! Deployments in which all servers serve: each is asked through the balancers, and loses one of its two servers.
 
+mod large;
+
 use cygnet_lab::command::Signal;
 
 use super::*;
+
+const CERTIFICATE: &str =
+    "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=x -keyout key -out crt";
 
 /// A deployment with its servers.
 struct Deployment {
@@ -24,14 +29,19 @@ impl Deployment {
             for (node, address) in MACHINES.into_iter().zip(["10.1.0.11", "10.1.0.12"]) {
                 let folder = Path::new(enter::FILES).join(node);
                 fs::create_dir_all(&folder)?;
-                let certificate = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=x -keyout key -out crt";
                 let mut all = in_node(node, "bash");
                 all.current_dir(folder).env("A", address);
-                all.args(["-ec", &format!("{certificate} 2>/dev/null\n{}", self.servers)]);
+                all.args(["-ec", &format!("{CERTIFICATE} 2>/dev/null\n{}", self.servers)]);
                 servers.push(Process::start(&format!("servers-{node}"), all)?);
             }
             // Checks that follow each other faster find a dead server sooner.
-            let all = Deployed::start(pair, &self.example.replace("\"10s\"", "\"1s\""))?;
+            let example = self.example.replace("\"10s\"", "\"1s\"").replace("/etc/cygnet", enter::FILES);
+            let files = format!(
+                "cd {}; umask 077; {CERTIFICATE}; cat crt key > www.pem; echo secret > radius.secret",
+                enter::FILES
+            );
+            command::run("sh", &["-ec", &files])?;
+            let all = Deployed::start(pair, &example)?;
             for (service, _, _) in self.services {
                 all.agree(service, ["up", "up"])?;
             }
@@ -171,7 +181,7 @@ fn a_directory_is_read_from_the_other_server_when_one_dies() -> Result<()> {
 
 #[test]
 fn mail_is_read_from_the_other_server_when_one_dies() -> Result<()> {
-    // Postfix would replace the mail server of the machine, so it is tried by hand: its services have no server here.
+    // Postfix would replace the mail server of the machine, so it has a test of its own (`large.rs`).
     let deployment = Deployment {
         example: include_str!("../../../../examples/mail/cluster.toml"),
         servers: r#"cat > conf <<END

@@ -1,0 +1,153 @@
+//! Deployments whose servers `make deps` does not install, for they are large or would change the machine.
+
+use super::*;
+
+#[test]
+#[ignore = "make examples-check"]
+fn mail_is_taken_by_the_other_postfix_which_knows_the_client() -> Result<()> {
+    let deployment = Deployment {
+        example: include_str!("../../../../../examples/mail/cluster.toml"),
+        servers: r#"mkdir etc queue
+            cat > etc/main.cf <<END
+compatibility_level = 3.6
+myhostname = mx.test
+queue_directory = $PWD/queue
+data_directory = $PWD/data
+maillog_file = $PWD/log
+maillog_file_prefixes = $PWD
+inet_protocols = ipv4
+alias_maps =
+in_flow_delay = 0
+smtpd_peername_lookup = no
+smtpd_upstream_proxy_protocol = haproxy
+mynetworks = 192.0.2.10
+smtpd_client_event_limit_exceptions = static:all
+END
+            { echo "25 inet n - n - - smtpd"; echo "587 inet n - n - - smtpd"; echo "postlog unix-dgram n - n - 1 postlogd"; } > etc/master.cf
+            printf '%s unix %s - n - - %s\n' cleanup n cleanup rewrite - trivial-rewrite proxymap - proxymap >> etc/master.cf
+            touch log && tail -f log &
+            postfix -c "$PWD/etc" check
+            /usr/lib/postfix/sbin/master -c "$PWD/etc" -d"#,
+        retires: "",
+        services: &[
+            (
+                "smtp",
+                "echo hello | curl -sS smtp://192.0.2.100:25/client.test --mail-from a@a.test --mail-rcpt b@b.test -T - && echo queued",
+                "queued",
+            ),
+            (
+                "submission",
+                "echo hello | curl -sS smtp://192.0.2.100:587/client.test --mail-from a@a.test --mail-rcpt b@b.test -T - && echo queued",
+                "queued",
+            ),
+        ],
+    };
+    deployment.try_out()
+}
+
+#[test]
+#[ignore = "make examples-check"]
+fn a_queue_is_declared_at_the_other_broker_when_one_dies() -> Result<()> {
+    let deployment = Deployment {
+        example: include_str!("../../../../../examples/rabbitmq/cluster.toml"),
+        servers: r#"echo 'loopback_users = none' > rabbit.conf
+            export HOME=$PWD RABBITMQ_NODENAME=rabbit@localhost RABBITMQ_CONFIG_FILE=$PWD/rabbit.conf RABBITMQ_LOGS=-
+            export RABBITMQ_MNESIA_BASE=$PWD RABBITMQ_LOG_BASE=$PWD RABBITMQ_ENABLED_PLUGINS_FILE=$PWD/plugins
+            exec /usr/lib/rabbitmq/bin/rabbitmq-server"#,
+        retires: "",
+        services: &[("amqp", "amqp-declare-queue -u amqp://192.0.2.100 -q jobs", "jobs")],
+    };
+    deployment.try_out()
+}
+
+#[test]
+#[ignore = "make examples-check"]
+fn users_sign_on_and_messages_arrive_at_the_other_server_when_one_dies() -> Result<()> {
+    let deployment = Deployment {
+        example: include_str!("../../../../../examples/radius-syslog/cluster.toml"),
+        servers: r#"cat > radiusd.conf <<END
+libdir = /usr/lib/freeradius
+security {
+  status_server = yes
+}
+client balancers {
+  ipaddr = 10.1.0.0/24
+  secret = secret
+}
+modules {
+  always ok {
+    rcode = ok
+  }
+}
+server default {
+$(printf 'listen {\n type = %s\n ipaddr = *\n port = %s\n}\n' auth 1812 acct 1813)
+  authorize {
+    update control {
+      Auth-Type := Accept
+    }
+  }
+  accounting {
+    ok
+  }
+}
+END
+            printf 'module(load="%s")\ninput(type="%s" port="514")\n' imudp imudp imtcp imtcp > syslog.conf
+            echo "*.* $PWD/../messages" >> syslog.conf
+            rsyslogd -n -iNONE -f "$PWD/syslog.conf" &
+            exec freeradius -f -l stdout -d "$PWD" -n radiusd"#,
+        retires: "",
+        services: &[
+            (
+                "radius-auth",
+                "echo User-Name=anna | radclient 192.0.2.100 auth secret | grep ^Received",
+                "Received Access-Accept",
+            ),
+            (
+                "radius-acct",
+                "echo User-Name=anna | radclient 192.0.2.100 acct secret | grep ^Received",
+                "Received Accounting-Response",
+            ),
+            (
+                "syslog",
+                "logger -d -n 192.0.2.100 said-$$; until grep -so said-$$ /run/lab/messages; do sleep 0.1; done",
+                "said",
+            ),
+        ],
+    };
+    deployment.try_out()
+}
+
+#[test]
+#[ignore = "make examples-check"]
+fn a_desktop_is_offered_by_the_other_server_when_one_dies() -> Result<()> {
+    let deployment = Deployment {
+        example: include_str!("../../../../../examples/rdp/cluster.toml"),
+        servers: r#"printf '[Globals]\nport=3389\nfork=true\nsecurity_layer=tls\ncertificate=%s\nkey_file=%s\n' "$PWD/crt" "$PWD/key" > ini
+            printf '[Logging]\nLogFile=%s\nEnableSyslog=false\n' "$PWD/log" >> ini
+            exec xrdp --nodaemon --config ini"#,
+        retires: "",
+        services: &[(
+            "rdp",
+            r"exec 3<>/dev/tcp/192.0.2.100/3389
+            env printf '\x03\0\0\x2a\x25\xe0\0\0\0\0\0Cookie: mstshash=anna\r\n\x01\0\x08\0\x01\0\0\0' >&3; head -c 6 <&3 | od -An -tx1",
+            "03 00 00 13 0e d0",
+        )],
+    };
+    deployment.try_out()
+}
+
+#[test]
+#[ignore = "make examples-check"]
+fn a_site_is_served_over_https_by_the_other_server_when_one_dies() -> Result<()> {
+    let deployment = Deployment {
+        example: include_str!("../../../../../examples/web/cluster.toml"),
+        servers: r#"cat > conf <<'END'
+daemon off; master_process off; pid pid; events {}
+http { access_log off; server { listen 80; return 200 "$http_x_forwarded_for by $http_x_forwarded_proto"; } }
+END
+            exec nginx -e stderr -p "$PWD" -c conf"#,
+        retires: "",
+        services: &[("www", "curl -skL http://192.0.2.100/", "192.0.2.10 by https")],
+    };
+    deployment.try_out()
+}
