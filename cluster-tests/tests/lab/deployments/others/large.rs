@@ -32,13 +32,17 @@ END
         services: &[
             (
                 "smtp",
-                "echo hello | curl -sS smtp://192.0.2.100:25/client.test --mail-from a@a.test --mail-rcpt b@b.test -T - && echo queued",
-                "queued",
+                r#"exec 3<>/dev/tcp/192.0.2.100/25
+                for line in 'HELO a.test' 'MAIL FROM:<a@a.test>' 'RCPT TO:<b@b.test>' DATA .; do read -r <&3; printf '%s\r\n' "$line" >&3; done
+                head -n 1 <&3"#,
+                "250 2.0.0 Ok: queued",
             ),
             (
                 "submission",
-                "echo hello | curl -sS smtp://192.0.2.100:587/client.test --mail-from a@a.test --mail-rcpt b@b.test -T - && echo queued",
-                "queued",
+                r#"exec 3<>/dev/tcp/192.0.2.100/587
+                for line in 'HELO a.test' 'MAIL FROM:<a@a.test>' 'RCPT TO:<b@b.test>' DATA .; do read -r <&3; printf '%s\r\n' "$line" >&3; done
+                head -n 1 <&3"#,
+                "250 2.0.0 Ok: queued",
             ),
         ],
     };
