@@ -148,6 +148,10 @@ fn play(pair: &Pair, observers: &[Observer]) -> Result<Vec<String>> {
         for (observer, node) in observers.iter().zip(BALANCERS) {
             judge(observer, node, what, holder, since, heard)?;
         }
+        // keepalived advertises before it adds the address.
+        until(LIMIT, "the new holder to have the address", || {
+            Ok(pair.lab.holders(VIP)?.iter().any(|node| node == holder).then_some(()))
+        })?;
         // The next step begins in a steady state, also in the run without observers.
         holds_for(INTERVAL * 10, "the new holder keeps the address", || {
             Ok(pair.lab.holders(VIP)?.iter().any(|node| node == holder))
