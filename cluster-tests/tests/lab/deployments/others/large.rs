@@ -24,7 +24,7 @@ mynetworks = 192.0.2.10
 smtpd_client_event_limit_exceptions = static:all
 END
             { echo "25 inet n - n - - smtpd"; echo "587 inet n - n - - smtpd"; echo "postlog unix-dgram n - n - 1 postlogd"; } > etc/master.cf
-            printf '%s unix %s - n - - %s\n' cleanup n cleanup rewrite - trivial-rewrite proxymap - proxymap >> etc/master.cf
+            printf '%s unix %s - n - 0 %s\n' cleanup n cleanup rewrite - trivial-rewrite proxymap - proxymap >> etc/master.cf
             touch log && tail -f log &
             postfix -c "$PWD/etc" check
             /usr/lib/postfix/sbin/master -c "$PWD/etc" -d"#,
