@@ -61,7 +61,7 @@ pub(super) struct Entry {
 }
 
 impl Entry {
-    /// What it means that the kernel reports a change of this entry.
+    /// Turns an update of this entry into an event.
     pub(super) fn change(&self) -> Option<Event> {
         match self.state {
             None | Some(ESTABLISHED) => self.begun.then_some(Event::Begun(self.connection)),

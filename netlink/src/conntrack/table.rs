@@ -53,7 +53,7 @@ impl Table {
         Ok(found)
     }
 
-    /// What the kernel has counted of these connections, as far as it still knows them.
+    /// Reads the counters of these connections, as far as the kernel still has them.
     ///
     /// # Errors
     /// As [`Table::list`].

@@ -1,4 +1,4 @@
-//! Who was the primary of a service when, from the events that the nodes remember. Pure.
+//! Builds the history of each service's primaries from the events that the nodes remember. Pure.
 
 use std::collections::BTreeMap;
 

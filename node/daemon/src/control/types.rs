@@ -466,7 +466,7 @@ pub struct Why {
     pub node: String,
     /// One story per virtual address.
     pub stories: Vec<super::why::Story>,
-    /// Who was the primary when, for each service with roles.
+    /// Each service with roles has its history of primaries here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<super::periods::ServiceHistory>,
     /// The machines that are drained in all services.

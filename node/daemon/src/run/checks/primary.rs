@@ -13,7 +13,7 @@ use crate::control::periods::SERVING;
 
 #[derive(Default)]
 pub(super) struct Primaries {
-    /// What this node has last recorded of each service, since it became the one that serves it.
+    /// Holds the text of each service's last event, for as long as this node serves it.
     recorded: HashMap<Arc<str>, String>,
     limit: EventLimit,
 }
@@ -26,8 +26,8 @@ fn role(service: &Service) -> Option<Role> {
     }
 }
 
-/// What the event says of servers in these states, and why. `None`: a verdict is still to come, and a primary that is about to be found dead must not be
-/// taken for a second one.
+/// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be found dead must
+/// not be taken for a second one.
 fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)> {
     let is_open = |figures: &Figures| match figures.state {
         State::Unknown => true,
