@@ -18,6 +18,7 @@ use crate::nft::objects::{delete_rules, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel};
 
 const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
+const ALL_TABLES: [crate::nft::Table; 3] = [OURS, reset::RESETS, super::close::CLOSING];
 
 /// The rules of this process. Dropping the value leaves them in the kernel, so that connections go on while
 /// the process is replaced. The next process replaces them with its first [`Forward::lay`].
@@ -142,17 +143,28 @@ impl Forward {
         Ok(self.counts.dropped())
     }
 
+    /// Whether the kernel has rules of ours, such as those of an earlier process.
+    #[must_use]
+    pub fn is_there() -> bool {
+        let has =
+            |table| Kernel::connect(table).and_then(|kernel| kernel.marked()).is_ok_and(|of| !of.is_empty());
+        ALL_TABLES.into_iter().any(has)
+    }
+
     /// Deletes our rules, also those of an earlier process. The kernel then stops to translate connections
-    /// that stand.
+    /// that stand. A host that was no router before is none afterwards; returns the settings that were changed for that.
     ///
     /// # Errors
     /// The kernel's. It is no error if there are none.
-    pub fn clear() -> io::Result<()> {
-        for table in [OURS, reset::RESETS, super::close::CLOSING] {
+    pub fn clear() -> io::Result<Vec<Change>> {
+        // First, as the guard goes with the rules.
+        let mut changes = Vec::new();
+        change(Router::open(&Kernel::connect(OURS)?)?.to_switch_off(), &mut changes)?;
+        for table in ALL_TABLES {
             let kernel = Kernel::connect(table)?;
             kernel.delete(kernel.marked()?)?;
         }
-        Ok(())
+        Ok(changes)
     }
 
     fn read_counters(&mut self) -> io::Result<()> {
@@ -234,7 +246,7 @@ impl Forward {
             if !plan.chains.is_empty() {
                 untracked.exempt(&mut plan, family);
             } else if there.contains(&family) || self.laid.contains_key(&family) {
-                plan = plan::empty();
+                plan = plan::empty(self.router.guarded(family));
             }
             plans.insert(family, plan);
         }

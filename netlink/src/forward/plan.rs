@@ -11,6 +11,7 @@
 //! | `strays` | filter forward | where servers see their clients: drops answers that belong to no known connection |
 //! | `silent` | filter input | what is here has no server; most of it gets no answer |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
+//! | `guard_INTERFACE` | | empty: notes where forwarding is to be switched off again |
 //! | `proxy_in`, `proxy_out` | filter prerouting, output | hide the packets of the proxy from connection tracking (`untracked.rs`) |
 //!
 //! A chain of type nat only sees the first packet of a connection. Packets that are not ours leave `silent`,
@@ -207,10 +208,11 @@ pub(super) fn plan(
 
 /// The chains that have to stay for connections that stand, when no service is left: without any chain of type
 /// nat, the kernel stops to translate them, and without any rule that asks for connections, to track them.
-pub(super) fn empty() -> Plan {
+pub(super) fn empty(guarded: &Guarded) -> Plan {
     let mut plan = Plan::default();
     plan.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![Line::PassKnown]);
     plan.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, vec![Line::PassKnown]);
+    plan.add_guard(guarded);
     plan
 }
 
@@ -323,6 +325,10 @@ impl Plan {
             Guarded::From(interfaces) => vec![Line::PassOtherInterfaces(interfaces.clone())],
             Guarded::Everywhere => Vec::new(),
         };
+        if let Guarded::From(interfaces) = guarded {
+            let notes: BTreeSet<String> = interfaces.iter().map(|name| note_of(name)).collect();
+            notes.into_iter().for_each(|note| self.chain(note, Vec::new()));
+        }
         // Nearly all packets leave with this one.
         rules.insert(0, Line::PassTranslated);
         rules.extend([Line::PassKnown, Line::Drop]);
@@ -335,6 +341,17 @@ pub(super) fn counters(name: &str) -> (String, String) {
     (format!("{BEGUN}{name}"), format!("refused_{name}"))
 }
 
+/// The name of the empty chain that tells later processes that forwarding from this interface was off before.
+pub(super) fn note_of(interface: &str) -> String {
+    format!("{GUARD}_{}", plain(interface))
+}
+
+/// A name that nft accepts.
+fn plain(name: &str) -> String {
+    let harmless = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
+    name.chars().take(NAME_MAX / 2).map(harmless).collect()
+}
+
 /// The name of the set of clients whose rate is limited.
 pub(super) fn comers(name: &str) -> String {
     format!("clients_of_{name}")
@@ -344,9 +361,8 @@ pub(super) fn comers(name: &str) -> String {
 pub(super) fn names(services: &[Service]) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let mut name = |service: &Service| {
-        let harmless = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
         let transport = if service.transport == Transport::Tcp { "tcp" } else { "udp" };
-        let plain: String = service.name.chars().take(NAME_MAX / 2).map(harmless).collect();
+        let plain = plain(&service.name);
         let mut name = format!("{plain}_{transport}");
         for number in 2.. {
             if taken.insert(name.clone()) {

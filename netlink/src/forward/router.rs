@@ -10,6 +10,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use super::Change;
+use super::plan::{GUARD, note_of};
 use crate::nft::{Family, Kernel};
 
 const ROOT: &str = "/proc/sys";
@@ -37,20 +38,42 @@ pub(super) struct Router {
     /// From which packets have to be forwarded. Those that do not exist yet may come.
     pub(super) interfaces: Vec<String>,
     guarded: BTreeMap<Family, Guarded>,
-    /// The families for which an earlier process has left a guard.
-    inherited: BTreeSet<Family>,
 }
 
 impl Router {
     /// Reads what an earlier process has left.
     pub(super) fn open(kernel: &Kernel) -> io::Result<Self> {
-        let mut inherited = BTreeSet::new();
+        let mut guarded = BTreeMap::new();
         for family in kernel.marked()? {
-            if kernel.has_chain(family, super::plan::GUARD)? {
-                inherited.insert(family);
+            if !kernel.has_chain(family, GUARD)? {
+                continue;
+            }
+            let mut names = BTreeSet::new();
+            for name in all_interfaces(family) {
+                if kernel.has_chain(family, &note_of(&name))? {
+                    names.insert(name);
+                }
+            }
+            let by_interface = read(&of_interface(family, "default")).is_some();
+            guarded.insert(family, if by_interface { Guarded::From(names) } else { Guarded::Everywhere });
+        }
+        Ok(Self { guarded, ..Self::default() })
+    }
+
+    /// The settings that have to go back when the guard goes.
+    pub(super) fn to_switch_off(&self) -> Vec<Wanted> {
+        let mut wanted = Vec::new();
+        for (family, guarded) in &self.guarded {
+            match guarded {
+                Guarded::Everywhere => _ = want(&mut wanted, of_host(*family).to_owned(), "0"),
+                Guarded::From(names) if !routes(*family) => {
+                    names.iter().for_each(|name| _ = want(&mut wanted, of_interface(*family, name), "0"));
+                }
+                // Somebody else has made the host a router.
+                Guarded::From(_) | Guarded::Nowhere => {}
             }
         }
-        Ok(Self { inherited, ..Self::default() })
+        wanted
     }
 
     pub(super) fn guarded(&self, family: Family) -> &Guarded {
@@ -70,15 +93,9 @@ impl Router {
             want(&mut wanted, setting.to_owned(), "1");
         }
         for family in families {
-            let (version, host, interface) = match family {
-                Family::Ip6 => ("ipv6", "net/ipv6/conf/all/forwarding", "force_forwarding"),
-                _ => ("ipv4", "net/ipv4/ip_forward", "forwarding"),
-            };
-            let routes = read(host).as_deref() == Some("1");
-            let setting = |name: &str| format!("net/{version}/conf/{name}/{interface}");
-            let guarded = if read(&setting("default")).is_none() {
-                self.survey_host(&mut wanted, host, routes, family)
-            } else if routes {
+            let guarded = if read(&of_interface(family, "default")).is_none() {
+                self.survey_host(&mut wanted, family)
+            } else if routes(family) {
                 // Also when somebody else has made the host a router after us.
                 Guarded::Nowhere
             } else {
@@ -88,7 +105,7 @@ impl Router {
                 };
                 let exists = |name: &&String| crate::sys::interface_index(name).is_ok();
                 for name in self.interfaces.iter().filter(exists) {
-                    if want(&mut wanted, setting(name), "1") || self.inherited.contains(&family) {
+                    if want(&mut wanted, of_interface(family, name), "1") {
                         names.insert(name.clone());
                     }
                 }
@@ -100,21 +117,44 @@ impl Router {
     }
 
     /// Where the whole host forwards or does not.
-    fn survey_host(&self, wanted: &mut Vec<Wanted>, host: &str, routes: bool, family: Family) -> Guarded {
-        if routes {
-            let ours = self.inherited.contains(&family) || *self.guarded(family) == Guarded::Everywhere;
-            return if ours { Guarded::Everywhere } else { Guarded::Nowhere };
+    fn survey_host(&self, wanted: &mut Vec<Wanted>, family: Family) -> Guarded {
+        if routes(family) {
+            return self.guarded(family).clone();
         }
         // First, as the kernel forgets its default route at once.
-        for entry in fs::read_dir(Path::new(ROOT).join("net/ipv6/conf")).into_iter().flatten().flatten() {
-            let setting = format!("net/ipv6/conf/{}/accept_ra", entry.file_name().to_string_lossy());
+        for name in all_interfaces(family) {
+            let setting = format!("net/ipv6/conf/{name}/accept_ra");
             if read(&setting).as_deref() == Some("1") {
                 want(wanted, setting, "2");
             }
         }
-        want(wanted, host.to_owned(), "1");
+        want(wanted, of_host(family).to_owned(), "1");
         Guarded::Everywhere
     }
+}
+
+/// The setting by which the whole host forwards.
+fn of_host(family: Family) -> &'static str {
+    if family == Family::Ip6 { "net/ipv6/conf/all/forwarding" } else { "net/ipv4/ip_forward" }
+}
+
+/// The setting by which it forwards what comes over one interface.
+fn of_interface(family: Family, name: &str) -> String {
+    match family {
+        Family::Ip6 => format!("net/ipv6/conf/{name}/force_forwarding"),
+        _ => format!("net/ipv4/conf/{name}/forwarding"),
+    }
+}
+
+fn routes(family: Family) -> bool {
+    read(of_host(family)).as_deref() == Some("1")
+}
+
+/// The interfaces that have settings, with `all` and `default`.
+fn all_interfaces(family: Family) -> impl Iterator<Item = String> {
+    let folder = if family == Family::Ip6 { "net/ipv6/conf" } else { "net/ipv4/conf" };
+    let entries = fs::read_dir(Path::new(ROOT).join(folder)).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
 }
 
 /// Adds the setting if it has another value, and returns whether it has.

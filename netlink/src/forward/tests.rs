@@ -2,6 +2,7 @@ mod direct;
 mod lab;
 mod proxied;
 mod rate;
+mod router;
 
 use std::io::Read;
 use std::net::{TcpStream, UdpSocket};
@@ -312,7 +313,7 @@ fn a_change_of_places_moves_new_clients_and_no_old_ones() {
         drop(forward);
         let _next = open("a", &services(&[SERVERS[1], SERVERS[3]]));
         assert_eq!(old.each_mut().map(|stream| ask(stream, 5)), [b'1'; 2]);
-        inside("a", || Forward::clear().and_then(|()| Forward::clear()).expect("cleared"));
+        inside("a", || Forward::clear().and_then(|_| Forward::clear()).expect("cleared"));
         assert_eq!(inside("a", listed), "");
     });
 }
@@ -375,47 +376,6 @@ fn what_another_program_has_flushed_is_laid_again_and_its_own_table_is_left_alon
             Forward::clear().expect("nothing to do");
             assert_eq!(listed(), format!("table ip {TABLE} {{\n}}\n"));
         });
-    });
-}
-
-#[test]
-fn a_host_that_was_no_router_forwards_nothing_for_others() {
-    in_namespace(|| {
-        lab();
-        let forwards =
-            |changes: &[Change]| changes.iter().any(|change| change.setting.contains("forwarding"));
-        let mut forward = inside("a", || {
-            let mut forward = Forward::open(settings()).expect("nf_tables");
-            forward.lay(&services(&SERVERS)).expect("laid");
-            let changes = forward.enable_forwarding(&["eth0".to_owned()]).expect("forwards");
-            assert!(forwards(&changes), "{changes:?}");
-            let interfaces = ["eth0", "none"].map(str::to_owned);
-            assert_eq!(forward.enable_forwarding(&interfaces).expect("a missing interface may come"), []);
-            forward
-        });
-        // Somebody takes this host for a gateway.
-        let stranger = ["192.0.2.11:8080", "[2001:db8::11]:8080"];
-        let short = std::time::Duration::from_millis(100);
-        let through = |stranger: &str, patience| {
-            let address: SocketAddr = stranger.parse().expect("an address");
-            let gateway = if address.is_ipv4() { "192.0.2.1" } else { "2001:db8::1" };
-            let route = format!("{} via {gateway}", address.ip());
-            ip(&format!("route replace {route}"));
-            let connected = TcpStream::connect_timeout(&address, patience).is_ok();
-            ip(&format!("route del {route}"));
-            connected
-        };
-        assert_eq!(stranger.map(|it| through(it, short)), [false; 2]);
-        ask(&mut connect(VIP), 1);
-        // The guard stays for the next process, until somebody makes the host a router.
-        drop(forward);
-        forward = open("a", &services(&SERVERS));
-        assert_eq!(stranger.map(|it| through(it, short)), [false; 2]);
-        inside("a", || {
-            std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").expect("written");
-            assert!(forward.upkeep().expect("looked"));
-        });
-        assert!(through(stranger[0], DEADLINE) && !through(stranger[1], short));
     });
 }
 
