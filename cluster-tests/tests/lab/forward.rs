@@ -12,13 +12,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use cygnet_lab::enter;
 use cygnet_lab::integrity::standing::Standing;
 use cygnet_lab::net::Link;
 use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, FRONT, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
+use cygnet_lab::process::in_node;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::until;
+use cygnet_lab::{command, enter};
 
 /// The virtual address of the other family.
 const VIP6: &str = "fd00:2::100";
@@ -66,8 +67,18 @@ fn start() -> Result<(CygnetPair, Standing)> {
         standing.serve(node, PORT)?;
     }
     all.node("lb1")?.apply(&cluster().text())?;
+    let rules = until(LIMIT, "the first rules", || {
+        Ok(Some(nft("lb1", "list ruleset")?).filter(|rules| rules.contains("clients_db")))
+    })?;
+    // The guard comes with the forwarding that it guards. Without that, new clients would wait a second.
+    let routes = in_node("lb1", "sysctl").args(["-n", "net.ipv4.ip_forward"]).output()?.stdout == b"1\n";
+    ensure!(routes || rules.contains("chain guard"), "the rules lead clients before the host forwards");
     both_on(&all, "lb1")?;
     Ok((all, standing))
+}
+
+fn nft(node: &str, line: &str) -> Result<String> {
+    command::run("nsenter", &[&format!("--net=/run/netns/{node}"), "--", "nft", line])
 }
 
 /// Waits until a node has both virtual addresses, and has each to itself.

@@ -20,11 +20,11 @@ pub(super) const CLOSING: crate::nft::Table =
 const ROUND_TRIP: Duration = Duration::from_millis(500);
 
 /// Resets these TCP connections at both ends, and forgets these flows of datagrams. Blocks for half a second. To be called on the node
-/// that has the address.
+/// that has the address. `doomed` is called as soon as the kernel has accepted the rules, and before the ends are made to speak.
 ///
 /// # Errors
 /// The kernel's.
-pub fn close_connections(connections: &[Connection]) -> io::Result<()> {
+pub fn close_connections(connections: &[Connection], doomed: impl FnOnce()) -> io::Result<()> {
     // All callers share the table.
     static TURN: Mutex<()> = Mutex::new(());
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -33,10 +33,13 @@ pub fn close_connections(connections: &[Connection]) -> io::Result<()> {
         clients.entry(connection.service).or_default().insert(connection.client);
         ways.extend([(connection.source, connection.server), (connection.service, connection.client)]);
     }
-    if !ways.is_empty() {
+    if ways.is_empty() {
+        doomed();
+    } else {
         let kernel = Kernel::connect(CLOSING)?;
         let lay = |speaking| write(&kernel, Batch::new(CLOSING), &speaking, &clients, Line::ResetClients);
         lay(ways.iter().map(|(from, _)| *from).collect())?;
+        doomed();
         let sent = nudge(ways.into_iter()).and_then(|()| lay(BTreeSet::new()));
         std::thread::sleep(ROUND_TRIP);
         kernel.delete(kernel.marked()?)?;

@@ -10,7 +10,7 @@ use super::plan::{Line, plan};
 use super::rate::new_clients;
 use super::router::Guarded;
 use super::rules::write_line;
-use super::{Access, Network, PLACES, Places, Rate, Service, Settings, direct};
+use super::{Access, Network, PLACES, Places, Proxied, Rate, Service, Settings, direct};
 use crate::conntrack::Transport;
 use crate::nft::objects::{delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
@@ -50,13 +50,17 @@ fn services() -> [Service; 2] {
 pub(super) fn run(settings: &Settings) -> io::Result<()> {
     let services = services();
     let guarded = Guarded::From([String::from("lo")].into());
+    let ends: BTreeSet<_> = services[0].listen.iter().map(|at| (Transport::Tcp, *at)).collect();
+    let sources = ends.iter().map(|(_, at)| at.ip()).collect();
+    let proxied = Proxied { listen: ends.clone(), servers: ends, sources };
     let mut batch = Batch::new(TRIAL);
     // The sequence number after each part, and what the part needs.
     let mut parts = Vec::new();
     for family in [Family::Ip, Family::Ip6] {
         new_table(&mut batch, family);
         parts.push((batch.sequence(), "nf_tables"));
-        let plan = plan(&services, family, settings, &guarded)?;
+        let mut plan = plan(&services, family, settings, &guarded)?;
+        proxied.exempt(&mut plan, family);
         plan.counters.iter().for_each(|name| super::rules::new_counter(&mut batch, family, name));
         plan.rates.iter().for_each(|(name, rate)| new_clients(&mut batch, family, name, *rate));
         for chain in &plan.chains {
@@ -117,6 +121,7 @@ fn module(line: &Line) -> &'static str {
         Line::Limit(..) => "nft_limit",
         Line::PassOwnSockets => "nft_socket",
         Line::Report { .. } | Line::PassKnown | Line::PassKnownOrUntracked | Line::PassTranslated => "nft_ct",
+        Line::Untrack(..) | Line::UntrackBetween(..) => "nft_ct",
         Line::Refuse => "nft_reject",
         _ => "nf_tables",
     }

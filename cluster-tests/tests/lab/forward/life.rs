@@ -52,6 +52,24 @@ fn a_service_changes_between_proxy_and_kernel_and_nobody_is_refused() -> Result<
 }
 
 #[test]
+fn connections_that_the_kernel_keeps_after_a_change_to_the_proxy_outlive_an_upgrade_and_a_crash() -> Result<()>
+{
+    enter::lab(|| {
+        let (mut all, mut standing) = start()?;
+        connect(&mut standing)?;
+        // First one service changes, then the last one.
+        for changed in [1, 2] {
+            all.node("lb1")?.apply(&cluster().text().replacen("forward = \"kernel\"\n", "", changed))?;
+            all.node("lb1")?.json(&["upgrade"])?;
+            told(&all, "lb1")?;
+        }
+        crash(&mut all, "lb1")?;
+        taken_by(&all, "lb2")?;
+        standing.finish().map(drop)
+    })
+}
+
+#[test]
 fn no_connection_is_lost_when_the_program_is_replaced_and_when_a_node_is_started_again() -> Result<()> {
     enter::lab(|| {
         let (mut all, mut standing) = start()?;

@@ -1,8 +1,8 @@
 //! Each connection that the kernel forwards gets one line in the log, on the node on which it ends, and an operator can end it.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::{TcpListener, TcpStream};
-use std::path::Path;
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::path::{Path, PathBuf};
 
 use cygnet_lab::inside;
 use serde_json::Value;
@@ -10,6 +10,32 @@ use serde_json::Value;
 use super::*;
 
 const LOGGED: u16 = 6000;
+
+/// Both nodes write to it.
+fn file() -> PathBuf {
+    Path::new(enter::FILES).join("kernel.log")
+}
+
+fn read() -> String {
+    std::fs::read_to_string(file()).unwrap_or_default()
+}
+
+/// Waits for a line in which this field has this value.
+fn line(key: &str, value: &str) -> Result<Value> {
+    let find = || read().lines().flat_map(serde_json::from_str::<Value>).find(|line| line[key] == value);
+    until(LIMIT, &format!("a line with {value}"), || Ok(find())).with_context(read)
+}
+
+/// The configuration, and a service with a log and these keys.
+fn with_log(keys: &str) -> String {
+    format!(
+        "{}[[service]]\nname = \"logged\"\n{keys}\nlog = {:?}\n\
+         listen = [\"{VIP}:{LOGGED}\", \"[{VIP6}]:{LOGGED}\"]\n\
+         server = [{{ name = \"four\", address = \"192.0.2.21:{LOGGED}\" }}, {{ name = \"six\", address = \"[fd00:2::21]:{LOGGED}\" }}]\n",
+        cluster().text(),
+        file()
+    )
+}
 
 /// Opens a socket in a node.
 fn open_in<T: Send + 'static>(
@@ -44,20 +70,7 @@ fn a_connection_has_one_line_and_one_number_however_and_wherever_it_ends() -> Re
     enter::lab(|| {
         let (mut all, _standing) = start()?;
         let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
-        // Both nodes write to it.
-        let file = Path::new(enter::FILES).join("kernel.log");
-        all.node("lb1")?.apply(&format!(
-            "{}[[service]]\nname = \"logged\"\nforward = \"kernel\"\nlog = {file:?}\n\
-             listen = [\"{VIP}:{LOGGED}\", \"[{VIP6}]:{LOGGED}\"]\n\
-             server = [{{ name = \"four\", address = \"192.0.2.21:{LOGGED}\" }}, {{ name = \"six\", address = \"[fd00:2::21]:{LOGGED}\" }}]\n",
-            cluster().text()
-        ))?;
-        let read = || std::fs::read_to_string(&file).unwrap_or_default();
-        let line = |key: &str, value: &str| {
-            let find =
-                || read().lines().flat_map(serde_json::from_str::<Value>).find(|line| line[key] == value);
-            until(LIMIT, &format!("a line with {value}"), || Ok(find())).with_context(read)
-        };
+        all.node("lb1")?.apply(&with_log("forward = \"kernel\""))?;
         for service in [VIP, VIP6.parse()?] {
             let id = number(&all, "lb1", &both_ends(service, &listener)?[0])?;
             let done = line("id", &id)?;
@@ -100,6 +113,51 @@ fn a_connection_has_one_line_and_one_number_however_and_wherever_it_ends() -> Re
         ensure!(open_in(CLIENT, || TcpStream::connect((VIP, LOGGED))).is_err());
         line("state", "SC")?;
         ensure!(read().lines().count() == 6, "{}", read());
+        Ok(())
+    })
+}
+
+#[test]
+fn a_connection_that_cannot_be_closed_or_whose_service_changes_gets_its_line_when_it_ends() -> Result<()> {
+    enter::lab(|| {
+        let (all, _standing) = start()?;
+        let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
+        all.node("lb1")?.apply(&with_log("forward = \"kernel\""))?;
+        let mut ends = both_ends(VIP, &listener)?;
+        let id = number(&all, "lb1", &ends[0])?;
+        nft("lb1", "add table ip cygnet_close")?;
+        let closed = all.node("lb1")?.command(&["connections", "close", &id])?;
+        ensure!(String::from_utf8_lossy(&closed.stderr).contains("another program has made"), "{closed:?}");
+
+        all.node("lb1")?.apply(&with_log(""))?;
+        until(LIMIT, "the rules to lead no new client", || {
+            Ok((!nft("lb1", "list ruleset")?.contains("clients_logged")).then_some(()))
+        })?;
+        ends[0].write_all(b"?")?;
+        ends[1].read_exact(&mut [0])?;
+        ensure!(number(&all, "lb1", &ends[0])? == id && read().is_empty(), "{}", read());
+        drop(ends);
+        let done = line("id", &id)?;
+        ensure!(done["end"] == "done" && done["forward"] == "kernel", "{done}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_flow_of_datagrams_gets_its_line_when_the_kernel_forgets_it() -> Result<()> {
+    enter::lab(|| {
+        let (all, _standing) = start()?;
+        all.pair.lab.sysctl("lb1", &["net.netfilter.nf_conntrack_udp_timeout=1"])?;
+        all.node("lb1")?.apply(&with_log("forward = \"kernel\"\ntransport = \"udp\""))?;
+        let server = open_in("db1", || UdpSocket::bind(("0.0.0.0", LOGGED)))?;
+        let client = open_in(CLIENT, || UdpSocket::bind("0.0.0.0:0"))?;
+        server.set_read_timeout(Some(LIMIT))?;
+        client.connect((VIP, LOGGED))?;
+        client.send(&[0; 100])?;
+        server.send_to(&[0; 10], server.recv_from(&mut [0; 100])?.1)?;
+        let done = line("service", "logged")?;
+        // With the headers of IP and UDP.
+        ensure!(done["bytes_in"] == 128 && done["bytes_out"] == 38 && done["server"] == "four", "{done}");
         Ok(())
     })
 }

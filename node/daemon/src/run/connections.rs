@@ -26,7 +26,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 /// At most `limit` of the connections that are meant and that this node's kernel forwards. Blocks for the kernel's answer.
 pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<(Counted, Open)> {
     let task = node.forward.task();
-    if task.listen.is_empty() {
+    if task.is_empty() {
         return Vec::new();
     }
     let running = Arc::clone(&node.running.borrow());
@@ -40,7 +40,7 @@ pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<(Counte
         })
         .collect();
     let names: BTreeMap<&String, Arc<str>> =
-        task.listen.values().map(|name| (name, name.as_str().into())).collect();
+        task.all().map(|(_, name)| (name, name.as_str().into())).collect();
     // The kernel also knows the connections of the other nodes, whose addresses are not here.
     let held = super::forward::held(node);
     let is_meant = |connection: &cygnet_netlink::conntrack::Connection| {
@@ -79,9 +79,10 @@ pub(super) fn forwarded(node: &Node, which: &Which, limit: usize) -> Vec<(Counte
 pub(super) fn end_forwarded(node: &Node, which: &Which) -> io::Result<usize> {
     let meant = forwarded(node, which, LOOKED_AT_MAX);
     if !meant.is_empty() {
+        let connections: Vec<_> = meant.iter().map(|(counted, _)| counted.connection).collect();
         // Before the kernel reports the resets, so that the log names their cause.
-        node.forward.has_ended(meant.iter().map(|(counted, _)| (*counted, By::Operator)));
-        close_connections(&meant.iter().map(|(counted, _)| counted.connection).collect::<Vec<_>>())?;
+        let note = || node.forward.has_ended(meant.iter().map(|(counted, _)| (*counted, By::Operator)));
+        close_connections(&connections, note)?;
     }
     Ok(meant.len())
 }

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::events::Severity;
@@ -25,9 +25,6 @@ use crate::run::node::{Node, Traffic};
 const REMEMBERED: Duration = Duration::from_secs(150);
 /// So many clients are asked in one turn.
 const ASKED_AT_ONCE: usize = 2000;
-
-/// By address, the name of the service.
-type Listen = BTreeMap<(Transport, SocketAddr), String>;
 
 /// Runs until it is dropped.
 pub(super) async fn watch(node: &Node, traffic: &Traffic) {
@@ -53,8 +50,6 @@ pub(super) async fn watch(node: &Node, traffic: &Traffic) {
 
 #[derive(Default)]
 struct Ends {
-    /// The addresses of the services that the kernel forwards, or has forwarded: their connections go on.
-    listen: Listen,
     resets: Option<Resets>,
     /// The dead servers whose clients have been reset.
     reset: Vec<Dead>,
@@ -63,11 +58,8 @@ struct Ends {
 
 impl Ends {
     fn turn(&mut self, node: &Node, plan: &Plan, traffic: &Traffic) -> io::Result<()> {
-        let now = rules::listen(plan);
-        let is_there = |name: &String| plan.services.iter().any(|service| *service.name == **name);
-        self.listen.retain(|at, name| now.contains_key(at) || is_there(name));
-        self.listen.extend(now);
-        if self.listen.is_empty() {
+        let task = node.forward.task();
+        if task.is_empty() {
             if let Some(mut resets) = self.resets.take() {
                 resets.answer_for(Down::new())?;
             }
@@ -81,13 +73,11 @@ impl Ends {
         let is_silent = |service: &str, server: &str| running.reached.silence(service, server).is_some();
         let serving = rules::who_serves(plan, traffic.workers.now(), &is_silent);
         let mut dead = rules::dead(plan, &serving, &is_silent);
-        dead.extend(rules::left(plan, self.listen.values()));
-        let task = Task { tried: true, listen: self.listen.clone() };
+        dead.extend(rules::left(plan, task.all().map(|(_, name)| name)));
         self.reset.retain(|known| dead.contains(known));
         let held = held(node);
-        let serves = |service: &String| {
-            task.listen.iter().any(|((_, at), name)| name == service && held.contains(&at.ip()))
-        };
+        let serves =
+            |service: &String| task.all().any(|((_, at), name)| name == service && held.contains(&at.ip()));
         let is_new = |server: &&Dead| !self.reset.contains(server) && serves(&server.service);
         let new: Vec<Dead> = dead.iter().filter(is_new).cloned().collect();
         if new.is_empty() {
@@ -126,7 +116,7 @@ impl Ends {
 /// The servers that are down, for the kernel.
 fn down(task: &Task, dead: &[Dead]) -> Down {
     let mut down = Down::new();
-    for ((transport, at), service) in &task.listen {
+    for ((transport, at), service) in task.all() {
         let servers = dead.iter().filter(|server| server.service == *service);
         let servers: BTreeSet<_> =
             servers.map(|server| server.address).filter(|server| server.is_ipv4() == at.is_ipv4()).collect();

@@ -6,11 +6,11 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::Transport;
+use cygnet_config::model::{Transport, Way};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_netlink::conntrack::{Connection, Table};
-use cygnet_netlink::forward::{Counters, Forward, Settings};
+use cygnet_netlink::forward::{Change, Counters, Forward, Settings};
 use cygnet_netlink::kernel::Kernel;
 use cygnet_netlink::source::resolve_route;
 use cygnet_traffic::plan::{Plan, ServicePlan};
@@ -19,7 +19,7 @@ use tokio::task::block_in_place;
 use super::PERMIT;
 use super::refusals::Refusals;
 use super::rules::{self, Drops, Serving};
-use super::state::Task;
+use super::state::{Known, Listen};
 use super::unanswered::Unanswered;
 use crate::control::status::{BLOCKED, REACHABLE, UNANSWERED};
 use crate::run::node::{Node, Traffic};
@@ -42,8 +42,8 @@ pub(super) struct Rules {
     drops: Drops,
     refusals: Refusals,
     unanswered: Unanswered,
-    /// Whether rules of an earlier process were looked for.
-    is_clean: bool,
+    /// Whether the kernel may have rules of this process or of an earlier one; `None`: nobody has looked yet.
+    is_there: Option<bool>,
 }
 
 impl Rules {
@@ -56,13 +56,20 @@ impl Rules {
             return;
         }
         let is_time = self.looked.is_none_or(|looked| looked.elapsed() >= EVERY);
-        if rules::forwarded(&plan).next().is_none() {
+        if self.is_there.is_none() && *self.is_there.insert(block_in_place(Forward::is_there)) {
+            // The earlier process may have left connections of services that the proxy has by now.
+            let proxied = plan.services.iter().filter(|service| service.settings.way() == Way::Proxy);
+            node.forward.task.send_modify(|task| task.former = rules::listen(proxied.map(AsRef::as_ref)));
+        }
+        let listen = rules::listen(rules::forwarded(&plan));
+        if listen.is_empty() {
             if is_time {
                 self.looked = Some(Instant::now());
                 block_in_place(|| self.wind_down(node));
             }
             return;
         }
+        self.is_there = Some(true);
         if is_time {
             self.looked = Some(Instant::now());
             let interfaces = interfaces(node, &plan).await;
@@ -83,34 +90,25 @@ impl Rules {
         } else if !failed {
             block_in_place(|| self.upkeep(node, &plan, is_time));
         }
-        let task = Task { tried: true, listen: rules::listen(&plan) };
-        node.forward.known().lead(self.laid.is_some(), &task);
-        node.forward.task.send_if_modified(|before| {
-            let is_new = *before != task;
-            *before = task;
-            is_new
-        });
+        node.forward.known().lead(self.laid.is_some(), &listen);
+        node.forward.task.send_if_modified(|task| task.follow(listen));
+    }
+
+    /// Takes the connection to the kernel, or opens one.
+    fn open(&mut self, node: &Node) -> io::Result<(RangeInclusive<u16>, Forward)> {
+        let ports = udp_ports(node);
+        match self.forward.take().filter(|(before, _)| *before == ports) {
+            Some(open) => Ok(open),
+            None => Ok((ports.clone(), Forward::open(Settings { udp_ports: ports })?)),
+        }
     }
 
     fn lay(&mut self, node: &Node, plan: &Plan, running: &Running, serving: &Serving) -> io::Result<()> {
-        let ports = udp_ports(node);
-        let open = self.forward.take().filter(|(before, _)| *before == ports);
-        let mut forward = match open {
-            Some((_, forward)) => forward,
-            None => Forward::open(Settings { udp_ports: ports.clone() })?,
-        };
+        let (ports, mut forward) = self.open(node)?;
         forward.exempt(rules::proxied(plan, &running.cluster));
         forward.lay(&rules::rules(plan, &running.cluster, serving, &self.interfaces))?;
         let interfaces: Vec<String> = self.interfaces.iter().cloned().collect();
-        for change in forward.enable_forwarding(&interfaces)? {
-            let what = format!("{} is {} now, not {}", change.setting, change.to, change.from);
-            node.events.record(
-                Severity::Info,
-                SUBJECT,
-                what,
-                "the kernel forwards services (docs/forward.md)",
-            );
-        }
+        tell_changes(node, forward.enable_forwarding(&interfaces)?, "the kernel forwards services");
         self.forward = Some((ports, forward));
         Ok(())
     }
@@ -157,33 +155,38 @@ impl Rules {
 
     /// Removes the rules as soon as no connection needs them.
     fn wind_down(&mut self, node: &Node) {
-        let former = node.forward.task.borrow().listen.clone();
-        if let Some((_, forward)) = &mut self.forward {
-            // New clients are not led anywhere any more; connections that stand go on.
-            if self.laid.take().is_some()
-                && let Err(error) = forward.lay(&[])
-            {
-                tracing::warn!(%error, "the rules for new connections cannot be removed");
-            }
-            let ours =
-                |connection: &Connection| former.contains_key(&(connection.transport, connection.service));
-            let left = Table::open().and_then(|mut table| table.list(ours));
-            if left.is_ok_and(|left| !left.is_empty()) {
-                return;
-            }
+        let is_there = self.is_there == Some(true);
+        // New clients are not led anywhere any more; connections that stand go on.
+        self.laid = None;
+        if is_there && let Err(error) = self.open(node).and_then(|open| self.forward.insert(open).1.lay(&[]))
+        {
+            tracing::warn!(%error, "the rules for new connections cannot be removed");
         }
-        if self.forward.take().is_some() || !self.is_clean {
-            if let Err(error) = Forward::clear() {
-                tracing::debug!(%error, "there are no rules to be removed");
-            }
-            *node.forward.known() = super::state::Known::default();
-            self.is_clean = true;
+        node.forward.known().led.clear();
+        node.forward.task.send_if_modified(|task| task.follow(Listen::new()));
+        if !is_there {
+            return;
         }
-        node.forward.task.send_if_modified(|task| {
-            let is_new = !task.tried || !task.listen.is_empty();
-            *task = Task { tried: true, ..Task::default() };
-            is_new
-        });
+        let task = node.forward.task();
+        let left = Table::open().and_then(|mut table| table.list(|open| task.service(open).is_some()));
+        if self.forward.is_some() && left.is_ok_and(|left| !left.is_empty()) {
+            return;
+        }
+        match Forward::clear() {
+            Ok(changes) => tell_changes(node, changes, "the kernel forwards no service any more"),
+            Err(error) => tracing::warn!(%error, "the rules that no service needs cannot be removed"),
+        }
+        (self.forward, self.is_there) = (None, Some(false));
+        *node.forward.known() = Known::default();
+        node.forward.forget_unused(&task.former, &[]);
+    }
+}
+
+/// Records which settings of the kernel were changed.
+fn tell_changes(node: &Node, changes: Vec<Change>, why: &str) {
+    for Change { setting, from, to } in changes {
+        let what = format!("{setting} is {to} now, not {from}");
+        node.events.record(Severity::Info, SUBJECT, what, format!("{why} (docs/forward.md)"));
     }
 }
 

@@ -14,7 +14,7 @@ use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::Workers;
 
 use super::ledger::{Ledger, Line};
-use super::rules;
+use super::state::Task;
 
 /// The number by which lines and `cygnet connections` name a connection, on all nodes.
 pub(crate) fn number(connection: &Connection) -> u64 {
@@ -91,15 +91,19 @@ impl<'w> Lines<'w> {
         }
     }
 
+    /// The addresses of the services have changed.
+    pub(super) fn forget_services(&mut self) {
+        self.generation = 0;
+    }
+
     /// Follows the plan, and sends the lines that are due to the log's thread.
-    pub(super) fn turn(&mut self, table: &mut Table) -> io::Result<()> {
+    pub(super) fn turn(&mut self, table: &mut Table, task: &Task) -> io::Result<()> {
         let plan = self.workers.plan();
         if std::mem::replace(&mut self.generation, plan.generation) != plan.generation {
-            let logged = |name: String| {
-                plan.services.iter().find(|service| service.is_logged && *service.name == name)
-            };
-            let all = rules::listen(&plan).into_iter();
-            self.services = all.filter_map(|(at, name)| Some((at, Arc::clone(logged(name)?)))).collect();
+            let logged =
+                |name: &str| plan.services.iter().find(|service| service.is_logged && *service.name == *name);
+            self.services =
+                task.all().filter_map(|(at, name)| Some((*at, Arc::clone(logged(name)?)))).collect();
         }
         for counted in table.count(&std::mem::take(&mut self.closed))? {
             let line = self.ledger.counted(counted);

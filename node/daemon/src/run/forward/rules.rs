@@ -1,7 +1,7 @@
 //! What the kernel is to do for the services that it forwards: from the plan, and from who serves at the moment.
 //! Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, Network, PLACES, Places, Proxied, Rate, Service};
 use cygnet_traffic::balance::{places, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
+
+use super::state::Listen;
 
 /// The lowest port from which UDP servers are asked, and how many there are from there on.
 const FIRST_PORT: usize = 1024;
@@ -59,14 +61,14 @@ pub(super) fn who_serves(plan: &Plan, now: Time, is_silent: &dyn Fn(&str, &str) 
     Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect() }
 }
 
-/// The virtual addresses with their ports, and the service of each.
-pub(super) fn listen(plan: &Plan) -> BTreeMap<(conntrack::Transport, SocketAddr), String> {
+/// The addresses of these services.
+pub(super) fn listen<'p>(services: impl Iterator<Item = &'p ServicePlan>) -> Listen {
     let of = |service: &ServicePlan| {
         let (transport, name) = (transport(service.settings.transport), service.name.to_string());
         let all: Vec<SocketAddr> = service.settings.listen.iter().filter_map(Endpoint::inet).collect();
         all.into_iter().map(move |address| ((transport, address), name.clone()))
     };
-    forwarded(plan).flat_map(of).collect()
+    services.flat_map(of).collect()
 }
 
 /// The traffic of the other services. Of one that listens on all addresses, only that to the virtual ones counts.

@@ -43,13 +43,18 @@ pub(crate) struct ForwardState {
     told: watch::Sender<Option<Instant>>,
 }
 
+/// Virtual addresses with their ports, and the service of each.
+pub(crate) type Listen = BTreeMap<(Transport, SocketAddr), String>;
+
 /// What the rules are about.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Task {
     /// The rules are in the kernel, or it was tried in vain: no address has to wait for them.
     pub(super) tried: bool,
-    /// The virtual addresses with their ports, and the service of each.
-    pub(crate) listen: BTreeMap<(Transport, SocketAddr), String>,
+    /// The kernel leads new clients of these addresses.
+    pub(super) listen: Listen,
+    /// It did so before, and may still have connections of these. They are told, listed and logged like the others.
+    pub(super) former: Listen,
 }
 
 /// For the status.
@@ -78,7 +83,31 @@ pub(super) struct Known {
 impl Task {
     /// The service to which a connection belongs, if it is ours.
     pub(crate) fn service(&self, connection: &Connection) -> Option<&String> {
-        self.listen.get(&(connection.transport, connection.service))
+        self.service_at(&(connection.transport, connection.service))
+    }
+
+    pub(super) fn service_at(&self, at: &(Transport, SocketAddr)) -> Option<&String> {
+        self.listen.get(at).or_else(|| self.former.get(at))
+    }
+
+    /// All addresses at which the kernel may have connections, and the service of each.
+    pub(crate) fn all(&self) -> impl Iterator<Item = (&(Transport, SocketAddr), &String)> {
+        self.listen.iter().chain(&self.former)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.listen.is_empty() && self.former.is_empty()
+    }
+
+    /// The rules are for these addresses now. Returns whether that is new.
+    pub(super) fn follow(&mut self, listen: Listen) -> bool {
+        if self.tried && self.listen == listen {
+            return false;
+        }
+        self.former.append(&mut self.listen);
+        self.former.retain(|at, _| !listen.contains_key(at));
+        (self.tried, self.listen) = (true, listen);
+        true
     }
 
     /// Whether the services of this configuration are among them.
@@ -94,9 +123,9 @@ impl Task {
 
 impl Known {
     /// The kernel leads new clients of these services, or of none.
-    pub(super) fn lead(&mut self, is_laid: bool, task: &Task) {
-        self.led.retain(|at, _| is_laid && task.listen.contains_key(at));
-        for at in task.listen.keys().filter(|_| is_laid) {
+    pub(super) fn lead(&mut self, is_laid: bool, listen: &Listen) {
+        self.led.retain(|at, _| is_laid && listen.contains_key(at));
+        for at in listen.keys().filter(|_| is_laid) {
             self.led.entry(*at).or_insert_with(Instant::now);
         }
     }
@@ -123,6 +152,15 @@ impl ForwardState {
         known.ended.extend(connections.take(room));
     }
 
+    /// Forgets those of the addresses in `former` that have no connection among `listed`, which are all that the kernel has.
+    pub(super) fn forget_unused(&self, former: &Listen, listed: &[Connection]) {
+        let mut unused = former.clone();
+        listed.iter().for_each(|connection| _ = unused.remove(&(connection.transport, connection.service)));
+        if !unused.is_empty() {
+            self.task.send_modify(|task| task.former.retain(|at, _| !unused.contains_key(at)));
+        }
+    }
+
     /// This process is alone on its node from now on.
     pub(crate) fn begin(&self) {
         self.begun.send_replace(true);
@@ -144,7 +182,7 @@ impl ForwardState {
 
     /// Before a planned move: waits, though not long, until the other nodes know of all connections.
     pub(crate) async fn prepare_a_move(&self) {
-        if self.task.borrow().listen.is_empty() {
+        if self.task.borrow().is_empty() {
             return;
         }
         let is_known = |figures: &Option<Figures>| {
@@ -159,7 +197,7 @@ impl ForwardState {
     /// Waits until the other nodes know of the connections that have begun while this one gave its addresses up. The kernel goes
     /// on with them, but only for as long as their packets come to this node.
     pub(crate) async fn farewell(&self) {
-        if self.task.borrow().listen.is_empty() {
+        if self.task.borrow().is_empty() {
             return;
         }
         let mut told = self.told.subscribe();
@@ -217,7 +255,7 @@ impl ForwardState {
 
     /// For the status; `None`: no service needs the kernel.
     pub(crate) fn facts(&self) -> Option<ForwardFacts> {
-        if self.task.borrow().listen.is_empty() {
+        if self.task.borrow().is_empty() {
             return None;
         }
         let Known { problem, blocked, unanswered, usage, .. } = self.known().clone();

@@ -49,7 +49,7 @@ pub(super) async fn tell(node: &Node) {
     let mut told = None;
     let mut lines = node.traffic.as_ref().and_then(|traffic| Lines::new(&traffic.workers));
     loop {
-        while tasks.borrow_and_update().listen.is_empty() {
+        while tasks.borrow_and_update().is_empty() {
             tokio::select! {
                 // The sender lives as long as the node.
                 _ = tasks.changed() => {}
@@ -81,8 +81,9 @@ async fn run(
     let (mut events, mut news) = (Events::open()?, Vec::new());
     let mut teller = Teller::new(node)?;
     loop {
-        let task = tasks.borrow_and_update().clone();
-        if task.listen.is_empty() {
+        let task =
+            Some(tasks.borrow_and_update()).filter(|task| **task != teller.task).map(|task| task.clone());
+        if task.as_ref().unwrap_or(&teller.task).is_empty() {
             node.forward.tell_figures(None);
             return Ok(());
         }
@@ -175,7 +176,8 @@ impl<'n> Teller<'n> {
         false
     }
 
-    fn turn(&mut self, task: Task, lines: &mut Lines<'_>) -> io::Result<()> {
+    /// `task`: the new one, if it has changed.
+    fn turn(&mut self, task: Option<Task>, lines: &mut Lines<'_>) -> io::Result<()> {
         // First, as the kernel reports what this node has reset like any other reset.
         let ended = std::mem::take(&mut self.node.forward.known().ended);
         if !ended.is_empty() {
@@ -186,11 +188,11 @@ impl<'n> Teller<'n> {
             }
             self.poll()?;
         }
-        lines.turn(&mut self.table)?;
-        if task.listen != self.task.listen {
-            self.list = None;
+        if let Some(task) = task {
+            (self.task, self.list) = (task, None);
+            lines.forget_services();
         }
-        self.task = task;
+        lines.turn(&mut self.table, &self.task)?;
         let now = self.now();
         self.machine.connected(now, &self.node.log.connected());
         let addresses = held(self.node);
@@ -204,12 +206,16 @@ impl<'n> Teller<'n> {
             let rare =
                 Duration::from_secs(self.machine.figures(now).own / LISTED_IN_MS).clamp(LIST_FEW, LIST);
             let next = if std::mem::take(&mut self.has_moved) { LIST_AGAIN } else { rare };
-            self.list = Some(Instant::now() + next);
+            // Directly after a change of the rules, a handshake may be on its way.
+            let is_settled = self.list.replace(Instant::now() + next).is_some();
             self.machine.list_begins();
             let listed = self.table.list(|connection| self.task.service(connection).is_some())?;
             let now = self.now();
             self.machine.listed(now, &listed);
             lines.listed(&listed, &self.addresses);
+            if is_settled {
+                self.node.forward.forget_unused(&self.task.former, &listed);
+            }
             self.poll()?;
         }
         self.node.forward.tell_last(self.machine.all_know().then_some(self.last));
@@ -245,13 +251,13 @@ impl<'n> Teller<'n> {
     fn count(&mut self) {
         let mut connections = BTreeMap::new();
         for ((transport, service, server), count) in self.machine.by_server() {
-            if let Some(service) = self.task.listen.get(&(transport, service)) {
+            if let Some(service) = self.task.service_at(&(transport, service)) {
                 *connections.entry((service.clone(), server)).or_default() += count;
             }
         }
         let mut known = self.node.forward.known();
         known.connections = connections;
-        known.begun.retain(|(service, _), _| self.task.listen.values().any(|known| known == service));
+        known.begun.retain(|(service, _), _| self.task.all().any(|(_, known)| known == service));
         for (server, count) in std::mem::take(&mut self.begun) {
             *known.begun.entry(server).or_default() += count;
         }

@@ -7,13 +7,14 @@ use cygnet_config::parse_cluster;
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{self, Connection};
-use cygnet_netlink::forward::{Access, Network, PLACES, Rate};
+use cygnet_netlink::forward::{Access, Network, PLACES, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Plan, Registry, Start};
 
 use super::ForwardState;
 use super::ends::Doubts;
-use super::rules::{Drops, dead, left, rules, udp_ports, who_serves};
+use super::rules::{Drops, dead, left, proxied, rules, udp_ports, who_serves};
+use super::state::Listen;
 
 const CLUSTER: &str = r#"[[vip]]
 name = "www"
@@ -148,10 +149,41 @@ fn the_kernel_has_followed_when_every_service_that_it_forwards_is_in_its_rules()
     let (cluster, plan) = plan("");
     let state = ForwardState::new(false);
     assert!(!state.has_followed(&cluster));
-    state.task.send_modify(|task| task.listen = super::rules::listen(&plan));
+    state.task.send_modify(|task| task.listen = super::rules::listen(super::rules::forwarded(&plan)));
     assert!(state.has_followed(&cluster));
     let more = CLUSTER.replace("[\"192.0.2.100:5432\"]", "[\"192.0.2.100:5432\", \"192.0.2.100:5433\"]");
     assert!(!state.has_followed(&parse_cluster(&more, "c").unwrap()));
+}
+
+#[test]
+fn an_address_that_leaves_the_rules_stays_ours_until_its_last_connection_has_ended() {
+    let (cluster, plan) = plan("");
+    let (state, listen) = (ForwardState::new(false), super::rules::listen(super::rules::forwarded(&plan)));
+    let [client, service, server] = ["192.0.2.9:1", "192.0.2.100:5432", "192.0.2.11:5433"].map(at);
+    let open = Connection { transport: conntrack::Transport::Tcp, client, service, server, source: service };
+    let follow = |listen: &Listen| state.task.send_if_modified(|task| task.follow(listen.clone()));
+    assert!(follow(&listen) && !follow(&listen) && follow(&Listen::new()));
+    assert!(!state.has_followed(&cluster), "new clients are not led any more");
+    state.forget_unused(&listen, &[open]);
+    assert_eq!(state.task().service(&open).map(String::as_str), Some("db"));
+    state.forget_unused(&listen, &[]);
+    assert!(state.task().is_empty());
+    // A list that is older than its return takes nothing from it.
+    follow(&listen);
+    state.forget_unused(&listen, &[]);
+    assert!(state.has_followed(&cluster));
+}
+
+#[test]
+fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
+    let cluster = parse_cluster(&CLUSTER.replace("192.0.2.100:80", "0.0.0.0:80"), "c").unwrap();
+    let own: IpAddr = "192.0.2.1".parse().unwrap();
+    let start = |_: &_, _: &_| Ok(Start::At(own));
+    let plan = Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &start);
+    let only = |text| BTreeSet::from([(conntrack::Transport::Tcp, at(text))]);
+    let expected =
+        Proxied { listen: only("192.0.2.100:80"), servers: only("192.0.2.11:80"), sources: [own].into() };
+    assert_eq!(proxied(&plan, &cluster), expected);
 }
 
 /// Otherwise clients of the last moments are unknown to the next holder.
