@@ -89,7 +89,12 @@ impl Forward {
     pub fn enable_forwarding(&mut self, interfaces: &[String]) -> io::Result<Vec<Change>> {
         self.router.interfaces = interfaces.to_vec();
         self.apply(None)?;
-        Ok(std::mem::take(&mut self.changes))
+        Ok(self.take_changes())
+    }
+
+    /// The settings that have been changed since they were last asked for.
+    pub fn take_changes(&mut self) -> Vec<Change> {
+        std::mem::take(&mut self.changes)
     }
 
     /// Replaces the services, all or nothing. Connections that stand go on, also those with servers that are

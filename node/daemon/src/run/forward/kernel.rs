@@ -38,6 +38,8 @@ pub(super) struct Rules {
     /// Who serves by the rules that are laid; `None`: they have to be laid.
     laid: Option<Serving>,
     looked: Option<Instant>,
+    /// The plan whose interfaces are known.
+    generation: u64,
     interfaces: BTreeSet<String>,
     drops: Drops,
     refusals: Refusals,
@@ -70,7 +72,8 @@ impl Rules {
             return;
         }
         self.is_there = Some(true);
-        if is_time {
+        // A new plan may need other interfaces at once.
+        if std::mem::replace(&mut self.generation, plan.generation) != plan.generation || is_time {
             self.looked = Some(Instant::now());
             let interfaces = interfaces(node, &plan).await;
             if interfaces != self.interfaces {
@@ -106,9 +109,11 @@ impl Rules {
     fn lay(&mut self, node: &Node, plan: &Plan, running: &Running, serving: &Serving) -> io::Result<()> {
         let (ports, mut forward) = self.open(node)?;
         forward.exempt(rules::proxied(plan, &running.cluster));
+        // First, so that the host forwards as soon as the rules lead anybody.
+        let mut changes = forward.enable_forwarding(&Vec::from_iter(self.interfaces.iter().cloned()))?;
         forward.lay(&rules::rules(plan, &running.cluster, serving, &self.interfaces))?;
-        let interfaces: Vec<String> = self.interfaces.iter().cloned().collect();
-        tell_changes(node, forward.enable_forwarding(&interfaces)?, "the kernel forwards services");
+        changes.extend(forward.take_changes());
+        tell_changes(node, changes, "the kernel forwards services");
         self.forward = Some((ports, forward));
         Ok(())
     }
