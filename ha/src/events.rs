@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
@@ -84,8 +83,7 @@ impl EventLog {
             Severity::Warning => tracing::warn!(subject, why, "{what}"),
             Severity::Alert => tracing::error!(subject, why, "{what}"),
         }
-        let unix_ms =
-            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
+        let unix_ms = crate::clock::unix_ms();
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.next += 1;
         let (sequence, subject, kind) = (ring.next, subject.to_owned(), kind.to_owned());

@@ -5,6 +5,7 @@
 //! forward. The cores are pure: inputs and [`time::Time`]
 //! go in, actions come out; the drivers beside them own the sockets and the clock.
 
+pub mod clock;
 pub mod connections;
 pub mod consensus;
 pub mod events;

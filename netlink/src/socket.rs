@@ -65,18 +65,21 @@ pub fn listen(address: SocketAddr, how: Listening) -> io::Result<OwnedFd> {
     if how.defer > 0 {
         set_defer(&socket, how.defer)?;
     }
-    match address {
-        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
-        SocketAddr::V6(_) => {
-            socket.set_only_v6(!how.both_families)?;
-            socket.set_freebind_v6(true)?;
-        }
-    }
+    set_freebind(&socket, address, !how.both_families)?;
     socket.bind(&address.into())?;
     if let Some(backlog) = how.backlog {
         socket.listen(backlog)?;
     }
     Ok(socket.into())
+}
+
+/// Lets a socket bind to `address` although that is not on this node yet. `only_v6`: `[::]` accepts no IPv4.
+pub fn set_freebind(socket: &Socket, address: SocketAddr, only_v6: bool) -> io::Result<()> {
+    if address.is_ipv4() {
+        return socket.set_freebind_v4(true);
+    }
+    socket.set_only_v6(only_v6)?;
+    socket.set_freebind_v6(true)
 }
 
 /// Changes [`Listening::defer`] of a socket that is already listening.

@@ -46,13 +46,7 @@ pub struct Listener {
 pub fn listen(address: SocketAddr, only_v6: bool) -> io::Result<Listener> {
     let socket = udp(address)?;
     socket.set_reuse_port(true)?;
-    match address {
-        SocketAddr::V4(_) => socket.set_freebind_v4(true)?,
-        SocketAddr::V6(_) => {
-            socket.set_only_v6(only_v6)?;
-            socket.set_freebind_v6(true)?;
-        }
-    }
+    socket::set_freebind(&socket, address, only_v6)?;
     if address.ip().is_unspecified() {
         let (level, option) = match address {
             SocketAddr::V4(_) => (libc::SOL_IP, libc::IP_PKTINFO),

@@ -12,6 +12,8 @@ use openssl::sha::sha256;
 use openssl::x509::extension::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use openssl::x509::{X509, X509Builder, X509Name, X509NameRef, X509Ref};
 
+use crate::clock::unix_s;
+
 /// How long the authority lasts, days: longer than the machines.
 const AUTHORITY_DAYS: i64 = 7300;
 
@@ -170,7 +172,7 @@ fn builder(
     builder.set_serial_number(&*serial.to_asn1_integer()?)?;
     builder.set_subject_name(subject)?;
     builder.set_issuer_name(issuer)?;
-    let now = unix_now();
+    let now = unix_s();
     // Also for a certificate that has ended already, which tests need.
     let begin = Asn1Time::from_unix(now + (days.min(0) - EARLIER_DAYS) * SECONDS_PER_DAY)?;
     match authority.map(X509Ref::not_before).filter(|authority| *authority < begin) {
@@ -179,11 +181,6 @@ fn builder(
     }
     builder.set_not_after(&*Asn1Time::from_unix(now + days * SECONDS_PER_DAY)?)?;
     Ok(builder)
-}
-
-fn unix_now() -> i64 {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(now.as_secs()).unwrap_or(0)
 }
 
 /// SHA-256 of a certificate, by which a token names an authority.
@@ -247,7 +244,7 @@ pub fn user(certificate: &X509Ref) -> Option<String> {
 /// ahead.
 #[must_use]
 pub fn is_due(certificate: &X509Ref) -> bool {
-    is_due_at(certificate, unix_now())
+    is_due_at(certificate, unix_s())
 }
 
 fn is_due_at(certificate: &X509Ref, now: i64) -> bool {
@@ -311,7 +308,7 @@ mod tests {
         let authority = Authority::create("demo").unwrap();
         // To this certificate a clock that is two days behind it is what a right clock is to one of next year.
         let certificate = node(&authority, CERTIFICATE_DAYS);
-        let now = unix_now();
+        let now = unix_s();
         assert!(!is_due_at(&certificate, now));
         assert!(is_due_at(&certificate, now - 2 * SECONDS_PER_DAY));
         // An empty battery: the clock says 2001 until somebody sets it, and the certificate is good then.

@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::handle::{Committed, Handle, ProposeError};
-use super::join::unix_ms;
 use super::seal::Sealer;
+use crate::clock::unix_ms;
 use crate::state::certificates::CERTIFICATE_BYTES_MAX;
 use crate::state::{Certificates, CommandError, Kind, PutCertificate, RemoveCertificate};
 

@@ -10,7 +10,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use openssl::pkey::PKey;
 use openssl::x509::X509;
@@ -30,6 +30,7 @@ use super::store::Identity;
 use super::store::redb::{FILE_NAME, RedbStore};
 use super::token::JoinToken;
 use super::transport::read_frame;
+use crate::clock::unix_ms;
 use crate::events::Severity;
 use crate::state::{
     AddMember, CreateToken, FEATURE_LEVEL, Kind, MemberRecord, Refusal, Standing, State, Token, WireMember,
@@ -107,13 +108,6 @@ impl JoinError {
 
 fn internal(error: impl ToString) -> JoinError {
     JoinError::Internal(error.to_string())
-}
-
-/// Milliseconds since 1970 by this node's clock.
-#[must_use]
-pub fn unix_ms() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// A new token, and what the cluster keeps of it.

@@ -15,7 +15,6 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::join::unix_ms;
 use super::limits::{ANSWER_TIMEOUT, INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS, STUCK, TICK};
 use super::link::Security;
 use super::node::{self, Surroundings};
@@ -25,6 +24,7 @@ use super::status::CoreView;
 use super::store::Epoch;
 use super::store::redb::RedbStore;
 use super::ways::Ways;
+use crate::clock::unix_ms;
 use crate::events::EventLog;
 use crate::state::{
     Certificates, Chronicle, ClientFact, Configuration, FEATURE_LEVEL, Kind, MemberRecord, Members, Servers,

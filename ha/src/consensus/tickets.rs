@@ -7,9 +7,9 @@ use cygnet_netlink::ssl::TicketKey;
 use serde::{Deserialize, Serialize};
 
 use super::handle::{Handle, ProposeError};
-use super::join::unix_ms;
 use super::seal::Sealer;
 use super::shared::Shared;
+use crate::clock::unix_ms;
 use crate::state::{AnnounceTicketKey, Kind};
 
 /// Keys that sessions are sealed with on every node.

@@ -34,7 +34,7 @@ impl Rate {
 
 /// Creates the set of clients. Who has begun nothing for the time of the rate is forgotten, as it has all its tokens again.
 pub(super) fn new_clients(batch: &mut Batch, family: Family, name: &str, rate: Rate) {
-    new_dynamic(batch, family, name, Type::Address, (CLIENTS_MAX, rate.within));
+    new_dynamic(batch, family, name, Type::Address, (CLIENTS_MAX, Some(rate.within)));
 }
 
 impl Rule<'_, '_> {

@@ -7,14 +7,13 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use netlink_packet_route::RouteNetlinkMessage;
-use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
-use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 use super::lines::{GuardState, Resignation, Word};
 use super::word;
 use crate::advert::AdvertSocket;
 use crate::announce::Announcer;
 use crate::journal::{self, Priority};
+use crate::kernel::blocking::Rtnetlink;
 use crate::kernel::{message, was_absent};
 use crate::{scheduling, steer, sys, virtual_mac};
 
@@ -52,7 +51,7 @@ pub fn run() -> io::Result<()> {
     let input = File::from(io::stdin().as_fd().try_clone_to_owned()?);
     let watch = Watch {
         input,
-        remover: Remover::open()?,
+        remover: Rtnetlink::open()?,
         state: GuardState::default(),
         parent: None,
         lease_end: None,
@@ -73,7 +72,7 @@ enum Parent {
 
 struct Watch {
     input: File,
-    remover: Remover,
+    remover: Rtnetlink,
     state: GuardState,
     parent: Option<Parent>,
     /// When the node counts as frozen.
@@ -234,7 +233,7 @@ impl Watch {
             .state
             .held
             .iter()
-            .map(|&(interface, address)| (address, self.remover.remove(interface, address)))
+            .map(|&(interface, address)| (address, remove(&self.remover, interface, address)))
             .collect();
         if results.iter().all(|(_, result)| result.is_ok()) {
             then(self);
@@ -272,50 +271,15 @@ fn watch_parent(pid: u32) -> Parent {
     }
 }
 
-/// A netlink socket that is opened in advance. The kernel removes the address within `send`, so there is
-/// nothing to wait for.
-struct Remover {
-    socket: Socket,
-}
-
-impl Remover {
-    fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
-        socket.bind_auto()?;
-        socket.connect(&SocketAddr::new(0, 0))?;
-        socket.set_non_blocking(true)?;
-        Ok(Self { socket })
-    }
-
-    /// Returns whether the address was there.
-    fn remove(&self, interface: u32, address: IpAddr) -> io::Result<bool> {
-        let mut last = Err(io::Error::from(io::ErrorKind::TimedOut));
-        for _ in 0..ATTEMPTS {
-            last = match self.try_remove(interface, address) {
-                Err(error) if was_absent(&error) => Ok(false),
-                Err(error) => Err(error),
-                Ok(()) => Ok(true),
-            };
-            if last.is_ok() {
-                break;
-            }
-        }
-        last
-    }
-
-    fn try_remove(&self, interface: u32, address: IpAddr) -> io::Result<()> {
-        let removal = RouteNetlinkMessage::DelAddress(message::exact_address(interface, address));
-        let mut request = NetlinkMessage::from(removal);
-        request.header.flags = NLM_F_REQUEST | NLM_F_ACK;
-        request.finalize();
-        let mut bytes = vec![0; request.buffer_len()];
-        request.serialize(&mut bytes);
-        self.socket.send(&bytes, 0)?;
-        let (answer, _) = self.socket.recv_from_full()?;
-        let answer = NetlinkMessage::<RouteNetlinkMessage>::deserialize(&answer).map_err(io::Error::other)?;
-        match answer.payload {
-            NetlinkPayload::Error(answer) if answer.code.is_some() => Err(answer.to_io()),
-            _ => Ok(()),
+/// Removes an address, and returns whether it was there. The socket is opened in advance.
+fn remove(kernel: &Rtnetlink, interface: u32, address: IpAddr) -> io::Result<bool> {
+    let mut last = io::Error::from(io::ErrorKind::TimedOut);
+    for _ in 0..ATTEMPTS {
+        match kernel.ask(RouteNetlinkMessage::DelAddress(message::exact_address(interface, address)), 0) {
+            Ok(()) => return Ok(true),
+            Err(error) if was_absent(&error) => return Ok(false),
+            Err(error) => last = error,
         }
     }
+    Err(last)
 }

@@ -1,5 +1,6 @@
 //! Reads, changes and watches links, addresses and routes (rtnetlink).
 
+pub(crate) mod blocking;
 mod changes;
 pub(crate) mod message;
 mod snapshot;

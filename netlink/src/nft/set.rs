@@ -11,7 +11,8 @@ use crate::netfilter::Attributes;
 const ANONYMOUS: u32 = 3;
 const INTERVAL: u32 = 4;
 const MAP: u32 = 8;
-const DYNAMIC: u32 = 0x30;
+const TIMEOUT: u32 = 0x10;
+const DYNAMIC: u32 = 0x20;
 /// NFT_SET_ELEM_INTERVAL_END: the key is the first one behind an interval.
 const INTERVAL_END: u32 = 1;
 /// Elements per message: an attribute is shorter than 64 KiB, and the longest element, one that leads to a
@@ -35,6 +36,8 @@ pub(crate) enum Type {
     Socket,
     /// An address, a protocol and a port.
     Endpoint,
+    /// The addresses and ports of both ends.
+    Flow,
 }
 
 impl Type {
@@ -48,6 +51,7 @@ impl Type {
             Self::Address => (address, length),
             Self::Socket => (address << 6 | 13, length + 4),
             Self::Endpoint => (address << 12 | 12 << 6 | 13, length + 8),
+            Self::Flow => (address << 18 | 13 << 12 | address << 6 | 13, 2 * (length + 4)),
         }
     }
 }
@@ -149,18 +153,19 @@ pub(crate) fn new_dynamic(
     family: Family,
     name: &str,
     key: Type,
-    (size, timeout): (u32, Duration),
+    (size, timeout): (u32, Option<Duration>),
 ) {
     let (id, (kind, length)) = (batch.sequence(), key.layout(family));
-    let timeout = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
     batch.ask(MessageType::NewSet, family, |it| {
         it.text(2, name);
-        it.number(3, DYNAMIC);
+        it.number(3, DYNAMIC | timeout.map_or(0, |_| TIMEOUT));
         it.number(4, kind);
         it.number(5, length);
         it.nest(9, |description| description.number(1, size));
         it.number(10, id);
-        it.bytes(11, &timeout.to_be_bytes());
+        if let Some(timeout) = timeout {
+            it.bytes(11, &u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX).to_be_bytes());
+        }
     });
 }
 

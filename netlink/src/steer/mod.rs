@@ -38,13 +38,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use crate::forward;
 use crate::guard::LOOPBACK;
 use crate::nft::objects::{Hook, OUTPUT, PREROUTING, new_chain, new_rule};
+use crate::nft::set::{Type, new_dynamic};
 use crate::nft::{Batch, End, Family, Kernel, MessageType, Rule, Table, Verdict};
 use crate::wire::Mac;
-use objects::{element, flows, list_flows, new_set};
+use objects::{element, flows, list_flows};
 use part::{Part, anew, ask};
 use rule::SetChange;
 use upkeep::Installed;
@@ -66,16 +68,16 @@ pub const FLOWS_MAX: usize = 262_144;
 /// old ARP entry.
 const HANDED_MAX: u32 = 65_536;
 
-/// How long these are remembered after their first packet, ms: an ARP entry is valid for a minute or two.
-const HANDED_MS: u64 = 120_000;
+/// How long these are remembered after their first packet: an ARP entry is valid for a minute or two.
+const HANDED_FOR: Duration = Duration::from_secs(120);
 
 /// Maximum number of flows that their clients have begun anew with this host, while the old holder still has
 /// the previous connection. The old holder is told, or learns it from its kernel, long before there are so
 /// many.
 const ANEW_MAX: u32 = 16_384;
 
-/// How long these are remembered, ms: long enough for several reports to the old holder, as one may be lost.
-const ANEW_MS: u64 = 10_000;
+/// How long these are remembered: long enough for several reports to the old holder, as one may be lost.
+const ANEW_FOR: Duration = Duration::from_secs(10);
 
 /// Flows per message: an attribute is shorter than 64 KiB, and an element takes 28 or 52 bytes.
 const FLOWS_IN_MESSAGE: usize = 1000;
@@ -181,8 +183,8 @@ impl Steer {
         let to = *to;
         self.install(Part::Keep, address, move |batch| {
             let (family, name, anew) = (Family::from(address), Part::Keep.name(address), anew(address));
-            new_set(batch, family, &name, FLOWS_MAX as u32, None);
-            new_set(batch, family, &anew, ANEW_MAX, Some(ANEW_MS));
+            new_dynamic(batch, family, &name, Type::Flow, (FLOWS_MAX as u32, None));
+            new_dynamic(batch, family, &anew, Type::Flow, (ANEW_MAX, Some(ANEW_FOR)));
             new_chain(batch, family, &name, Some(filter(PREROUTING, KEEP_PRIORITY)));
             pass_by(batch, &name, address);
             let mut rule = |fill: &dyn Fn(&mut Rule<'_, '_>)| new_rule(batch, family, &name, fill);
@@ -275,7 +277,7 @@ impl Steer {
         let priority = if leads { HAND_TRANSLATED_PRIORITY } else { HAND_PRIORITY };
         self.install(Part::Hand, address, move |batch| {
             let (family, name) = (Family::from(address), Part::Hand.name(address));
-            new_set(batch, family, &name, HANDED_MAX, Some(HANDED_MS));
+            new_dynamic(batch, family, &name, Type::Flow, (HANDED_MAX, Some(HANDED_FOR)));
             new_chain(batch, family, &name, Some(filter(PREROUTING, priority)));
             pass_by(batch, &name, address);
             new_rule(batch, family, &name, |it| _ = it.sent_by(to.mac).verdict(Verdict::Accept));

@@ -1,4 +1,4 @@
-//! Sets of flows: how they are created, filled and read.
+//! Sets of flows: how they are filled and read.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -7,8 +7,9 @@ use super::Flow;
 use crate::dump::{self, attribute, attributes, messages};
 use crate::netfilter::{Attributes, HEADER};
 use crate::nft::message::{SUBSYSTEM, request};
-use crate::nft::rule::{ITEM, octets};
-use crate::nft::{Batch, Family, MessageType};
+use crate::nft::rule::ITEM;
+use crate::nft::set::socket;
+use crate::nft::{Family, MessageType};
 
 /// NFT_MSG_GETSETELEM.
 const GET_ELEMENTS: u16 = 13;
@@ -17,36 +18,9 @@ const ELEMENTS: u16 = 3;
 const KEY: u16 = 1;
 const VALUE: u16 = 1;
 
-/// Creates a set of flows. `timeout`: how long an element stays after it was last updated, ms.
-pub(super) fn new_set(batch: &mut Batch, family: Family, name: &str, size: u32, timeout: Option<u64>) {
-    /// NFT_SET_TIMEOUT; NFT_SET_EVAL: packets may change the set.
-    const TIMEOUT: u32 = 0x10;
-    const EVAL: u32 = 0x20;
-    /// The number of nft's data type for ports; `nft list` needs it.
-    const PORT: u32 = 13;
-    let (address, bytes) = if family == Family::Ip6 { (8, 16) } else { (7, 4) };
-    batch.ask(MessageType::NewSet, family, |it| {
-        it.text(2, name);
-        it.number(3, EVAL | timeout.map_or(0, |_| TIMEOUT));
-        it.number(4, address << 18 | PORT << 12 | address << 6 | PORT);
-        it.number(5, 2 * (bytes + 4));
-        it.nest(9, |description| description.number(1, size));
-        // An identifier is mandatory, but rules refer to our sets by name.
-        it.number(10, 1);
-        if let Some(timeout) = timeout {
-            it.bytes(11, &timeout.to_be_bytes());
-        }
-    });
-}
-
 /// Encodes a flow as an element of a set.
 pub(super) fn element(list: &mut Attributes<'_>, flow: &Flow) {
-    let mut key = octets(flow.client.ip());
-    key.extend(flow.client.port().to_be_bytes());
-    key.extend([0, 0]);
-    key.extend(octets(flow.service.ip()));
-    key.extend(flow.service.port().to_be_bytes());
-    key.extend([0, 0]);
+    let key = [flow.client, flow.service].map(|end| socket(end.ip(), end.port())).concat();
     list.nest(ITEM, |element| element.nest(KEY, |data| data.bytes(VALUE, &key)));
 }
 

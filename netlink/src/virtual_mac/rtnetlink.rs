@@ -1,4 +1,4 @@
-//! Requests over rtnetlink, one at a time: the kernel completes each within `send`.
+//! The requests over rtnetlink that make, change and delete the links of virtual MACs.
 
 use std::io;
 
@@ -8,12 +8,11 @@ use netlink_packet_route::link::{
     LinkFlags, LinkInfo, LinkMessage, MacVlanMode,
 };
 use rtnetlink::packet_core::{
-    DefaultNla, Emitable, NLA_F_NESTED, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NLM_F_REQUEST,
-    NetlinkMessage, NetlinkPayload,
+    DefaultNla, Emitable, NLA_F_NESTED, NLM_F_CREATE, NLM_F_DUMP, NLM_F_EXCL, NetlinkPayload,
 };
-use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
 
 use super::{Arp, VirtualMac, link};
+pub(super) use crate::kernel::blocking::Rtnetlink;
 use crate::kernel::{LINKS_MAX, Link, message};
 use crate::sys;
 
@@ -27,28 +26,13 @@ const ARP_IGNORE: u16 = 19;
 /// `rp_filter` "loose": any route back is sufficient.
 const LOOSE: u32 = 2;
 
-/// An rtnetlink socket.
-pub(super) struct Rtnetlink {
-    socket: Socket,
-}
-
 impl Rtnetlink {
-    pub(super) fn open() -> io::Result<Self> {
-        let mut socket = Socket::new(NETLINK_ROUTE)?;
-        socket.bind_auto()?;
-        socket.connect(&SocketAddr::new(0, 0))?;
-        // The answer is there when `send` returns, so a read must never wait for one.
-        socket.set_non_blocking(true)?;
-        Ok(Self { socket })
-    }
-
     /// Reads all links, at most [`LINKS_MAX`].
     pub(super) fn links(&mut self) -> io::Result<Vec<Link>> {
         self.send(RouteNetlinkMessage::GetLink(LinkMessage::default()), NLM_F_DUMP)?;
         let mut links = Vec::new();
         loop {
-            let (bytes, _) = self.socket.recv_from_full()?;
-            for answer in messages(&bytes)? {
+            for answer in self.receive()? {
                 match answer.payload {
                     NetlinkPayload::Done(done) if done.code < 0 => {
                         return Err(io::Error::from_raw_os_error(done.code.saturating_neg()));
@@ -131,42 +115,6 @@ impl Rtnetlink {
         message.attributes = attributes;
         self.ask(RouteNetlinkMessage::SetLink(message), 0)
     }
-
-    fn ask(&mut self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
-        self.send(what, NLM_F_ACK | flags)?;
-        let (bytes, _) = self.socket.recv_from_full()?;
-        for answer in messages(&bytes)? {
-            if let NetlinkPayload::Error(error) = answer.payload
-                && error.code.is_some()
-            {
-                return Err(error.to_io());
-            }
-        }
-        Ok(())
-    }
-
-    fn send(&mut self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
-        let mut request = NetlinkMessage::from(what);
-        request.header.flags = NLM_F_REQUEST | flags;
-        request.finalize();
-        let mut bytes = vec![0; request.buffer_len()];
-        request.serialize(&mut bytes);
-        self.socket.send(&bytes, 0)?;
-        Ok(())
-    }
-}
-
-/// Parses all messages of one datagram.
-fn messages(mut bytes: &[u8]) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
-    let mut all = Vec::new();
-    while !bytes.is_empty() {
-        let message = NetlinkMessage::deserialize(bytes).map_err(io::Error::other)?;
-        // Each message starts at a multiple of four (NLMSG_ALIGN).
-        let length = (message.header.length as usize).next_multiple_of(4).max(4);
-        bytes = bytes.get(length..).unwrap_or_default();
-        all.push(message);
-    }
-    Ok(all)
 }
 
 /// IPv4 settings of a link, as an attribute. The kernel only changes those that are listed.

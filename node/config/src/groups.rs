@@ -6,7 +6,7 @@ use cygnet_ha::vip::Mode;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 
 use super::model::{ClusterConfig, NodeConfig, Vip};
-use super::pair::{NODE_FILE, is_witness, priority, problem};
+use super::pair::{NODE_FILE, is_witness, priority};
 use super::problem::{Fault, Problem, Report};
 use super::section::Section;
 
@@ -63,13 +63,13 @@ pub(super) fn differing_priorities(node: &NodeConfig, cluster: &ClusterConfig) -
         if own == PRIORITY_OWNER {
             let what =
                 format!("the owner of {} would take it at once, whatever its group {group} does", vip.name);
-            problems.push(problem(NODE_FILE, key(), what, "write 1 to 254"));
+            problems.push(Problem::new(NODE_FILE, key(), what, "write 1 to 254"));
         } else if own != of_first {
             let what = format!(
                 "{first} has priority {of_first} here, {} has {own}, and both are of group {group}",
                 vip.name
             );
-            problems.push(problem(
+            problems.push(Problem::new(
                 NODE_FILE,
                 key(),
                 what,

@@ -77,12 +77,6 @@ pub use vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMPT_DELAY
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 
 fn too_long(text: &str, file: &str) -> Problem {
-    Problem {
-        file: file.to_owned(),
-        line: 0,
-        column: 0,
-        key: String::new(),
-        what: format!("the text has {} bytes, and {} KiB are the limit", text.len(), TEXT_BYTES_MAX / 1024),
-        remedy: "split it over several clusters".to_owned(),
-    }
+    let what = format!("the text has {} bytes, and {} KiB are the limit", text.len(), TEXT_BYTES_MAX / 1024);
+    Problem::new(file, "", what, "split it over several clusters")
 }

@@ -17,16 +17,6 @@ pub const NODE_FILE: &str = "node";
 /// The name of the cluster's file in the problems of [`check_pair`].
 pub const CLUSTER_FILE: &str = "cluster";
 
-pub(super) fn problem(
-    file: &str,
-    key: impl Into<String>,
-    what: impl Into<String>,
-    remedy: impl Into<String>,
-) -> Problem {
-    let file = file.to_owned();
-    Problem { file, line: 0, column: 0, key: key.into(), what: what.into(), remedy: remedy.into() }
-}
-
 /// Checks what a node file and a cluster file say about each other. The problems carry no line, since the models do
 /// not know where they came from; `file` is [`NODE_FILE`] or [`CLUSTER_FILE`]. [`super::locate()`] finds the lines again.
 #[must_use]
@@ -84,7 +74,7 @@ fn virtual_sources(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
     let virtual_sources =
         sources.iter().filter_map(|source| Some((source, &virtual_addresses.get(source)?.name)));
     let remedy = "write this node's own address, or \"auto\"";
-    virtual_sources.map(|source| problem(NODE_FILE, "source", moves(source), remedy)).collect()
+    virtual_sources.map(|source| Problem::new(NODE_FILE, "source", moves(source), remedy)).collect()
 }
 
 fn moves((address, vip): (&IpAddr, &String)) -> String {
@@ -103,7 +93,7 @@ fn virtual_members(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
                 vip.name
             );
             let key = format!("cluster.member[{}].address", member.name);
-            problems.push(problem(NODE_FILE, key, what, "write an address that stays on the node"));
+            problems.push(Problem::new(NODE_FILE, key, what, "write an address that stays on the node"));
         }
     }
     problems
@@ -126,7 +116,12 @@ fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr,
                     _ => format!("server[{}]", server.name),
                 };
                 let key = format!("service[{}].{at}.address", service.name);
-                problems.push(problem(CLUSTER_FILE, key, what, "write the address of the server itself"));
+                problems.push(Problem::new(
+                    CLUSTER_FILE,
+                    key,
+                    what,
+                    "write the address of the server itself",
+                ));
             }
         }
     }
@@ -145,7 +140,7 @@ fn virtual_service_sources(
         let name = &virtual_addresses.get(&address)?.name;
         let remedy =
             "write an address that every node has and keeps, or remove it: the nodes' own `source` counts";
-        Some(problem(
+        Some(Problem::new(
             CLUSTER_FILE,
             format!("service[{}].source", service.name),
             moves((&address, name)),
@@ -164,7 +159,7 @@ fn missing_countries(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Probl
     }
     let what = format!("access list {} names countries, and this node has no database of them", list.name);
     let remedy = "add `countries = \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"` to the node file";
-    Some(problem(NODE_FILE, "countries", what, remedy))
+    Some(Problem::new(NODE_FILE, "countries", what, remedy))
 }
 
 /// Sections of the node's file for virtual addresses that the cluster does not have. A mistake, or one that comes or has gone: the
@@ -179,7 +174,7 @@ pub fn unused_sections(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Proble
             None if names.is_empty() => "the cluster has no virtual address; remove the section".to_owned(),
             None => format!("the cluster has {}; correct the name or remove the section", names.join(", ")),
         };
-        problems.push(problem(
+        problems.push(Problem::new(
             NODE_FILE,
             format!("vip[{name}]"),
             "no such virtual address in the cluster",
@@ -198,12 +193,17 @@ fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
         if exception.advskew.is_some() && !is_carp {
             let what = format!("{} is elected by VRRP, which has no advskew", vip.name);
             let key = format!("vip[{}].advskew", vip.name);
-            problems.push(problem(NODE_FILE, key, what, "write `priority`, 1 to 254; higher is preferred"));
+            problems.push(Problem::new(
+                NODE_FILE,
+                key,
+                what,
+                "write `priority`, 1 to 254; higher is preferred",
+            ));
         }
         if exception.priority == Some(PRIORITY_OWNER) && is_carp {
             let what = format!("{} is elected by CARP, which knows no owner", vip.name);
             let key = format!("vip[{}].priority", vip.name);
-            problems.push(problem(NODE_FILE, key, what, "write 1 to 254, or `advskew = 0`"));
+            problems.push(Problem::new(NODE_FILE, key, what, "write 1 to 254, or `advskew = 0`"));
         }
     }
     problems
@@ -211,7 +211,7 @@ fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
 
 fn missing_interface(vip: &Vip) -> Problem {
     let remedy = format!("add `interface = \"eth0\"` at the top of the node file or in [vip.{}]", vip.name);
-    problem(
+    Problem::new(
         NODE_FILE,
         "interface",
         format!("virtual address {} ({}) has no interface here", vip.name, shown(&vip.addresses)),
@@ -235,7 +235,7 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
                 let what =
                     format!("{listen} takes the port on which this node listens for its peers ({own})");
                 let remedy = "choose another port, or name the addresses instead of a wildcard";
-                problems.push(problem(
+                problems.push(Problem::new(
                     CLUSTER_FILE,
                     format!("service[{}].listen", service.name),
                     what,
@@ -250,7 +250,7 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
 fn missing_key(vip: &Vip, id: u8, what: String) -> Problem {
     let key = format!("vip[{}].auth.keys[{id}].file", vip.name);
     let remedy = "each node needs the same key in this file, readable by the user of Cygnet alone";
-    problem(CLUSTER_FILE, key, what, remedy)
+    Problem::new(CLUSTER_FILE, key, what, remedy)
 }
 
 pub(super) fn is_witness(node: &NodeConfig) -> bool {

@@ -26,6 +26,19 @@ pub struct Problem {
     pub remedy: String,
 }
 
+impl Problem {
+    /// A problem that belongs to no line yet.
+    pub fn new(
+        file: &str,
+        key: impl Into<String>,
+        what: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        let file = file.to_owned();
+        Self { file, line: 0, column: 0, key: key.into(), what: what.into(), remedy: remedy.into() }
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}:", self.file)?;

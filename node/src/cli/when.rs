@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 /// The current time, ms since 1970.
-pub(super) use cygnet_ha::consensus::join::unix_ms as now;
+pub(super) use cygnet_ha::clock::unix_ms as now;
 use cygnet_ha::time::milliseconds;
 
 const DAY_MS: u64 = 24 * 3600 * 1000;

@@ -5,8 +5,9 @@ use std::io;
 use cygnet_netlink::wire::Message;
 
 use super::port::{Advert, Frame, Port, Speaks};
-use super::run::{Driver, utc};
+use super::run::Driver;
 use super::survey::open;
+use crate::clock::utc;
 use crate::events::Severity;
 use crate::vip::station::{Input, Router, RouterId};
 use crate::vip::watch::WatchEvent;

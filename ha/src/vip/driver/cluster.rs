@@ -12,7 +12,8 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::run::{Driver, utc};
+use super::run::Driver;
+use crate::clock::utc;
 use crate::events::Severity;
 use crate::vip::auth::Clock;
 use crate::vip::peers::PeerNode;
@@ -168,12 +169,7 @@ impl Driver {
 /// On our own address, also if that is not there yet.
 fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(own), Type::DGRAM, Some(Protocol::UDP))?;
-    if own.is_ipv4() {
-        socket.set_freebind_v4(true)?;
-    } else {
-        socket.set_only_v6(true)?;
-        socket.set_freebind_v6(true)?;
-    }
+    cygnet_netlink::socket::set_freebind(&socket, own, true)?;
     socket.set_nonblocking(true)?;
     socket.bind(&own.into())?;
     UdpSocket::from_std(socket.into())

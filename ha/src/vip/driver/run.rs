@@ -6,7 +6,7 @@ use std::io;
 use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_netlink::scheduling::Urgency;
@@ -26,6 +26,7 @@ use super::scout::{self, Scouted, scout};
 use super::steering::Steering;
 use super::views::{Sent, view};
 use super::{Asked, DriverSettings, End, Outputs, kernel};
+use crate::clock::utc;
 use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
@@ -417,11 +418,6 @@ impl Driver {
             self.outputs.known.store(Arc::new(known));
         }
     }
-}
-
-/// The time of day, since 1970: signed adverts have it. One that was set back beyond 1970 is 1970.
-pub(super) fn utc() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 fn random() -> u64 {

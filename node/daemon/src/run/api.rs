@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cygnet_config::model::{HostName, NodeConfig, Server};
 use cygnet_config::{all_servers, host_names, parse_cluster};
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::ProposeError;
-use cygnet_ha::consensus::join::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::{Admin as LogAdmin, PutConfig, ReturnConfig, Version};
 use cygnet_ha::vip::VipView;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::PrivatePem;
 use cygnet_ha::state::SealedCertificate;
 use cygnet_traffic::health::Password;
@@ -27,7 +27,7 @@ pub(super) fn list(node: &Node) -> KeptList {
 fn kept(node: &Node, name: &str, sealed: &SealedCertificate, pem: Option<&PrivatePem>) -> KeptCertificate {
     let cluster = Arc::clone(&node.running.borrow().cluster);
     let services = cluster.kept_certificates().remove(name).unwrap_or_default();
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs().cast_signed();
+    let now = unix_s();
     let content = pem.and_then(|pem| facts(pem).ok()).map(|known| KeptContent {
         names: known.names,
         not_after: known.lifetime.ends,

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use cygnet_ha::clock::unix_s;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_traffic::tls::{Lifetime, Stage};
 
@@ -116,11 +116,6 @@ impl Certificates {
 fn ends_in(lifetime: Lifetime, now: i64) -> String {
     let left = u64::try_from(lifetime.ends.saturating_sub(now)).unwrap_or(0);
     format!("ends in {}", age(left.saturating_mul(1000)))
-}
-
-fn unix_s() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -10,9 +10,10 @@ use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Check, CheckKind, Endpoint, HttpCheck, Server, Vip, WhenNone};
+use cygnet_ha::clock::utc;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::{Keys, Target, probe};
@@ -41,14 +42,13 @@ impl Health {
         // The seed depends on the node and on the time of the start, so that no two nodes check in step, even
         // if they start together.
         let mut hasher = DefaultHasher::new();
-        (node, SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_nanos()))
-            .hash(&mut hasher);
+        (node, utc()).hash(&mut hasher);
         let checks = Mutex::new(Checks::new(hasher.finish()).with_down(down));
         Self { started: Instant::now(), checks, changed: watch::Sender::new(0) }
     }
 
     fn now(&self) -> Time {
-        Time(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Time::ZERO + self.started.elapsed()
     }
 
     fn checks(&self) -> MutexGuard<'_, Checks> {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_ha::consensus::join::unix_ms;
+use cygnet_ha::clock::unix_ms;
 use cygnet_netlink::conntrack::{Counted, Table};
 use cygnet_netlink::forward::close_connections;
 use cygnet_traffic::ending::By;

@@ -1,22 +1,14 @@
 //! Decides whether a node that did not start is started again, or waits until somebody has corrected the
 //! configuration.
 
-use std::fmt;
 use std::io::{self, ErrorKind};
 
 use crate::exit::Exit;
 
 /// An error that only a person can correct, in the node's file or because the node is in no cluster yet.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct OperatorError(String);
-
-impl fmt::Display for OperatorError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for OperatorError {}
 
 /// Marks errors of reading the node's files, except for disk errors, which may be temporary.
 pub(super) fn mark(error: anyhow::Error) -> anyhow::Error {

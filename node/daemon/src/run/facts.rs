@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use cygnet_config::all_servers;
 use cygnet_config::model::Way;
-use cygnet_ha::consensus::join::unix_ms;
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
 pub(crate) use cygnet_ha::time::milliseconds as millis;

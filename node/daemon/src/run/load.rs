@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cygnet_ha::consensus::join::unix_ms;
+use cygnet_ha::clock::unix_ms;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::node::Node;

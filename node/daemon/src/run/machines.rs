@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, Server, Service};
-use cygnet_ha::consensus::join::unix_ms;
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::command::MACHINES_LEVEL;
 use cygnet_ha::state::{DrainedMachine, Machines, SetMachine as Entry};

@@ -49,8 +49,7 @@ pub(super) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<P
         .filter_map(|hook| Some((format!("hook[{}].secret", hook.name), hook.secret.as_ref()?)));
     let problem = |(key, place)| {
         let what = read(place, &kept).err()?;
-        let (file, remedy) = (CLUSTER_FILE.to_owned(), String::new());
-        Some(Problem { file, line: 0, column: 0, key, what, remedy })
+        Some(Problem::new(CLUSTER_FILE, key, what, ""))
     };
     of_services.chain(of_vips).chain(of_hooks).filter_map(problem).collect()
 }

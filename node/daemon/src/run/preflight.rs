@@ -195,8 +195,9 @@ fn not_forwarded(vips: &[VipSettings], cluster: &ClusterConfig, running: &Cluste
     if running.services.iter().any(|service| forwarded(&service)) {
         return None;
     }
-    let refused =
-        |what, remedy| Some(problem(CLUSTER_FILE, format!("service[{}].forward", first.name), what, remedy));
+    let refused = |what: String, remedy: String| {
+        Some(Problem::new(CLUSTER_FILE, format!("service[{}].forward", first.name), what, remedy))
+    };
     // The ports do not matter here.
     if let Err(error) = Forward::open(Settings { udp_ports: 1024..=u16::MAX }) {
         let what = format!("the kernel of this node cannot forward it: {error}");
@@ -229,7 +230,7 @@ fn not_returned(cluster: &ClusterConfig, running: &ClusterConfig) -> Option<Prob
     }
     let what = try_direct_return().err()?.to_string();
     let key = format!("service[{}].direct_return", first.name);
-    Some(problem(CLUSTER_FILE, key, what, "or remove it".to_owned()))
+    Some(Problem::new(CLUSTER_FILE, key, what, "or remove it"))
 }
 
 fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service> {
@@ -295,7 +296,7 @@ impl<'c> Wanted<'c> {
             let (address, interface) = vip.addresses.iter().find_map(own)?;
             let what = format!("\"{address}\" is the own address of {interface} on this node");
             let remedy = "choose an address that no machine has".to_owned();
-            Some(problem(CLUSTER_FILE, format!("vip[{}].address", vip.name), what, remedy))
+            Some(Problem::new(CLUSTER_FILE, format!("vip[{}].address", vip.name), what, remedy))
         });
         taken.collect()
     }
@@ -317,7 +318,7 @@ impl<'c> Wanted<'c> {
                         "add a [[vip]] with it; with mode = \"watch\" if another program moves it".to_owned()
                     }
                 };
-                problem(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy)
+                Problem::new(CLUSTER_FILE, format!("service[{}].listen", service.name), what, remedy)
             })
         });
         problems.collect()
@@ -336,7 +337,7 @@ impl<'c> Wanted<'c> {
                 "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
                 vip.name
             );
-            Some(problem(NODE_FILE, format!("vip.{}.interface", vip.name), what, remedy))
+            Some(Problem::new(NODE_FILE, format!("vip.{}.interface", vip.name), what, remedy))
         };
         self.vips.iter().filter_map(|vip| beside(vip)).collect()
     }
@@ -349,7 +350,7 @@ impl<'c> Wanted<'c> {
                 vip.name, vip.interface
             );
             let remedy = format!("it has {}; correct the node file", names.join(", "));
-            problem(NODE_FILE, "interface".to_owned(), what, remedy)
+            Problem::new(NODE_FILE, "interface", what, remedy)
         };
         let vips = self.vips.iter().filter(|vip| snapshot.link(&vip.interface).is_none()).map(no_interface);
         let no_source = |service: &&Service| {
@@ -357,11 +358,13 @@ impl<'c> Wanted<'c> {
             let here = snapshot.addresses.iter().any(|own| own.address == source);
             let what = format!("\"{source}\" is on no interface of this node");
             let remedy = "add it there, or remove it: the nodes' own `source` counts".to_owned();
-            (!here).then(|| problem(CLUSTER_FILE, format!("service[{}].source", service.name), what, remedy))
+            (!here).then(|| {
+                Problem::new(CLUSTER_FILE, format!("service[{}].source", service.name), what, remedy)
+            })
         };
         let direct = self.direct.iter().filter_map(|(service, direct)| {
             let (key, what, remedy) = not_passed_on(direct, snapshot)?;
-            Some(problem(CLUSTER_FILE, format!("service[{}].dsr.{key}", service.name), what, remedy))
+            Some(Problem::new(CLUSTER_FILE, format!("service[{}].dsr.{key}", service.name), what, remedy))
         });
         let no_peer = |vip: &&VipSettings| {
             let is_here = |peer: &IpAddr| snapshot.addresses.iter().any(|own| own.address == *peer);
@@ -369,23 +372,19 @@ impl<'c> Wanted<'c> {
                 let what = format!("{} is this node itself: it would advertise to nobody", shown(&vip.peers));
                 let remedy =
                     "add the addresses of the other speakers, or remove it: the multicast group is used then";
-                problem(CLUSTER_FILE, format!("vip[{}].peers", vip.name), what, remedy.to_owned())
+                Problem::new(CLUSTER_FILE, format!("vip[{}].peers", vip.name), what, remedy)
             })
         };
         let no_ethernet = |vip: &&VipSettings| {
             let link = snapshot.link(&vip.interface).filter(|link| vip.virtual_mac && !link.is_ethernet)?;
             let what = format!("{} is no Ethernet link, and carries no virtual MAC", link.name);
             let remedy = "remove it, or name another interface in the node file".to_owned();
-            Some(problem(CLUSTER_FILE, format!("vip[{}].virtual_mac", vip.name), what, remedy))
+            Some(Problem::new(CLUSTER_FILE, format!("vip[{}].virtual_mac", vip.name), what, remedy))
         };
         let vips = vips.chain(self.vips.iter().filter_map(no_peer));
         let vips = vips.chain(self.vips.iter().filter_map(no_ethernet));
         vips.chain(self.sources.iter().filter_map(no_source)).chain(direct).collect()
     }
-}
-
-fn problem(file: &str, key: String, what: String, remedy: String) -> Problem {
-    Problem { file: file.to_owned(), line: 0, column: 0, key, what, remedy }
 }
 
 /// Why this node could not forward a service: the key, what is wrong, and the remedy.

@@ -44,7 +44,8 @@ struct Looked {
 }
 
 /// Why a country database cannot be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{}: {}", self.what(), self.remedy())]
 pub enum GeoError {
     /// The file is missing or cannot be read; with the reason.
     Read(PathBuf, String),
@@ -78,14 +79,6 @@ impl GeoError {
         }
     }
 }
-
-impl fmt::Display for GeoError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}: {}", self.what(), self.remedy())
-    }
-}
-
-impl std::error::Error for GeoError {}
 
 impl Countries {
     /// The database in `file`, which [`Countries::refresh`] reads. Before that no address is in any country.

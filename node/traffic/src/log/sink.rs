@@ -219,14 +219,9 @@ pub fn check_files(config: &ClusterConfig, running: &ClusterConfig) -> Vec<Probl
             }
             _ => "write the path of a file",
         };
-        Some(Problem {
-            file: CLUSTER_FILE.to_owned(),
-            line: 0,
-            column: 0,
-            key: format!("service[{}].log", service.name),
-            what: format!("{} cannot be written on this node: {error}", path.display()),
-            remedy: remedy.to_owned(),
-        })
+        let key = format!("service[{}].log", service.name);
+        let what = format!("{} cannot be written on this node: {error}", path.display());
+        Some(Problem::new(CLUSTER_FILE, key, what, remedy))
     });
     problems.collect()
 }

@@ -5,10 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::Thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use std::{process, thread};
 
 use cygnet_config::model::{LogFormat, LogTo};
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_netlink::process::load_time_zone;
@@ -105,11 +106,6 @@ struct Writer {
     host: String,
 }
 
-/// Ms since 1970.
-fn unix() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, milliseconds)
-}
-
 impl Writer {
     fn new(around: Surroundings) -> Self {
         load_time_zone();
@@ -143,7 +139,7 @@ impl Writer {
     }
 
     fn write(&mut self, batch: &Batch) {
-        let (now, unix, node) = ((self.around.clock)(), unix(), (self.around.busy)() as u64);
+        let (now, unix, node) = ((self.around.clock)(), unix_ms(), (self.around.busy)() as u64);
         let at = |time: Time| unix.saturating_sub(milliseconds(now.since(time)));
         for service in batch.services() {
             let is_it = |known: &&mut Arc<ServicePlan>| Arc::ptr_eq(&known.state, &service.state);
@@ -230,7 +226,7 @@ impl Writer {
                 self.around.events.record(Severity::Warning, &format!("service {}", service.name), what, why);
             }
             if let (Some(to), true) = (&service.settings.log, in_log > 0) {
-                let (place, format, now) = (self.place(to), service.settings.log_format, unix());
+                let (place, format, now) = (self.place(to), service.settings.log_format, unix_ms());
                 let about = (&*service.name, in_log);
                 if self.line(place, format, now, |dates, out| missing(format, about, now, dates, out)) {
                     state.log_told.add(in_log);

@@ -48,14 +48,10 @@ fn about_nothing(config: &ClusterConfig) -> Vec<Problem> {
         let about = hook.about.iter().find(|about| !is_known(about))?;
         let alike = known.iter().find(|known| known.split_once(' ').is_some_and(|(_, name)| name == about));
         let example = alike.or(known.first()).map_or("cluster", String::as_str);
-        Some(Problem {
-            file: CLUSTER_FILE.to_owned(),
-            line: 0,
-            column: 0,
-            key: format!("hook[{}].about", hook.name),
-            what: format!("no event is about \"{about}\", so the hook never runs for it"),
-            remedy: format!("write it as `cygnet events` does, such as \"{example}\""),
-        })
+        let key = format!("hook[{}].about", hook.name);
+        let what = format!("no event is about \"{about}\", so the hook never runs for it");
+        let remedy = format!("write it as `cygnet events` does, such as \"{example}\"");
+        Some(Problem::new(CLUSTER_FILE, key, what, remedy))
     };
     config.hooks.iter().filter_map(doubt).collect()
 }
@@ -68,14 +64,10 @@ fn on_one_link(service: &Service) -> Option<Problem> {
         SocketAddr::V4(_) => false,
     };
     let server = service.servers.iter().find(|server| server.address.inet().is_some_and(lost))?;
-    Some(Problem {
-        file: CLUSTER_FILE.to_owned(),
-        line: 0,
-        column: 0,
-        key: format!("service[{}].server[{}].address", service.name, server.name),
-        what: format!("{} is valid on one link only, and cannot be reached", server.address),
-        remedy: "write a global or a unique local address (fd00::/8)".to_owned(),
-    })
+    let key = format!("service[{}].server[{}].address", service.name, server.name);
+    let what = format!("{} is valid on one link only, and cannot be reached", server.address);
+    let remedy = "write a global or a unique local address (fd00::/8)";
+    Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
 
 /// Whether clients probably make their TLS handshake with the server itself: the service listens on the
@@ -89,17 +81,11 @@ fn is_passed_through(service: &Service) -> bool {
 
 fn tls_within_tls(service: &Service) -> Option<Problem> {
     let server = service.servers.iter().find(|server| server.tls.is_some())?;
-    Some(Problem {
-        file: CLUSTER_FILE.to_owned(),
-        line: 0,
-        column: 0,
-        key: format!("service[{}].server[{}].tls", service.name, server.name),
-        what: "clients who speak TLS with the server themselves would speak it within this TLS, and all others would reach the \
-               server without any"
-            .to_owned(),
-        remedy: "remove it if TLS is to pass through (a check of type \"https\" or \"tls\" does not need it), or add [service.tls]"
-            .to_owned(),
-    })
+    let key = format!("service[{}].server[{}].tls", service.name, server.name);
+    let what = "clients who speak TLS with the server themselves would speak it within this TLS, and all others would reach the \
+               server without any";
+    let remedy = "remove it if TLS is to pass through (a check of type \"https\" or \"tls\" does not need it), or add [service.tls]";
+    Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
 
 #[cfg(test)]

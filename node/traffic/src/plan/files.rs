@@ -299,7 +299,7 @@ pub fn check_files(
 
 fn problem(key: String, what: String) -> Problem {
     // The remedy is part of the text, after a colon.
-    Problem { file: CLUSTER_FILE.to_owned(), line: 0, column: 0, key, what, remedy: String::new() }
+    Problem::new(CLUSTER_FILE, key, what, "")
 }
 
 #[cfg(test)]

@@ -5,8 +5,9 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::mpsc::SyncSender;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::Instant;
 
+use cygnet_ha::clock::utc;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::time::Time;
 
@@ -61,8 +62,7 @@ impl Clock {
 
     /// Seconds since 1970, for the client table.
     pub(super) fn unix(self) -> u32 {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-        u32::try_from(since).unwrap_or(u32::MAX)
+        u32::try_from(utc().as_secs()).unwrap_or(u32::MAX)
     }
 }
 

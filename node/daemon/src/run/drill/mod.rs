@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_ha::consensus::join::unix_ms;
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::Role;

@@ -151,7 +151,7 @@ impl<'n> Teller<'n> {
     }
 
     fn now(&self) -> Time {
-        Time(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Time::ZERO + self.started.elapsed()
     }
 
     /// Returns whether a connection has begun that no node had before.

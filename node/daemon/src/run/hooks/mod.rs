@@ -19,8 +19,8 @@ use std::time::{Duration, Instant};
 use cygnet_config::CLUSTER_FILE;
 use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, Hook};
+use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::Status;
-use cygnet_ha::consensus::join::unix_ms;
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::time::{Time, milliseconds};
 use rustix::fs::{Access, access};
@@ -81,7 +81,7 @@ impl Default for HooksState {
 
 impl HooksState {
     fn now(&self) -> Time {
-        Time(u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX))
+        Time::ZERO + self.started.elapsed()
     }
 
     fn core(&self) -> MutexGuard<'_, Option<Core>> {
@@ -300,14 +300,9 @@ pub(super) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
             Ok(facts) if !facts.is_file() => format!("{program} is no file"),
             Ok(_) => format!("{program}: {}", access(program.as_str(), Access::EXEC_OK).err()?),
         };
-        Some(Problem {
-            file: CLUSTER_FILE.to_owned(),
-            line: 0,
-            column: 0,
-            key: format!("hook[{}].command", hook.name),
-            what,
-            remedy: "install it on each node, executable for the user that Cygnet runs as".to_owned(),
-        })
+        let key = format!("hook[{}].command", hook.name);
+        let remedy = "install it on each node, executable for the user that Cygnet runs as";
+        Some(Problem::new(CLUSTER_FILE, key, what, remedy))
     };
     cluster.hooks.iter().filter_map(problem).collect()
 }

@@ -85,14 +85,9 @@ fn problem(config: &ClusterConfig, name: &str, reason: &str, text: &str) -> Prob
     let key = named.next().map_or_else(String::new, |(service, server)| {
         format!("service[{}].server[{}].address", service.name, server.name)
     });
-    let mut problem = Problem {
-        file: CLUSTER_FILE.to_owned(),
-        line: 0,
-        column: 0,
-        key,
-        what: format!("{name} leads to no server: {reason}"),
-        remedy: "correct the name here, or in DNS first; or write the address".to_owned(),
-    };
+    let what = format!("{name} leads to no server: {reason}");
+    let remedy = "correct the name here, or in DNS first; or write the address";
+    let mut problem = Problem::new(CLUSTER_FILE, key, what, remedy);
     locate(&mut problem, CLUSTER_FILE, FILE, text);
     problem
 }

@@ -1,0 +1,55 @@
+//! Requests over rtnetlink without a runtime, one at a time: the kernel completes each within `send`.
+
+use std::io;
+
+use netlink_packet_route::RouteNetlinkMessage;
+use rtnetlink::packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_ROUTE};
+
+/// An rtnetlink socket.
+pub(crate) struct Rtnetlink {
+    socket: Socket,
+}
+
+impl Rtnetlink {
+    pub(crate) fn open() -> io::Result<Self> {
+        let mut socket = Socket::new(NETLINK_ROUTE)?;
+        socket.bind_auto()?;
+        socket.connect(&SocketAddr::new(0, 0))?;
+        // The answer is there when `send` returns, so a read must never wait for one.
+        socket.set_non_blocking(true)?;
+        Ok(Self { socket })
+    }
+
+    /// Sends a request, and returns the kernel's error if it refuses.
+    pub(crate) fn ask(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
+        self.send(what, NLM_F_ACK | flags)?;
+        self.receive()?.into_iter().try_for_each(|answer| match answer.payload {
+            NetlinkPayload::Error(error) if error.code.is_some() => Err(error.to_io()),
+            _ => Ok(()),
+        })
+    }
+
+    pub(crate) fn send(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
+        let mut request = NetlinkMessage::from(what);
+        request.header.flags = NLM_F_REQUEST | flags;
+        request.finalize();
+        let mut bytes = vec![0; request.buffer_len()];
+        request.serialize(&mut bytes);
+        self.socket.send(&bytes, 0).map(drop)
+    }
+
+    /// Reads all messages of one datagram.
+    pub(crate) fn receive(&self) -> io::Result<Vec<NetlinkMessage<RouteNetlinkMessage>>> {
+        let (datagram, _) = self.socket.recv_from_full()?;
+        let (mut bytes, mut all) = (&datagram[..], Vec::new());
+        while !bytes.is_empty() {
+            let message = NetlinkMessage::deserialize(bytes).map_err(io::Error::other)?;
+            // Each message starts at a multiple of four (NLMSG_ALIGN).
+            let length = (message.header.length as usize).next_multiple_of(4).max(4);
+            bytes = bytes.get(length..).unwrap_or_default();
+            all.push(message);
+        }
+        Ok(all)
+    }
+}
