@@ -9,6 +9,9 @@ use serde::Serialize;
 use super::chain::Way;
 use super::load::Deed;
 
+/// What a kernel service may add to the proxied services of its node, as a part of the proxy's CPU time.
+const BESIDE_MAX: f64 = 0.10;
+
 /// One burst.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Row {
@@ -82,6 +85,15 @@ impl Figures {
         Some(self.above_routing(deed, way)?.median / self.best_proxy(deed)?.1)
     }
 
+    /// What the whole machine needs more for the proxy beside a kernel service, as a part of the proxy's own time; round by round.
+    fn beside(&self, deed: Deed) -> Option<Middle> {
+        let beside = self.of(deed, Way::ProxyBeside);
+        let alone = self.0.iter().filter(|row| row.deed == deed && row.way == Way::Proxy);
+        Middle::of(
+            alone.filter_map(|row| Some((beside.get(&row.round)? - row.each) / row.programs)).collect(),
+        )
+    }
+
     pub(super) fn table(&self, deed: Deed) -> String {
         let mut text = format!(
             "\n{}\n{:40} {:>8} {:>9} {:>14} {:>18} {:>14}\n",
@@ -106,6 +118,12 @@ impl Figures {
             }
             text.push('\n');
         }
+        if let Some(Middle { median, lower, upper }) = self.beside(deed) {
+            let _ = writeln!(
+                text,
+                "a kernel service adds {median:.2} ({lower:.2}..{upper:.2}) of the proxy's own time"
+            );
+        }
         text
     }
 
@@ -113,12 +131,18 @@ impl Figures {
     pub(super) fn missed(&self) -> Vec<String> {
         let mut deeds: Vec<Deed> = self.0.iter().map(|row| row.deed).collect();
         deeds.dedup();
-        let missed = deeds.into_iter().filter_map(|deed| {
+        let beside = deeds.iter().filter_map(|deed| {
+            let added = self.beside(*deed)?.median;
+            let words =
+                format!("{deed:?}: a kernel service adds {added:.2} to the proxy, at most {BESIDE_MAX:.2}");
+            (added > BESIDE_MAX).then_some(words)
+        });
+        let missed = deeds.iter().copied().filter_map(|deed| {
             let (ratio, most) = (self.to_best(deed, Way::Kernel)?, deed.limit());
             let words = format!("{deed:?}: {ratio:.2} of the best proxy, at most {most:.2}");
             (ratio > most).then_some(words)
         });
-        missed.collect()
+        missed.chain(beside).collect()
     }
 
     pub(super) fn json(&self) -> Result<String> {
@@ -134,7 +158,7 @@ mod tests {
         let mut figures = Figures::default();
         for (way, costs) in rounds {
             for (round, each) in (1..).zip(*costs) {
-                figures.add(Row { deed: Deed::Request, way: *way, round, each, programs: 0.0 });
+                figures.add(Row { deed: Deed::Request, way: *way, round, each, programs: 16.0 });
             }
         }
         figures
@@ -163,5 +187,16 @@ mod tests {
             (Way::Nginx, [60.0; 3]),
         ];
         assert_eq!(figures(&dear).missed(), ["Request: 0.50 of the best proxy, at most 0.35"]);
+    }
+
+    #[test]
+    fn a_kernel_service_that_makes_the_proxy_dearer_by_more_than_a_tenth_is_named() {
+        let missed =
+            |beside| figures(&[(Way::Proxy, [40.0, 60.0, 40.0]), (Way::ProxyBeside, beside)]).missed();
+        assert!(missed([41.0, 61.0, 50.0]).is_empty());
+        assert_eq!(
+            missed([44.0, 64.0, 40.0]),
+            ["Request: a kernel service adds 0.25 to the proxy, at most 0.10"]
+        );
     }
 }
