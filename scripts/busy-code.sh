@@ -29,20 +29,18 @@ nm --defined-only "$CYGNET_BIN" | awk '$2 ~ /[tTwW]/ { print $3 }' >"$work/all"
 
 # A line is the name up to its hash, which changes with every build; what a linker script cannot say is a question mark.
 awk '
-    function expression(line) {
-        gsub(/\./, "[.]", line); gsub(/\?/, ".", line); gsub(/\*/, ".*", line)
-        return "^" line
-    }
     function line_for(name) {
         sub(/\.llvm\.[0-9]+$/, "", name); sub(/17h[0-9a-f]+E$/, "", name)
         gsub(/[^A-Za-z0-9_.]/, "?", name); gsub(/Cs[0-9A-Za-z]+_/, "Cs*_", name)
         return substr(name, 1, 110) "*"
     }
-    function is_named(name,   i) {
-        for (i in old) if (name ~ old[i]) { used[i] = 1; return 1 }
+    # An older line may be the beginning of several names.
+    function is_named(name,   line, end) {
+        line = line_for(name)
+        for (end = length(line) - 1; end > 0; end--) if ((substr(line, 1, end) "*") in old) { used[substr(line, 1, end) "*"] = 1; return 1 }
         return 0
     }
-    FILENAME == ARGV[1] { if (match($0, /\*\(\.text\..*\)$/)) { l = substr($0, RSTART + 8, RLENGTH - 9); old[l] = expression(l) } next }
+    FILENAME == ARGV[1] { if (match($0, /\*\(\.text\..*\)$/)) old[substr($0, RSTART + 8, RLENGTH - 9)] = 1; next }
     FILENAME == ARGV[2] { if (!is_named($0)) new[line_for($0)] = 1; next }
     { is_named($0) }
     END { for (l in used) print l; for (l in new) print l }
