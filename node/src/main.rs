@@ -1,17 +1,12 @@
 //! The program `cygnet`; called `pen` or `penctl`, it is these.
 
-use std::ffi::{CStr, OsStr, OsString};
+mod cli;
+
+use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
-use std::sync::OnceLock;
 
-use cygnet::cli::{self, Hooks};
-use cygnet_daemon::exit::Exit;
-use cygnet_daemon::run::RunArgs;
-use cygnet_netlink::{guard, process};
-
-/// What the end of `cygnet run` comes to, if it has failed.
-static FAILED: OnceLock<Exit> = OnceLock::new();
+use cygnet_daemon::{control, exit, run};
 
 fn main() -> ExitCode {
     cygnet_netlink::ssl::manage_memory();
@@ -27,24 +22,7 @@ fn main() -> ExitCode {
     if let Some(end) = front_end(&noun, &noun, arguments) {
         return end;
     }
-    let end = cli::main(&Hooks { run, guard: || under_name(c"cygnet-guard", || Ok(guard::run()?)) });
-    FAILED.get().map_or(end, |exit| (*exit).into())
-}
-
-/// `cygnet run`. How it ended is for the service manager, which reads the priority of the last words and the exit status.
-fn run(arguments: &RunArgs) -> anyhow::Result<()> {
-    if let Err(error) = under_name(c"cygnet", || cygnet_daemon::run::run(arguments)) {
-        // There is one node in a process.
-        let _ = FAILED.set(cygnet_daemon::run::ended(&error));
-    }
-    Ok(())
-}
-
-/// Does `work` under this name: both are started as `/proc/self/exe`, too, and would be called `exe`.
-fn under_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
-    // Whoever does not get it works as well without.
-    let _ = process::set_name(name);
-    work()
+    cli::main()
 }
 
 /// Pen's programs. `called`: the name in their complaints.

@@ -19,7 +19,7 @@ use crate::control::types::{ACCESS_DAYS_MAX, AccessGiven, ApiError, ErrorCode, N
 
 /// `cygnet access`.
 #[derive(Debug, Args)]
-pub struct AccessArgs {
+pub(super) struct AccessArgs {
     #[command(subcommand)]
     verb: Verb,
 }

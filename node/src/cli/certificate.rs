@@ -22,7 +22,7 @@ const FILE_BYTES_MAX: usize = 4 * CERTIFICATE_BYTES_MAX;
 
 /// `cygnet certificate`.
 #[derive(Debug, Args)]
-pub struct CertificateArgs {
+pub(super) struct CertificateArgs {
     #[command(subcommand)]
     verb: Verb,
 }

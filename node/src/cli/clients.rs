@@ -14,7 +14,7 @@ const DEFAULT_LIMIT: usize = 100;
 
 /// `cygnet clients`.
 #[derive(Debug, Args)]
-pub struct ClientsArgs {
+pub(super) struct ClientsArgs {
     #[command(subcommand)]
     verb: Verb,
 }

@@ -23,7 +23,7 @@ use crate::control::types::{
 
 /// `cygnet cluster`.
 #[derive(Debug, Args)]
-pub struct ClusterArgs {
+pub(super) struct ClusterArgs {
     #[command(subcommand)]
     verb: Verb,
 }

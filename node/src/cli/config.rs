@@ -31,7 +31,7 @@ pub(super) const AS_ROOT: &str = "run it as root, with `sudo`";
 
 /// `cygnet config`.
 #[derive(Debug, Args)]
-pub struct ConfigArgs {
+pub(super) struct ConfigArgs {
     #[command(subcommand)]
     verb: Verb,
 }

@@ -22,7 +22,7 @@ const OVER: Duration = Duration::from_secs(1);
 
 /// `cygnet connections`.
 #[derive(Debug, Args)]
-pub struct ConnectionsArgs {
+pub(super) struct ConnectionsArgs {
     #[command(subcommand)]
     verb: Verb,
 }

@@ -16,7 +16,7 @@ const DEFAULT_LISTED: usize = 20;
 
 /// `cygnet drain`.
 #[derive(Debug, Args)]
-pub struct DrainArgs {
+pub(super) struct DrainArgs {
     #[command(subcommand)]
     verb: Verb,
 }

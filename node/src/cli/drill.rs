@@ -17,7 +17,7 @@ use crate::control::types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeR
     moves reach it within themselves: docs/drills.md says what each sees.\n\n\
     Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \
     with 1 when an address has not come back: the report says where it is. Ask the node that holds the addresses.")]
-pub struct DrillArgs {
+pub(super) struct DrillArgs {
     /// The other node; without it, the best one that stands by
     #[arg(long, value_name = "NODE")]
     to: Option<String>,

@@ -36,7 +36,7 @@ const NODE_WIDTH: usize = 8;
                         (other routers); server-up, server-down, serving (health checks); and the names of what is wrong on the wire \
                         that `cygnet vip` shows.\n\n\
                         With -o json --follow, each event is one line of JSON.")]
-pub struct EventsArgs {
+pub(super) struct EventsArgs {
     /// Go on and show events as they happen
     #[arg(long, short)]
     pub(super) follow: bool,

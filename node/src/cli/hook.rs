@@ -10,7 +10,7 @@ use crate::control::status::age;
 
 /// `cygnet hook`.
 #[derive(Debug, Args)]
-pub struct HookArgs {
+pub(super) struct HookArgs {
     #[command(subcommand)]
     verb: Verb,
 }

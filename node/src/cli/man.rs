@@ -27,7 +27,7 @@ What the nodes share; read by \\fBcygnet config apply\\fR alone
 
 /// `cygnet man`.
 #[derive(Debug, Args)]
-pub struct ManArgs {
+pub(super) struct ManArgs {
     /// An existing directory
     directory: PathBuf,
 }

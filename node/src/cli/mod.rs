@@ -1,7 +1,7 @@
 //! The command line. Each noun has its own file; all commands use the API of the local node.
 //!
 //! [`main`] is the program: it parses the arguments, runs client commands itself, and leaves `run` and
-//! `guard` to the [`Hooks`].
+//! `guard` to the crates below.
 
 mod access;
 mod certificate;
@@ -36,7 +36,7 @@ mod why;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::OsString;
+use std::ffi::{CStr, OsString};
 use std::io::{self, BufRead, BufReader, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -44,15 +44,17 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use cygnet_config::DEFAULT_API;
 use cygnet_netlink::account::own_user;
+use cygnet_netlink::{guard, process};
 
 use client::{Client, Target};
 use exit::{Exit, Outcome, Stop};
-pub use output::Format;
+use output::Format;
 use output::{Answers, Screen};
 use remote::RemoteNode;
 
 use crate::control::types::{ApiError, ErrorCode};
 use crate::run::RunArgs;
+use crate::run::ended;
 use crate::run::hooks::{SuperviseArgs, supervise};
 
 /// The environment variable that names the API's socket.
@@ -71,31 +73,31 @@ const IDENTITY_VARIABLE: &str = "CYGNET_IDENTITY";
                         Both are described in cygnet-config(5): man 5 cygnet-config.\n\
                         First steps: cygnet cluster init, cygnet cluster join, cygnet config apply, cygnet status."
 )]
-pub struct Cli {
+struct Cli {
     /// The node's API socket [env: CYGNET_API] [default: /run/cygnet/cygnet.sock]
     #[arg(long, global = true, value_name = "PATH")]
-    pub api: Option<PathBuf>,
+    api: Option<PathBuf>,
 
     /// A node on another machine, HOST:PORT as `listen` in `[remote]` of its file [env: CYGNET_NODE]
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "api")]
-    pub node: Option<String>,
+    node: Option<String>,
 
     /// The file with which one uses a node on another machine, from `cygnet access create` [env: CYGNET_IDENTITY]
     #[arg(long, global = true, value_name = "FILE")]
-    pub identity: Option<PathBuf>,
+    identity: Option<PathBuf>,
 
     /// How answers are written
     #[arg(short, long, global = true, value_name = "FORMAT", value_enum, default_value_t)]
-    pub output: Format,
+    output: Format,
 
     /// What to do
     #[command(subcommand)]
-    pub command: Command,
+    command: Command,
 }
 
 /// The nouns.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+enum Command {
     /// Run the node
     Run(RunArgs),
     /// The state of the pair, with a verdict
@@ -161,25 +163,17 @@ impl Command {
     }
 }
 
-/// Commands that do more than send requests to a node.
-pub struct Hooks {
-    /// `cygnet run`: runs the node until it ends.
-    pub run: fn(&RunArgs) -> anyhow::Result<()>,
-    /// `cygnet guard`: runs the guard until it ends.
-    pub guard: fn() -> anyhow::Result<()>,
-}
-
 /// Parses a command line, the program's name first.
 ///
 /// # Errors
 /// Those of clap, which include the help text.
-pub fn parse(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Cli, clap::Error> {
+fn parse(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(arguments)
 }
 
 /// Runs the program with the arguments, streams and environment of this process.
 #[must_use]
-pub fn main(hooks: &Hooks) -> ExitCode {
+pub(super) fn main() -> ExitCode {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
     let surroundings = Surroundings {
         api: set(API_VARIABLE).map(PathBuf::from),
@@ -197,16 +191,16 @@ pub fn main(hooks: &Hooks) -> ExitCode {
         // The node's threads write their log to these streams, which must not be locked.
         Ok(Cli { command: Command::Run(args), .. }) => {
             drop((out, err, input));
-            return hooked((hooks.run)(&args));
+            return under_name(c"cygnet", || crate::run::run(&args));
         }
         Ok(Cli { command: Command::Guard, .. }) => {
             drop((out, err, input));
-            return hooked((hooks.guard)());
+            return under_name(c"cygnet-guard", || Ok(guard::run()?));
         }
         Ok(Cli { command: Command::Supervise(args), .. }) => {
             // It reads standard input itself, and what it starts writes to the others.
             drop((out, err, input));
-            return supervise(&args).map_or_else(|error| hooked(Err(error.into())), ExitCode::from);
+            return supervise(&args).map_or_else(|error| ended(&error.into()).into(), ExitCode::from);
         }
         Ok(cli) => cli,
         Err(error) => return misunderstood(&error, std::env::args_os(), &mut out, &mut err).into(),
@@ -214,9 +208,12 @@ pub fn main(hooks: &Hooks) -> ExitCode {
     execute(&cli, &surroundings, &mut input, &mut out, &mut err).into()
 }
 
-fn hooked(result: anyhow::Result<()>) -> ExitCode {
-    let Err(error) = result else { return Exit::Ok.into() };
-    crate::run::ended(&error).into()
+/// Does `work` under this name: a node and its guard are started as `/proc/self/exe`, too, and would be called `exe`. The service manager
+/// reads the priority of the last words and the exit status.
+fn under_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
+    // It works as well without the name.
+    let _ = process::set_name(name);
+    work().map_or_else(|error| ended(&error), |()| Exit::Ok).into()
 }
 
 /// The environment of a command.

@@ -11,7 +11,7 @@ use crate::control::types::{Admin, NodeSet, SetNode};
 
 /// `cygnet node`.
 #[derive(Debug, Args)]
-pub struct NodeArgs {
+pub(super) struct NodeArgs {
     #[command(subcommand)]
     verb: Verb,
 }

@@ -14,7 +14,7 @@ use crate::control::types::{ApiError, ErrorCode, Reply};
 
 /// How answers are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub enum Format {
+pub(super) enum Format {
     /// Tables for people
     #[default]
     Table,

@@ -36,7 +36,7 @@ const JOURNAL_LINES: &str = "2000";
 #[command(after_help = "Example: cygnet report --file report.txt\n\n\
                         The file has the state of the node, its events, its log and its configuration, so it names addresses of clients \
                         and servers. It has no passwords and no keys. Read it before you send it.")]
-pub struct ReportArgs {
+pub(super) struct ReportArgs {
     /// The file; by default cygnet-report-TIME.txt. One that is there is not replaced
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,

@@ -24,7 +24,7 @@ const CAUSES_SHOWN: usize = 8;
 
 /// `cygnet server`.
 #[derive(Debug, Args)]
-pub struct ServerArgs {
+pub(super) struct ServerArgs {
     #[command(subcommand)]
     verb: Verb,
 }

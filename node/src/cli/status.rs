@@ -25,7 +25,7 @@ const LINES_MAX: usize = 23;
 /// `cygnet status`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet status --check || page-somebody")]
-pub struct StatusArgs {
+pub(super) struct StatusArgs {
     /// Exit with 4 unless the verdict is OK
     #[arg(long)]
     check: bool,

@@ -19,7 +19,7 @@ use crate::control::types::{SwitchOver, SwitchedOver};
                         stays there, also if this node is preferred, until it is moved back, the other node fails, or \
                         this one has been down.\n\n\
                         Ask the node that holds the addresses.")]
-pub struct SwitchoverArgs {
+pub(super) struct SwitchoverArgs {
     /// The node that is to hold them; without it, the best one that stands by
     #[arg(long, value_name = "NODE")]
     to: Option<String>,

@@ -13,7 +13,7 @@ pub(super) const TTL_DEFAULT: &str = "1h";
 
 /// `cygnet token`.
 #[derive(Debug, Args)]
-pub struct TokenArgs {
+pub(super) struct TokenArgs {
     #[command(subcommand)]
     verb: Verb,
 }

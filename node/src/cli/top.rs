@@ -39,7 +39,7 @@ const SHORTEST: Duration = Duration::from_millis(500);
                         cygnet top --by service --every 5s\n\n\
                         Ctrl-C ends it. Without a terminal, it prints one picture."
 )]
-pub struct TopArgs {
+pub(super) struct TopArgs {
     #[command(flatten)]
     view: ViewArgs,
     /// For how long rates are measured before each picture

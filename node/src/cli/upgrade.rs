@@ -18,7 +18,7 @@ use crate::control::types::{ApiError, ErrorCode, Upgrade, Upgraded};
     the old process until they end (`cygnet status` tells how many). Exits with 0 when the new program runs the node (with \
     --dry-run: when it could, and nothing was changed), with 6 when it does not come up, or would lose something now: then \
     nothing has changed.")]
-pub struct UpgradeArgs {
+pub(super) struct UpgradeArgs {
     /// The new program, which only root or the node's user may be able to write [default: the file from which the one that runs was
     /// started]
     #[arg(long, value_name = "PATH")]

@@ -19,7 +19,7 @@ use crate::control::why::{ReportedEvent, Story};
 #[command(after_help = "Example: cygnet why www\n\n\
                         Each node tells the others its newest events about the addresses, so that a node's part is \
                         known when it is gone. Their times are ages: no clock is compared with another.")]
-pub struct WhyArgs {
+pub(super) struct WhyArgs {
     /// The virtual address, by its name, a service with roles, or a machine that is drained; without it, all
     #[arg(value_name = "NAME")]
     vip: Option<String>,

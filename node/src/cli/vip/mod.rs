@@ -17,7 +17,7 @@ use watch::WatchArgs;
 #[command(after_help = "Example: cygnet vip -o wide\n\n\
                         Below the table stands what a move has left, and what was wrong on the wire since it is watched: how often, how long \
                         ago, and the last of its kind. Events are rarer.")]
-pub struct VipArgs {
+pub(super) struct VipArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
 }
