@@ -93,7 +93,8 @@ impl Log {
 /// Where lines go, and whether that works.
 struct Place {
     sink: Sink,
-    fails: bool,
+    /// Why nothing can be written.
+    fault: Option<String>,
 }
 
 struct Writer {
@@ -177,7 +178,7 @@ impl Writer {
                     |service: &Arc<ServicePlan>| service.settings.log.as_ref() == Some(&place.sink.to);
                 !place.sink.is_empty() || self.recent.iter().any(is_it)
             });
-            self.places.push(Place { sink: Sink::new(to.clone()), fails: false });
+            self.places.push(Place { sink: Sink::new(to.clone()), fault: None });
             self.places.len() - 1
         })
     }
@@ -222,7 +223,11 @@ impl Writer {
             if in_events > 0 && state.log_reports.pass((self.around.clock)(), EVENT_INTERVAL).is_some() {
                 state.log_reported.add(in_events);
                 let what = format!("{in_events} lines of its log are lost");
-                let why = "they came faster than they could be written";
+                let is_its = |place: &&Place| service.settings.log.as_ref() == Some(&place.sink.to);
+                let why = match self.places.iter().find(is_its).and_then(|place| place.fault.as_ref()) {
+                    Some(fault) => format!("they cannot be written: {fault}"),
+                    None => "they came faster than they could be written".to_owned(),
+                };
                 self.around.events.record(Severity::Warning, &format!("service {}", service.name), what, why);
             }
             if let (Some(to), true) = (&service.settings.log, in_log > 0) {
@@ -242,18 +247,18 @@ impl Writer {
 
     fn flush(&mut self) {
         let now = Instant::now();
-        for Place { sink, fails } in &mut self.places {
+        for Place { sink, fault } in &mut self.places {
             let record = |severity, what: String, why: String| {
                 self.around.events.record(severity, "log", what, why);
             };
             match sink.flush(now) {
-                Err(error) if !*fails => {
-                    *fails = true;
+                Err(error) if fault.is_none() => {
+                    *fault = Some(error.to_string());
                     let what = format!("no lines can be written to {}", sink.to);
                     record(Severity::Warning, what, format!("{error}; tried again every second"));
                 }
-                Ok(true) if *fails => {
-                    *fails = false;
+                Ok(true) if fault.is_some() => {
+                    *fault = None;
                     record(Severity::Info, format!("lines are written to {} again", sink.to), String::new());
                 }
                 _ => {}

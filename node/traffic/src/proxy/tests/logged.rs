@@ -232,4 +232,8 @@ async fn a_file_that_was_moved_is_opened_anew_and_a_full_disk_delays_nobody() {
     }
     until("the event", || stand.events_with("no lines can be written to /dev/full; No space left") == 1)
         .await;
+    stand.workers.plan().services[0].state.shard(0).unlogged.add(3);
+    stand.ask().await.unwrap();
+    let lost = "3 lines of its log are lost; they cannot be written: No space left";
+    until("the cause of the loss", || stand.events_with(lost) == 1).await;
 }
