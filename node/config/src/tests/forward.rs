@@ -122,7 +122,7 @@ fn servers_that_answer_clients_themselves_get_their_packets_as_they_are() {
         told(datagrams, ""),
         "c:11:17: service[web].direct_return: nothing is known of the flows of datagrams then, so `client_rate` cannot count them; remove `client_rate`"
     );
-    let logged = told("log = \"journal\"", "");
+    let logged = told("log = \"stdout\"", "");
     assert!(
         logged.contains("service[web].log: with `direct_return` the kernel remembers no connections"),
         "{logged}"
