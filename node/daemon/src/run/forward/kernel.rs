@@ -46,6 +46,8 @@ pub(super) struct Rules {
     unanswered: Unanswered,
     /// Whether the kernel may have rules of this process or of an earlier one; `None`: nobody has looked yet.
     is_there: Option<bool>,
+    /// The addresses of the proxy, at which an earlier process may have left connections in the kernel.
+    inherited: Listen,
 }
 
 impl Rules {
@@ -59,9 +61,8 @@ impl Rules {
         }
         let is_time = self.looked.is_none_or(|looked| looked.elapsed() >= EVERY);
         if self.is_there.is_none() && *self.is_there.insert(block_in_place(Forward::is_there)) {
-            // The earlier process may have left connections of services that the proxy has by now.
             let proxied = plan.services.iter().filter(|service| service.settings.way() == Way::Proxy);
-            node.forward.task.send_modify(|task| task.former = rules::listen(proxied.map(AsRef::as_ref)));
+            self.inherited = rules::listen(proxied.map(AsRef::as_ref));
         }
         let listen = rules::listen(rules::forwarded(&plan));
         if listen.is_empty() {
@@ -94,7 +95,16 @@ impl Rules {
             block_in_place(|| self.upkeep(node, &plan, is_time));
         }
         node.forward.known().lead(self.laid.is_some(), &listen);
-        node.forward.task.send_if_modified(|task| task.follow(listen));
+        self.publish(node, listen);
+    }
+
+    /// Tells the other tasks of all addresses in one step: the other nodes would take a part of the connections for all, and forget the rest.
+    fn publish(&mut self, node: &Node, listen: Listen) {
+        node.forward.task.send_if_modified(|task| {
+            let inherits = !self.inherited.is_empty();
+            task.former.append(&mut self.inherited);
+            task.follow(listen) || inherits
+        });
     }
 
     /// Takes the connection to the kernel, or opens one.
@@ -168,7 +178,7 @@ impl Rules {
             tracing::warn!(%error, "the rules for new connections cannot be removed");
         }
         node.forward.known().led.clear();
-        node.forward.task.send_if_modified(|task| task.follow(Listen::new()));
+        self.publish(node, Listen::new());
         if !is_there {
             return;
         }
