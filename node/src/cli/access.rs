@@ -30,6 +30,7 @@ enum Verb {
     #[command(after_help = "Example: cygnet access create anna --days 90 --file anna.pem\n\
                             There:   cygnet --node 10.0.0.1:7301 --identity anna.pem status")]
     Create {
+        #[allow(rustdoc::broken_intra_doc_links, reason = "the help names a table of TOML")]
         /// The name that `operators` or `readers` in [remote] of the node files have
         name: String,
         /// How long the file is good

@@ -1,7 +1,7 @@
 //! `cygnet vip replay`: runs the watcher over a recorded capture, by the capture's own clock.
 //!
 //! [`capture`] splits the file into records, so that a capture of any size takes the same memory. [`course`]
-//! is pure: records in, findings out. [`print`] writes the findings.
+//! is pure: records in, findings out. [`mod@print`] writes the findings.
 
 mod capture;
 mod course;
