@@ -253,8 +253,17 @@ fn every_queue_is_bounded() {
 
 #[test]
 fn pure_cores_see_neither_clock_nor_socket() {
-    let banned =
-        ["Instant::now", "SystemTime::now", "TcpStream", "UdpSocket", "std::fs", "tokio::", "thread::spawn"];
+    let banned = [
+        "Instant::now",
+        "SystemTime::now",
+        "crate::clock",
+        "ha::clock",
+        "TcpStream",
+        "UdpSocket",
+        "std::fs",
+        "tokio::",
+        "thread::spawn",
+    ];
     let mut broken = Vec::new();
     for (path, text) in files(".rs") {
         if !PURE.iter().any(|room| path.starts_with(room)) || is_test_file(&path) {

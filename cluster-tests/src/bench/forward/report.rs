@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::chain::Way;
 use super::load::Deed;
 
-/// What a kernel service may add to the proxied services of its node, as a part of the proxy's CPU time.
+/// A kernel service may add this part of the proxy's CPU time to the proxied services of its node.
 const BESIDE_MAX: f64 = 0.10;
 
 /// One burst.
@@ -85,7 +85,7 @@ impl Figures {
         Some(self.above_routing(deed, way)?.median / self.best_proxy(deed)?.1)
     }
 
-    /// What the whole machine needs more for the proxy beside a kernel service, as a part of the proxy's own time; round by round.
+    /// Returns the machine's extra CPU time for the proxy beside a kernel service, as a part of the proxy's own time, round by round.
     fn beside(&self, deed: Deed) -> Option<Middle> {
         let beside = self.of(deed, Way::ProxyBeside);
         let alone = self.0.iter().filter(|row| row.deed == deed && row.way == Way::Proxy);
