@@ -53,7 +53,15 @@ impl CygnetPair {
     /// # Errors
     /// If the first node does not come to hold the address.
     pub fn start_with(settings: &[NodeSettings], cluster: &ClusterSettings) -> Result<Self> {
-        let pair = Pair::build()?;
+        Self::start_on(Pair::build()?, settings, cluster)
+    }
+
+    /// The same in a lab that is there already, so that a scenario can start its own servers first. A node that has missed a server
+    /// takes no address until it has asked again, which may be two seconds later.
+    ///
+    /// # Errors
+    /// As [`CygnetPair::start_with`].
+    pub fn start_on(pair: Pair, settings: &[NodeSettings], cluster: &ClusterSettings) -> Result<Self> {
         let nodes = Cygnet::start_all(settings, cluster)?;
         let all = Self { pair, nodes, settings: settings.to_vec() };
         if cluster.mode == "hold" {

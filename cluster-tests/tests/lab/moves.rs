@@ -20,8 +20,8 @@ use anyhow::{Context, Result, ensure};
 use cygnet_lab::command::Signal;
 use cygnet_lab::enter;
 use cygnet_lab::figures::{BARS_RUNS, figure, runs};
-use cygnet_lab::pair::{BALANCERS, CLIENT, SECURE, SERVICE, VIP};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, secure};
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SECURE, SERVICE, VIP};
+use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, NodeSettings, secure};
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, print_report};
 use cygnet_lab::{command, wait};
@@ -33,8 +33,14 @@ const SESSIONS: usize = 200;
 const SLOWEST_US: u64 = 200_000;
 
 fn pair() -> Result<CygnetPair> {
+    pair_on(Pair::build()?, secure()?)
+}
+
+/// `more`: further services, whose servers run already.
+fn pair_on(pair: Pair, more: String) -> Result<CygnetPair> {
     // Without preemption it stays where it was moved to.
-    CygnetPair::start(&ClusterSettings { preempt: false, more: secure()?, ..ClusterSettings::default() })
+    let cluster = ClusterSettings { preempt: false, more, ..ClusterSettings::default() };
+    CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster)
 }
 
 fn in_node(node: &str, words: &[&str]) -> Result<String> {

@@ -2,6 +2,7 @@
 //! in order.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -9,13 +10,11 @@ use cygnet_lab::enter;
 use cygnet_lab::figures::{BARS_RUNS, figure, runs};
 use cygnet_lab::inside;
 use cygnet_lab::integrity::{At, Dress, Outcome, Servers, Settings, run};
-use cygnet_lab::pair::{BALANCERS, CLIENT, VIP};
-use cygnet_lab::peers::cygnet::ClusterSettings;
-use cygnet_lab::scenario::CygnetPair;
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, VIP};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
 
-use super::{nothing_is_left, switch};
+use super::{nothing_is_left, pair_on, switch};
 
 /// Names, ports of the service and of its one server, and whether clients speak TLS to it.
 const SERVICES: [(&str, u16, u16, bool); 2] = [("plain", 8001, 9001, false), ("secure", 8002, 9002, true)];
@@ -48,32 +47,38 @@ fn service(name: &str, port: u16, server: u16, settings: &Settings) -> String {
     )
 }
 
-/// Clients in the client's node and servers in theirs; the handle has what came of it.
+/// Starts the server of a service. It outlives its clients: while only one node misses it, that node takes no address.
+fn serve(servers: &Runtime, settings: &Settings, port: u16) -> Result<Arc<Servers>> {
+    let (settings, at) = (settings.clone(), At::Tcp((SERVER.1, port).into()));
+    servers.block_on(servers.spawn(async move { Servers::start(&settings, &[at]).map(Arc::new) }))?
+}
+
+/// Starts the clients of a service; the handle has what came of it.
 fn play(
-    (clients, servers): (&Runtime, &Runtime),
+    clients: &Runtime,
     settings: &Settings,
-    (port, server): (u16, u16),
-) -> Result<JoinHandle<Result<Outcome>>> {
-    let (of_servers, at) = (settings.clone(), At::Tcp((SERVER.1, server).into()));
-    let started = servers.spawn(async move { Servers::start(&of_servers, &[at]) });
-    let playing = servers.block_on(started)??;
-    let (settings, front) = (settings.clone(), At::Tcp((VIP, port).into()));
-    Ok(clients.spawn(async move { run(&settings, &front, &playing).await }))
+    port: u16,
+    servers: &Arc<Servers>,
+) -> JoinHandle<Result<Outcome>> {
+    let (settings, front, servers) = (settings.clone(), At::Tcp((VIP, port).into()), Arc::clone(servers));
+    clients.spawn(async move { run(&settings, &front, &servers).await })
 }
 
 #[test]
 fn every_byte_arrives_with_and_without_tls_while_the_address_moves_there_and_back() -> Result<()> {
     enter::lab(|| {
         let settings = [settings(false)?, settings(true)?];
-        let mut more = String::new();
+        let pair = Pair::build()?;
+        let (clients, of_servers) = (inside::runtime(CLIENT)?, inside::runtime(SERVER.0)?);
+        let (mut more, mut servers) = (String::new(), Vec::new());
         for ((name, port, server, _), settings) in SERVICES.iter().zip(&settings) {
             more.push_str(&service(name, *port, *server, settings));
+            servers.push(serve(&of_servers, settings, *server)?);
         }
-        let all = CygnetPair::start(&ClusterSettings { preempt: false, more, ..ClusterSettings::default() })?;
-        let runtimes = (inside::runtime(CLIENT)?, inside::runtime(SERVER.0)?);
+        let all = pair_on(pair, more)?;
         let mut playing = Vec::new();
-        for ((_, port, server, _), settings) in SERVICES.iter().zip(&settings) {
-            playing.push(play((&runtimes.0, &runtimes.1), settings, (*port, *server))?);
+        for (((_, port, ..), settings), servers) in SERVICES.iter().zip(&settings).zip(&servers) {
+            playing.push(play(&clients, settings, *port, servers));
         }
         let mut moves = 0;
         let mut moved_connections = 0;
@@ -87,7 +92,7 @@ fn every_byte_arrives_with_and_without_tls_while_the_address_moves_there_and_bac
             std::thread::sleep(PAUSE);
         }
         for (((name, ..), settings), playing) in SERVICES.iter().zip(&settings).zip(playing) {
-            let outcome = runtimes.0.block_on(playing)??;
+            let outcome = clients.block_on(playing)??;
             let what = format!("{moves} moves under connections that send all the time, {name}");
             figure(&what, &outcome.text());
             outcome.check(settings)?;

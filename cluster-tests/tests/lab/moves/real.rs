@@ -5,14 +5,13 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::pair::{BALANCERS, CLIENT, SECURE, VIP};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT, secure};
+use cygnet_lab::pair::{BALANCERS, CLIENT, Pair, SECURE, VIP};
+use cygnet_lab::peers::cygnet::{LIMIT, secure};
 use cygnet_lab::process::{Process, in_node};
-use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait;
 use serde_json::Value;
 
-use super::{nothing_is_left, switch};
+use super::{nothing_is_left, pair_on, switch};
 
 /// The files of a directory, by openssl's own server.
 const FILES: &str = "10.1.0.11:8000";
@@ -83,8 +82,7 @@ impl Talk {
 #[test]
 fn curl_s_client_and_iperf3_notice_nothing_of_four_moves() -> Result<()> {
     enter::lab(|| {
-        let more = format!("{}{}{}", secure()?, service("files", 8000, FILES), service("iperf", 5201, IPERF));
-        let all = CygnetPair::start(&ClusterSettings { preempt: false, more, ..ClusterSettings::default() })?;
+        let pair = Pair::build()?;
         let directory = tempfile::tempdir()?;
         let body: Vec<u8> = (0..SIZE).map(|at| (at * 31 + at / 251) as u8).collect();
         std::fs::write(directory.path().join("big"), &body)?;
@@ -96,6 +94,8 @@ fn curl_s_client_and_iperf3_notice_nothing_of_four_moves() -> Result<()> {
         let _files = listening("files", files.current_dir(&directory), "ACCEPT")?;
         let mut iperf = in_node("backend2", "iperf3");
         let _iperf = listening("iperf3", iperf.args(["-s", "--forceflush"]), "listening")?;
+        let more = format!("{}{}{}", secure()?, service("files", 8000, FILES), service("iperf", 5201, IPERF));
+        let all = pair_on(pair, more)?;
 
         let (got, measured) = (directory.path().join("got"), directory.path().join("iperf.json"));
         let url = format!("https://{VIP}:8000/big");
