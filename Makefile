@@ -82,7 +82,7 @@ integrity: release ## 10,000 connections and flows byte by byte, also while serv
 		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab \
 		-E 'test(/^(integrity|reload|attack|half_open)::/)'
 
-busy-code: release ## node/busy.ld, which tells the linker what a node runs all the time, anew (root, perf; a minute)
+busy-code: release ## node/busy.ld, which tells the linker what a node runs all the time, anew (valgrind; a minute)
 	@scripts/busy-code.sh
 
 vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot (root, downloads Debian)

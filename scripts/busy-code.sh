@@ -1,55 +1,84 @@
 #!/bin/sh
-# Keeps node/busy.ld true: takes out the lines that name no code of this program any more, and adds the functions that a pair of it is seen to
-# run for a minute and that no line names. Needs root and perf; to be followed by a new build.
+# Writes the lines of node/busy.ld anew: the functions that a pair runs at rest, then those for its clients, then those for `status`
+# and metrics. Needs valgrind; to be followed by a new build.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 cd "$ROOT"
 
-SECONDS_SEEN=60
-SAMPLES_A_SECOND=20000 # what runs for 50 us in a minute is seen about once
-have perf || die "perf is not installed (Debian: apt install linux-perf)"
-CYGNET_BIN=${CYGNET_BIN:-$TARGET/release/cygnet}
-export CYGNET_BIN
+SECONDS_SEEN=35 # longer than the slowest timer of a node at rest
+have valgrind || die "valgrind is not installed (Debian: apt install valgrind)"
 lab=$TARGET/release/cygnet-lab
 work=$(mktemp -d)
-trap '"$lab" down >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
+# A node starts its guard as /proc/self/exe, which would be valgrind. A copy of the program gets its own path there, of the same length.
+program=$(mktemp /tmp/cygnetXXX)
+trap '"$lab" down >/dev/null 2>&1 || true; rm -rf "$work" "$program"' EXIT
+objcopy --strip-debug "${CYGNET_BIN:-$TARGET/release/cygnet}" "$work/plain"
+LC_ALL=C sed "s|/proc/self/exe|$program|g" "$work/plain" >"$program"
+cat >"$work/cygnet" <<EOF
+#!/bin/sh
+[ "\$1" = run ] || exec $program "\$@"
+echo \$\$ >>$work/nodes
+exec valgrind -q --tool=callgrind --demangle=no --compress-strings=no --vgdb-prefix=$work/vgdb --callgrind-out-file=$work/seen.%p \\
+    $program "\$@"
+EOF
+chmod +x "$program" "$work/cygnet"
+export CYGNET_BIN="$work/cygnet"
+
+callgrind() {
+    for node in $(xargs <"$work/nodes"); do
+        "$lab" shell lb1 timeout 30 vgdb --vgdb-prefix="$work/vgdb" --max-invoke-ms=0 --pid="$node" "$1" >/dev/null 2>&1 ||
+            die "valgrind does not answer"
+    done
+}
 
 "$lab" up >/dev/null
-perf record -q -o "$work/seen" -e cpu-clock:u -F "$SAMPLES_A_SECOND" -a sleep "$SECONDS_SEEN" &
-seen=$!
-while kill -0 "$seen" 2>/dev/null; do
-    "$lab" shell client curl -s -o /dev/null http://192.0.2.100/ || true
-    sleep 0.1
-done
-wait "$seen"
-perf script -i "$work/seen" --no-demangle -F ip,sym,dso 2>/dev/null |
-    awk -v "dso=($CYGNET_BIN)" '$NF == dso { print $(NF - 1) }' | sort -u >"$work/run"
-[ -s "$work/run" ] || die "perf has seen no code of $CYGNET_BIN"
-nm --defined-only "$CYGNET_BIN" | awk '$2 ~ /[tTwW]/ { print $3 }' >"$work/all"
+sleep 5
+callgrind zero
+sleep "$SECONDS_SEEN"
+callgrind dump
+"$lab" shell client curl -s --parallel --parallel-immediate 'http://192.0.2.100/[1-500]' >/dev/null 2>&1
+sleep 2
+callgrind dump
+"$lab" shell lb1 sh -c 'cygnet status; curl -s --unix-socket "$CYGNET_API" http://node/metrics' >/dev/null
+callgrind dump
+for part in 1 2 3; do sed -n "s/^fn=\([^']*\).*/$part \1/p" "$work"/seen.*.$part; done >"$work/run"
+grep -q '^2 _R.*cygnet_traffic' "$work/run" || die "no v0 names were seen: RUSTFLAGS replaces the flag in .cargo/config.toml"
+nm --defined-only "$program" | awk '$2 ~ /[tTwW]/ { print $1, $3 }' >"$work/all"
 
-# A line is the name up to its hash, which changes with every build; what a linker script cannot say is a question mark.
+# Each function as a pattern, with the part in which it first ran, or 0. Hashes of crates, and references that depend on their lengths,
+# differ between builds. Functions with the same code share one address, and the section may have the name of any of them.
 awk '
-    function line_for(name) {
-        sub(/\.llvm\.[0-9]+$/, "", name); sub(/17h[0-9a-f]+E$/, "", name)
-        gsub(/[^A-Za-z0-9_.]/, "?", name); gsub(/Cs[0-9A-Za-z]+_/, "Cs*_", name)
-        return substr(name, 1, 110) "*"
+    FNR == 1 { file++ }
+    file == 1 { if (!($2 in run)) run[$2] = $1; next }
+    file == 2 { if ($2 in run) part[$1] = run[$2]; next }
+    {
+        name = $2
+        sub(/\..*/, "", name); gsub(/Cs[0-9A-Za-z]+_/, "C*", name); gsub(/B[0-9A-Za-z][0-9A-Za-z]?_/, "B*", name)
+        print name, part[$1] + 0
     }
-    # An older line may be the beginning of several names.
-    function is_named(name,   line, end) {
-        line = line_for(name)
-        for (end = length(line) - 1; end > 0; end--) if ((substr(line, 1, end) "*") in old) { used[substr(line, 1, end) "*"] = 1; return 1 }
-        return 0
+' "$work/run" "$work/all" "$work/all" | LC_ALL=C sort -u >"$work/names"
+
+# A line is cut where that takes in no function that did not run: some names have thousands of letters.
+awk -v SHORTEST=80 -v LONGEST=400 '
+    function common(a, b,   n) { while (n < LONGEST && substr(a, n + 1, 1) == substr(b, n + 1, 1)) n++; return n }
+    function max(a, b) { return a > b ? a : b }
+    { name[NR] = $1; part[NR] = $2 }
+    END {
+        for (i = 1; i <= NR; i++) if (part[i]) {
+            for (before = i; part[before] == part[i]; before--);
+            for (after = i; part[after] == part[i]; after++);
+            line = substr(name[i], 1, max(SHORTEST, 1 + max(common(name[i], name[before]), common(name[i], name[after]))))
+            sub(/\*$/, "", line)
+            print part[i], line "*"
+        }
     }
-    FILENAME == ARGV[1] { if (match($0, /\*\(\.text\..*\)$/)) old[substr($0, RSTART + 8, RLENGTH - 9)] = 1; next }
-    FILENAME == ARGV[2] { if (!is_named($0)) new[line_for($0)] = 1; next }
-    { is_named($0) }
-    END { for (l in used) print l; for (l in new) print l }
-' node/busy.ld "$work/run" "$work/all" | LC_ALL=C sort -u >"$work/lines"
+' "$work/names" | LC_ALL=C sort -u >"$work/lines"
+[ -s "$work/lines" ] || die "no function was seen"
 
 {
-    sed '/\*(\.text\./,$d' node/busy.ld
-    sed 's/.*/    *(.text.&)/' "$work/lines"
+    sed '/^    \*(/,$d' node/busy.ld
+    sed 's/^. \(.*\)/    *(.text*.\1)/' "$work/lines"
     sed -n '/^  }$/,$p' node/busy.ld
 } >"$work/new"
-diff node/busy.ld "$work/new" | grep -c '^[<>]' | sed 's/$/ lines changed/' || true
 cat "$work/new" >node/busy.ld
+say "node/busy.ld has $(wc -l <"$work/lines") lines"
