@@ -134,9 +134,7 @@ impl Reconciler {
             return;
         }
         self.untidy -= 1;
-        if let Err(error) = memory::give_code_back() {
-            tracing::debug!(%error, "no memory was given back");
-        }
+        give_code_back();
     }
 
     fn log_has_ended(&mut self) {
@@ -448,4 +446,11 @@ fn author(replicated: &Replicated) -> String {
         "" => format!("applied by {}", version.author),
         comment => format!("applied by {}: {comment}", version.author),
     })
+}
+
+/// Releases the program's pages; those that are needed come back by themselves.
+pub(super) fn give_code_back() {
+    if let Err(error) = memory::give_code_back() {
+        tracing::debug!(%error, "no memory was given back");
+    }
 }
