@@ -32,14 +32,14 @@ callgrind() {
 }
 
 "$lab" up >/dev/null
-sleep 5
+sleep 8 # the last step of a start comes after five
 callgrind zero
 sleep "$SECONDS_SEEN"
 callgrind dump
-"$lab" shell client curl -s --parallel --parallel-immediate 'http://192.0.2.100/[1-500]' >/dev/null 2>&1
+"$lab" shell client curl -s --parallel --parallel-immediate 'http://192.0.2.100/[1-500]' >/dev/null 2>&1 || true
 sleep 2
 callgrind dump
-"$lab" shell lb1 sh -c 'cygnet status; curl -s --unix-socket "$CYGNET_API" http://node/metrics' >/dev/null
+"$lab" shell lb1 sh -c "cygnet status; curl -s --unix-socket \"\$CYGNET_API\" http://node/metrics" >/dev/null
 callgrind dump
 for part in 1 2 3; do sed -n "s/^fn=\([^']*\).*/$part \1/p" "$work"/seen.*.$part; done >"$work/run"
 grep -q '^2 _R.*cygnet_traffic' "$work/run" || die "no v0 names were seen: RUSTFLAGS replaces the flag in .cargo/config.toml"
