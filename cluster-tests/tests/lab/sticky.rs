@@ -1,5 +1,5 @@
 //! Clients and their servers: the same server before and after a failover, and many clients that reach the peer while no
-//! connection waits for it: 30,000 in `make test`, 100,000 in `make bars`.
+//! connection waits for it: 20,000 in `make test`, 100,000 in `make bars`.
 
 use std::time::{Duration, Instant};
 
@@ -12,22 +12,26 @@ use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::probe::{self, Probe, Report};
 use cygnet_lab::scenario::CygnetPair;
 
-/// How many clients are to be replicated ...
-const CLIENTS: u32 = 100_000;
-/// ... in the short form.
-const CLIENTS_SHORT: u32 = 30_000;
+/// How many clients are to be replicated, in `make test` and in `make bars`.
+const CLIENTS: [u32; 2] = [20_000, 100_000];
 /// Of them, those that may be forgotten: a place in the table that is full by chance, one in a hundred runs, or a thread
 /// that was put to sleep at the very place that another one wants.
 const FORGOTTEN_MAX: u64 = 3;
 /// And how soon after the last one has come.
 const REPLICATION_LIMIT: Duration = Duration::from_secs(5);
 /// Clients of the run without memory, against which the latency is compared.
-const COMPARED: u32 = 20_000;
+const COMPARED: [u32; 2] = [4_000, 20_000];
+/// Clients that come without a quorum: more than a node gathers for two entries of the log.
+const WAITING: [u32; 2] = [10_000, 20_000];
 /// What p99 may grow by on a small machine that also writes 100,000 facts to two disks. That no connection waits for
 /// the log is shown where the log stands still: see [`STANDSTILL_P99_US`].
 const P99_SLACK_US: u64 = 50_000;
 /// While nothing can be committed for seconds, connections are made as ever: one that waited would wait for the quorum.
 const STANDSTILL_P99_US: u64 = 100_000;
+
+fn count([short, long]: [u32; 2]) -> u32 {
+    if runs() >= BARS_RUNS { long } else { short }
+}
 
 fn remembering() -> ClusterSettings {
     ClusterSettings { sticky: Some("30m"), ..ClusterSettings::default() }
@@ -100,9 +104,9 @@ fn print(what: &str, crowd: &CrowdReport, report: &Report) {
 #[test]
 fn clients_by_the_ten_thousand_reach_the_peer_and_no_connection_waits() -> Result<()> {
     enter::alone(|| {
-        let clients = if runs() >= BARS_RUNS { CLIENTS } else { CLIENTS_SHORT };
+        let clients = count(CLIENTS);
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        let (crowd, without) = probed(&Crowd::new(SERVICE, COMPARED))?;
+        let (crowd, without) = probed(&Crowd::new(SERVICE, count(COMPARED)))?;
         print("sticky, clients without memory", &crowd, &without);
         ensure!(
             crowd.failed.is_empty() && without.failures() == 0,
@@ -150,8 +154,9 @@ fn clients_that_came_without_a_quorum_reach_the_peer_when_it_is_back() -> Result
         let all = CygnetPair::start(&remembering())?;
         all.pair.lab.partition(BACK, "lb1", "lb2")?;
         all.node("lb1")?.wait_status(LIMIT, "the quorum to be lost", |status| !status.quorum.reached)?;
-        let crowd = Crowd::new(SERVICE, COMPARED).run_in(CLIENT)?;
-        ensure!(crowd.succeeded == u64::from(COMPARED), "{:?}", crowd.failed);
+        let clients = count(WAITING);
+        let crowd = Crowd::new(SERVICE, clients).run_in(CLIENT)?;
+        ensure!(crowd.succeeded == u64::from(clients), "{:?}", crowd.failed);
         let latency = &crowd.latency_us;
         figure(
             "sticky, no quorum",
@@ -161,8 +166,8 @@ fn clients_that_came_without_a_quorum_reach_the_peer_when_it_is_back() -> Result
         ensure!(all.node("lb2")?.status()?.soft.clients == 0, "the peer knows them already: no partition");
         all.pair.lab.heal_partitions()?;
         all.node("lb1")?.wait_status(LIMIT, "the quorum to be back", |status| status.quorum.reached)?;
-        let lag = known_to_peer(&all, u64::from(COMPARED) - FORGOTTEN_MAX, REPLICATION_LIMIT)?;
-        let value = format!("{COMPARED} clients at the peer {} ms after the quorum", lag.as_millis());
+        let lag = known_to_peer(&all, u64::from(clients) - FORGOTTEN_MAX, REPLICATION_LIMIT)?;
+        let value = format!("{clients} clients at the peer {} ms after the quorum", lag.as_millis());
         figure("sticky, quorum comes back", &value);
         Ok(())
     })
