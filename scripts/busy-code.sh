@@ -36,7 +36,8 @@ sleep 8 # the last step of a start comes after five
 callgrind zero
 sleep "$SECONDS_SEEN"
 callgrind dump
-"$lab" shell client curl -s --parallel --parallel-immediate 'http://192.0.2.100/[1-500]' >/dev/null 2>&1 || true
+"$lab" shell client curl -s --parallel --parallel-immediate --insecure --http0.9 --max-time 3 '{http,https}://192.0.2.100/[1-100]' \
+    >/dev/null 2>&1 || true # the lab's servers speak no HTTP
 sleep 2
 callgrind dump
 "$lab" shell lb1 sh -c "cygnet status; curl -s --unix-socket \"\$CYGNET_API\" http://node/metrics" >/dev/null

@@ -13,8 +13,8 @@ use anyhow::{Context, Result, bail, ensure};
 
 use crate::command::{self, Signal};
 use crate::enter::{self, Rights};
-use crate::pair::{BALANCERS, CLIENT, SERVERS, SERVICE, VIP, front_address};
-use crate::peers::cygnet::{self, ClusterSettings};
+use crate::pair::{BALANCERS, CLIENT, SECURE, SERVERS, SERVICE, VIP, front_address};
+use crate::peers::cygnet::{self, ClusterSettings, NodeSettings};
 use crate::scenario::CygnetPair;
 use crate::wait;
 
@@ -82,7 +82,7 @@ pub fn up() -> Result<()> {
 
 fn print_help() {
     println!(
-        "The pair is up: {} share {VIP}; {CLIENT} reaches the service at {SERVICE}.",
+        "The pair is up: {} share {VIP}; {CLIENT} reaches the service at {SERVICE}, and with TLS at {SECURE}.",
         BALANCERS.join(" and ")
     );
     for node in BALANCERS {
@@ -102,9 +102,13 @@ pub fn keep() -> Result<()> {
     ensure!(enter::is_inside(), "this command is for `cygnet-lab up`");
     enter::prepare()?;
     let own = BALANCERS.map(|node| format!("{}:{}", front_address(node), SERVICE.port()));
-    let cluster =
-        ClusterSettings { sticky: Some("30m"), also_listen: own.to_vec(), ..ClusterSettings::default() };
-    let _all = CygnetPair::start(&cluster)?;
+    let cluster = ClusterSettings {
+        sticky: Some("30m"),
+        also_listen: own.to_vec(),
+        more: cygnet::secure()?,
+        ..ClusterSettings::default()
+    };
+    let _all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &cluster)?;
     println!("{READY}");
     loop {
         std::thread::park();
