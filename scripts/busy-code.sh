@@ -1,6 +1,6 @@
 #!/bin/sh
-# Writes the lines of node/busy.ld anew: the functions that a pair runs at rest, then those for its clients, then those for `status`
-# and metrics. Needs valgrind; to be followed by a new build.
+# Writes the lines of node/busy.ld anew: the functions that a pair runs at rest, then those for plain clients, for TLS,
+# and for `status` and metrics. Needs valgrind; to be followed by a new build.
 set -eu
 . "$(dirname -- "$0")/common.sh"
 cd "$ROOT"
@@ -36,13 +36,16 @@ sleep 8 # the last step of a start comes after five
 callgrind zero
 sleep "$SECONDS_SEEN"
 callgrind dump
-"$lab" shell client curl -s --parallel --parallel-immediate --insecure --http0.9 --max-time 3 '{http,https}://192.0.2.100/[1-100]' \
-    >/dev/null 2>&1 || true # the lab's servers speak no HTTP
-sleep 2
-callgrind dump
+for scheme in http https; do
+    # It fails, for the lab's servers speak no HTTP.
+    "$lab" shell client curl -s --parallel --parallel-immediate --insecure --http0.9 --max-time 3 "$scheme://192.0.2.100/[1-100]" \
+        >/dev/null 2>&1 || true
+    sleep 2
+    callgrind dump
+done
 "$lab" shell lb1 sh -c "cygnet status; curl -s --unix-socket \"\$CYGNET_API\" http://node/metrics" >/dev/null
 callgrind dump
-for part in 1 2 3; do sed -n "s/^fn=\([^']*\).*/$part \1/p" "$work"/seen.*.$part; done >"$work/run"
+for part in 1 2 3 4; do sed -n "s/^fn=\([^']*\).*/$part \1/p" "$work"/seen.*.$part; done >"$work/run"
 grep -q '^2 _R.*cygnet_traffic' "$work/run" || die "no v0 names were seen: RUSTFLAGS replaces the flag in .cargo/config.toml"
 nm --defined-only "$program" | awk '$2 ~ /[tTwW]/ { print $1, $3 }' >"$work/all"
 
