@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::ops::Range;
 
-/// Releases the code and constants of the program and its libraries, which are unmodified copies of their files.
+/// Releases the code pages of the program and its libraries, which are unmodified copies of their files.
 /// Pages that only the start needed do not return; the others do, by page faults that mostly read nothing
 /// from the disk. A start runs through most of the program once (command line, configuration, the state on
 /// disk); afterwards a balancer runs for a year in a tenth of it.
@@ -31,44 +31,36 @@ pub fn give_code_back() -> io::Result<usize> {
     Ok(bytes)
 }
 
-/// The first line of a mapping in proc(5) `smaps`.
-struct Mapping<'s> {
-    range: Range<usize>,
-    permissions: &'s str,
-    /// Device and inode.
-    file: (&'s str, &'s str),
-}
-
-/// Parses the text of `smaps` for the code and constants of programs and libraries: mappings that are not writable and have no page
-/// that differs from the file. Other files are left out, as they may be unmapped at any moment. Malformed lines are skipped.
+/// Parses the text of proc(5) `smaps` for executable file mappings that are not writable and have no page
+/// that differs from the file. Malformed lines are skipped.
 fn code(smaps: &str) -> Vec<Range<usize>> {
-    let (mut unchanged, mut programs) = (Vec::new(), Vec::new());
+    let mut found: Vec<Range<usize>> = Vec::new();
     let mut current = None;
     for line in smaps.lines() {
-        if let Some(mapping) = heading(line) {
-            // Mappings without a file have inode 0.
-            programs.extend((mapping.permissions == "r-xp" && mapping.file.1 != "0").then_some(mapping.file));
-            current = matches!(mapping.permissions, "r-xp" | "r--p").then_some(mapping);
+        if let Some(range) = heading(line) {
+            current = range;
         } else if line.strip_prefix("Anonymous:").is_some_and(|kib| kib.trim() != "0 kB") {
             current = None;
-        } else if let Some(kib) = line.strip_prefix("Swap:") {
-            unchanged.extend(current.take().filter(|_| kib.trim() == "0 kB"));
+        } else if let Some(kib) = line.strip_prefix("Swap:")
+            && let Some(range) = current.take()
+            && kib.trim() == "0 kB"
+        {
+            found.push(range);
         }
     }
-    unchanged
-        .into_iter()
-        .filter(|mapping| programs.contains(&mapping.file))
-        .map(|mapping| mapping.range)
-        .collect()
+    found
 }
 
-fn heading(line: &str) -> Option<Mapping<'_>> {
+/// Parses the first line of a mapping. `Some(None)`: a mapping of another type.
+fn heading(line: &str) -> Option<Option<Range<usize>>> {
     let mut words = line.split_ascii_whitespace();
     let (start, end) = words.next()?.split_once('-')?;
     let start = usize::from_str_radix(start, 16).ok()?;
     let end = usize::from_str_radix(end, 16).ok().filter(|end| *end > start)?;
-    // The offset lies between the permissions and the file.
-    Some(Mapping { range: start..end, permissions: words.next()?, file: (words.nth(1)?, words.next()?) })
+    let is_code = words.next() == Some("r-xp");
+    // Offset and device lie between. Mappings without a file have inode 0.
+    let is_file = words.nth(2).is_some_and(|inode| inode != "0");
+    Some((is_code && is_file).then_some(start..end))
 }
 
 #[cfg(test)]
@@ -83,12 +75,6 @@ Anonymous:             0 kB
 Swap:                  0 kB
 55d0c0100000-55d0c0800000 r-xp 00100000 fe:00 1234    /usr/sbin/cygnet (deleted)
 Size:               7168 kB
-Anonymous:             0 kB
-Swap:                  0 kB
-55d0c0800000-55d0c0810000 r--p 00800000 fe:00 1234    /usr/sbin/cygnet
-Anonymous:            64 kB
-Swap:                  0 kB
-55d0c0810000-55d0c0820000 r--p 00000000 fe:01 1234    /var/lib/countries.mmdb
 Anonymous:             0 kB
 Swap:                  0 kB
 55d0c0900000-55d0c0a00000 r-xp 00800000 fe:00 1235    /usr/lib/with-a-breakpoint.so
@@ -106,8 +92,9 @@ Swap:                  0 kB
 ";
 
     #[test]
-    fn only_code_and_constants_that_the_files_still_have_are_given_back() {
-        assert_eq!(code(SMAPS), [0x55d0_c000_0000..0x55d0_c010_0000, 0x55d0_c010_0000..0x55d0_c080_0000]);
+    fn only_code_that_the_files_still_have_is_given_back() {
+        let plain = 0x55d0_c010_0000..0x55d0_c080_0000;
+        assert_eq!(code(SMAPS), std::slice::from_ref(&plain));
     }
 
     #[test]
