@@ -1,8 +1,11 @@
 //! Whole nodes, the built program, on the loopback interface and without holding virtual addresses.
 
+use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
+use std::thread;
+use std::time::Duration;
 
 use crate::node::{Node, Servers, until};
 
@@ -32,6 +35,30 @@ fn a_node_serves_drains_and_finds_everything_again_after_a_stop_and_after_a_kill
     assert!(node.cygnet(&["server", "ready", "web", "s1"]).ok());
     assert_eq!(node.answers(4), ["s1", "s2"]);
     assert!(node.cygnet(&["events"]).out.contains("connections fit"));
+}
+
+#[test]
+fn a_node_at_rest_without_kernel_services_needs_only_its_two_control_threads() {
+    let servers = Servers::start(["s1"]);
+    let mut node = Node::new("source = \"127.0.0.1\"");
+    node.start();
+    node.apply(&node.service(&servers));
+    let tasks = format!("/proc/{}/task", node.processes()[0]);
+    // The scheduler's figures of a thread change whenever it runs.
+    let figures = || -> BTreeMap<_, _> {
+        let threads = fs::read_dir(&tasks).unwrap().flatten().map(|entry| entry.path());
+        threads
+            .filter(|path| fs::read_to_string(path.join("comm")).is_ok_and(|name| name.trim() == "control"))
+            .filter_map(|path| Some((fs::read_to_string(path.join("schedstat")).ok()?, path)))
+            .map(|(figures, path)| (path, figures))
+            .collect()
+    };
+    until("only two of them run for a second", || {
+        let before = figures();
+        thread::sleep(Duration::from_secs(1));
+        let ran = figures().into_iter().filter(|(path, now)| before.get(path) != Some(now));
+        matches!(ran.count(), 1 | 2)
+    });
 }
 
 #[test]

@@ -29,9 +29,15 @@ const ASKED_AT_ONCE: usize = 2000;
 /// Runs until it is dropped.
 pub(super) async fn watch(node: &Node, traffic: &Traffic) {
     let (mut health, mut ends, mut problem) = (node.health.changes(), Ends::default(), None);
+    let mut tasks = node.forward.changes();
     let mut tick = interval(LOOK_AGAIN);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
+        // `block_in_place` costs a thread, which a node without kernel services need not have.
+        while ends.resets.is_none() && tasks.borrow_and_update().is_empty() {
+            // The sender lives as long as the node.
+            let _ = tasks.changed().await;
+        }
         let done = block_in_place(|| ends.turn(node, &traffic.workers.plan(), traffic));
         let error = done.err().map(|error| error.to_string());
         if error != problem {

@@ -68,7 +68,12 @@ impl Rules {
         if listen.is_empty() {
             if is_time {
                 self.looked = Some(Instant::now());
-                block_in_place(|| self.wind_down(node));
+                // `block_in_place` costs a thread, so it is left out where the kernel has no rules.
+                if self.is_there == Some(true) {
+                    block_in_place(|| self.wind_down(node));
+                } else {
+                    self.publish(node, listen);
+                }
             }
             return;
         }
@@ -170,18 +175,13 @@ impl Rules {
 
     /// Removes the rules as soon as no connection needs them.
     fn wind_down(&mut self, node: &Node) {
-        let is_there = self.is_there == Some(true);
         // New clients are not led anywhere any more; connections that stand go on.
         self.laid = None;
-        if is_there && let Err(error) = self.open(node).and_then(|open| self.forward.insert(open).1.lay(&[]))
-        {
+        if let Err(error) = self.open(node).and_then(|open| self.forward.insert(open).1.lay(&[])) {
             tracing::warn!(%error, "the rules for new connections cannot be removed");
         }
         node.forward.known().led.clear();
         self.publish(node, Listen::new());
-        if !is_there {
-            return;
-        }
         let task = node.forward.task();
         let left = Table::open().and_then(|mut table| table.list(|open| task.service(open).is_some()));
         if self.forward.is_some() && left.is_ok_and(|left| !left.is_empty()) {
