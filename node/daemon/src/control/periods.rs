@@ -33,12 +33,15 @@ pub struct Period {
 }
 
 /// The histories of the services that are meant. Each event comes with its node, and may come twice.
+/// `now_by` gives the current time by the clock of a node: the clocks may differ, so only ages are compared.
 pub(super) fn histories(
     mut events: Vec<(String, Event)>,
     is_meant: impl Fn(&str) -> bool,
+    now_by: impl Fn(&str) -> u64,
 ) -> Vec<ServiceHistory> {
     events.retain(|(_, event)| event.kind == SERVING);
-    events.sort_by_key(|(_, event)| event.unix_ms);
+    let from_now = |node: &str, unix_ms: u64| i128::from(unix_ms) - i128::from(now_by(node));
+    events.sort_by_key(|(node, event)| from_now(node, event.unix_ms));
     let mut all = BTreeMap::<String, Vec<Period>>::new();
     for (node, Event { subject, unix_ms, what, why, .. }) in events {
         let Some(service) = subject.strip_prefix("service ").filter(|name| is_meant(name)) else { continue };
@@ -46,7 +49,10 @@ pub(super) fn histories(
         match periods.last_mut() {
             // A node that takes over repeats it.
             Some(last) if last.what == what => continue,
-            Some(last) => last.lasted_ms = Some(unix_ms - last.unix_ms),
+            Some(last) => {
+                let lasted = from_now(&node, unix_ms) - from_now(&last.node, last.unix_ms);
+                last.lasted_ms = Some(u64::try_from(lasted).unwrap_or(u64::MAX));
+            }
             None => {}
         }
         periods.push(Period { unix_ms, lasted_ms: None, node, what, why });
@@ -66,6 +72,16 @@ mod tests {
 
     #[test]
     fn a_period_lasts_until_another_server_is_the_primary_whichever_node_says_so() {
+        assert_periods(0);
+    }
+
+    #[test]
+    fn a_clock_that_is_ahead_changes_neither_the_order_nor_the_lengths() {
+        assert_periods(3_600_000);
+    }
+
+    fn assert_periods(lb1_is_ahead_ms: u64) {
+        let by = |node: &str, ms: u64| if node == "lb1" { ms + lb1_is_ahead_ms } else { ms };
         let told = [
             ("lb2", 90, "db", "pg2"),
             ("lb1", 10, "db", "pg1"),
@@ -76,7 +92,7 @@ mod tests {
             let (subject, kind, what) = (format!("service {service}"), SERVING.to_owned(), what.to_owned());
             let event = Event {
                 sequence: 1,
-                unix_ms,
+                unix_ms: by(node, unix_ms),
                 severity: Severity::Info,
                 subject,
                 kind,
@@ -85,7 +101,7 @@ mod tests {
             };
             (node.to_owned(), event)
         });
-        let all = histories([events.clone(), events].concat(), |name| name == "db");
+        let all = histories([events.clone(), events].concat(), |name| name == "db", |node| by(node, 100));
         let periods = all.iter().flat_map(|history| &history.periods);
         let periods: Vec<_> =
             periods.map(|period| (&*period.what, &*period.node, period.lasted_ms)).collect();

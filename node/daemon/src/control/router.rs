@@ -364,7 +364,8 @@ async fn why<A: NodeApi>(State(api): State<Arc<A>>, which: Params<WhichVip>) -> 
         let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();
         let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
         let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
-        let services = periods::histories(all_events(&*api).await?, is_meant);
+        let services =
+            periods::histories(all_events(&*api).await?, is_meant, |node| why::now_by(&facts, node));
         if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty())
         {
             if exists(name) {

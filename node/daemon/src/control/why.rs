@@ -97,6 +97,17 @@ pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
     vips.map(story).collect()
 }
 
+/// The current time by the clock of a member, as far as it is known.
+fn clock(member: &MemberFacts) -> Option<u64> {
+    Some(member.report.as_ref()?.unix_ms + member.report_age_ms.unwrap_or(0))
+}
+
+/// The current time by the clock of `node`, or by ours if it has reported nothing.
+pub(super) fn now_by(facts: &Facts, node: &str) -> u64 {
+    let own = facts.members.iter().find(|member| member.name == node).and_then(clock);
+    own.or_else(|| facts.members.iter().find(|member| member.here).and_then(clock)).unwrap_or(0)
+}
+
 /// All reported and remembered events, oldest first, with their subjects.
 fn told(facts: &Facts) -> Vec<(String, ReportedEvent)> {
     let mut all = Vec::new();
@@ -109,17 +120,12 @@ fn told(facts: &Facts) -> Vec<(String, ReportedEvent)> {
         let Event { subject, severity, kind, what, why, .. } = event.clone();
         all.push((subject, ReportedEvent { node: node.to_owned(), age_ms, severity, kind, what, why }));
     };
-    // The current time by the clock of a node, as far as it is known.
-    let clock =
-        |member: &MemberFacts| Some(member.report.as_ref()?.unix_ms + member.report_age_ms.unwrap_or(0));
     for member in &facts.members {
         let (Some(report), Some(now_ms)) = (&member.report, clock(member)) else { continue };
         report.moves.iter().for_each(|event| tell(&member.name, now_ms, event));
     }
-    let here = facts.members.iter().find(|member| member.here).and_then(clock).unwrap_or(0);
     for (node, event) in &facts.remembered {
-        let member = facts.members.iter().find(|member| member.name == *node);
-        tell(node, member.and_then(clock).unwrap_or(here), event);
+        tell(node, now_by(facts, node), event);
     }
     all.sort_by_key(|(_, told)| std::cmp::Reverse(told.age_ms));
     all
