@@ -41,6 +41,12 @@ fn has_link(pair: &Pair, node: &str) -> Result<bool> {
     Ok(pair.lab.ip(node, "link show")?.contains(MAC))
 }
 
+/// The index of the link with the virtual MAC. A new link has a new index; its state may change for a second.
+fn link_index(pair: &Pair, node: &str) -> Result<u32> {
+    let shown = pair.lab.ip(node, "-o link show type macvlan")?;
+    Ok(shown.split_once(':').context("there is no such link")?.0.parse()?)
+}
+
 /// Nothing is left on a node that does not hold the address.
 fn is_clean(pair: &Pair, node: &str, before: &str) -> Result<()> {
     wait::until(LIMIT, &format!("{node} to be as before"), || {
@@ -211,7 +217,7 @@ fn a_new_program_takes_the_link_over_and_its_guard_knows_it() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&cluster())?;
         let (before, beliefs) = (arp("lb2")?, beliefs()?);
-        let link = all.pair.lab.ip("lb1", "-o link show type macvlan")?;
+        let link = link_index(&all.pair, "lb1")?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         let since = probe::unix_ms();
         let answer = all.node("lb1")?.json(&["upgrade"])?;
@@ -220,7 +226,8 @@ fn a_new_program_takes_the_link_over_and_its_guard_knows_it() -> Result<()> {
         let report = probe.finish()?;
         print_report("virtual MAC, upgrade", &report);
         ensure!(report.failures() == 0, "{:?}", report.failed);
-        ensure!(all.pair.lab.ip("lb1", "-o link show type macvlan")? == link, "it is the same link");
+        let after = link_index(&all.pair, "lb1")?;
+        ensure!(after == link, "link {link} was replaced by link {after}");
         let program = answer["to"]["pid"].as_u64().context("a pid")?;
         command::signal(command::Signal::Kill, &[u32::try_from(program)?])?;
         all.holder_is("lb2")?;
