@@ -38,7 +38,11 @@ fn haproxy() -> Result<Process> {
     std::fs::write(&config, text)?;
     let mut command = Command::new("haproxy");
     command.args(["-db", "-f"]).arg(config);
-    Process::start("haproxy", command)
+    let process = Process::start("haproxy", command)?;
+    for at in IN_FRONT.into_iter().chain([SERVER]) {
+        wait::until(PATIENCE, "HAProxy to listen", || Ok(TcpStream::connect(SocketAddr::from(at)).ok()))?;
+    }
+    Ok(process)
 }
 
 fn ask(at: ([u8; 4], u16)) -> Result<String> {
