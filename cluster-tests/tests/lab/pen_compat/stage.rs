@@ -96,6 +96,7 @@ impl Stage {
             "udp" => udp(rest),
             "ctl" => self.answer(rest).map(|answer| shown(&answer)),
             "raw" => self.give(&unescape(rest)).map(|answer| shown(&answer)),
+            "counts" => self.counts(),
             "until" => self.until(rest),
             "penctl" => self.penctl(rest),
             "put" => {
@@ -209,6 +210,15 @@ impl Stage {
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
+    /// What `recent` says of the only client, without its address. For a client of a Unix socket the real Pen prints
+    /// uninitialised memory there, which can be any bytes, line ends too.
+    fn counts(&self) -> Result<String> {
+        let answer = self.give(b"recent\n")?;
+        let (_, counts) =
+            answer.split_once(" connects ").with_context(|| format!("no client: {answer:?}"))?;
+        Ok(format!("connects {counts}"))
+    }
+
     /// `COMMAND = ANSWER`: asks until it is so.
     fn until(&self, rest: &str) -> Result<String> {
         let (line, expected) = rest.split_once(" = ").context("until COMMAND = ANSWER")?;
@@ -251,20 +261,11 @@ impl Stage {
         lines
             .map(|line| {
                 let (body, end) = line.strip_suffix('\n').map_or((line, ""), |body| (body, "\n"));
-                let body = without_garbage(body);
                 let body =
                     if pid.as_deref() == Some(body) { "{pid}".to_owned() } else { without_times(body) };
                 body.replace(&program, "pen").replace(CONTROL, "{control}") + end
             })
             .collect()
-    }
-}
-
-/// The real Pen has whatever was in its memory for the address of a client of a Unix socket.
-fn without_garbage(line: &str) -> &str {
-    match line.find(" connects ") {
-        Some(at) if line[..at].parse::<IpAddr>().is_err() => &line[at..],
-        _ => line,
     }
 }
 
