@@ -12,6 +12,7 @@
 //! takes 1,000), `CYGNET_FIGURES` the file that the figures are appended to (default
 //! `figures.txt` in the target folder), `CYGNET_LAB_ROOTLESS` makes root go through a user namespace, too.
 
+pub mod addresses;
 pub mod attacker;
 pub mod backend;
 pub mod browser;

@@ -4,14 +4,12 @@
 //! network namespace with the other ends.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Write};
 use std::net::IpAddr;
-use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
-use anyhow::{Context, Result, ensure};
-use serde::Deserialize;
+use anyhow::{Context, Result};
 
+use crate::addresses::{HeldAddress, Reader};
 use crate::{command, wait};
 
 /// One interface of a node.
@@ -33,58 +31,11 @@ impl Link {
     }
 }
 
-/// An address as a node's kernel knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldAddress {
-    /// The interface.
-    pub interface: String,
-    /// The address.
-    pub address: IpAddr,
-    /// Its prefix length.
-    pub prefix: u8,
-}
-
 /// The nodes and bridges of one lab.
 #[derive(Debug, Default)]
 pub struct Lab {
     pub(crate) links: BTreeMap<String, Vec<Link>>,
-    lookouts: Mutex<BTreeMap<String, Lookout>>,
-}
-
-/// An `ip` in a node that answers again and again. Scenarios ask for addresses a hundred times a second; to start a program for each
-/// answer would cost more than all else that runs in a lab.
-#[derive(Debug)]
-struct Lookout {
-    /// It ends with its input.
-    process: Child,
-    questions: ChildStdin,
-    answers: BufReader<ChildStdout>,
-}
-
-impl Lookout {
-    fn start(node: &str) -> Result<Self> {
-        let mut command = Command::new("ip");
-        command.args(["-j", "-n", node, "-batch", "-"]).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut process = command.spawn().context("cannot start ip")?;
-        let questions = process.stdin.take().context("no input")?;
-        let answers = BufReader::new(process.stdout.take().context("no output")?);
-        Ok(Self { process, questions, answers })
-    }
-
-    fn end(self) -> Result<()> {
-        let Self { mut process, questions, answers } = self;
-        drop((questions, answers));
-        process.wait().map(drop).context("ip does not end")
-    }
-
-    /// The answer to one command, in JSON.
-    fn ask(&mut self, command: &str) -> Result<String> {
-        writeln!(self.questions, "{command}")?;
-        let mut answer = String::new();
-        self.answers.read_line(&mut answer)?;
-        ensure!(!answer.is_empty(), "ip has ended: {command}");
-        Ok(answer)
-    }
+    readers: BTreeMap<String, Mutex<Reader>>,
 }
 
 impl Lab {
@@ -119,6 +70,7 @@ impl Lab {
     pub fn add_node(&mut self, name: &str, links: &[Link]) -> Result<()> {
         command::run("ip", &["netns", "add", name])?;
         self.links.insert(name.to_owned(), Vec::new());
+        self.readers.insert(name.to_owned(), Mutex::new(Reader::open(name)?));
         // Before the interfaces exist: they take `default`.
         let settings =
             "net.ipv4.ip_forward=0 net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.default.rp_filter=1";
@@ -135,9 +87,7 @@ impl Lab {
     /// # Errors
     /// If there is none.
     pub fn remove_node(&mut self, name: &str) -> Result<()> {
-        if let Some(lookout) = self.lookouts.get_mut().unwrap_or_else(PoisonError::into_inner).remove(name) {
-            lookout.end()?;
-        }
+        self.readers.remove(name);
         for link in self.links.remove(name).context("no such node")? {
             command::run("ip", &["link", "delete", &port(name, &link.interface)])?;
         }
@@ -195,49 +145,19 @@ impl Lab {
         command::run("ip", &args)
     }
 
-    /// What `ip -j` answers in a node.
-    fn ask(&self, node: &str, command: &str) -> Result<String> {
-        let mut lookouts = self.lookouts.lock().unwrap_or_else(PoisonError::into_inner);
-        if !lookouts.contains_key(node) {
-            lookouts.insert(node.to_owned(), Lookout::start(node)?);
-        }
-        lookouts.get_mut(node).context("it was just started")?.ask(command).with_context(|| node.to_owned())
-    }
-
     /// The addresses of a node by its kernel's word, loopback left out.
     ///
     /// # Errors
-    /// If `ip` fails.
+    /// If there is no such node, or its kernel does not answer.
     pub fn addresses(&self, node: &str) -> Result<Vec<HeldAddress>> {
-        #[derive(Deserialize)]
-        struct Shown {
-            #[serde(default)]
-            ifname: String,
-            #[serde(default)]
-            addr_info: Vec<Address>,
-        }
-        #[derive(Deserialize)]
-        struct Address {
-            local: Option<IpAddr>,
-            #[serde(default)]
-            prefixlen: u8,
-        }
-        let json = self.ask(node, "address show")?;
-        let shown: Vec<Shown> = serde_json::from_str(&json).with_context(|| json.clone())?;
-        let mut held = Vec::new();
-        for Shown { ifname, addr_info } in shown.into_iter().filter(|shown| shown.ifname != "lo") {
-            for Address { local, prefixlen } in addr_info {
-                let Some(address) = local else { continue };
-                held.push(HeldAddress { interface: ifname.clone(), address, prefix: prefixlen });
-            }
-        }
-        Ok(held)
+        let reader = self.readers.get(node).with_context(|| format!("no node {node}"))?;
+        reader.lock().unwrap_or_else(PoisonError::into_inner).read().with_context(|| node.to_owned())
     }
 
     /// The nodes on which `address` is at this moment, by asking each node's kernel.
     ///
     /// # Errors
-    /// If `ip` fails.
+    /// If a kernel does not answer.
     pub fn holders(&self, address: IpAddr) -> Result<Vec<String>> {
         let mut holders = Vec::new();
         for node in self.nodes() {
