@@ -22,6 +22,10 @@ use crate::{enter, wait};
 
 /// How long a node may take to start, to end, or to agree with the others on a busy machine.
 pub const LIMIT: Duration = Duration::from_secs(20);
+/// A follower learns some 200 ms after the first leader that its log is up to date, and holds no address before.
+/// With a configuration in that time the leader takes the address whatever its priority, and the move to the
+/// preferred node costs a scenario 3 s. No outcome depends on this pause.
+const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 /// The port between the nodes.
 const PEER_PORT: u16 = 7300;
 
@@ -374,6 +378,13 @@ impl Cygnet {
             nodes.iter().map(Self::start).collect::<Result<Vec<Self>>>()?
         };
         let first = started.first().context("no nodes")?;
+        if !encrypted && nodes.len() > 1 {
+            wait::until(LIMIT, "a first leader", || {
+                let status = get(&first.name, "/v1/status").unwrap_or_default();
+                Ok((status["quorum"]["reached"] == true).then_some(()))
+            })?;
+            std::thread::sleep(FOLLOWER_LAG);
+        }
         first.apply(&cluster.text())?;
         Ok(started)
     }
