@@ -65,7 +65,7 @@ result=0
 if cargo nextest --version >/dev/null 2>&1; then
     # .config/nextest.toml: what needs the machine for itself runs alone; no retries.
     if [ -z "${CYGNET_RUNS:-}" ]; then
-        NEXTEST_PROFILE=${NEXTEST_PROFILE:-all} threads=$((threads * 2))
+        NEXTEST_PROFILE=${NEXTEST_PROFILE:-all} threads=$((threads * 2 + 1))
         export NEXTEST_PROFILE
     fi
     set -- --cargo-profile "$PROFILE" --locked --no-fail-fast --test-threads "$threads"
