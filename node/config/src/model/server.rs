@@ -74,6 +74,8 @@ pub struct Server {
     pub weight: u16,
     /// The lower the earlier, with [`super::Algorithm::Priority`].
     pub priority: i32,
+    /// 0 for a regular server. A backup has a higher tier, and gets clients only while no server of a lower one is available.
+    pub tier: u32,
     /// Connections at once over all workers; 0 = no limit.
     pub max: u32,
     /// The limit for clients whose remembered server this is, if it is larger than `max`.
@@ -100,6 +102,7 @@ impl Server {
             resolve: Resolve::First,
             weight: 1,
             priority: 0,
+            tier: 0,
             max: 0,
             hard: 0,
             acl: None,

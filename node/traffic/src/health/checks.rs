@@ -234,8 +234,14 @@ impl Checks {
             return None;
         }
         match &outcome {
-            Outcome::Passed(took) => (target.passed, target.took) = (target.passed + 1, Some(*took)),
-            Outcome::Failed(_) | Outcome::NotReady(_) => target.failed += 1,
+            Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
+                (target.passed, target.took) = (target.passed + 1, Some(*took))
+            }
+            Outcome::Failed(_)
+            | Outcome::NotReady(_)
+            | Outcome::OtherRole(_)
+            | Outcome::Full(_)
+            | Outcome::Starting(_) => target.failed += 1,
             Outcome::NotAsked(_) => target.not_asked += 1,
         }
         let rules = (target.check.rise, target.check.fall);

@@ -22,6 +22,14 @@ use cygnet_ha::time::Time;
 pub enum Outcome {
     /// The server works; with the time that the check took.
     Passed(Duration),
+    /// The server works, and is one of several writers by design, as a node of Galera is.
+    MultiPrimary(Duration),
+    /// The server works, but reports another role than the service needs; with that role.
+    OtherRole(String),
+    /// The server serves its sessions, but accepts no more; with its response.
+    Full(String),
+    /// The server reports that it starts, loads or recovers; with its response.
+    Starting(String),
     /// The server does not work; with the reason.
     Failed(String),
     /// The server says itself that it cannot serve, with its reason: there is no need to ask again.
@@ -110,16 +118,24 @@ impl Verdict {
 
     /// Records the outcome of a check.
     pub fn take(&mut self, now: Time, (rise, fall): (u32, u32), outcome: Outcome) -> Option<Flip> {
-        let fall = if matches!(outcome, Outcome::NotReady(_)) { 1 } else { fall };
+        let fall = if matches!(outcome, Outcome::NotReady(_) | Outcome::OtherRole(_) | Outcome::Starting(_)) {
+            1
+        } else {
+            fall
+        };
         match outcome {
             Outcome::NotAsked(_) => return None,
-            Outcome::Passed(_) => {
+            Outcome::Passed(_) | Outcome::MultiPrimary(_) => {
                 (self.passed, self.failed) = (self.passed.saturating_add(1), 0);
                 if self.state != State::Down {
                     self.reason = None;
                 }
             }
-            Outcome::Failed(reason) | Outcome::NotReady(reason) => {
+            Outcome::Failed(reason)
+            | Outcome::NotReady(reason)
+            | Outcome::OtherRole(reason)
+            | Outcome::Full(reason)
+            | Outcome::Starting(reason) => {
                 (self.passed, self.failed) = (0, self.failed.saturating_add(1));
                 // Usually the same reason again.
                 if self.reason.as_deref() != Some(&reason) {
