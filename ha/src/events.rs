@@ -1,14 +1,23 @@
 //! What happened on this node, with the reason, in a bounded ring: the memory behind `cygnet events`. The log carries it on to
 //! the other nodes ([`crate::state::Chronicle`]).
 
+mod census;
+mod condition;
+
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-/// How many events a node remembers. At some 200 bytes each: 400 KiB. The oldest goes first.
+pub(crate) use census::Census;
+pub use condition::{CLEARED, ConditionKind};
+
+/// How many events a node remembers. At some 200 bytes each: 400 KiB. The oldest of the most frequent kind goes first.
 pub const EVENTS_KEPT: usize = 2048;
+
+/// The kind of events about refused clients. Any client can cause them, so they stay on their node and run no hooks.
+pub const CLIENT_REFUSED: &str = "client-refused";
 
 /// How much an event matters to the person who is woken by it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,7 +34,7 @@ pub enum Severity {
 /// One thing that happened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// Counts from 1 since the start of the process; a gap means that the ring has turned.
+    /// Counts from 1 since the start of the process; a gap means that events were evicted.
     pub sequence: u64,
     /// Milliseconds since 1970, by this node's clock.
     pub unix_ms: u64,
@@ -41,6 +50,14 @@ pub struct Event {
     pub what: String,
     /// Why it happened; empty if there is nothing to add.
     pub why: String,
+}
+
+impl Event {
+    /// Whether the event goes into the history that the nodes share.
+    #[must_use]
+    pub fn is_shared(&self) -> bool {
+        self.kind != CLIENT_REFUSED
+    }
 }
 
 /// The node's events. Cloning shares the ring. Never used on the data path's hot way.
@@ -60,6 +77,24 @@ impl Default for EventLog {
 struct Ring {
     next: u64,
     events: VecDeque<Event>,
+    census: Census,
+}
+
+impl Ring {
+    fn push(&mut self, event: Event) {
+        if self.events.len() == EVENTS_KEPT {
+            let victim = self.census.victim(self.events.iter().map(|event| event.kind.as_str()));
+            if let Some(evicted) = self.events.remove(victim) {
+                self.census.remove(&evicted.kind);
+            }
+        }
+        self.census.add(&event.kind);
+        self.events.push_back(event);
+    }
+
+    fn after(&self, sequence: u64) -> impl Iterator<Item = &Event> {
+        self.events.range(self.events.partition_point(|event| event.sequence <= sequence)..)
+    }
 }
 
 impl EventLog {
@@ -87,11 +122,7 @@ impl EventLog {
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.next += 1;
         let (sequence, subject, kind) = (ring.next, subject.to_owned(), kind.to_owned());
-        let event = Event { sequence, unix_ms, severity, subject, kind, what, why };
-        if ring.events.len() == EVENTS_KEPT {
-            ring.events.pop_front();
-        }
-        ring.events.push_back(event);
+        ring.push(Event { sequence, unix_ms, severity, subject, kind, what, why });
     }
 
     /// Drawn anew at each start: says that the sequence has begun again.
@@ -110,15 +141,26 @@ impl EventLog {
     #[must_use]
     pub fn next(&self, sequence: u64, count: usize) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = ring.events.partition_point(|event| event.sequence <= sequence);
-        ring.events.range(at..).take(count).cloned().collect()
+        ring.after(sequence).take(count).cloned().collect()
+    }
+
+    /// As [`EventLog::next`], of the events that the nodes share.
+    pub(crate) fn next_shared(&self, sequence: u64, count: usize) -> Vec<Event> {
+        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        ring.after(sequence).filter(|event| event.is_shared()).take(count).cloned().collect()
+    }
+
+    /// The number of events after `sequence` that the nodes share.
+    pub(crate) fn count_shared(&self, sequence: u64) -> usize {
+        let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
+        ring.after(sequence).filter(|event| event.is_shared()).count()
     }
 
     /// The events after `sequence` (0: all that are kept), oldest first.
     #[must_use]
     pub fn after(&self, sequence: u64) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
-        ring.events.iter().filter(|event| event.sequence > sequence).cloned().collect()
+        ring.after(sequence).cloned().collect()
     }
 
     /// The newest events that `wanted` takes, at most `count`, oldest first.
@@ -149,6 +191,22 @@ mod tests {
         let next =
             |after, count| log.next(after, count).iter().map(|event| event.sequence).collect::<Vec<_>>();
         assert_eq!((next(0, 2), next(6, 1), next(EVENTS_KEPT as u64 + 3, 9)), (vec![4, 5], vec![7], vec![]));
+    }
+
+    #[test]
+    fn a_flood_of_one_kind_evicts_no_other_and_refusals_are_not_shared() {
+        let log = EventLog::default();
+        for kind in ["command", "active", ""] {
+            log.record_kind(Severity::Info, "test", kind, "", "");
+        }
+        for _ in 0..2 * EVENTS_KEPT {
+            log.record_kind(Severity::Info, "service web", CLIENT_REFUSED, "", "");
+        }
+        log.record_kind(Severity::Info, "test", "standby", "", "");
+        assert_eq!(log.after(0).len(), EVENTS_KEPT);
+        let shared: Vec<String> = log.next_shared(0, 9).into_iter().map(|event| event.kind).collect();
+        assert_eq!(shared, ["command", "active", "", "standby"]);
+        assert_eq!(log.count_shared(3), 1);
     }
 
     #[test]

@@ -186,7 +186,7 @@ impl Driver {
         }
         if let Some(after) = self.effects.events_after {
             let events = &self.shared.settings.events;
-            self.node.take(Input::Events(events.next(after, BATCH_EVENTS_MAX)), now);
+            self.node.take(Input::Events(events.next_shared(after, BATCH_EVENTS_MAX)), now);
         }
         let after = self.effects.seal_after;
         if let Some((after, sealed)) = after.and_then(|after| Some((after, self.secrets.seal(after + 1)?))) {

@@ -1,4 +1,4 @@
-//! What happened on any node, as all nodes remember it: bounded, the oldest goes first. A node's events come from its own
+//! What happened on any node, as all nodes remember it: bounded. A node's events come from its own
 //! memory ([`crate::events`]) in batches, soft: what a node that dies has not sent yet is missing, and what both have not
 //! written yet when both die.
 
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::command::EventBatch;
-use crate::events::{Event, Severity};
+use super::command::{EventBatch, HISTORY_LEVEL};
+use crate::events::{Census, Event, Severity};
 
 /// How many events the nodes remember together. At some 250 bytes each: 512 KiB of each snapshot; with the longest texts
 /// ([`TEXT_MAX`]) 4 MiB.
@@ -42,6 +42,7 @@ pub struct Chronicle {
     events: VecDeque<Arc<Remembered>>,
     /// Per node: its life, and the last event of it that is in. What arrives twice is taken once.
     heard: BTreeMap<u64, (u64, u64)>,
+    census: Census,
 }
 
 /// One event on the wire and in snapshots.
@@ -129,8 +130,18 @@ impl Chronicle {
         self.heard.get(&node).filter(|(heard, _)| *heard == life).map_or(0, |(_, sequence)| *sequence)
     }
 
-    /// Takes the events of `node` that are new; how many.
-    pub(super) fn put(&mut self, node: u64, batch: &EventBatch) -> usize {
+    /// Whether `count` more events would evict others.
+    pub(crate) fn overflows_with(&self, count: usize) -> bool {
+        self.events.len() + count > CHRONICLE_MAX
+    }
+
+    /// Whether an event was evicted before an older one, which takes [`HISTORY_LEVEL`].
+    pub(super) fn has_gaps(&self) -> bool {
+        self.events.front().is_some_and(|oldest| self.newest - oldest.number >= self.events.len() as u64)
+    }
+
+    /// Takes the events of `node` that are new, from an entry of this feature level; how many.
+    pub(super) fn put(&mut self, node: u64, batch: &EventBatch, level: u32) -> usize {
         let before = self.newest;
         for wire in &batch.events {
             if self.known(node, batch.life) >= wire.sequence {
@@ -140,6 +151,7 @@ impl Chronicle {
             self.newest += 1;
             let event = wire.to_event();
             let remembered = Remembered { number: self.newest, node, life: batch.life, event };
+            self.make_room(level);
             self.push(Arc::new(remembered));
         }
         usize::try_from(self.newest - before).unwrap_or(usize::MAX)
@@ -150,10 +162,19 @@ impl Chronicle {
         self.heard.remove(&node);
     }
 
-    fn push(&mut self, event: Arc<Remembered>) {
-        if self.events.len() == CHRONICLE_MAX {
-            self.events.pop_front();
+    fn make_room(&mut self, level: u32) {
+        if !self.overflows_with(1) {
+            return;
         }
+        let kinds = self.events.iter().map(|remembered| remembered.event.kind.as_str());
+        let victim = if level >= HISTORY_LEVEL { self.census.victim(kinds) } else { 0 };
+        if let Some(evicted) = self.events.remove(victim) {
+            self.census.remove(&evicted.event.kind);
+        }
+    }
+
+    fn push(&mut self, event: Arc<Remembered>) {
+        self.census.add(&event.event.kind);
         self.events.push_back(event);
     }
 

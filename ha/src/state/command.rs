@@ -29,7 +29,11 @@ use super::servers::Admin;
 /// 9: several addresses of a member, and other ones than it has joined with ([`ADDRESSES_LEVEL`]).
 /// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
-pub const FEATURE_LEVEL: u32 = 11;
+/// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]).
+pub const FEATURE_LEVEL: u32 = 12;
+
+/// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
+pub const HISTORY_LEVEL: u32 = 12;
 
 /// From this level on a node answers what was committed when it is asked.
 pub const READS_LEVEL: u32 = 6;

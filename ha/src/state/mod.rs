@@ -27,7 +27,7 @@ pub use chronicle::{Chronicle, Remembered, WireEvent};
 pub use clients::{CLIENTS_MAX, ClientFact, Clients};
 pub use command::{
     ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientRoom, Command,
-    CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, Kind, MACHINES_LEVEL,
+    CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind, MACHINES_LEVEL,
     MemberAddresses, MemberId, NAMES_LEVEL, Origin, PutCertificate, PutConfig, READS_LEVEL,
     RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
@@ -348,6 +348,7 @@ impl State {
     #[must_use]
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
+            _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
             _ if !self.machines.is_empty() => MACHINES_LEVEL,
             _ if self.has_names() => NAMES_LEVEL,
             _ if self.members.iter().any(|member| !member.more.is_empty()) => ADDRESSES_LEVEL,
@@ -476,7 +477,8 @@ impl State {
         }
         if let Kind::Events(batch) = kind {
             let node = command.origin.filter(|_| command.check().is_ok()).map(|origin| origin.node);
-            let new = node.map_or(0, |node| Arc::make_mut(&mut self.chronicle).put(node, batch));
+            let new =
+                node.map_or(0, |node| Arc::make_mut(&mut self.chronicle).put(node, batch, command.level));
             return Ok(Outcome::Events { new });
         }
         if let Some(earlier) = self.result_of(command.origin) {

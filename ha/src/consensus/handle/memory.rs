@@ -28,7 +28,7 @@ impl Handle {
             remembered.node == self.shared.settings.id && remembered.life == events.life()
         };
         let known = chronicle.after(0).rev().find(own).map_or(0, |remembered| remembered.event.sequence);
-        events.last().saturating_sub(known)
+        events.count_shared(known) as u64
     }
 
     /// Waits a moment until the others know what happened here, if they can be reached.

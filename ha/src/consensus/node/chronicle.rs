@@ -3,7 +3,7 @@
 use super::{LogStore, Node};
 use crate::consensus::limits::{EVENT_COSTS, EVENTS_AT_ONCE, EVENTS_EVERY, RESEND_AFTER, TICK};
 use crate::events::Event;
-use crate::state::{EventBatch, Kind, WireEvent};
+use crate::state::{EventBatch, HISTORY_LEVEL, Kind, WireEvent};
 use crate::time::Time;
 
 /// How far the others know what happened here.
@@ -86,7 +86,12 @@ impl<S: LogStore, R> Node<S, R> {
         let Some(last) = events.last().map(|event| event.sequence) else { return };
         let batch =
             EventBatch { life: self.settings.life, events: events.iter().map(WireEvent::of).collect() };
-        let (sequence, command) = self.command(Kind::Events(batch));
+        let (sequence, mut command) = self.command(Kind::Events(batch));
+        // Older versions cannot read the log after such an entry, so the level is used only when it matters.
+        let overflows = self.state().is_some_and(|state| state.chronicle().overflows_with(events.len()));
+        if overflows && self.level() >= HISTORY_LEVEL {
+            command.level = HISTORY_LEVEL;
+        }
         if command.level <= self.level() && self.hand_in(sequence, command.encode(), true) {
             self.reporter.sent(now, Flight { sequence, last, sent: now }, events.len());
         }

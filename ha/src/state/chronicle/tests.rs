@@ -45,10 +45,29 @@ fn an_event_of_nobody_is_of_no_use() {
 }
 
 #[test]
+fn a_flood_evicts_its_own_kind_unless_the_entries_are_for_older_nodes() {
+    let flooded = |level: u32| {
+        let mut state = State::default();
+        state.apply(1, &entry(1, batch(1, 1..=3))).unwrap();
+        for first in (4..2 * CHRONICLE_MAX as u64).step_by(64) {
+            let mut flood = batch(1, first..first + 64);
+            flood.events.iter_mut().for_each(|event| event.kind = "hook-ran".to_owned());
+            state.apply(first, &Command { level, ..entry(1, flood) }).unwrap();
+        }
+        assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
+        assert_eq!(state.chronicle().after(0).count(), CHRONICLE_MAX);
+        let moves = state.chronicle().after(0).filter(|kept| kept.event.kind == "active").count();
+        (moves, state.level())
+    };
+    assert_eq!(flooded(HISTORY_LEVEL), (3, HISTORY_LEVEL));
+    assert_eq!(flooded(5), (0, 5));
+}
+
+#[test]
 fn the_oldest_goes_and_the_numbers_go_on() {
     let mut chronicle = Chronicle::default();
     for first in (0..CHRONICLE_MAX as u64 + 64).step_by(64) {
-        chronicle.put(1, &batch(1, first + 1..=first + 64));
+        chronicle.put(1, &batch(1, first + 1..=first + 64), HISTORY_LEVEL);
     }
     assert_eq!(chronicle.after(0).count(), CHRONICLE_MAX);
     assert_eq!(chronicle.after(0).next().unwrap().number, 65);
