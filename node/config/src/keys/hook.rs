@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cygnet_ha::events::ConditionKind;
 use toml::Value;
 use toml::de::DeValue;
 
@@ -21,6 +22,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// For which events, a list. `"active"`, `"standby"`, `"down"`: a node came to have this role for a virtual address.
     /// `"server-down"`, `"server-up"`: by the health checks. `"second-holder"`, `"flapping"`: what is wrong with an address.
     /// `"command"`: an operator has changed something. `"warning"`: all warnings and alerts; `"alert"`: alerts alone.
+    /// Or the kind of a condition, such as `"no-server"` or `"node-lost"`. A hook that gets the beginning of a condition gets its end too.
     events = events, required: Some("[\"active\"]"), told: Told::Always;
 
     /// Only events about these, as `cygnet events` names them: `["vip www", "service web"]`.
@@ -58,7 +60,22 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
 words! {
     Occasion: "active" = Self::Active, "standby" = Self::Standby, "down" = Self::Down,
         "server-down" = Self::ServerDown, "server-up" = Self::ServerUp, "second-holder" = Self::SecondHolder,
-        "flapping" = Self::Flapping, "command" = Self::Command, "warning" = Self::Warning, "alert" = Self::Alert;
+        "flapping" = Self::Flapping, "command" = Self::Command, "warning" = Self::Warning, "alert" = Self::Alert,
+        "no-server" = Self::Condition(ConditionKind::NoServer),
+        "service-down" = Self::Condition(ConditionKind::ServiceDown),
+        "two-primaries" = Self::Condition(ConditionKind::TwoPrimaries),
+        "queue-full" = Self::Condition(ConditionKind::QueueFull),
+        "cannot-connect" = Self::Condition(ConditionKind::CannotConnect),
+        "node-lost" = Self::Condition(ConditionKind::NodeLost),
+        "no-holder" = Self::Condition(ConditionKind::NoHolder),
+        "two-holders" = Self::Condition(ConditionKind::TwoHolders),
+        "failing-hook" = Self::Condition(ConditionKind::FailingHook),
+        "log-unwritable" = Self::Condition(ConditionKind::LogUnwritable),
+        "server-failed" = Self::Condition(ConditionKind::ServerFailed),
+        "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
+        "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
+        "link-lost" = Self::Condition(ConditionKind::LinkLost),
+        "table-full" = Self::Condition(ConditionKind::TableFull);
 }
 
 /// A list of 1 to `most` values, each read by `one`.

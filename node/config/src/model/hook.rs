@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::events::{ConditionKind, Event, Severity};
 
 use super::{PasswordPlace, TlsConnect};
 use crate::keys::Words;
@@ -65,6 +65,8 @@ pub enum Occasion {
     Warning,
     /// Alerts alone.
     Alert,
+    /// A condition of this kind begins or ends.
+    Condition(ConditionKind),
 }
 
 impl Occasion {
@@ -98,11 +100,18 @@ impl Hook {
     #[must_use]
     pub fn wants(&self, event: &Event) -> bool {
         let is_about = self.about.is_empty() || self.about.contains(&event.subject);
+        let condition = ConditionKind::of_event(&event.kind);
+        // The end of a condition goes to the hooks that got its beginning.
+        let severity = condition.and_then(ConditionKind::severity).unwrap_or(event.severity);
         let is_for = |occasion: &Occasion| match occasion {
-            Occasion::Warning => event.severity != Severity::Info,
-            Occasion::Alert => event.severity == Severity::Alert,
+            Occasion::Warning => severity != Severity::Info,
+            Occasion::Alert => severity == Severity::Alert,
+            Occasion::Condition(kind) => condition == Some(*kind),
             kind => event.kind == kind.word(),
         };
-        is_about && !event.kind.starts_with(HOOK) && self.events.iter().any(is_for)
+        let is_own_failure =
+            condition == Some(ConditionKind::FailingHook) && event.subject == format!("{HOOK} {}", self.name);
+        let is_excluded = event.kind.starts_with(HOOK) || is_own_failure || !event.is_shared();
+        is_about && !is_excluded && self.events.iter().any(is_for)
     }
 }

@@ -1,4 +1,4 @@
-use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::events::{CLEARED, CLIENT_REFUSED, ConditionKind, Event, Severity};
 
 use super::super::diff::diff;
 use super::*;
@@ -119,6 +119,29 @@ fn a_hook_is_for_the_events_that_it_names_and_never_for_its_own() {
     );
     assert_eq!(wanted("events = [\"warning\"]"), [0, 0, 1, 1, 0]);
     assert_eq!(wanted("events = [\"alert\"]"), [0, 0, 0, 1, 0]);
+}
+
+#[test]
+fn a_hook_that_gets_the_beginning_of_a_condition_gets_its_end() {
+    let wants = |word: &str, severity, subject: &str, kind: &str| {
+        let text = hook(&format!("events = [\"{word}\"]\ncommand = [\"/bin/true\"]"));
+        let hook =
+            model::Hook { name: "chat".to_owned(), ..parse_cluster(&text, "c").unwrap().hooks.remove(0) };
+        let (subject, kind, what, why) = (subject.to_owned(), kind.to_owned(), String::new(), String::new());
+        hook.wants(&Event { sequence: 1, unix_ms: 0, severity, subject, kind, what, why })
+    };
+    for kind in ConditionKind::ALL {
+        let Some(severity) = kind.severity() else { continue };
+        for word in [kind.word(), "warning", "alert"] {
+            let begins = wants(word, severity, "hook other", kind.word());
+            let ends = wants(word, Severity::Info, "hook other", &format!("{}{CLEARED}", kind.word()));
+            let expected = word != "alert" || severity == Severity::Alert;
+            assert_eq!((begins, ends), (expected, expected), "{kind:?} for {word}");
+        }
+    }
+    assert!(!wants("no-server", Severity::Alert, "node lb2", "node-lost"));
+    assert!(!wants("alert", Severity::Alert, "hook chat", "failing-hook"), "its own failure");
+    assert!(!wants("warning", Severity::Warning, "service web", CLIENT_REFUSED));
 }
 
 #[test]
