@@ -1,6 +1,7 @@
 //! The state of the pair, with a verdict. The node collects the facts, and this module judges them. Pure.
 
 pub mod ability;
+mod conditions;
 mod forward;
 mod services;
 mod summary;
@@ -25,6 +26,7 @@ use super::learnt::Learnt;
 use super::machines::MachineFacts;
 use super::types::ProcessBefore;
 
+pub use conditions::Condition;
 pub use forward::ForwardFacts;
 pub(crate) use forward::{BLOCKED, REACHABLE, UNANSWERED};
 pub(super) use services::lost_by_move;
@@ -72,12 +74,15 @@ pub struct Reason {
 /// `GET /v1/status`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// The worst of the reasons.
+    /// The worst of the conditions.
     pub verdict: Verdict,
     /// The first line for people, without the verdict: `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`.
     pub summary: String,
     /// Why the verdict is not OK, the worst first.
     pub reasons: Vec<Reason>,
+    /// The same for programs: one entry for each kind and subject, where a reason may group many.
+    #[serde(default)]
+    pub conditions: Vec<Condition>,
     /// The facts on which the verdict is based.
     #[serde(flatten)]
     pub facts: Facts,
@@ -87,9 +92,9 @@ impl Status {
     /// Computes the verdict from the facts.
     #[must_use]
     pub fn of(facts: Facts) -> Self {
-        let reasons = verdict::reasons(&facts);
-        let verdict = reasons.iter().map(|reason| reason.verdict).max().unwrap_or(Verdict::Ok);
-        Self { verdict, summary: summary::summary(&facts), reasons, facts }
+        let (conditions, reasons) = verdict::findings(&facts).finish();
+        let verdict = conditions.first().map_or(Verdict::Ok, |worst| worst.reason.verdict);
+        Self { verdict, summary: summary::summary(&facts), reasons, conditions, facts }
     }
 
     /// Lists the services that each node cannot serve, with the reason. Shown after a change.

@@ -1,10 +1,11 @@
 //! Services that the kernel forwards: whether their connections would go on if this node died.
 
 use cygnet_ha::connections::{Figures, NodeFigures};
+use cygnet_ha::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
 
-use super::verdict::{degraded, down};
-use super::{Facts, Reason, age};
+use super::conditions::{Findings, degraded, down};
+use super::{Facts, age, services, verdict};
 
 /// Another node may be behind for so long, for example while it joins, before that is a problem, ms.
 const BEHIND_MS: u64 = 3000;
@@ -64,13 +65,21 @@ impl ForwardFacts {
 }
 
 /// Adds the problems.
-pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     let Some(forward) = &facts.forward else { return };
     if let Some(remedy) = &forward.blocked {
-        degraded(found, BLOCKED.to_owned(), remedy.clone());
+        found.add(
+            Kind::FirewallBlocks,
+            &verdict::node(&facts.node),
+            degraded(BLOCKED.to_owned(), remedy.clone()),
+        );
     }
     for service in &forward.unanswered {
-        down(found, format!("service {service}: {UNANSWERED}"), REACHABLE);
+        found.add(
+            Kind::ServiceDown,
+            &services::subject(service),
+            down(format!("service {service}: {UNANSWERED}"), REACHABLE),
+        );
     }
     for node in forward.connections.nodes.iter().filter(|node| node.connected) {
         let Some(member) = facts.members.iter().find(|member| member.id == node.node) else { continue };
@@ -81,10 +90,18 @@ pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
         let lacks = |why: &str| format!("{} does not know {own} connections of this node{why}", member.name);
         if !node.answers {
             let remedy = format!("update {}, or look at `cygnet status` there", member.name);
-            degraded(found, lacks(": they would break if this node died"), remedy);
+            found.add(
+                Kind::ConnectionsUnsynced,
+                &verdict::node(&member.name),
+                degraded(lacks(": they would break if this node died"), remedy),
+            );
         } else if node.behind_ms > BEHIND_MS {
             let known = format!(" but {}, for {}", node.knows, age(node.behind_ms));
-            degraded(found, lacks(&known), "look at the link between the nodes");
+            found.add(
+                Kind::ConnectionsUnsynced,
+                &verdict::node(&member.name),
+                degraded(lacks(&known), "look at the link between the nodes"),
+            );
         }
     }
     let (entries, max) = (forward.table_entries, forward.table_max);
@@ -93,22 +110,26 @@ pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
         let what = format!(
             "the kernel's table of connections is {percent} % full ({entries} of {max}): no new ones get in when it is full"
         );
-        degraded(found, what, format!("sysctl -w net.netfilter.nf_conntrack_max={}", max.saturating_mul(2)));
+        found.add(
+            Kind::TableFull,
+            &verdict::node(&facts.node),
+            degraded(what, format!("sysctl -w net.netfilter.nf_conntrack_max={}", max.saturating_mul(2))),
+        );
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::control::status::Status;
     use crate::control::tests::fake::facts;
 
     #[test]
     fn a_firewall_that_is_in_the_way_is_a_problem_with_a_remedy() {
         let forward = ForwardFacts { blocked: Some("open it".into()), ..ForwardFacts::default() };
-        let mut found = Vec::new();
-        reasons(&Facts { forward: Some(ForwardFacts::default()), ..facts() }, &mut found);
-        assert_eq!(found.len(), 0);
-        reasons(&Facts { forward: Some(forward), ..facts() }, &mut found);
+        let reasons = |forward| Status::of(Facts { forward: Some(forward), ..facts() }).reasons;
+        assert_eq!(reasons(ForwardFacts::default()).len(), 0);
+        let found = reasons(forward);
         assert_eq!((found[0].what.as_str(), found[0].remedy.as_str()), (BLOCKED, "open it"));
     }
 }

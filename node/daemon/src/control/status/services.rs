@@ -3,19 +3,21 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::Stage;
 
 use super::ability::{NO_SERVER, Unable, VIP};
-use super::verdict::{degraded, down, renewal};
+use super::conditions::{Findings, degraded, down, note};
+use super::verdict::{node, renewal};
 use super::{CertificateFacts, Facts, MemberFacts, NodeReport, Reason, ServiceFacts, Trouble, Verdict, age};
 
 /// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
 const SAME_END_S: u64 = 60;
 
 /// Adds all problems of the services.
-pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     not_served(facts, found);
     for service in &facts.services {
         unknown_addresses(facts, service, found);
@@ -26,6 +28,20 @@ pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
     for member in others(facts) {
         elsewhere(facts, member, found);
         other_certificates(facts, member, found);
+    }
+}
+
+/// The subject of conditions about a service, or about the program of a virtual address.
+pub(super) fn subject(name: &str) -> String {
+    if name.starts_with(VIP) { name.to_owned() } else { format!("service {name}") }
+}
+
+/// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
+fn inability(why: &str, is_down: bool) -> Kind {
+    match is_down {
+        true if why == NO_SERVER => Kind::NoServer,
+        true => Kind::ServiceDown,
+        false => Kind::CannotServe,
     }
 }
 
@@ -81,7 +97,7 @@ fn can_serve(report: &NodeReport, service: &str) -> bool {
 
 /// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
 /// serves them.
-fn not_served(facts: &Facts, found: &mut Vec<Reason>) {
+fn not_served(facts: &Facts, found: &mut Findings) {
     let mut causes: BTreeMap<(&str, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
     for service in &facts.services {
         if let Some(why) = &service.unable {
@@ -91,43 +107,54 @@ fn not_served(facts: &Facts, found: &mut Vec<Reason>) {
             for problem in &service.listen_problems {
                 let what = format!("service {}: {problem}", service.name);
                 match served_by(facts, service) {
-                    Some(other) => degraded(found, format!("{what}; {other} serves it"), "cygnet events"),
-                    None => down(found, what, "cygnet events"),
+                    Some(other) => found.add(
+                        Kind::CannotServe,
+                        &subject(&service.name),
+                        degraded(format!("{what}; {other} serves it"), "cygnet events"),
+                    ),
+                    None => {
+                        found.add(Kind::ServiceDown, &subject(&service.name), down(what, "cygnet events"));
+                    }
                 }
             }
         }
     }
     for ((why, other), services) in causes {
-        let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
-        let counts = match services[..] {
-            [one] if why == NO_SERVER => {
-                format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
-            }
-            _ => String::new(),
-        };
-        let drained =
-            |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
-        let remedy = match why {
-            NO_SERVER if services.iter().all(drained) => "cygnet server ready",
-            NO_SERVER => "cygnet server list --failed",
-            _ => "cygnet events",
-        };
-        match other {
-            // The same wording as in the reports of other nodes.
-            Some(_) => {
-                degraded(
-                    found,
-                    format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)),
-                    remedy,
-                );
-            }
-            None => down(found, format!("{}: {why}{counts}", named(&names)), remedy),
+        let is_down = other.is_none();
+        found.add_line(cannot_serve(facts, &services, why, is_down));
+        for service in services {
+            let reason = cannot_serve(facts, &[service], why, is_down);
+            found.add_grouped(inability(why, is_down), &subject(&service.name), reason);
+        }
+    }
+}
+
+/// Describes services that this node cannot serve for the same reason.
+fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: bool) -> Reason {
+    let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
+    let counts = match services {
+        [one] if why == NO_SERVER => {
+            format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
+        }
+        _ => String::new(),
+    };
+    let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
+    let remedy = match why {
+        NO_SERVER if services.iter().all(drained) => "cygnet server ready",
+        NO_SERVER => "cygnet server list --failed",
+        _ => "cygnet events",
+    };
+    match is_down {
+        true => down(format!("{}: {why}{counts}", named(&names)), remedy),
+        // The same wording as in the reports of other nodes.
+        false => {
+            degraded(format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)), remedy)
         }
     }
 }
 
 /// Addresses in `listen` that no node has. An address of another node is correct there.
-fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Vec<Reason>) {
+fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
     let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
     // The addresses of an unreachable node count too, because it will return with them.
     let told = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
@@ -141,14 +168,21 @@ fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Vec<Reas
     let what = format!("service {} listens on {}, which no node has", service.name, FirstNames(&unknown));
     let remedy = "correct `listen`, or add a [[vip]] with that address";
     let all = unknown.len() >= service.listen.len();
-    if all { down(found, what, remedy) } else { degraded(found, what, remedy) }
+    match all {
+        true => found.add(Kind::ServiceDown, &subject(&service.name), down(what, remedy)),
+        false => found.add(Kind::AddressMisplaced, &subject(&service.name), degraded(what, remedy)),
+    }
 }
 
-fn certificates(service: &ServiceFacts, found: &mut Vec<Reason>) {
+fn certificates(service: &ServiceFacts, found: &mut Findings) {
     if let Some(why) = &service.spoilt {
         let what =
             format!("service {}: the old certificate is in use, the new one cannot be: {why}", service.name);
-        degraded(found, what, "correct it before this node is restarted");
+        found.add(
+            Kind::CertificateUnusable,
+            &subject(&service.name),
+            degraded(what, "correct it before this node is restarted"),
+        );
     }
     for certificate in &service.certificates {
         let (verdict, text) = match certificate.stage {
@@ -160,7 +194,7 @@ fn certificates(service: &ServiceFacts, found: &mut Vec<Reason>) {
         };
         let what = format!("service {}: the certificate {} {text}", service.name, certificate.file);
         let remedy = renewal(&certificate.file);
-        found.push(Reason { verdict, what, remedy });
+        found.add(Kind::CertificateExpiry, &subject(&service.name), Reason { verdict, what, remedy });
     }
 }
 
@@ -169,13 +203,17 @@ fn left(certificate: &CertificateFacts) -> String {
 }
 
 /// Virtual addresses whose program fails its health check on this node. It matters most where the address is.
-fn programs(facts: &Facts, found: &mut Vec<Reason>) {
+fn programs(facts: &Facts, found: &mut Findings) {
     for (name, why) in own_unable(facts).into_iter().flat_map(|unable| &unable.services) {
         let Some(vip) = name.strip_prefix(VIP) else { continue };
         let is_held = facts.vips.iter().any(|view| view.name == vip && view.role == Role::Active);
         let what = format!("{} should not hold {name}: {why}", facts.node);
-        let add = if is_held { down } else { degraded };
-        add(found, what, format!("look at that program on {}", facts.node));
+        let reason = if is_held { down } else { degraded };
+        found.add(
+            inability(why, is_held),
+            name,
+            reason(what, format!("look at that program on {}", facts.node)),
+        );
     }
 }
 
@@ -184,8 +222,13 @@ fn own_unable(facts: &Facts) -> Option<&Unable> {
     facts.members.iter().find(|member| member.here)?.report.as_ref()?.unable.as_ref()
 }
 
+fn lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+    let server = if trouble.spare { "spare server" } else { "server" };
+    format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
+}
+
 /// Missing servers of services that have fewer usable servers than needed, grouped by machine.
-fn troubles(facts: &Facts, found: &mut Vec<Reason>) {
+fn troubles(facts: &Facts, found: &mut Findings) {
     let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
     for service in &facts.services {
         let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
@@ -193,7 +236,13 @@ fn troubles(facts: &Facts, found: &mut Vec<Reason>) {
         let wants_all = service.servers_enough >= service.servers;
         let counts =
             |trouble: &&Trouble| trouble.spare || if trouble.here { lacks } else { lacks || wants_all };
-        for trouble in service.troubles.iter().filter(counts) {
+        let lost: Vec<&Trouble> = service.troubles.iter().filter(counts).collect();
+        if let [first, more @ ..] = &lost[..] {
+            let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
+            let reason = degraded(format!("{}{more}", lost_server(service, first)), &first.remedy);
+            found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
+        }
+        for trouble in lost {
             hosts.entry((&trouble.host, trouble.here)).or_default().push((service, trouble));
         }
     }
@@ -204,7 +253,7 @@ fn troubles(facts: &Facts, found: &mut Vec<Reason>) {
         let why =
             first.map_or_else(String::new, |(_, trouble)| format!(": {} is {}", trouble.host, trouble.what));
         let what = format!("none of {} machines can be used from here{why}", hosts.len());
-        return degraded(found, what, "look at this node's way to the servers");
+        return found.add_line(degraded(what, "look at this node's way to the servers"));
     }
     for ((host, here), lost) in hosts {
         let mut names: Vec<&str> = lost.iter().map(|(service, _)| service.name.as_str()).collect();
@@ -212,10 +261,7 @@ fn troubles(facts: &Facts, found: &mut Vec<Reason>) {
         let (service, trouble) = lost[0];
         if names.len() == 1 {
             for (_, trouble) in &lost {
-                let server = if trouble.spare { "spare server" } else { "server" };
-                let what =
-                    format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what);
-                degraded(found, what, trouble.remedy.as_str());
+                found.add_line(degraded(lost_server(service, trouble), trouble.remedy.as_str()));
             }
             continue;
         }
@@ -229,12 +275,12 @@ fn troubles(facts: &Facts, found: &mut Vec<Reason>) {
                 format!("{host} is {}: {} services ({})", trouble.what, names.len(), FirstNames(&names))
             }
         };
-        degraded(found, what, trouble.remedy.as_str());
+        found.add_line(degraded(what, trouble.remedy.as_str()));
     }
 }
 
 /// Services that another node cannot serve, but this one can.
-fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
+fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let Some(report) = report_of(facts, member) else { return };
     let Some(unable) = &report.unable else { return };
     let here = |name: &str| facts.services.iter().find(|service| service.name == name);
@@ -253,19 +299,24 @@ fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
     }
     let remedy = format!("cygnet status on {}", member.name);
     for ((holds, why), names) in causes {
-        let what = format!("{} cannot serve {}: {why}", member.name, FirstNames(&names));
-        let verdict = if holds { Verdict::Down } else { Verdict::Degraded };
-        found.push(Reason { verdict, what, remedy: remedy.clone() });
+        let reason = |names: &[&str]| {
+            let what = format!("{} cannot serve {}: {why}", member.name, FirstNames(names));
+            if holds { down(what, &remedy) } else { degraded(what, &remedy) }
+        };
+        found.add_line(reason(&names));
+        for name in names {
+            found.add_grouped(inability(why, holds), &subject(name), reason(&[name]));
+        }
     }
     if unable.more > 0 {
         let what = format!("{} cannot serve {} services in all", member.name, unable.count());
-        degraded(found, what, remedy);
+        found.add(Kind::CannotServe, &node(&member.name), degraded(what, remedy));
     }
 }
 
 /// Certificates that differ between the nodes, so that clients see another one when the address moves.
 /// Nothing is broken, so this does not change the verdict.
-fn other_certificates(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
+fn other_certificates(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let Some(report) = report_of(facts, member) else { return };
     for service in &facts.services {
         let Some(here) = service.certificates.first() else { continue };
@@ -281,7 +332,7 @@ fn other_certificates(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reaso
         let what = format!("{} has another certificate for service {} ({ends})", member.name, service.name);
         let remedy =
             "give both nodes the new one, or keep it in the cluster: cygnet certificate add".to_owned();
-        found.push(Reason { verdict: Verdict::Ok, what, remedy });
+        found.add(Kind::CertificatesDiffer, &subject(&service.name), note(what, remedy));
     }
 }
 

@@ -1,12 +1,14 @@
-//! The reasons why the verdict is not OK, with their remedies.
+//! Finds the conditions in the facts. Those of the nodes and the cluster are here.
 
 use std::net::IpAddr;
 
 use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_ha::consensus::TicketStatus;
+use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 
-use super::{DRAINED, Facts, MemberFacts, Reason, Verdict, age, forward, services, vips};
+use super::conditions::{Findings, degraded, note};
+use super::{DRAINED, Facts, MemberFacts, NameFacts, age, forward, services, vips};
 
 /// How long a node may take after its start to find the others, ms. They usually connect within a second.
 const CONNECTING_MS: u64 = 3_000;
@@ -14,9 +16,13 @@ const CONNECTING_MS: u64 = 3_000;
 /// Smaller differences between clocks do not matter to readers of events from both nodes, ms.
 const CLOCKS_MS: u64 = 5_000;
 
-/// Collects all reasons why the verdict is not OK, the worst first.
-pub(super) fn reasons(facts: &Facts) -> Vec<Reason> {
-    let mut found = Vec::new();
+/// The subjects of conditions, as in events.
+const CLUSTER: &str = "cluster";
+const CONFIG: &str = "config";
+
+/// Collects all conditions.
+pub(super) fn findings(facts: &Facts) -> Findings {
+    let mut found = Findings::default();
     node_reasons(facts, &mut found);
     name_reasons(facts, &mut found);
     machine_reasons(facts, &mut found);
@@ -24,27 +30,31 @@ pub(super) fn reasons(facts: &Facts) -> Vec<Reason> {
     vips::reasons(facts, &mut found);
     services::reasons(facts, &mut found);
     forward::reasons(facts, &mut found);
-    found.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));
     found
 }
 
-pub(super) fn degraded(found: &mut Vec<Reason>, what: String, remedy: impl Into<String>) {
-    found.push(Reason { verdict: Verdict::Degraded, what, remedy: remedy.into() });
+/// The subject of conditions about a node.
+pub(super) fn node(name: &str) -> String {
+    format!("node {name}")
 }
 
-pub(super) fn down(found: &mut Vec<Reason>, what: String, remedy: impl Into<String>) {
-    found.push(Reason { verdict: Verdict::Down, what, remedy: remedy.into() });
-}
-
-fn node_reasons(facts: &Facts, found: &mut Vec<Reason>) {
+fn node_reasons(facts: &Facts, found: &mut Findings) {
     let this_is_witness = facts.members.iter().any(|member| member.here && member.witness);
     if !facts.ready && !this_is_witness {
         let what = format!("{} is not ready to hold addresses: {}", facts.node, facts.ready_reason);
         let drained = facts.ready_reason.starts_with(DRAINED);
-        degraded(found, what, if drained { "cygnet node ready" } else { "cygnet events" });
+        found.add(
+            Kind::NotReady,
+            &node(&facts.node),
+            degraded(what, if drained { "cygnet node ready" } else { "cygnet events" }),
+        );
     }
     if facts.config.committed == 0 {
-        degraded(found, "no configuration was ever applied".to_owned(), "cygnet config apply FILE");
+        found.add(
+            Kind::NoConfig,
+            CONFIG,
+            degraded("no configuration was ever applied".to_owned(), "cygnet config apply FILE"),
+        );
     }
     if let Some(waiting) = &facts.config.confirmation {
         // An operator is at work and nothing is broken, so this does not change the verdict.
@@ -52,63 +62,78 @@ fn node_reasons(facts: &Facts, found: &mut Vec<Reason>) {
         let what =
             format!("config v{version} is on trial: v{back_to} comes back in {left} unless it is confirmed");
         let remedy = "cygnet config confirm".to_owned();
-        found.push(Reason { verdict: Verdict::Ok, what, remedy });
+        found.add(Kind::ConfigOnTrial, CONFIG, note(what, remedy));
     }
     if let Some(problem) = &facts.config.problem {
         let what = format!("config v{} does not run here: {problem}", facts.config.committed);
         let remedy =
             "it runs as soon as that is repaired here; or correct it with `cygnet config apply FILE`";
-        degraded(found, what, remedy);
+        found.add(Kind::ConfigBehind, &node(&facts.node), degraded(what, remedy));
     }
     if let Some(problem) = &facts.countries_problem {
-        degraded(found, problem.clone(), "put a whole one there: it is in use within seconds");
+        found.add(
+            Kind::CountriesUnusable,
+            &node(&facts.node),
+            degraded(problem.clone(), "put a whole one there: it is in use within seconds"),
+        );
     }
 }
 
 /// Adds host names that cannot be looked up. The servers are where they were, so this does not change the verdict.
-fn name_reasons(facts: &Facts, found: &mut Vec<Reason>) {
-    let names: Vec<&str> = facts.names.iter().map(|failing| failing.name.as_str()).collect();
+fn name_reasons(facts: &Facts, found: &mut Findings) {
+    let reason = |names: &[&str], failing: &NameFacts| {
+        let (names, age) = (FirstNames(names), age(failing.for_ms));
+        let what =
+            format!("no usable answer for {names} for {age}, the last good one counts: {}", failing.reason);
+        note(what, format!("look at the name, and at the resolvers of {}", facts.node))
+    };
     let Some(longest) = facts.names.iter().max_by_key(|failing| failing.for_ms) else { return };
-    let (names, age) = (FirstNames(&names), age(longest.for_ms));
-    let what =
-        format!("no usable answer for {names} for {age}, the last good one counts: {}", longest.reason);
-    let remedy = format!("look at the name, and at the resolvers of {}", facts.node);
-    found.push(Reason { verdict: Verdict::Ok, what, remedy });
+    let names: Vec<&str> = facts.names.iter().map(|failing| failing.name.as_str()).collect();
+    found.add_line(reason(&names, longest));
+    for failing in &facts.names {
+        let subject = format!("name {}", failing.name);
+        found.add_grouped(Kind::NameUnresolved, &subject, reason(&[&failing.name], failing));
+    }
 }
 
 /// Adds drained machines. This is the operator's wish, so it does not change the verdict.
-fn machine_reasons(facts: &Facts, found: &mut Vec<Reason>) {
-    found.extend(facts.machines.iter().map(|machine| {
-        let remedy = format!("cygnet server ready {}", machine.drain.machine);
-        Reason { verdict: Verdict::Ok, what: machine.describe(), remedy }
-    }));
+fn machine_reasons(facts: &Facts, found: &mut Findings) {
+    for machine in &facts.machines {
+        let name = &machine.drain.machine;
+        let remedy = format!("cygnet server ready {name}");
+        found.add(Kind::MachineDrained, &format!("machine {name}"), note(machine.describe(), remedy));
+    }
 }
 
-fn quorum_reasons(facts: &Facts, found: &mut Vec<Reason>) {
+fn quorum_reasons(facts: &Facts, found: &mut Findings) {
     if facts.insecure {
         // This is the operator's choice and nothing is broken, so it does not change the verdict.
         let what = "the links between the nodes are not encrypted (`insecure = true`)".to_owned();
         let remedy = "keep them on a network of their own, or begin with `cygnet cluster init`".to_owned();
-        found.push(Reason { verdict: Verdict::Ok, what, remedy });
+        found.add(Kind::InsecureLinks, CLUSTER, note(what, remedy));
     }
     let quorum = &facts.quorum;
     if let Some(why) = &quorum.stopped {
         let what = format!("{} takes no part in the cluster any more: {why}; traffic goes on", facts.node);
-        degraded(found, what, "see to the cause, and restart the node");
+        found.add(Kind::NoQuorum, CLUSTER, degraded(what, "see to the cause, and restart the node"));
     } else if !quorum.reached {
         let (what, remedy) = without_quorum(facts);
-        degraded(found, what, remedy);
+        found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
     }
     if let Some(TicketStatus { current: Some(key), late: true, .. }) = &facts.tickets {
         let (number, age) = (key.number, age(key.age_ms));
         let what = format!("session tickets are sealed with key {number} for {age} already");
-        degraded(found, what, "it is replaced when there is a quorum; see `cygnet events`");
+        found.add(
+            Kind::TicketKeyOld,
+            CLUSTER,
+            degraded(what, "it is replaced when there is a quorum; see `cygnet events`"),
+        );
     }
     for contradiction in &facts.contradictions {
-        degraded(found, contradiction.what(), contradiction.remedy());
+        found.add(Kind::StateConflict, CLUSTER, degraded(contradiction.what(), contradiction.remedy()));
     }
     for unusable in &facts.unusable {
-        degraded(found, unusable.what(), "cygnet events");
+        found.add(Kind::StateConflict, CLUSTER, degraded(unusable.what(), "cygnet events"));
     }
     own_address(facts, found);
     for member in facts.members.iter().filter(|member| !member.here) {
@@ -117,7 +142,7 @@ fn quorum_reasons(facts: &Facts, found: &mut Vec<Reason>) {
 }
 
 /// Adds a wrong address of this node itself, if it can be why another node is not connected.
-fn own_address(facts: &Facts, found: &mut Vec<Reason>) {
+fn own_address(facts: &Facts, found: &mut Findings) {
     let Some(here) = facts.members.iter().find(|member| member.here) else { return };
     let own = here.report.as_ref().and_then(|report| report.addresses.as_ref());
     let address = here.address.ip();
@@ -127,13 +152,17 @@ fn own_address(facts: &Facts, found: &mut Vec<Reason>) {
     let is_absent = !is_local && own.is_some_and(|own| !own.contains(&address));
     if is_absent && facts.members.iter().any(|member| !member.connected) {
         let what = format!("{} does not have its own address {address}, where the others call it", here.name);
-        degraded(found, what, "correct `address` in [cluster] of its node file, or add the address");
+        found.add(
+            Kind::AddressMisplaced,
+            &node(&facts.node),
+            degraded(what, "correct `address` in [cluster] of its node file, or add the address"),
+        );
     }
 }
 
 /// Adds a difference between clocks. It only affects readers of events from several nodes, so it does not
 /// change the verdict.
-fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
+fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let clock = |member: &MemberFacts| {
         let report = member.report.as_ref().filter(|report| report.unix_ms > 0)?;
         Some(report.unix_ms.saturating_add(member.report_age_ms.unwrap_or(0)))
@@ -149,28 +178,32 @@ fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
             facts.node
         );
         let remedy = "set it, and have it kept right: chrony, or systemd-timesyncd".to_owned();
-        found.push(Reason { verdict: Verdict::Ok, what, remedy });
+        found.add(Kind::ClockSkew, &node(&member.name), note(what, remedy));
     }
 }
 
-fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) {
+fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     if member.connected {
         clock_reasons(facts, member, found);
         if let Some(via) = member.via {
             let what = format!("{} is silent at {}, and reached at {via} only", member.name, member.address);
-            degraded(
-                found,
-                what,
-                "check that link between the nodes: with the next one they lose each other",
+            found.add(
+                Kind::LinkLost,
+                &node(&member.name),
+                degraded(what, "check that link between the nodes: with the next one they lose each other"),
             );
         }
         if facts.contradictions.is_empty() && runs_another(facts, member) {
             let what = format!("{} runs another v{} than {}", member.name, facts.config.running, facts.node);
-            degraded(found, what, "compare `cygnet config show` on both");
+            found.add(Kind::StateConflict, CLUSTER, degraded(what, "compare `cygnet config show` on both"));
         }
         if let Some(version) = version_behind(facts, member) {
             let what = format!("{} runs config v{version}, not v{}", member.name, facts.config.committed);
-            degraded(found, what, format!("cygnet events on {}", member.name));
+            found.add(
+                Kind::ConfigBehind,
+                &node(&member.name),
+                degraded(what, format!("cygnet events on {}", member.name)),
+            );
         }
         return;
     }
@@ -183,11 +216,11 @@ fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Vec<Reason>) 
     let what = format!("{} is not connected ({heard})", member.name);
     if let Some(refusal) = &member.refusal {
         let (why, remedy) = refusal.split_once("; ").unwrap_or((refusal, "cygnet events"));
-        return degraded(found, format!("{what}: {why}"), remedy);
+        return found.add(Kind::NodeLost, &node(&member.name), degraded(format!("{what}: {why}"), remedy));
     }
     let remedy =
         format!("check `systemctl status cygnet` on {} and the way to {}", member.name, member.address);
-    degraded(found, what, remedy);
+    found.add(Kind::NodeLost, &node(&member.name), degraded(what, remedy));
 }
 
 /// Why nothing can be committed, and the remedy: it is not always a missing node.

@@ -3,10 +3,11 @@
 
 use std::net::IpAddr;
 
+use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::vip::{Mode, Role, VipView, shown};
 
-use super::verdict::{degraded, down};
-use super::{DRAINED, Facts, MemberFacts, Reason, Verdict, age};
+use super::conditions::{Findings, degraded, down, note};
+use super::{DRAINED, Facts, MemberFacts, age};
 
 /// How long after a move another node's last report may still name it as the holder, ms.
 const SETTLED_MS: u64 = 2_000;
@@ -18,7 +19,7 @@ const RECENT_MS: u64 = 60_000;
 const SAME_ID: &str = "address-mismatch";
 
 /// Adds all problems of the virtual addresses.
-pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     for vip in &facts.vips {
         of_vip(facts, vip, found);
     }
@@ -28,20 +29,28 @@ pub(super) fn reasons(facts: &Facts, found: &mut Vec<Reason>) {
                 "vip {}: {} is on {}, and belongs to the network of {right}",
                 far.vip, far.address, far.interface
             );
-            degraded(
-                found,
-                what,
-                format!(
-                    "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
-                    far.vip
+            found.add(
+                Kind::AddressMisplaced,
+                &subject(&far.vip),
+                degraded(
+                    what,
+                    format!(
+                        "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
+                        far.vip
+                    ),
                 ),
             );
             continue;
         }
         let what = format!("vip {}: {} is in no network of {}", far.vip, far.address, far.interface);
         let remedy = "it is found only where a route leads to it; is the address right?".to_owned();
-        found.push(Reason { verdict: Verdict::Ok, what, remedy });
+        found.add(Kind::AddressMisplaced, &subject(&far.vip), note(what, remedy));
     }
+}
+
+/// The subject of conditions about a virtual address.
+fn subject(vip: &str) -> String {
+    format!("vip {vip}")
 }
 
 /// The other nodes that hold the address, according to their reports.
@@ -53,30 +62,41 @@ fn holders<'f>(facts: &'f Facts, vip: &VipView) -> Vec<&'f str> {
     facts.members.iter().filter(holds).map(|member| member.name.as_str()).collect()
 }
 
-fn of_vip(facts: &Facts, vip: &VipView, found: &mut Vec<Reason>) {
+fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
     let name = format!("vip {} ({})", vip.name, shown(&vip.addresses));
-    let holders = holders(facts, vip);
+    let (subject, holders) = (subject(&vip.name), holders(facts, vip));
     let is_split = vip.role == Role::Active && vip.role_age_ms >= SETTLED_MS && !holders.is_empty();
     if !vip.rivals.is_empty() {
         let rivals: Vec<String> = vip.rivals.iter().map(ToString::to_string).collect();
-        down(found, format!("{name} has several holders: {}", rivals.join(", ")), "cygnet events");
+        found.add(
+            Kind::TwoHolders,
+            &subject,
+            down(format!("{name} has several holders: {}", rivals.join(", ")), "cygnet events"),
+        );
     } else if is_split {
         let what = format!("{name} has several holders: {}, {}", facts.node, holders.join(", "));
         let remedy = format!(
             "they do not hear each other on {}: look at the switch between them, and at `interface` in both node files",
             vip.interface
         );
-        down(found, what, remedy);
+        found.add(Kind::TwoHolders, &subject, down(what, remedy));
     }
     match vip.role {
         Role::Active if !vip.address_present => {
-            down(
-                found,
-                format!("{name} is active here, but the address is not on {}", vip.interface),
-                "cygnet events",
+            found.add(
+                Kind::NoHolder,
+                &subject,
+                down(
+                    format!("{name} is active here, but the address is not on {}", vip.interface),
+                    "cygnet events",
+                ),
             );
         }
-        Role::Down => degraded(found, format!("{name} is down here: {}", vip.reason), "cygnet vip"),
+        Role::Down => found.add(
+            Kind::VipDown,
+            &subject,
+            degraded(format!("{name} is down here: {}", vip.reason), "cygnet vip"),
+        ),
         _ => {}
     }
     let is_held = vip.role == Role::Active || vip.holder.is_some() || !holders.is_empty();
@@ -87,11 +107,19 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Vec<Reason>) {
     if let (false, Some((other, holder))) = (is_held, elsewhere) {
         let what =
             format!("{name}: no holder is heard on {}, but {holder} holds {}", vip.interface, other.name);
-        degraded(found, what, format!("they move together; look at the link of {}", vip.interface));
+        found.add(
+            Kind::VipDown,
+            &subject,
+            degraded(what, format!("they move together; look at the link of {}", vip.interface)),
+        );
     } else if !is_held {
-        down(found, format!("{name} has no holder"), "cygnet vip");
+        found.add(Kind::NoHolder, &subject, down(format!("{name} has no holder"), "cygnet vip"));
     } else if vip.mode == Mode::Hold && !is_split && !has_standby(facts, vip) {
-        degraded(found, format!("{name} has no standby that is ready"), why_no_standby(facts));
+        found.add(
+            Kind::NoStandby,
+            &subject,
+            degraded(format!("{name} has no standby that is ready"), why_no_standby(facts)),
+        );
     }
     for stray in &vip.strays {
         let place = format!("{}/{} is on {} of {}", stray.address, stray.prefix, stray.interface, facts.node);
@@ -99,16 +127,15 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Vec<Reason>) {
             Role::Active => "it stays there when the address moves",
             _ => "which does not hold it: two nodes answer for it",
         };
-        degraded(found, format!("{place}, {so}"), stray.removal());
+        found.add(Kind::AddressMisplaced, &subject, degraded(format!("{place}, {so}"), stray.removal()));
     }
     foreign_routers(facts, vip, found);
 }
 
 /// Routers outside of this cluster. They may well belong there, so they do not change the verdict.
-fn foreign_routers(facts: &Facts, vip: &VipView, found: &mut Vec<Reason>) {
-    let mut tell = |what: String, remedy: &str| {
-        found.push(Reason { verdict: Verdict::Ok, what, remedy: remedy.to_owned() });
-    };
+fn foreign_routers(facts: &Facts, vip: &VipView, found: &mut Findings) {
+    let mut tell =
+        |what: String, remedy: &str| found.add(Kind::ForeignRouter, &subject(&vip.name), note(what, remedy));
     if let Some(holder) = vip.holder.filter(|holder| vip.role == Role::Standby && is_foreign(facts, *holder))
     {
         let what = format!("vip {}: {holder} holds it, and is no member of this cluster", vip.name);
@@ -160,7 +187,7 @@ pub(in crate::control) fn has_standby(facts: &Facts, vip: &VipView) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::status::{FarVip, Status};
+    use crate::control::status::{FarVip, Status, Verdict};
     use crate::control::tests::fake::{facts, vip};
 
     /// The holder of `www` is heard, but not that of `inside`, and the link between the nodes is cut.
@@ -193,14 +220,13 @@ mod tests {
 
     #[test]
     fn an_address_beside_its_network_is_named_with_the_line_that_helps() {
-        let mut found = Vec::new();
         let far = |right: Option<&str>| FarVip {
             vip: "inside".into(),
             address: IpAddr::from([10, 1, 0, 100]),
             interface: "eth0".into(),
             right: right.map(str::to_owned),
         };
-        reasons(&Facts { far_vips: vec![far(Some("eth1")), far(None)], ..facts() }, &mut found);
+        let found = Status::of(Facts { far_vips: vec![far(Some("eth1")), far(None)], ..facts() }).reasons;
         assert_eq!(
             found.iter().map(|reason| reason.verdict).collect::<Vec<_>>(),
             [Verdict::Degraded, Verdict::Ok]

@@ -45,6 +45,11 @@ fn the_status_keeps_its_shape() {
             "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait",
             "remedy": "wait a second; if it stays so, see `cygnet events`"
         }],
+        "conditions": [{
+            "kind": "no-quorum", "subject": "cluster", "verdict": "DEGRADED",
+            "what": "the voters have no leader yet: 2 of 2 voters connected, 2 needed; traffic goes on, changes wait",
+            "remedy": "wait a second; if it stays so, see `cygnet events`"
+        }],
         "node": "lb1", "cluster": "demo", "program": "0.1.0", "uptime_ms": 3723000,
         "ready": true, "ready_reason": "all listeners are up", "insecure": false,
         "config": {"running": 41, "committed": 41, "problem": null, "confirmation": null},
