@@ -235,7 +235,7 @@ impl Checks {
         }
         match &outcome {
             Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
-                (target.passed, target.took) = (target.passed + 1, Some(*took))
+                (target.passed, target.took) = (target.passed + 1, Some(*took));
             }
             Outcome::Failed(_)
             | Outcome::NotReady(_)
