@@ -34,6 +34,16 @@ pub(super) struct Announced {
     pub(super) asked: SocketAddr,
 }
 
+impl Announced {
+    /// A sender with one socket for both families names IPv4 clients as `::ffff:192.0.2.7`. They are the same clients.
+    fn new([client, asked]: [IpAddr; 2], [from, to]: [u16; 2]) -> Self {
+        Self {
+            client: SocketAddr::new(client.to_canonical(), from),
+            asked: SocketAddr::new(asked.to_canonical(), to),
+        }
+    }
+}
+
 /// Whether the bytes could be the beginning of a header.
 fn may_begin(bytes: &[u8]) -> bool {
     let begins = |with: &[u8]| bytes.iter().zip(with).all(|(got, wanted)| got == wanted);
@@ -71,13 +81,13 @@ fn read_line(bytes: &[u8]) -> Read {
         Some("TCP6") => false,
         _ => return Read::Wrong("it names neither TCP4, TCP6 nor UNKNOWN"),
     };
-    let mut address = || words.next()?.parse::<IpAddr>().ok().filter(|ip| ip.is_ipv4() == wants_ipv4);
-    let addresses = (address(), address());
+    let mut address = || words.next()?.parse::<IpAddr>().ok();
+    // nginx names the family of the client, whatever the family of the destination is.
+    let addresses = (address().filter(|client| client.is_ipv4() == wants_ipv4), address());
     let mut port = || words.next()?.parse::<u16>().ok();
     match (addresses, port(), port(), words.next()) {
         ((Some(client), Some(asked)), Some(from), Some(to), None) => {
-            let (client, asked) = (SocketAddr::new(client, from), SocketAddr::new(asked, to));
-            Read::Whole(end + 2, Some(Announced { client, asked }))
+            Read::Whole(end + 2, Some(Announced::new([client, asked], [from, to])))
         }
         _ => Read::Wrong("its addresses or ports cannot be read"),
     }
@@ -106,7 +116,7 @@ fn read_binary(bytes: &[u8]) -> Read {
                 let ip = |at: usize| {
                     let mut octets = [0; 16];
                     octets.copy_from_slice(&addresses[at..at + 16]);
-                    IpAddr::V6(Ipv6Addr::from(octets)).to_canonical()
+                    IpAddr::V6(Ipv6Addr::from(octets))
                 };
                 let ports = [addresses[32], addresses[33], addresses[34], addresses[35]];
                 Read::Whole(length, Some(announced([ip(0), ip(16)], ports)))
@@ -119,11 +129,8 @@ fn read_binary(bytes: &[u8]) -> Read {
     }
 }
 
-fn announced([client, asked]: [IpAddr; 2], [a, b, c, d]: [u8; 4]) -> Announced {
-    Announced {
-        client: SocketAddr::new(client, u16::from_be_bytes([a, b])),
-        asked: SocketAddr::new(asked, u16::from_be_bytes([c, d])),
-    }
+fn announced(ips: [IpAddr; 2], [a, b, c, d]: [u8; 4]) -> Announced {
+    Announced::new(ips, [[a, b], [c, d]].map(u16::from_be_bytes))
 }
 
 #[cfg(test)]
@@ -156,6 +163,14 @@ mod tests {
                 assert_eq!(read(&bytes), Read::Whole(length, told));
             }
         }
+    }
+
+    #[test]
+    fn an_ipv4_client_is_the_same_in_each_spelling() {
+        let mapped = b"PROXY TCP6 ::ffff:192.0.2.7 ::ffff:198.51.100.9 1 2\r\n";
+        assert_eq!(read(mapped), Read::Whole(mapped.len(), tells("192.0.2.7:1", "198.51.100.9:2")));
+        let mixed = b"PROXY TCP4 192.0.2.7 2001:db8::9 1 2\r\n";
+        assert_eq!(read(mixed), Read::Whole(mixed.len(), tells("192.0.2.7:1", "[2001:db8::9]:2")));
     }
 
     #[test]
