@@ -97,17 +97,28 @@ fn mqtt_client(bytes: &[u8]) -> Found {
 
 fn mqtt_name(mut bytes: &[u8]) -> Result<Found, Found> {
     const CONNECT: u8 = 0x10;
-    const WITH_PROPERTIES: u8 = 5;
-    let rest = &mut bytes;
-    if Found::field(rest, 1)?[0] != CONNECT {
+    if Found::field(&mut bytes, 1)?[0] != CONNECT {
         return Ok(Found::None);
     }
-    Found::varying(rest)?;
+    let length = Found::varying(&mut bytes)?;
+    match bytes.get(..length) {
+        // The client sends no more before it has a response.
+        Some(whole) => mqtt_connect(whole).or(Ok(Found::None)),
+        None => mqtt_connect(bytes),
+    }
+}
+
+/// Reads a CONNECT packet from its variable header on.
+fn mqtt_connect(mut bytes: &[u8]) -> Result<Found, Found> {
+    const WITH_PROPERTIES: u8 = 5;
+    /// Mosquitto's bridges set this bit in the protocol level (`try_private`).
+    const BRIDGE: u8 = 0x80;
+    let rest = &mut bytes;
     let length = Found::short(rest)?;
     if !matches!(length, 4 | 6) || !matches!(Found::field(rest, length)?, b"MQTT" | b"MQIsdp") {
         return Ok(Found::None);
     }
-    let version = Found::field(rest, 1)?[0];
+    let version = Found::field(rest, 1)?[0] & !BRIDGE;
     // The flags and the keep-alive time.
     Found::field(rest, 3)?;
     if version >= WITH_PROPERTIES {
@@ -175,6 +186,13 @@ mod tests {
         assert_eq!(name.to_string(), "ff76:d23c:d2:67a3:ec30:3704:ae5f:1976");
         let nameless = b"\x10\x0c\0\x04MQTT\x04\x02\0\x3c\0\0";
         assert_eq!(identify(StickyBy::MqttClient, nameless), Identity::Unnamed);
+    }
+
+    #[test]
+    fn a_bridge_has_its_name_and_a_whole_packet_is_never_waited_for() {
+        let at_level = |level: u8| [&V4[..8], &[level], &V4[9..]].concat();
+        assert_eq!(named(StickyBy::MqttClient, &at_level(0x84)), named(StickyBy::MqttClient, V4));
+        assert_eq!(identify(StickyBy::MqttClient, &at_level(5)), Identity::Unnamed);
     }
 
     #[test]
