@@ -7,8 +7,8 @@ use super::cross::all_servers;
 use super::defaults::Defaults;
 use super::keys::{self, CHECK, KINDS, LOCAL_CHECK};
 use super::model::{
-    Asked, Check, CheckKind, DEFAULT_CHECK_TIMEOUT, LocalCheck, Role, ServerProtocol, Service, Talk,
-    Transport, Way,
+    Asked, Check, CheckKind, DEFAULT_CHECK_TIMEOUT, HttpMethod, LocalCheck, Role, ServerProtocol, Service,
+    Talk, Transport, Way,
 };
 use super::problem::{Fault, Report};
 use super::section::Section;
@@ -88,7 +88,7 @@ fn settings(
         // A table for TLS says it, too.
         CheckKind::Http(http) => {
             http.tls |= section.has("tls");
-            if http.head && http.contains.is_some() {
+            if http.method == HttpMethod::Head && http.contains.is_some() {
                 let what = "the answer to HEAD has no body";
                 section.fault(report, "contains", Fault::new(what, "remove it, or write method = \"GET\""));
             }

@@ -22,7 +22,8 @@ use std::collections::BTreeMap;
 pub use acl::{Acl, AclEntry, AclMatch};
 pub use check::{
     Asked, Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE,
-    HttpCheck, PasswordPlace, Role, STATUS_RANGES_MAX, ServerProtocol, Statuses, StatusesError, Talk,
+    HttpCheck, HttpMethod, PasswordPlace, PatroniCheck, Role, STATUS_RANGES_MAX, ServerProtocol, Statuses,
+    StatusesError, Talk,
 };
 pub use conduct::Conduct;
 pub use direct::{Direct, Place};

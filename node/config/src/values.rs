@@ -336,11 +336,29 @@ pub(super) fn choice<T: Copy>(value: &DeValue<'_>, choices: &[(&str, T)]) -> Che
         return Ok(*meaning);
     }
     let words: Vec<&str> = choices.iter().map(|(word, _)| *word).collect();
-    let remedy = match did_you_mean(given, &words) {
+    let remedy = match synonym(given, &words).or_else(|| did_you_mean(given, &words)) {
         Some(meant) => format!("did you mean \"{meant}\"?"),
         None => format!("write one of \"{}\"", words.join("\", \"")),
     };
     Err(Fault::new(format!("{} is unknown", quoted(given)), remedy))
+}
+
+/// The one of `words` that other programs call `given`.
+fn synonym(given: &str, words: &[&str]) -> Option<&'static str> {
+    const SYNONYMS: [(&str, &[&str]); 9] = [
+        ("mysql", &["mariadb", "galera", "percona"]),
+        ("postgresql", &["postgres", "pgsql", "psql", "pg", "pgbouncer"]),
+        ("redis", &["valkey", "keydb"]),
+        ("amqp", &["rabbitmq"]),
+        ("mqtt", &["mosquitto"]),
+        ("smtp", &["esmtp", "postfix"]),
+        ("tls", &["ssl"]),
+        ("primary", &["master", "leader", "writer", "source"]),
+        ("replica", &["slave", "standby", "secondary", "follower", "reader"]),
+    ];
+    let is_given = |other: &&str| other.eq_ignore_ascii_case(given);
+    let found = SYNONYMS.iter().find(|(word, others)| words.contains(word) && others.iter().any(is_given));
+    found.map(|(word, _)| *word)
 }
 
 /// A duration such as `"1s"`, `"30m"`, `"1h 30m"` within limits.

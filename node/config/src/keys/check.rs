@@ -1,5 +1,6 @@
 //! `[service.check]`.
 
+use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use toml::Value;
@@ -10,16 +11,19 @@ use super::tls::certificate;
 use super::{Key, Show, Told, keys, put, steps, table, word};
 use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, CHECK_ROW_MAX};
 use crate::hex::{HEX, unhex, written};
-use crate::model::{Asked, Check, CheckKind, HttpCheck, PasswordPlace, Role, ServerProtocol, Statuses, Talk};
+use crate::model::{
+    Asked, Check, CheckKind, HttpCheck, HttpMethod, PasswordPlace, PatroniCheck, Role, ServerProtocol,
+    Statuses, Talk,
+};
 use crate::problem::Fault;
 use crate::section::{shortened, wrong_type};
-use crate::values::{choice, duration, host, integer, text_of};
+use crate::values::{choice, duration, host, host_text, integer, text_of};
 
 /// Makes a check of one kind with the defaults.
 type MakeKind = fn() -> CheckKind;
 
 /// The words for what is asked.
-pub(crate) const KINDS: [(&str, MakeKind); 18] = [
+pub(crate) const KINDS: [(&str, MakeKind); 19] = [
     ("tcp", || CheckKind::Tcp(Talk::default())),
     ("tls", || CheckKind::Tls(Talk::default())),
     ("http", || CheckKind::Http(HttpCheck::default())),
@@ -38,6 +42,7 @@ pub(crate) const KINDS: [(&str, MakeKind); 18] = [
     (ServerProtocol::Amqp.word(), || CheckKind::Known(Asked::new(ServerProtocol::Amqp))),
     (ServerProtocol::Radius.word(), || CheckKind::Known(Asked::new(ServerProtocol::Radius))),
     ("grpc", || CheckKind::Grpc(None)),
+    ("patroni", || CheckKind::Patroni(PatroniCheck::default())),
 ];
 
 words! {
@@ -47,6 +52,8 @@ words! {
 /// The longest name of a user, and the longest text that a body must have, bytes.
 const USER_MAX: usize = 255;
 const CONTAINS_MAX: usize = 512;
+/// The longest name of a database, bytes.
+const DATABASE_MAX: usize = 255;
 /// The longest name of a service of gRPC, bytes.
 const SERVICE_MAX: usize = 255;
 /// The most headers of a request, and the longest one, bytes.
@@ -54,8 +61,11 @@ const HEADERS_MAX: usize = 16;
 const HEADER_BYTES_MAX: usize = 1024;
 /// The words for what becomes of connections to a server that is down: whether they are closed.
 const ON_DOWN: [(&str, bool); 2] = [("keep", false), ("close", true)];
-/// The words for what is asked over HTTP: whether it is the head alone.
-const METHODS: [(&str, bool); 2] = [("GET", false), ("HEAD", true)];
+const METHODS: [(&str, HttpMethod); 3] = [
+    (HttpMethod::Get.word(), HttpMethod::Get),
+    (HttpMethod::Head.word(), HttpMethod::Head),
+    (HttpMethod::Options.word(), HttpMethod::Options),
+];
 
 pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// `"tcp"`: the server listens; without `send` and `expect` its program does not hear of the check. `"tls"`: and makes a
@@ -63,7 +73,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// always over TLS, also where clients' TLS passes through. `"udp"`: it answers a datagram, and is the default where
     /// `transport` is `"udp"`. The others speak the protocol of the server, with a goodbye: `"mysql"`, `"postgresql"`,
     /// `"redis"`, `"ldap"`, `"smtp"`, `"imap"`, `"pop3"`, `"dns"`, `"sip"`, `"mqtt"`, `"amqp"`,
-    /// `"radius"`, `"grpc"` (docs/health-checks.md).
+    /// `"radius"`, `"grpc"`, and `"patroni"`, which uses port 8008 unless the server has a `check_port` (docs/health-checks.md).
     type, default: Some("`\"tcp\"`"), told: Told::Never;
 
     /// From one check of a server to the next, 100 ms to 1 h; shortened at random by up to a tenth, so that checks do not come
@@ -94,10 +104,10 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         show: |check| Some(word_for(&ON_DOWN, check.closes)),
         default: Some("`\"keep\"`; of datagrams, and with `forward = \"kernel\"`, `\"close\"`"), told: Told::Given;
 
-    /// `http`: or `"HEAD"`.
+    /// `http`: or `"HEAD"` or `"OPTIONS"`.
     method,
-        read: Some(|check, v| put(&mut http(check)?.head, v, |v| choice(v, &METHODS))),
-        show: |check| Some(word_for(&METHODS, request(check)?.head)),
+        read: Some(|check, v| put(&mut http(check)?.method, v, |v| choice(v, &METHODS))),
+        show: |check| Some(request(check)?.method.word().into()),
         default: Some("`\"GET\"`"), told: Told::Given;
 
     /// `http`: what is asked for, at most 1024 bytes.
@@ -105,10 +115,10 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         read: Some(|check, v| put(&mut http(check)?.path, v, path)), show: |check| request(check)?.path.show(),
         default: Some("`\"/\"`"), told: Told::Given;
 
-    /// `http`: the `Host` of the request.
+    /// `http`: the `Host` of the request, with or without a port. The TLS handshake has this name, unless `tls` has one.
     host,
-        read: Some(|check, v| put(&mut http(check)?.host, v, host)), show: |check| request(check)?.host.show(),
-        default: Some("the TLS name, else the address");
+        read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| request(check)?.host.show(),
+        default: Some("the server's host name or TLS name, else its address");
 
     /// `http`: more headers of the request, at most 16, each as `"Name: value"`. They are no place for secrets: the whole
     /// cluster's configuration can be read by all who may look.
@@ -118,7 +128,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// `http`: a text that the first 64 KiB of the body must have, up to 512 bytes.
     contains,
         read: Some(|check, v| put(&mut http(check)?.contains, v, |v| text_of(v, CONTAINS_MAX, "\"ready\""))),
-        show: |check| request(check)?.contains.show(), default: Some("none: the body is not read");
+        show: |check| request(check)?.contains.show(), default: Some("none");
 
     /// `mysql`, `postgresql`, `redis`, `ldap` (a distinguished name), `http`: who logs in, best without any rights.
     user,
@@ -131,13 +141,27 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// does not belong here.
     password = password, default: Some("none");
 
-    /// `mysql`, `postgresql`, `redis`: a server is usable only as `"primary"` or `"replica"`.
-    role, read: Some(|check, v| put(&mut asked(check)?.role, v, word::<Role>)), show: |check| known(check)?.role.show(),
+    /// `mysql`, `postgresql`, `patroni`, `redis`: a server is usable only as `"primary"` or `"replica"`.
+    role, read: Some(|check, v| put(role(check)?, v, word::<Role>)), show: |check| check.role().show(),
         default: Some("any");
 
-    /// `dns`: a name for which the server must have an answer. `grpc`: the service whose health is asked.
+    /// `postgresql`: the database to log in to. PgBouncer accepts only those that it lists.
+    database,
+        read: Some(|check, v| {
+            put(&mut speaking(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
+        }),
+        show: |check| known(check)?.database.show(), default: Some("`\"postgres\"`");
+
+    /// `smtp`: the host name that the check sends in `EHLO`.
+    ehlo,
+        read: Some(|check, v| put(&mut speaking(check, ServerProtocol::Smtp)?.ehlo, v, host)),
+        show: |check| known(check)?.ehlo.show(), default: Some("the node's address, as `[10.1.0.1]`");
+
+    /// `dns`: a name for which the server must return an address. `grpc`: the service whose health is requested. `patroni`: the
+    /// query string, such as `"lag=16MB"`.
     query, read: Some(query), show: |check| match &check.kind {
             CheckKind::Grpc(service) => service.show(),
+            CheckKind::Patroni(patroni) => patroni.query.show(),
             _ => known(check)?.query.show(),
         },
         default: Some("none: any answer will do; the health of the whole server");
@@ -189,7 +213,7 @@ fn request(check: &Check) -> Option<&HttpCheck> {
 fn said(check: &Check) -> Option<&Talk> {
     match &check.kind {
         CheckKind::Tcp(talk) | CheckKind::Tls(talk) | CheckKind::Udp(talk) => Some(talk),
-        CheckKind::Http(_) | CheckKind::Known(_) | CheckKind::Grpc(_) => None,
+        _ => None,
     }
 }
 
@@ -206,9 +230,24 @@ fn asked(check: &mut Check) -> Result<&mut Asked, Fault> {
     }
 }
 
+/// The settings of a check of this protocol; an error for any other check.
+fn speaking(check: &mut Check, protocol: ServerProtocol) -> Result<&mut Asked, Fault> {
+    let fault = foreign(&check.kind, protocol.word());
+    asked(check).ok().filter(|asked| asked.protocol == protocol).ok_or(fault)
+}
+
+fn role(check: &mut Check) -> Result<&mut Role, Fault> {
+    match &mut check.kind {
+        CheckKind::Known(Asked { role, .. }) | CheckKind::Patroni(PatroniCheck { role, .. }) => Ok(role),
+        other @ CheckKind::Http(_) => Err(foreign(other, "patroni")),
+        other => Err(foreign(other, "postgresql")),
+    }
+}
+
 fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     match &mut check.kind {
         CheckKind::Grpc(service) => put(service, value, |v| text_of(v, SERVICE_MAX, "\"shop.Cart\"")),
+        CheckKind::Patroni(patroni) => put(&mut patroni.query, value, query_string),
         _ => put(&mut asked(check)?.query, value, host),
     }
 }
@@ -245,7 +284,7 @@ fn http(check: &mut Check) -> Result<&mut HttpCheck, Fault> {
 fn talk(check: &mut Check) -> Result<&mut Talk, Fault> {
     match &mut check.kind {
         CheckKind::Tcp(talk) | CheckKind::Tls(talk) | CheckKind::Udp(talk) => Ok(talk),
-        other @ (CheckKind::Http(_) | CheckKind::Known(_) | CheckKind::Grpc(_)) => Err(foreign(other, "tcp")),
+        other => Err(foreign(other, "tcp")),
     }
 }
 
@@ -325,6 +364,28 @@ fn path(value: &DeValue<'_>) -> Result<String, Fault> {
         return Err(Fault::new(format!("\"{}\" is not the path of a request", shortened(path)), remedy));
     }
     Ok(path.to_owned())
+}
+
+/// The query of a URL, without its `?`.
+fn query_string(value: &DeValue<'_>) -> Result<String, Fault> {
+    let query = text_of(value, CHECK_PATH_MAX, "\"lag=16MB\"")?;
+    if !query.bytes().all(|byte| byte.is_ascii_graphic() && !b"#?".contains(&byte)) {
+        let what = format!("\"{}\" is not a query string", shortened(&query));
+        return Err(Fault::new(what, "write what follows the `?`, such as \"lag=16MB\""));
+    }
+    Ok(query)
+}
+
+/// The value of a `Host` header: a name or an address, and perhaps a port (RFC 9110 section 7.2).
+fn authority(value: &DeValue<'_>) -> Result<String, Fault> {
+    let Some(given) = value.as_str() else { return host(value) };
+    let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok_and(|port| port > 0);
+    let name = given.rsplit_once(':').filter(|(_, port)| is_port(port)).map_or(given, |(name, _)| name);
+    let literal = name.strip_prefix('[').and_then(|name| name.strip_suffix(']'));
+    if literal.is_some_and(|address| address.parse::<Ipv6Addr>().is_ok()) || host_text(name, name).is_ok() {
+        return Ok(given.to_owned());
+    }
+    host(value)
 }
 
 /// A text, or bytes as `hex:` and their digits.

@@ -69,6 +69,15 @@ impl Check {
         }
     }
 
+    /// The role that a server must report to pass.
+    #[must_use]
+    pub fn role(&self) -> Role {
+        match &self.kind {
+            CheckKind::Known(Asked { role, .. }) | CheckKind::Patroni(PatroniCheck { role, .. }) => *role,
+            _ => Role::Any,
+        }
+    }
+
     /// How often a standby confirms what the active node finds.
     #[must_use]
     pub fn interval_on_standby(&self) -> Duration {
@@ -98,6 +107,8 @@ pub enum CheckKind {
     Known(Asked),
     /// It is asked for its health over gRPC, or for that of the service of this name.
     Grpc(Option<String>),
+    /// Patroni's REST API reports the state and the role of its PostgreSQL.
+    Patroni(PatroniCheck),
 }
 
 impl CheckKind {
@@ -112,6 +123,7 @@ impl CheckKind {
             Self::Udp(_) => "udp",
             Self::Known(asked) => asked.protocol.word(),
             Self::Grpc(_) => "grpc",
+            Self::Patroni(_) => "patroni",
         }
     }
 }
@@ -231,13 +243,25 @@ pub struct Asked {
     pub role: Role,
     /// DNS: the name that it must know; `None`: any answer will do.
     pub query: Option<String>,
+    /// PostgreSQL: the database of the login; `None`: `postgres`.
+    pub database: Option<String>,
+    /// SMTP: the client's name in `EHLO`; `None`: the address of the check's socket.
+    pub ehlo: Option<String>,
 }
 
 impl Asked {
     /// The protocol's shortest question.
     #[must_use]
     pub const fn new(protocol: ServerProtocol) -> Self {
-        Self { protocol, datagrams: false, user: None, role: Role::Any, query: None }
+        Self {
+            protocol,
+            datagrams: false,
+            user: None,
+            role: Role::Any,
+            query: None,
+            database: None,
+            ehlo: None,
+        }
     }
 }
 
@@ -250,13 +274,50 @@ pub struct Talk {
     pub expect: Vec<u8>,
 }
 
+/// A request to Patroni's REST API.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PatroniCheck {
+    /// The role that the server must have.
+    pub role: Role,
+    /// The query string of the request, such as `lag=16MB`.
+    pub query: Option<String>,
+}
+
+impl PatroniCheck {
+    /// The port of the API, for servers without `check_port`.
+    pub const PORT: u16 = 8008;
+}
+
+/// The method of a check's HTTP request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpMethod {
+    /// `GET`.
+    Get,
+    /// `HEAD`.
+    Head,
+    /// `OPTIONS`.
+    Options,
+}
+
+impl HttpMethod {
+    /// The method as it is written in the file and in the request.
+    #[must_use]
+    pub const fn word(self) -> &'static str {
+        match self {
+            Self::Get => "GET",
+            Self::Head => "HEAD",
+            Self::Options => "OPTIONS",
+        }
+    }
+}
+
 /// An HTTP request, and the status that is wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpCheck {
     /// Over TLS in any case, also where connections pass through as they are.
     pub tls: bool,
-    /// HEAD instead of GET.
-    pub head: bool,
+    /// The method of the request.
+    pub method: HttpMethod,
     /// The target of the request, from `/` on.
     pub path: String,
     /// The `Host`; `None`: the TLS name of the server, else its address.
@@ -267,7 +328,7 @@ pub struct HttpCheck {
     pub user: Option<String>,
     /// The statuses of a server that is well.
     pub expect: Statuses,
-    /// A text that the body must have; `None`: the body is not read.
+    /// A text that the body must have; `None`: any body.
     pub contains: Option<String>,
 }
 
@@ -275,7 +336,7 @@ impl Default for HttpCheck {
     fn default() -> Self {
         Self {
             tls: false,
-            head: false,
+            method: HttpMethod::Get,
             path: "/".to_owned(),
             host: None,
             headers: Vec::new(),

@@ -163,7 +163,14 @@ fn a_check_gets_the_defaults_of_its_type_and_says_what_it_says() {
         else {
             panic!("it is one of HTTP")
         };
-        assert_eq!((http.head, http.expect.to_string()), (true, "200-299,401".to_owned()));
+        assert_eq!(
+            (http.method, http.expect.to_string()),
+            (model::HttpMethod::Head, "200-299,401".to_owned())
+        );
+    }
+    for host in ["example.org:8443", "192.0.2.1:80", "[2001:db8::1]:80", "2001:db8::1"] {
+        let expected = HttpCheck { host: Some(host.to_owned()), ..HttpCheck::default() };
+        assert_eq!(check(&format!("type = \"http\"\nhost = \"{host}\"")).kind, CheckKind::Http(expected));
     }
     let kept = check("type = \"mysql\"\nuser = \"cygnet\"\npassword = \"cluster:db\"");
     assert_eq!(kept.password, Some(PasswordPlace::Cluster("db".to_owned())));

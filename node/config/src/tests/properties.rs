@@ -13,9 +13,9 @@ use super::super::diff::diff;
 use super::super::keys::Words;
 use super::super::model::{
     Acl, AclEntry, AclMatch, Algorithm, Asked, Certificate, Check, CheckKind, ClientRate, ClusterConfig,
-    Direct, Endpoint, FastClose, Forwarded, Hook, Http, HttpCheck, KeySource, LocalCheck, Occasion,
-    PasswordPlace, Place, Role, Route, Server, ServerProtocol, Service, StickyBy, Talk, TlsConnect,
-    TlsListen, TlsVersion, Transport, Vip, VipAuth, VipKey, WhenNone,
+    Direct, Endpoint, FastClose, Forwarded, Hook, Http, HttpCheck, HttpMethod, KeySource, LocalCheck,
+    Occasion, PasswordPlace, PatroniCheck, Place, Role, Route, Server, ServerProtocol, Service, StickyBy,
+    Talk, TlsConnect, TlsListen, TlsVersion, Transport, Vip, VipAuth, VipKey, WhenNone,
 };
 use super::*;
 
@@ -160,7 +160,7 @@ fn some_bytes() -> impl Strategy<Value = Vec<u8>> {
 
 prop_compose! {
     fn a_check()(
-        type_of in 0u8..7, send in some_bytes(), expect in some_bytes(), head: bool, path in "/[a-z?=%]{0,9}",
+        type_of in 0u8..10, send in some_bytes(), expect in some_bytes(), head: bool, path in "/[a-z?=%]{0,9}",
         host in maybe("[a-z]{1,9}\\.test"), first in 200u16..400, interval_ms in 100u64..60_000, fast in any::<bool>(),
         timeout in any::<bool>(), [rise, fall] in [1u32..100, 1u32..100], closes: bool, tls in maybe(tls_connect()),
     ) -> Check {
@@ -170,7 +170,7 @@ prop_compose! {
             0 => CheckKind::Tcp(talk),
             1 => CheckKind::Http(HttpCheck {
                 tls: tls.is_some() || fast,
-                head,
+                method: if head { HttpMethod::Head } else if closes { HttpMethod::Options } else { HttpMethod::Get },
                 path,
                 host,
                 user: fast.then(|| "cygnet".to_owned()),
@@ -182,6 +182,9 @@ prop_compose! {
             3 => CheckKind::Known(Asked { role: Role::Replica, ..Asked::new(ServerProtocol::Redis) }),
             4 => CheckKind::Known(Asked { user: Some("cygnet".to_owned()), ..Asked::new(ServerProtocol::MySql) }),
             5 => CheckKind::Grpc(host),
+            6 => CheckKind::Patroni(PatroniCheck { role: Role::Primary, query: head.then(|| "lag=1MB".to_owned()) }),
+            7 => CheckKind::Known(Asked { database: host, ..Asked::new(ServerProtocol::PostgreSql) }),
+            8 => CheckKind::Known(Asked { ehlo: host, ..Asked::new(ServerProtocol::Smtp) }),
             _ => CheckKind::Udp(Talk { send: [b"?", talk.send.as_slice()].concat(), expect: talk.expect }),
         };
         let interval = Duration::from_millis(interval_ms);

@@ -74,6 +74,21 @@ const WRONG: &[(&str, &str, &str)] = &[
     ),
     (
         "",
+        "[service.check]\ntype = \"mariadb\"",
+        "c:15:8: service[web].check.type: \"mariadb\" is unknown; did you mean \"mysql\"?",
+    ),
+    (
+        "",
+        "[service.check]\ntype = \"redis\"\nrole = \"master\"",
+        "c:16:8: service[web].check.role: \"master\" is unknown; did you mean \"primary\"?",
+    ),
+    (
+        "",
+        "[service.check]\ntype = \"redis\"\ndatabase = \"shop\"",
+        "c:16:12: service[web].check.database: a check of type \"redis\" has no such thing; remove it, or write type = \"postgresql\"",
+    ),
+    (
+        "",
         "[service.check]\npath = \"/health\"",
         "c:15:8: service[web].check.path: a check of type \"tcp\" has no such thing; remove it, or write type = \"http\"",
     ),

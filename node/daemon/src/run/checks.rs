@@ -5,24 +5,25 @@
 pub(super) mod local;
 mod primary;
 mod standby;
+mod target;
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Check, CheckKind, Endpoint, HttpCheck, Server, Vip, WhenNone};
+use cygnet_config::model::{Endpoint, Vip, WhenNone};
 use cygnet_ha::clock::utc;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
-use cygnet_traffic::health::probe::{Keys, Target, probe};
+use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::health::{Checks, EventLimit, Flip, Outcome, State, Ticket, Wanted};
 use cygnet_traffic::plan::{Plan, ServerState, ServicePlan};
 use tokio::sync::watch;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, sleep_until};
 
+use self::target::target;
 use super::facts::millis;
 use super::node::Node;
 use super::passwords::Passwords;
@@ -407,64 +408,6 @@ impl Driver {
             let what = format!("{downs} more times a server went down, and {ups} more times one came up");
             let why = "more changes than are told one by one; see `cygnet server list`";
             self.node.events.record(Severity::Warning, "node", what, why);
-        }
-    }
-}
-
-/// The address and the settings of a server's check. A port of its own is another listener, which expects no
-/// PROXY protocol header.
-fn target(service: &ServicePlan, position: usize, check: &Arc<Check>) -> Target {
-    let server = &service.servers[position];
-    let address = match (&server.address, server.settings.check_port) {
-        (Endpoint::Inet(address), Some(port)) => SocketAddr::new(address.ip(), port).into(),
-        (address, _) => address.clone(),
-    };
-    Target {
-        proxy_protocol: server.settings.proxy_protocol && address == server.address,
-        proxy_v1: server.settings.proxy_v1,
-        address,
-        start: server.source.clone(),
-        tls: service.tls_of_check(position),
-        password: None,
-        keys: Keys::default(),
-        check: named(check, &server.settings),
-    }
-}
-
-/// A server with a host name is asked by that name, unless the check says another one.
-fn named(check: &Arc<Check>, server: &Server) -> Arc<Check> {
-    match (&check.kind, &server.host) {
-        (CheckKind::Http(http), Some(host)) if http.host.is_none() && server.tls.is_none() => {
-            let name = host.port.map_or_else(|| host.certificate_name().to_owned(), |_| host.to_string());
-            let http = HttpCheck { host: Some(name), ..http.clone() };
-            Arc::new(Check { kind: CheckKind::Http(http), ..Check::clone(check) })
-        }
-        _ => Arc::clone(check),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use cygnet_config::model::{ClusterConfig, Service, Talk};
-    use cygnet_traffic::clients::ClientTable;
-    use cygnet_traffic::plan::{Admin, Registry, Start};
-
-    use super::*;
-
-    #[test]
-    fn a_check_on_a_port_of_its_own_begins_without_a_header() {
-        let at = |port| SocketAddr::from(([10, 0, 0, 1], port));
-        let check = Arc::new(Check::new(CheckKind::Tcp(Talk::default())));
-        for (check_port, expected) in
-            [(None, (at(25), true)), (Some(25), (at(25), true)), (Some(26), (at(26), false))]
-        {
-            let server = Server { proxy_protocol: true, check_port, ..Server::new("s1", at(25)) };
-            let service = Service { servers: vec![server], ..Service::new("mail") };
-            let config = ClusterConfig { services: vec![service], ..ClusterConfig::default() };
-            let (registry, clients) = (Registry::new(1), ClientTable::new(64));
-            let plan = registry.plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::Kernel));
-            let target = target(&plan.services[0], 0, &check);
-            assert_eq!((target.address, target.proxy_protocol), (expected.0.into(), expected.1));
         }
     }
 }

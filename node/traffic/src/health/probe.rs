@@ -1,11 +1,13 @@
 //! One check of one server, over the network.
 //!
-//! It starts from the same address as connections to the server, never from a virtual one, and reads no more
-//! than it needs. Its connection ends with a reset, so that neither side keeps a port in TIME_WAIT for it. If
-//! nothing is to be sent, the connect is not completed, and the server's program does not notice it.
+//! A check starts from the same address as connections to the server, never from a virtual one. The verdict counts as soon as it is
+//! known; the connection then ends as a client's would, so that the server has nothing to log. If nothing is to be sent, the
+//! connect is not completed, and the server's program does not notice it.
 
 mod grpc;
+mod http;
 mod known;
+mod memory;
 mod steps;
 
 use std::io;
@@ -15,36 +17,40 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use cygnet_config::model::{Check, CheckKind, Endpoint, HttpCheck, ServerProtocol, Talk};
-use cygnet_config::shortened;
+use cygnet_config::model::{Check, CheckKind, Endpoint, ServerProtocol, Talk};
 use cygnet_netlink::socket::{self, Origin};
 use cygnet_netlink::udp;
-use openssl::ssl::Ssl;
+use openssl::ssl::{Ssl, SslVerifyMode};
+use openssl::x509::X509VerifyResult;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio::time::{Instant, timeout};
 use tokio_openssl::SslStream;
 
+pub use self::memory::Memory;
 use super::password::Password;
-use super::protocol::Unwell;
+use super::protocol::{Unwell, Well, printable};
 use super::verdict::Outcome;
-use crate::http::{Answer, AnswerBody};
 use crate::plan::{Ready, Start};
 use crate::proxy::{announce, is_local};
 use crate::tls::{ClientContext, TlsError};
 
 /// The longest reason of a failure, characters: it is shown in tables and events.
-const REASON_MAX: usize = 160;
-/// The most of a body that is searched for a text, bytes.
-const BODY_MAX: usize = 64 * 1024;
-/// How long a conversation may go on after its check has failed for lateness. Databases log clients that leave
-/// without a goodbye, and lock them out.
+const REASON_MAX: usize = 300;
+/// How long a conversation may go on after its check has timed out. Servers log clients that leave without a goodbye.
 const AFTERWARDS: Duration = Duration::from_secs(1);
+/// The same for one conversation per server. MySQL blocks a host whose logins all break off, and one that completes resets the count.
+const AFTERWARDS_ONE: Duration = Duration::from_secs(30);
+/// Added to the timeout once a mail server has begun its greeting. Postfix's postscreen delays the rest by 6 s, for each client
+/// that has not waited for it within the last day.
+const GREET_PAUSE: Duration = Duration::from_secs(10);
+/// How long a server may take to close the connection after the goodbye, before it is reset.
+const GOODBYE: Duration = Duration::from_secs(1);
+/// The most that is read and discarded after the verdict, bytes.
+const DISCARD_MAX: u64 = 256 * 1024;
 /// Bytes per read. The heads of answers are usually shorter.
 const READ_BYTES: usize = 2048;
-
-pub use self::known::Keys;
 
 /// The server to check, and how.
 #[derive(Clone, Debug)]
@@ -59,21 +65,48 @@ pub struct Target {
     pub proxy_v1: bool,
     /// The TLS of the check, or why it cannot be used.
     pub tls: Option<Ready<ClientContext>>,
+    /// The server's name in a handshake, unless the check sets one; `None`: its address.
+    pub tls_name: Option<String>,
+    /// The server's name in an HTTP request, unless the check sets one; `None`: its TLS name, else its address.
+    pub authority: Option<String>,
     /// With which the check logs in.
     pub password: Option<Password>,
-    /// What was made of the password, for the next checks.
-    pub keys: Keys,
+    /// Shared by all checks of this server.
+    pub memory: Memory,
     pub check: Arc<Check>,
 }
 
-/// The stages of a check.
+impl Target {
+    /// A server without a name, TLS, PROXY protocol or password.
+    #[must_use]
+    pub fn new(address: Endpoint, start: Result<Start, Arc<str>>, check: Arc<Check>) -> Self {
+        Self {
+            address,
+            start,
+            proxy_protocol: false,
+            proxy_v1: false,
+            tls: None,
+            tls_name: None,
+            authority: None,
+            password: None,
+            memory: Memory::default(),
+            check,
+        }
+    }
+}
+
+/// The stages of a check. Each of `steps` is one more.
 const CONNECT: u8 = 0;
 const HANDSHAKE: u8 = 1;
-const ANSWER: u8 = 2;
+const GREETING: u8 = 2;
+const ANSWER: u8 = 3;
 
 enum Failure {
+    /// The server does not work.
     Server(String),
-    NotReady(String),
+    /// The verdict of a protocol.
+    Unwell(Unwell),
+    /// This node cannot make the check.
     Local(String),
 }
 
@@ -86,11 +119,7 @@ impl From<io::Error> for Failure {
 
 impl From<Unwell> for Failure {
     fn from(unwell: Unwell) -> Self {
-        match unwell {
-            Unwell::Failed(reason) => Self::Server(reason),
-            Unwell::NotReady(reason) => Self::NotReady(reason),
-            Unwell::OtherRole(role, _) => Self::NotReady(role.to_owned()),
-        }
+        Self::Unwell(unwell)
     }
 }
 
@@ -110,99 +139,113 @@ fn words(error: &io::Error) -> String {
 
 /// Checks a server, and gives up after the check's timeout.
 pub async fn probe(target: &Target) -> Outcome {
-    let (began, limit) = (Instant::now(), target.check.timeout);
+    let began = Instant::now();
     let stage = Arc::new(AtomicU8::new(CONNECT));
     let (asked, reached) = (target.clone(), Arc::clone(&stage));
     let mut asking = Box::pin(async move { ask(&asked, &reached).await });
-    match timeout(limit, &mut asking).await {
-        Ok(Ok(())) => Outcome::Passed(began.elapsed()),
-        Ok(Err(Failure::Server(reason))) => Outcome::Failed(cut(&reason)),
-        Ok(Err(Failure::NotReady(reason))) => Outcome::NotReady(cut(&reason)),
-        Ok(Err(Failure::Local(reason))) => Outcome::NotAsked(cut(&reason)),
-        Err(_) => {
-            if let CheckKind::Known(_) = target.check.kind {
-                tokio::spawn(timeout(AFTERWARDS, asking));
-            }
-            Outcome::Failed(late(stage.load(Ordering::Relaxed), target))
+    let mut ended = timeout(target.check.timeout, &mut asking).await;
+    if ended.is_err() && stage.load(Ordering::Relaxed) == GREETING {
+        ended = timeout(GREET_PAUSE, &mut asking).await;
+    }
+    let result = ended.unwrap_or_else(|_| {
+        let stage = stage.load(Ordering::Relaxed);
+        if stage != CONNECT {
+            let straggler = target.memory.straggler();
+            tokio::spawn(async move {
+                let _ = timeout(if straggler.is_some() { AFTERWARDS_ONE } else { AFTERWARDS }, asking).await;
+                drop(straggler);
+            });
         }
+        Err(Failure::Server(late(stage, target)))
+    });
+    match result {
+        Ok(Well::Serving) => Outcome::Passed(began.elapsed()),
+        Ok(Well::MultiPrimary) => Outcome::MultiPrimary(began.elapsed()),
+        Err(Failure::Server(reason) | Failure::Unwell(Unwell::Failed(reason))) => {
+            target.memory.forget_redis();
+            Outcome::Failed(cut(reason))
+        }
+        Err(Failure::Unwell(Unwell::NotReady(reason))) => Outcome::NotReady(cut(reason)),
+        Err(Failure::Unwell(Unwell::Starting(reason))) => Outcome::Starting(cut(reason)),
+        Err(Failure::Unwell(Unwell::Full(reason))) => Outcome::Full(cut(reason)),
+        Err(Failure::Unwell(Unwell::OtherRole(reason))) => Outcome::OtherRole(reason),
+        Err(Failure::Local(reason)) => Outcome::NotAsked(cut(reason)),
     }
 }
 
 fn late(stage: u8, target: &Target) -> String {
     let limit = target.check.timeout;
     if let Some(step) = stage.checked_sub(ANSWER + 1).map(usize::from) {
-        let expected = target.check.steps.get(step).map_or(&[][..], |step| &step.expect);
-        let expected = shortened(&String::from_utf8_lossy(expected));
+        let expected = printable(target.check.steps.get(step).map_or(&[][..], |step| &step.expect));
         return format!("no \"{expected}\" in step {} within {limit:?}", step + 1);
     }
-    let what = match stage {
-        CONNECT => "no connection",
-        HANDSHAKE => "no TLS handshake",
-        _ if matches!(&target.check.kind, CheckKind::Known(asked) if asked.protocol == ServerProtocol::Radius) =>
-        {
-            return format!(
-                "no answer within {limit:?} (it gives none to strangers, nor with another secret)"
-            );
+    let protocol = if let CheckKind::Known(asked) = &target.check.kind { Some(asked.protocol) } else { None };
+    match (stage, protocol) {
+        (CONNECT, _) => format!("no connection within {limit:?}"),
+        (HANDSHAKE, _) => format!("no TLS handshake within {limit:?}"),
+        (GREETING, _) => format!("pauses in its greeting for more than {:?}", limit + GREET_PAUSE),
+        (_, Some(ServerProtocol::Radius)) => {
+            format!("no answer within {limit:?} (it gives none to strangers, nor with another secret)")
         }
-        _ => "no answer",
-    };
-    format!("{what} within {limit:?}")
+        (_, Some(ServerProtocol::Smtp)) => {
+            format!("no answer within {limit:?} (a pause before the greeting needs a longer `timeout`)")
+        }
+        _ => format!("no answer within {limit:?}"),
+    }
 }
 
-fn cut(reason: &str) -> String {
-    reason.chars().take(REASON_MAX).collect()
+fn cut(mut reason: String) -> String {
+    if let Some((end, _)) = reason.char_indices().nth(REASON_MAX) {
+        reason.truncate(end);
+        reason.push('…');
+    }
+    reason
 }
 
-async fn ask(target: &Target, stage: &AtomicU8) -> Result<(), Failure> {
-    let start = target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
+async fn ask(target: &Target, stage: &AtomicU8) -> Result<Well, Failure> {
+    let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
     match &target.check.kind {
+        CheckKind::Known(asked) => return known::ask(asked, target, start, stage).await,
         CheckKind::Udp(talk) => {
             stage.store(ANSWER, Ordering::Relaxed);
-            datagram(&upstream(target, *start)?, talk).await
+            datagram(&upstream(target, start)?, talk).await?;
         }
         CheckKind::Tcp(talk) if *talk == Talk::default() && target.check.steps.is_empty() => {
-            look(target, *start).await
+            look(target, start).await?;
         }
         CheckKind::Tcp(talk) => {
-            let stream = connect(target, *start).await?;
+            let (stream, _) = connect(target, start).await?;
             stage.store(ANSWER, Ordering::Relaxed);
-            converse(stream, talk, target, stage).await
+            converse(stream, talk, target, stage).await?;
         }
         CheckKind::Tls(talk) => {
-            let stream = connect(target, *start).await?;
-            let stream = secure(stream, target, stage).await?;
-            converse(stream, talk, target, stage).await
+            let (stream, _) = connect(target, start).await?;
+            converse(secure(stream, target, stage).await?, talk, target, stage).await?;
         }
-        CheckKind::Http(http) => request(reach(target, *start, stage).await?, http, target).await,
+        CheckKind::Http(check) => http::ask(reach(target, start, stage).await?.0, check, target).await?,
+        CheckKind::Patroni(check) => {
+            http::ask_patroni(reach(target, start, stage).await?.0, check, target).await?;
+        }
         CheckKind::Grpc(service) => {
-            let stream = reach(target, *start, stage).await?;
-            let authority = host(&HttpCheck::default(), target);
-            grpc::ask(stream, service.as_deref(), &authority, target.tls.is_some()).await
-        }
-        CheckKind::Known(asked) if asked.datagrams => {
-            stage.store(ANSWER, Ordering::Relaxed);
-            known::ask_in_datagrams(&upstream(target, *start)?, asked, target).await
-        }
-        CheckKind::Known(asked) if asked.protocol.asks_for_tls() && target.check.tls.is_some() => {
-            let stream = connect(target, *start).await?;
-            stage.store(ANSWER, Ordering::Relaxed);
-            known::speak(stream, asked, target, stage, true).await
-        }
-        CheckKind::Known(asked) => {
-            known::speak(reach(target, *start, stage).await?, asked, target, stage, false).await
+            let (stream, _) = reach(target, start, stage).await?;
+            grpc::ask(stream, service.as_deref(), &http::authority(target), target.tls.is_some()).await?;
         }
     }
+    Ok(Well::Serving)
 }
 
 /// Opens a connection, over TLS if the check or the server has it.
-async fn reach(target: &Target, start: Start, stage: &AtomicU8) -> Result<Stream, Failure> {
-    let stream = connect(target, start).await?;
+async fn reach(target: &Target, start: Start, stage: &AtomicU8) -> Result<(Stream, Addresses), Failure> {
+    let (stream, addresses) = connect(target, start).await?;
     if target.tls.is_some() {
-        return secure(stream, target, stage).await;
+        return Ok((secure(stream, target, stage).await?, addresses));
     }
     stage.store(ANSWER, Ordering::Relaxed);
-    Ok(stream)
+    Ok((stream, addresses))
 }
+
+/// The check's own address, and the server's; `None` on a Unix socket.
+type Addresses = Option<(SocketAddr, SocketAddr)>;
 
 /// A stream of bytes.
 trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -240,25 +283,25 @@ fn origin(start: Start) -> Origin {
 }
 
 /// Opens a connection on which the server expects a request or a TLS handshake.
-async fn connect(target: &Target, start: Start) -> Result<Stream, Failure> {
-    let mut stream = open(&target.address, start).await?;
+async fn connect(target: &Target, start: Start) -> Result<(Stream, Addresses), Failure> {
+    let (mut stream, addresses) = open(&target.address, start).await?;
     if target.proxy_protocol {
-        stream.write_all(announce::own(target.proxy_v1)).await?;
+        stream.write_all(&announce::of_check(target.proxy_v1, addresses)).await?;
     }
-    Ok(stream)
+    Ok((stream, addresses))
 }
 
-async fn open(address: &Endpoint, start: Start) -> Result<Stream, Failure> {
+async fn open(address: &Endpoint, start: Start) -> Result<(Stream, Addresses), Failure> {
     match address {
         Endpoint::Inet(address) => {
             let socket = socket::connect(*address, origin(start))?;
+            // A server that does not close in time is reset.
             SockRef::from(&socket).set_linger(Some(Duration::ZERO))?;
-            Ok(Box::new(connected(TcpStream::from_std(socket.into())?).await?))
+            let stream = connected(TcpStream::from_std(socket.into())?).await?;
+            let own = stream.local_addr()?;
+            Ok((Box::new(stream), Some((own, *address))))
         }
-        Endpoint::Unix(path) => {
-            let stream = UnixStream::connect(path).await?;
-            Ok(Box::new(stream))
-        }
+        Endpoint::Unix(path) => Ok((Box::new(UnixStream::connect(path).await?), None)),
         Endpoint::Named(_) => Err(io::Error::from(io::ErrorKind::AddrNotAvailable).into()),
     }
 }
@@ -266,15 +309,41 @@ async fn open(address: &Endpoint, start: Start) -> Result<Stream, Failure> {
 /// Makes the TLS handshake, with the settings of the check, or else with those of the connections to this
 /// server.
 async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Stream, Failure> {
-    stage.store(HANDSHAKE, Ordering::Relaxed);
+    Ok(Box::new(handshake(tls_session(target)?, stream, stage).await?))
+}
+
+/// The same, but completes the handshake with any certificate, and returns why it is not to be trusted.
+async fn secure_leniently(
+    stream: Stream,
+    target: &Target,
+    stage: &AtomicU8,
+) -> Result<(Stream, Option<String>), Failure> {
+    let mut ssl = tls_session(target)?;
+    let verifies = ssl.verify_mode().contains(SslVerifyMode::PEER);
+    // The library still verifies the chain and the name, and keeps the result.
+    ssl.set_verify(SslVerifyMode::NONE);
+    let stream = handshake(ssl, stream, stage).await?;
+    let fault = match stream.ssl().verify_result() {
+        _ if !verifies => None,
+        X509VerifyResult::OK => stream.ssl().peer_certificate().is_none().then_some("none was shown"),
+        result => Some(result.error_string()),
+    };
+    Ok((Box::new(stream), fault.map(|fault| format!("TLS: {}", TlsError::Certificate(fault.to_owned())))))
+}
+
+fn tls_session(target: &Target) -> Result<Ssl, Failure> {
     let Some(context) = &target.tls else {
-        return Err(Failure::Local("nobody says with which TLS the server is to be asked".to_owned()));
+        return Err(Failure::Local("the health check has no TLS settings".to_owned()));
     };
     // An error in our own settings says nothing about the server.
     let context = context.as_ref().map_err(|reason| Failure::Local(reason.to_string()))?;
-    let name = target.address.inet().map(|address| address.ip().to_string());
+    let name = target.tls_name.clone().or_else(|| Some(target.address.inet()?.ip().to_string()));
     let alpn = matches!(target.check.kind, CheckKind::Grpc(_)).then_some(b"h2".as_slice());
-    let ssl: Ssl = context.ssl(name.as_deref(), alpn)?;
+    Ok(context.ssl(name.as_deref(), alpn)?)
+}
+
+async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStream<Stream>, Failure> {
+    stage.store(HANDSHAKE, Ordering::Relaxed);
     let mut stream = SslStream::new(ssl, stream).map_err(TlsError::from)?;
     if let Err(error) = Pin::new(&mut stream).connect().await {
         return Err(match error.io_error() {
@@ -283,7 +352,7 @@ async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Str
         });
     }
     stage.store(ANSWER, Ordering::Relaxed);
-    Ok(Box::new(stream))
+    Ok(stream)
 }
 
 /// The next bytes; 0 at the end.
@@ -291,111 +360,52 @@ async fn read(stream: &mut Stream, buffer: &mut [u8]) -> Result<usize, Failure> 
     Ok(stream.read(buffer).await?)
 }
 
-/// Closes TLS in an orderly way, because some servers log a mere reset as an attack.
-async fn leave(stream: &mut Stream) {
-    let _ = stream.shutdown().await;
+async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
+    stream.write_all(bytes).await?;
+    stream.flush().await
+}
+
+/// Sends the goodbye, and reads until the server has closed the connection: it would log a reset before that.
+async fn part(mut stream: Stream, goodbye: &[u8]) {
+    let parting = async {
+        stream.write_all(goodbye).await?;
+        stream.shutdown().await?;
+        tokio::io::copy(&mut (&mut stream).take(DISCARD_MAX), &mut tokio::io::sink()).await
+    };
+    let _ = timeout(GOODBYE, parting).await;
 }
 
 async fn converse(mut stream: Stream, talk: &Talk, target: &Target, stage: &AtomicU8) -> Result<(), Failure> {
-    stream.write_all(&talk.send).await?;
-    stream.flush().await?;
+    let conversation = async {
+        exchange(&mut stream, talk).await?;
+        steps::go_on(&mut stream, &target.check.steps, stage).await
+    };
+    let result = conversation.await;
+    tokio::spawn(part(stream, b""));
+    result
+}
+
+async fn exchange(stream: &mut Stream, talk: &Talk) -> Result<(), Failure> {
+    send(stream, &talk.send).await?;
     let mut answer = Vec::with_capacity(talk.expect.len());
     while answer.len() < talk.expect.len() {
         let mut buffer = [0; READ_BYTES];
         let room = (talk.expect.len() - answer.len()).min(READ_BYTES);
-        let count = read(&mut stream, &mut buffer[..room]).await?;
+        let count = read(stream, &mut buffer[..room]).await?;
         answer.extend_from_slice(&buffer[..count]);
         if count == 0 || !talk.expect.starts_with(&answer) {
             return Err(unexpected(&answer, talk));
         }
     }
-    if !target.check.steps.is_empty() {
-        return steps::go_on(stream, &target.check.steps, stage).await;
-    }
-    leave(&mut stream).await;
     Ok(())
 }
 
 fn unexpected(answer: &[u8], talk: &Talk) -> Failure {
-    let shown = |bytes: &[u8]| shortened(&String::from_utf8_lossy(bytes));
-    let expected = shown(&talk.expect);
+    let expected = printable(&talk.expect);
     Failure::Server(match answer {
         [] => format!("the connection ended without \"{expected}\""),
-        _ => format!("answered \"{}\" instead of \"{expected}\"", shown(answer)),
+        _ => format!("answered \"{}\" instead of \"{expected}\"", printable(answer)),
     })
-}
-
-async fn request(mut stream: Stream, http: &HttpCheck, target: &Target) -> Result<(), Failure> {
-    let method = if http.head { "HEAD" } else { "GET" };
-    let host = host(http, target);
-    let headers: String = http.headers.iter().flat_map(|header| [header, "\r\n"]).collect();
-    let login = match (&http.user, &target.password) {
-        (Some(user), Some(password)) => password.as_basic(user),
-        _ => String::new(),
-    };
-    let text = format!(
-        "{method} {} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: cygnet-check\r\nAccept: */*\r\nConnection: close\r\n{login}{headers}\r\n",
-        http.path
-    );
-    stream.write_all(text.as_bytes()).await?;
-    stream.flush().await?;
-    let mut answer = Answer::default();
-    let mut buffer = [0; READ_BYTES];
-    loop {
-        let count = read(&mut stream, &mut buffer).await?;
-        if count == 0 {
-            return Err(Failure::Server(
-                "the connection ended before the head of an answer was whole".to_owned(),
-            ));
-        }
-        let fed = answer.feed(&buffer[..count]).map_err(|reason| Failure::Server(reason.to_owned()))?;
-        match fed {
-            None => {}
-            Some(status) if http.expect.has(status) => {
-                if let Some(text) = &http.contains {
-                    let body = answer.body(&buffer[..count], http.head);
-                    find(&mut stream, text, body.map_err(|reason| Failure::Server(reason.to_owned()))?)
-                        .await?;
-                }
-                break;
-            }
-            Some(status) => {
-                leave(&mut stream).await;
-                return Err(Failure::Server(format!("HTTP {status} instead of {}", http.expect)));
-            }
-        }
-    }
-    leave(&mut stream).await;
-    Ok(())
-}
-
-/// Reads the body until it has the text.
-async fn find(stream: &mut Stream, text: &str, mut body: AnswerBody) -> Result<(), Failure> {
-    let mut buffer = [0; READ_BYTES];
-    loop {
-        // The text may lie across two reads.
-        if memchr::memmem::find(&body.text, text.as_bytes()).is_some() {
-            return Ok(());
-        }
-        let count =
-            if body.is_over() || body.text.len() > BODY_MAX { 0 } else { read(stream, &mut buffer).await? };
-        if count == 0 {
-            leave(stream).await;
-            return Err(Failure::Server(format!("the answer does not have \"{}\"", shortened(text))));
-        }
-        body.feed(&buffer[..count]).map_err(|reason| Failure::Server(reason.to_owned()))?;
-    }
-}
-
-/// The configured host, else the name in the server's certificate, else its address.
-fn host(http: &HttpCheck, target: &Target) -> String {
-    let name = || target.tls.as_ref()?.as_ref().ok()?.name().map(str::to_owned);
-    let address = || match &target.address {
-        Endpoint::Inet(address) => address.to_string(),
-        Endpoint::Unix(_) => "localhost".to_owned(),
-        Endpoint::Named(host) => host.to_string(),
-    };
-    http.host.clone().or_else(name).unwrap_or_else(address)
 }
 
 /// A socket for datagrams to the server.

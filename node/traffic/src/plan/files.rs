@@ -233,13 +233,14 @@ pub fn tls_of_check(check: &Check) -> Option<TlsConnect> {
     let (speaks, host) = match &check.kind {
         CheckKind::Http(HttpCheck { tls, host, .. }) => (*tls, host.as_deref()),
         CheckKind::Tls(_) => (true, None),
-        CheckKind::Known(_) | CheckKind::Grpc(_) => (false, None),
+        CheckKind::Known(_) | CheckKind::Grpc(_) | CheckKind::Patroni(_) => (false, None),
         CheckKind::Tcp(_) | CheckKind::Udp(_) => return None,
     };
     // Some servers answer only requests for one of their names.
     let name = host.map(without_port).map(str::to_owned);
-    let any = || TlsConnect { name, insecure: check.password.is_none(), ..TlsConnect::default() };
-    check.tls.clone().or_else(|| speaks.then(any))
+    let any = || TlsConnect { insecure: check.password.is_none(), ..TlsConnect::default() };
+    let settings = check.tls.clone().or_else(|| speaks.then(any))?;
+    Some(TlsConnect { name: settings.name.or(name), ..settings })
 }
 
 /// The host part of a `Host` header (RFC 9110 section 7.2).
@@ -247,7 +248,7 @@ fn without_port(host: &str) -> &str {
     let ends = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
     match ends {
         // The colons of an IPv6 address are in brackets.
-        Some((name, _)) if host.starts_with('[') == name.ends_with(']') => name,
+        Some((name, _)) if name.ends_with(']') || !name.contains(':') => name,
         _ => host,
     }
     .trim_matches(['[', ']'])

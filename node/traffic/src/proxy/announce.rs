@@ -18,8 +18,17 @@ const LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
 /// The same in version 1.
 const UNKNOWN: &[u8] = b"PROXY UNKNOWN\r\n";
 
-/// The header of our own connections. `as_text`: in version 1.
-pub(crate) fn own(as_text: bool) -> &'static [u8] {
+/// The header of a health check between these addresses: its own, and the server's. Version 1 names them, because receivers
+/// such as Postfix reject `UNKNOWN` (section 2.1).
+pub(crate) fn of_check(as_text: bool, addresses: Option<(SocketAddr, SocketAddr)>) -> Vec<u8> {
+    match addresses {
+        Some((own, server)) if as_text => line(own, server).into_bytes(),
+        _ => own(as_text).to_vec(),
+    }
+}
+
+/// The header without addresses. `as_text`: in version 1.
+pub(super) fn own(as_text: bool) -> &'static [u8] {
     if as_text { UNKNOWN } else { LOCAL }
 }
 

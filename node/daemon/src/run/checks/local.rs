@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 use cygnet_config::model::{Endpoint, LocalCheck, TlsConnect, Vip};
 use cygnet_ha::events::Severity;
 use cygnet_traffic::health::Wanted;
-use cygnet_traffic::health::probe::{Keys, Target};
+use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::plan::{Ready, Start, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
 
@@ -43,16 +43,10 @@ impl Contexts {
                 context
             });
             let key = (Arc::from(format!("{VIP}{}", vip.name)), Arc::from(PROGRAM));
+            // The way to it does not leave this node.
             let target = Target {
-                address: local.address.clone(),
-                // The way to it does not leave this node.
-                start: Ok(Start::Kernel),
-                proxy_protocol: false,
-                proxy_v1: false,
                 tls,
-                password: None,
-                keys: Keys::default(),
-                check: Arc::new(local.check.clone()),
+                ..Target::new(local.address.clone(), Ok(Start::Kernel), Arc::new(local.check.clone()))
             };
             (key, target)
         };

@@ -7,8 +7,7 @@ use h2::client::{Builder, SendRequest};
 use http::{HeaderMap, Request};
 use tokio::time::timeout;
 
-use super::known::GOODBYE;
-use super::{Failure, Stream};
+use super::{Failure, GOODBYE, Stream};
 use crate::health::protocol::grpc;
 
 /// The longest headers and the longest message that are read, bytes.

@@ -1,43 +1,51 @@
-//! Asks servers in their own protocols, and hangs up so that they have nothing to complain about.
+//! Moves the bytes of a [`Conversation`] in a server's own protocol.
 
 use std::io;
-use std::sync::atomic::AtomicU8;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::atomic::{AtomicU8, Ordering};
 
 use cygnet_config::model::{Asked, ServerProtocol};
-use openssl::base64::encode_block;
 use openssl::rand::rand_bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
 
-use super::{Failure, READ_BYTES, Stream, Target, read, secure};
-use crate::health::protocol::{Conversation, Login, Step, Stretch, Unwell};
+use super::{
+    ANSWER, Addresses, Failure, GREETING, Memory, READ_BYTES, Stream, Target, connect, part, reach, read,
+    secure, secure_leniently, send, upstream,
+};
+use crate::health::protocol::{Conversation, Session, Step, Stretch, Well};
+use crate::plan::Start;
 
-/// How long a server may take to hang up after the goodbye, before it is reset.
-pub(super) const GOODBYE: Duration = Duration::from_millis(200);
-/// Random bytes of a login.
-const NONCE_BYTES: usize = 18;
-
-/// The key that was last made of a password. Making one takes milliseconds, and a server asks for the same each time.
-#[derive(Clone, Debug, Default)]
-pub struct Keys(Arc<Mutex<Option<Made>>>);
-
-/// The work, and what came out.
-type Made = (Stretch, [u8; 32]);
-
-impl Keys {
-    async fn of(&self, stretch: Stretch) -> Result<[u8; 32], Failure> {
-        let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        if let Some((_, key)) = known.filter(|(same, _)| *same == stretch) {
-            return Ok(key);
-        }
-        let work = spawn_blocking(move || stretch.run().map(|key| (stretch, key))).await;
-        let (stretch, key) = work.map_err(unable)?.map_err(unable)?;
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((stretch, key));
-        Ok(key)
+pub(super) async fn ask(
+    asked: &Asked,
+    target: &Target,
+    start: Start,
+    stage: &AtomicU8,
+) -> Result<Well, Failure> {
+    if asked.datagrams {
+        stage.store(ANSWER, Ordering::Relaxed);
+        return ask_in_datagrams(&upstream(target, start)?, asked, target).await;
+    }
+    if let Some(reason) = target.memory.backoff() {
+        return Err(Failure::Server(reason));
+    }
+    let wants_tls = asked.protocol.asks_for_tls() && target.tls.is_some() && target.check.tls.is_some();
+    // An error in our own settings must not break off a login.
+    if let Some(Err(reason)) = &target.tls {
+        return Err(Failure::Local(reason.to_string()));
+    }
+    let (stream, addresses) =
+        if wants_tls { connect(target, start).await? } else { reach(target, start, stage).await? };
+    stage.store(ANSWER, Ordering::Relaxed);
+    if asked.protocol == ServerProtocol::Amqp {
+        return hang_up(stream, asked).await.map(|()| Well::Serving);
+    }
+    let mut conversation = Conversation::new(asked, session(target, addresses, wants_tls)?);
+    let result = speak(stream, &mut conversation, asked, target, stage).await;
+    target.memory.set_redis(conversation.session().redis);
+    match &conversation.session().mysql.failure {
+        Some(first_reason) => Err(Failure::Server(first_reason.clone())),
+        None => result,
     }
 }
 
@@ -46,64 +54,87 @@ fn unable(error: impl std::fmt::Display) -> Failure {
     Failure::Local(format!("the login cannot be made: {error}"))
 }
 
-fn login(target: &Target, wants_tls: bool) -> Result<Login, Failure> {
-    let nonce = match &target.password {
-        None => String::new(),
-        Some(_) => {
-            let mut nonce = [0; NONCE_BYTES];
-            rand_bytes(&mut nonce).map_err(unable)?;
-            encode_block(&nonce)
-        }
-    };
-    let is_private = target.tls.is_some() && !wants_tls;
-    Ok(Login { password: target.password.clone(), wants_tls, is_private, nonce, ..Login::default() })
+fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, Failure> {
+    let mut random = [0; 16];
+    rand_bytes(&mut random).map_err(unable)?;
+    Ok(Session {
+        password: target.password.clone(),
+        wants_tls,
+        is_private: target.tls.is_some() && !wants_tls,
+        nonce: format!("{:032x}", u128::from_ne_bytes(random)),
+        addresses,
+        redis: target.memory.redis(),
+        ..Session::default()
+    })
 }
 
-/// Asks in the server's own protocol. `wants_tls`: TLS is to begin within it.
-pub(super) async fn speak(
+async fn speak(
     mut stream: Stream,
+    conversation: &mut Conversation<'_>,
     asked: &Asked,
     target: &Target,
     stage: &AtomicU8,
-    wants_tls: bool,
-) -> Result<(), Failure> {
-    if asked.protocol == ServerProtocol::Amqp {
-        return hang_up(stream, asked).await;
-    }
-    let mut conversation = Conversation::new(asked, login(target, wants_tls)?);
-    let mut say = conversation.first();
+) -> Result<Well, Failure> {
+    let mut request = conversation.first();
     let mut buffer = [0; READ_BYTES];
-    loop {
-        if !say.is_empty() {
-            stream.write_all(&say).await?;
-            stream.flush().await?;
+    let verdict = loop {
+        if !request.is_empty() {
+            send(&mut stream, &request).await?;
         }
-        say = loop {
-            let count = read(&mut stream, &mut buffer).await?;
-            if count == 0 {
-                return Err(Failure::Server("the connection ended before its answer was whole".to_owned()));
-            }
-            let (goodbye, end) = match conversation.take(&buffer[..count]) {
-                Ok(Step::More) => continue,
-                Ok(Step::Say(next, _)) => break next,
-                Ok(Step::Secure(before, next, _)) => {
-                    stream.write_all(&before).await?;
-                    stream = secure(stream, target, stage).await?;
-                    break next;
-                }
-                Ok(Step::Stretch(work)) => {
-                    let key = target.keys.of(work).await?;
-                    break conversation.stretched(&key).map_err(unable)?;
-                }
-                Ok(Step::Well(goodbye)) => (goodbye, Ok(())),
-                Err(Unwell::OtherRole(role, goodbye)) => (goodbye, Err(Failure::NotReady(role.to_owned()))),
-                Err(unwell) => (Vec::new(), Err(unwell.into())),
-            };
-            // The answer counts from now on, however long the server takes to hang up.
-            tokio::spawn(part(stream, goodbye));
-            return end;
+        let next = match read(&mut stream, &mut buffer).await? {
+            0 => conversation.closed(),
+            count => conversation.take(&buffer[..count]),
         };
+        if conversation.is_in_greet_pause() {
+            stage.store(GREETING, Ordering::Relaxed);
+        }
+        request = match next {
+            Ok(Step::More) => Vec::new(),
+            Ok(Step::Say(request, _)) => request,
+            Ok(Step::Secure(request)) => {
+                send(&mut stream, &request).await?;
+                let distrust;
+                (stream, distrust) = match asked.protocol {
+                    ServerProtocol::MySql => secure_mysql(stream, target, stage).await?,
+                    _ => (secure(stream, target, stage).await?, None),
+                };
+                conversation.secured(distrust)
+            }
+            Ok(Step::Stretch(work)) => {
+                conversation.stretched(&key(&target.memory, work).await?).map_err(unable)?
+            }
+            Ok(Step::Well(well)) => break Ok(well),
+            Err(unwell) => break Err(unwell.into()),
+        };
+    };
+    // The verdict counts from now on, however long the server takes to close.
+    tokio::spawn(part(stream, conversation.goodbye()));
+    verdict
+}
+
+/// MySQL counts each failed handshake towards blocking this host. A bad certificate need not fail it; other causes are retried
+/// less and less often.
+async fn secure_mysql(
+    stream: Stream,
+    target: &Target,
+    stage: &AtomicU8,
+) -> Result<(Stream, Option<String>), Failure> {
+    let secured = secure_leniently(stream, target, stage).await;
+    match &secured {
+        Err(Failure::Server(reason)) => target.memory.back_off(reason),
+        _ => target.memory.end_backoff(),
     }
+    secured
+}
+
+async fn key(memory: &Memory, stretch: Stretch) -> Result<[u8; 32], Failure> {
+    if let Some(key) = memory.key(&stretch) {
+        return Ok(key);
+    }
+    let work = spawn_blocking(move || stretch.run().map(|key| (stretch, key))).await;
+    let (stretch, key) = work.map_err(unable)?.map_err(unable)?;
+    memory.set_key(stretch, key);
+    Ok(key)
 }
 
 /// Ends the connection without a word, and waits until the server ends it, too. RabbitMQ logs each client that says
@@ -117,7 +148,7 @@ async fn hang_up(mut stream: Stream, asked: &Asked) -> Result<(), Failure> {
     match ended.await {
         Ok(0) => Ok(()),
         Ok(count) => {
-            Conversation::new(asked, Login::default()).take(&answer[..count])?;
+            Conversation::new(asked, Session::default()).take(&answer[..count])?;
             Ok(())
         }
         // RabbitMQ ends all its connections so.
@@ -126,30 +157,17 @@ async fn hang_up(mut stream: Stream, asked: &Asked) -> Result<(), Failure> {
     }
 }
 
-/// Says goodbye and waits until the server has hung up: a reset before that would stand in its log.
-pub(super) async fn part(mut stream: Stream, goodbye: Vec<u8>) {
-    let parting = async {
-        stream.write_all(&goodbye).await?;
-        stream.shutdown().await?;
-        let mut rest = [0; READ_BYTES];
-        while stream.read(&mut rest).await? > 0 {}
-        io::Result::Ok(())
-    };
-    let _ = timeout(GOODBYE, parting).await;
-}
-
-pub(super) async fn ask_in_datagrams(
-    socket: &UdpSocket,
-    asked: &Asked,
-    target: &Target,
-) -> Result<(), Failure> {
-    let mut conversation = Conversation::new(asked, login(target, false)?);
+async fn ask_in_datagrams(socket: &UdpSocket, asked: &Asked, target: &Target) -> Result<Well, Failure> {
+    let addresses = Some((socket.local_addr()?, socket.peer_addr()?));
+    let mut conversation = Conversation::new(asked, session(target, addresses, false)?);
     socket.send(&conversation.first()).await?;
     let mut buffer = [0; READ_BYTES];
     loop {
         let count = socket.recv(&mut buffer).await?;
-        if let Step::Well(_) = conversation.take(&buffer[..count])? {
-            return Ok(());
+        match conversation.take(&buffer[..count])? {
+            Step::Well(well) => return Ok(well),
+            Step::Say(request, _) => drop(socket.send(&request).await?),
+            Step::More | Step::Secure(_) | Step::Stretch(_) => {}
         }
     }
 }

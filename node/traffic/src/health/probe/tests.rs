@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 mod real;
 
-use cygnet_config::model::{Asked, ServerProtocol, TlsConnect};
+use cygnet_config::model::{Asked, HttpCheck, ServerProtocol, TlsConnect};
 use openssl::ssl::{SslAcceptor, SslMethod};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -20,9 +20,7 @@ const SHORT: Duration = Duration::from_millis(200);
 
 fn target(address: SocketAddr, kind: CheckKind, limit: Duration) -> Target {
     let check = Check { timeout: limit, ..Check::new(kind) };
-    let (address, start, check) = (address.into(), Ok(Start::At(HERE)), Arc::new(check));
-    let (password, keys) = (None, Keys::default());
-    Target { address, start, proxy_protocol: false, proxy_v1: false, tls: None, password, keys, check }
+    Target::new(address.into(), Ok(Start::At(HERE)), Arc::new(check))
 }
 
 fn http() -> CheckKind {
@@ -70,15 +68,54 @@ async fn serving(
 }
 
 #[tokio::test]
-async fn an_answer_with_an_expected_status_passes_and_the_connection_ends_with_a_reset() {
+async fn an_answer_with_an_expected_status_passes_and_the_connection_ends_in_order() {
     let (address, served) = serving("HTTP/1.1 204 No Content\r\n\r\n", "\r\n\r\n").await;
     let outcome = probe(&target(address, http(), PATIENCE)).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     let (request, end) = served.await.unwrap();
     let expected = format!("GET /health?full=1 HTTP/1.1\r\nHost: {address}\r\n");
     assert!(request.starts_with(&expected) && request.contains("\r\nConnection: close\r\n"), "{request}");
-    // First the end that `leave` sends, then the reset; the kernel decides which of them the reader gets.
-    assert!(matches!(&end, Ok(0)) || end.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionReset));
+    assert!(matches!(&end, Ok(0)), "{end:?}");
+}
+
+#[tokio::test]
+async fn a_server_that_writes_after_the_verdict_is_not_reset() {
+    let head = |status| format!("HTTP/1.1 {status} X\r\nContent-Length: 2\r\n\r\n");
+    for (kind, first) in
+        [(http(), head(200)), (http(), head(503)), (CheckKind::Tcp(talk("?", "2")), "220".into())]
+    {
+        let (listener, address) = listening().await;
+        let checked = tokio::spawn(async move { probe(&target(address, kind, PATIENCE)).await });
+        let (mut stream, _) = listener.accept().await.unwrap();
+        stream.write_all(first.as_bytes()).await.unwrap();
+        checked.await.unwrap();
+        for byte in b"ok" {
+            stream.write_all(&[*byte]).await.unwrap();
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        stream.read_to_end(&mut Vec::new()).await.unwrap();
+        assert!(stream.take_error().unwrap().is_none());
+    }
+}
+
+#[tokio::test]
+async fn a_greeting_that_has_begun_is_awaited_beyond_the_timeout() {
+    let (listener, address) = listening().await;
+    let limit = Duration::from_secs(1);
+    let asked = target(address, CheckKind::Known(Asked::new(ServerProtocol::Smtp)), limit);
+    let checked =
+        tokio::spawn(async move { probe(&Target { proxy_protocol: true, proxy_v1: true, ..asked }).await });
+    let (mut stream, peer) = listener.accept().await.unwrap();
+    stream.write_all(b"220-mx\r\n").await.unwrap();
+    tokio::time::sleep(limit + SHORT).await;
+    stream.write_all(b"220 mx\r\n").await.unwrap();
+    let expected =
+        format!("PROXY TCP4 {HERE} {HERE} {} {}\r\nEHLO [{HERE}]\r\n", peer.port(), address.port());
+    let mut heard = vec![0; expected.len()];
+    stream.read_exact(&mut heard).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&heard), expected);
+    stream.write_all(b"250 mx\r\n").await.unwrap();
+    assert!(matches!(checked.await.unwrap(), Outcome::Passed(_)));
 }
 
 #[tokio::test]
@@ -220,30 +257,30 @@ async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() 
     // A busy machine may delay some of them.
     for _ in 0..5 {
         let (listener, address) = listening().await;
-        let asked = CheckKind::Known(Asked::new(ServerProtocol::Redis));
+        let asked = CheckKind::Known(Asked::new(ServerProtocol::Pop3));
         let checked = tokio::spawn(async move { probe(&target(address, asked, PATIENCE)).await });
         let (mut stream, _) = listener.accept().await.unwrap();
-        stream.write_all(b"+PONG\r\n").await.unwrap();
+        stream.write_all(b"+OK\r\n").await.unwrap();
         let Outcome::Passed(took) = checked.await.unwrap() else { panic!("it has answered") };
         shortest = shortest.min(took);
-        let mut heard = [0; 12];
+        let mut heard = [0; 6];
         stream.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"PING\r\nQUIT\r\n");
+        assert_eq!(&heard, b"QUIT\r\n");
     }
-    assert!(shortest < known::GOODBYE, "{shortest:?}");
+    assert!(shortest < GOODBYE, "{shortest:?}");
 }
 
 #[tokio::test]
 async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same() {
     let (listener, address) = listening().await;
-    let asked = CheckKind::Known(Asked::new(ServerProtocol::Redis));
+    let asked = CheckKind::Known(Asked::new(ServerProtocol::Pop3));
     let outcome = probe(&target(address, asked, SHORT)).await;
     assert_eq!(failed(outcome), "no answer within 200ms");
     let (mut stream, _) = listener.accept().await.unwrap();
-    stream.write_all(b"+PONG\r\n").await.unwrap();
-    let mut heard = [0; 12];
+    stream.write_all(b"+OK\r\n").await.unwrap();
+    let mut heard = [0; 6];
     stream.read_exact(&mut heard).await.unwrap();
-    assert_eq!(&heard, b"PING\r\nQUIT\r\n");
+    assert_eq!(&heard, b"QUIT\r\n");
 }
 
 /// RabbitMQ writes a line about each client that says anything.
@@ -354,7 +391,7 @@ async fn over_tls_the_certificate_must_be_the_one_that_connections_want() {
         Target { tls: Some(Ok(context)), ..target(address, kind, PATIENCE) }
     };
     let good = ask(http(), "server.test", &pki);
-    assert_eq!(host(&HttpCheck::default(), &good), "server.test");
+    assert_eq!(http::authority(&good), "server.test");
     let outcome = probe(&good).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     let handshake = probe(&ask(CheckKind::Tls(Talk::default()), "server.test", &pki)).await;

@@ -2,30 +2,45 @@
 
 use cygnet_config::model::Asked;
 
-use super::{Next, Step, Unwell, not_this};
+use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this};
 
-const ID: u16 = 0x6379;
+/// Flags of the header.
+const RESPONSE: u16 = 0x8000;
+const TRUNCATED: u16 = 0x200;
 const RECURSION_DESIRED: u16 = 0x100;
-/// Type NS, type A, class IN.
-const NS: u16 = 2;
+const RCODE: u16 = 0xf;
+/// Types and the class of records.
 const A: u16 = 1;
+const NS: u16 = 2;
+const AAAA: u16 = 28;
 const IN: u16 = 1;
-/// Codes of answers (RCODE).
-const NO_ERROR: u8 = 0;
-const SERVER_FAILURE: u8 = 2;
-const NO_SUCH_NAME: u8 = 3;
+/// Response codes.
+const NOERROR: u16 = 0;
+const SERVFAIL: u16 = 2;
+const NXDOMAIN: u16 = 3;
+const REFUSED: u16 = 5;
 
-/// Asks for the address of `query`, or for the servers of the root, which each server can at least refuse.
-pub(super) fn query(asked: &Asked) -> Vec<u8> {
+/// Queries the address of `query`. Without one, queries the servers of the root without recursion, so that the server responds
+/// at once even if it has no route to them.
+pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
+    query(asked, session, if asked.query.is_some() { A } else { NS })
+}
+
+/// The identifier differs by type, so that a duplicate of the first response is not taken for the second.
+fn id(session: &Session, kind: u16) -> u16 {
+    session.nonce.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok()).unwrap_or_default() ^ kind
+}
+
+fn query(asked: &Asked, session: &Session, kind: u16) -> Vec<u8> {
+    let flags = if asked.query.is_some() { RECURSION_DESIRED } else { 0 };
     let mut query: Vec<u8> =
-        [ID, RECURSION_DESIRED, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect();
-    let name = asked.query.as_deref().unwrap_or_default();
-    for label in name.split('.').filter(|label| !label.is_empty()) {
+        [id(session, kind), flags, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect();
+    for label in asked.query.as_deref().unwrap_or_default().split('.').filter(|label| !label.is_empty()) {
         query.push(u8::try_from(label.len()).unwrap_or_default());
         query.extend(label.bytes());
     }
     query.push(0);
-    query.extend([if name.is_empty() { NS } else { A }, IN].into_iter().flat_map(u16::to_be_bytes));
+    query.extend([kind, IN].into_iter().flat_map(u16::to_be_bytes));
     if asked.datagrams {
         return query;
     }
@@ -33,20 +48,35 @@ pub(super) fn query(asked: &Asked) -> Vec<u8> {
     [&length.to_be_bytes(), query.as_slice()].concat()
 }
 
-pub(super) fn answered(asked: &Asked, answer: &[u8]) -> Next {
+pub(super) fn answered(asked: &Asked, session: &Session, stage: Stage, answer: &[u8]) -> Next {
+    let number = |at: usize| Some(u16::from_be_bytes(*answer.get(at..)?.first_chunk()?));
     let start = if asked.datagrams { 0 } else { 2 };
-    let Some(head) = answer.get(start..start + 4) else {
+    let (Some(identifier), Some(flags), Some(records)) =
+        (number(start), number(start + 2), number(start + 6))
+    else {
         return if asked.datagrams { Err(not_this("DNS", answer)) } else { Ok(Step::More) };
     };
-    // The highest bit of the flags: an answer.
-    if head[..2] != ID.to_be_bytes() || head[2] & 0x80 == 0 {
+    let kind = match (&asked.query, stage) {
+        (None, _) => NS,
+        (Some(_), Stage::First) => A,
+        (Some(_), _) => AAAA,
+    };
+    if identifier != id(session, kind) || flags & RESPONSE == 0 {
         return Err(not_this("DNS", answer));
     }
-    match (head[3] & 0xf, &asked.query) {
-        (NO_ERROR, _) => Ok(Step::Well(Vec::new())),
-        (SERVER_FAILURE, _) => Err(Unwell::NotReady("answered SERVFAIL".to_owned())),
-        (NO_SUCH_NAME, Some(name)) => Err(Unwell::Failed(format!("does not know {name} (NXDOMAIN)"))),
-        (code, Some(name)) => Err(Unwell::Failed(format!("does not answer for {name} (code {code})"))),
-        (_, None) => Ok(Step::Well(Vec::new())),
+    if !asked.datagrams && number(0).is_some_and(|length| answer.len() < start + usize::from(length)) {
+        return Ok(Step::More);
     }
+    let Some(name) = &asked.query else { return PASSED };
+    let reason = match flags & RCODE {
+        NOERROR if records > 0 || flags & TRUNCATED != 0 => return PASSED,
+        NOERROR if kind == A => return Ok(Step::Say(query(asked, session, AAAA), Stage::Question)),
+        NOERROR => format!("returns no address for {name}"),
+        // A resolver says this for each failure upstream, so one is no proof.
+        SERVFAIL => format!("cannot resolve {name} (SERVFAIL)"),
+        NXDOMAIN => format!("does not know {name} (NXDOMAIN)"),
+        REFUSED => format!("refuses the query for {name} (REFUSED)"),
+        code => format!("does not answer for {name} (code {code})"),
+    };
+    Err(Unwell::Failed(reason))
 }

@@ -10,6 +10,7 @@ const SERVICE: u8 = 0x0a;
 const STATUS: u8 = 0x08;
 /// Codes of gRPC.
 const NOT_FOUND: &str = "5";
+const RESOURCE_EXHAUSTED: &str = "8";
 const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
@@ -46,6 +47,7 @@ pub(in crate::health) fn answered(
             return failed(format!("does not know the service \"{}\"", service.unwrap_or_default()));
         }
         Some(UNIMPLEMENTED) => return failed("does not have the standard health service".to_owned()),
+        Some(RESOURCE_EXHAUSTED) => return Err(Unwell::Full(format!("is exhausted: {}", quoted(words)))),
         Some(UNAVAILABLE) => return Err(Unwell::NotReady(format!("is unavailable: {}", quoted(words)))),
         Some(code) => {
             return failed(format!("answers with code {}: {}", quoted(code.as_bytes()), quoted(words)));

@@ -2,10 +2,10 @@
 
 use cygnet_config::model::Asked;
 
-use super::{Login, Next, Step, Unwell, not_this};
+use super::{Next, PASSED, Session, Step, Unwell, not_this};
 
 /// Message 2, an unbind.
-const GOODBYE: [u8; 7] = [0x30, 5, 2, 1, 2, 0x42, 0];
+pub(super) const GOODBYE: &[u8] = &[0x30, 5, 2, 1, 2, 0x42, 0];
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 2;
 const ENUMERATED: u8 = 10;
@@ -24,9 +24,9 @@ fn tagged(tag: u8, contents: &[u8]) -> Vec<u8> {
 }
 
 /// Message 1, a bind of version 3.
-pub(super) fn bind(asked: &Asked, login: &Login) -> Vec<u8> {
+pub(super) fn bind(asked: &Asked, session: &Session) -> Vec<u8> {
     let name = asked.user.as_deref().unwrap_or_default();
-    let password = login.password.as_ref().map_or(&[][..], |password| password.as_bytes());
+    let password = session.password.as_ref().map_or(&[][..], |password| password.as_bytes());
     let who = [tagged(OCTETS, name.as_bytes()), tagged(SIMPLE, password)].concat();
     let bind = tagged(BIND_REQUEST, &[&[INTEGER, 1, 3], who.as_slice()].concat());
     tagged(SEQUENCE, &[&[INTEGER, 1, 1], bind.as_slice()].concat())
@@ -46,7 +46,7 @@ fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, contents, rest))
 }
 
-pub(super) fn answered(login: &Login, answer: &[u8]) -> Next {
+pub(super) fn answered(session: &Session, answer: &[u8]) -> Next {
     if answer.first().is_some_and(|tag| *tag != SEQUENCE) {
         return Err(not_this("LDAP", answer));
     }
@@ -59,14 +59,14 @@ pub(super) fn answered(login: &Login, answer: &[u8]) -> Next {
     };
     match code() {
         None => Err(not_this("LDAP", answer)),
-        Some(51) => Err(Unwell::NotReady("is busy (result 51)".to_owned())),
+        Some(51) => Err(Unwell::Full("is busy (result 51)".to_owned())),
         Some(52) => Err(Unwell::NotReady("is unavailable (result 52)".to_owned())),
         Some(80) => Err(Unwell::Failed("failed (result 80)".to_owned())),
-        Some(code) if code != 0 && login.password.is_some() => {
+        Some(code) if code != 0 && session.password.is_some() => {
             let why = if code == 49 { "wrong name or password, " } else { "" };
             Err(Unwell::Failed(format!("refuses the login ({why}result {code})")))
         }
         // Many servers refuse anonymous clients, and serve others.
-        Some(_) => Ok(Step::Well(GOODBYE.to_vec())),
+        Some(_) => PASSED,
     }
 }

@@ -9,6 +9,7 @@ mod ldap;
 mod mail;
 mod mqtt;
 mod mysql;
+pub(super) mod patroni;
 mod postgresql;
 mod radius;
 mod redis;
@@ -17,74 +18,107 @@ mod sip;
 #[cfg(test)]
 mod tests;
 
+use std::net::SocketAddr;
+
 use cygnet_config::model::{Asked, Role, ServerProtocol};
 use openssl::error::ErrorStack;
 
+pub(super) use self::redis::RedisHistory;
 use self::scram::Scram;
 pub(super) use self::scram::Stretch;
 use super::password::Password;
 
-/// The longest answer that is read, bytes: a greeting or a short result is far below it.
+/// The longest response that is read, bytes: a greeting or a short result is far below it.
 const ANSWER_MAX: usize = 16 * 1024;
+/// The longest text of a server in a reason, characters. Databases name host, user and database in one message.
+const QUOTE_MAX: usize = 200;
 
-/// What follows from an answer.
+/// The next step of a conversation.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// It is not complete yet.
+    /// The response is not complete yet.
     More,
-    /// Send this; the answer to it is for this stage.
+    /// Send this request; its response belongs to this stage.
     Say(Vec<u8>, Stage),
-    /// Send the first, make a TLS handshake, and send the second; the answer to it is for this stage.
-    Secure(Vec<u8>, Vec<u8>, Stage),
+    /// Send this, make a TLS handshake, and go on with [`Conversation::secured`].
+    Secure(Vec<u8>),
     /// Make a key of the password, and give it to [`Conversation::stretched`].
     Stretch(Stretch),
-    /// The server is well. Send this before the connection ends.
-    Well(Vec<u8>),
+    /// The check has passed.
+    Well(Well),
 }
 
-/// Why a server is not well.
+/// How a server has passed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Well {
+    Serving,
+    /// As one of several writers by design.
+    MultiPrimary,
+}
+
+const PASSED: Next = Ok(Step::Well(Well::Serving));
+
+/// Why a server has not passed. Each variant is the [`Outcome`](super::Outcome) of the same name.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Unwell {
-    /// It does not answer as it should.
     Failed(String),
-    /// It says itself that it cannot serve: there is no need to ask again.
     NotReady(String),
-    /// It is well, but has another role. The goodbye is the same as for one that is well.
-    OtherRole(&'static str, Vec<u8>),
+    Starting(String),
+    Full(String),
+    OtherRole(String),
 }
 
-/// Which answer is awaited.
+impl Unwell {
+    fn reason_mut(&mut self) -> &mut String {
+        let (Self::Failed(reason)
+        | Self::NotReady(reason)
+        | Self::Starting(reason)
+        | Self::Full(reason)
+        | Self::OtherRole(reason)) = self;
+        reason
+    }
+}
+
+/// Which response is awaited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// The greeting, or the answer to what was said first.
+    /// The greeting, or the response to the first request.
     #[default]
     First,
-    /// Whether the login succeeded.
+    /// The result of the login.
     Login,
-    /// The result of a question.
+    /// The result of a plain request, which shows that the server serves.
     Question,
+    /// The server's role.
+    Role,
+    /// The server's settings for replication.
+    Settings,
+    /// The state of its replication.
+    Status,
 }
 
-/// What a login needs beside the user's name.
+/// The inputs of a conversation beside the configuration, and the state of its protocol.
 #[derive(Debug, Default)]
-pub(super) struct Login {
+pub(super) struct Session {
     pub(super) password: Option<Password>,
     /// TLS is to begin within the protocol, and has not yet.
     pub(super) wants_tls: bool,
-    /// Nobody can read what is said.
+    /// The connection is encrypted.
     pub(super) is_private: bool,
-    /// A text that nobody has seen before.
+    /// Random hexadecimal digits.
     pub(super) nonce: String,
-    /// What the server wants to have mixed into the proof.
-    pub(super) challenge: Vec<u8>,
+    /// The check's own address, and the server's; `None` on a Unix socket.
+    pub(super) addresses: Option<(SocketAddr, SocketAddr)>,
     pub(super) scram: Scram,
+    pub(super) mysql: mysql::State,
+    pub(super) redis: RedisHistory,
 }
 
 /// One conversation with one server.
 #[derive(Debug)]
 pub(super) struct Conversation<'c> {
     asked: &'c Asked,
-    login: Login,
+    session: Session,
     stage: Stage,
     received: Vec<u8>,
 }
@@ -92,20 +126,20 @@ pub(super) struct Conversation<'c> {
 type Next = Result<Step, Unwell>;
 
 impl<'c> Conversation<'c> {
-    pub(super) fn new(asked: &'c Asked, login: Login) -> Self {
-        Self { asked, login, stage: Stage::First, received: Vec::new() }
+    pub(super) fn new(asked: &'c Asked, session: Session) -> Self {
+        Self { asked, session, stage: Stage::First, received: Vec::new() }
     }
 
-    /// What is said before the server has said anything; empty if it speaks first.
+    /// The first request; empty if the server speaks first.
     pub(super) fn first(&self) -> Vec<u8> {
         match self.asked.protocol {
-            ServerProtocol::PostgreSql => postgresql::first(self.asked, &self.login),
-            ServerProtocol::Redis => redis::first(self.asked, &self.login),
-            ServerProtocol::Ldap => ldap::bind(self.asked, &self.login),
-            ServerProtocol::Dns => dns::query(self.asked),
-            ServerProtocol::Sip => sip::options(self.asked),
+            ServerProtocol::PostgreSql => postgresql::first(self.asked, &self.session),
+            ServerProtocol::Redis => redis::first(self.asked, &self.session),
+            ServerProtocol::Ldap => ldap::bind(self.asked, &self.session),
+            ServerProtocol::Dns => dns::first(self.asked, &self.session),
+            ServerProtocol::Sip => sip::options(self.asked, &self.session),
             ServerProtocol::Mqtt => mqtt::CONNECT.to_vec(),
-            ServerProtocol::Radius => radius::question(&self.login),
+            ServerProtocol::Radius => radius::question(&self.session),
             ServerProtocol::MySql
             | ServerProtocol::Smtp
             | ServerProtocol::Imap
@@ -117,33 +151,27 @@ impl<'c> Conversation<'c> {
     /// Takes the next bytes from the server.
     ///
     /// # Errors
-    /// It is not well.
+    /// The server has not passed.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Next {
         self.received.extend_from_slice(bytes);
-        let (asked, login, answer) = (self.asked, &mut self.login, self.received.as_slice());
-        let step = match asked.protocol {
-            ServerProtocol::MySql => mysql::answered(asked, login, self.stage, answer),
-            ServerProtocol::PostgreSql => postgresql::answered(asked, login, self.stage, answer),
-            ServerProtocol::Redis => redis::answered(asked.role, login, self.stage, answer),
-            ServerProtocol::Ldap => ldap::answered(login, answer),
-            ServerProtocol::Smtp => mail::smtp(self.stage, answer),
+        let (asked, session, stage) = (self.asked, &mut self.session, self.stage);
+        let answer = self.received.as_slice();
+        let next = match asked.protocol {
+            ServerProtocol::MySql => mysql::answered(asked, session, stage, answer),
+            ServerProtocol::PostgreSql => postgresql::answered(asked, session, stage, answer),
+            ServerProtocol::Redis => redis::answered(asked.role, session, stage, answer),
+            ServerProtocol::Ldap => ldap::answered(session, answer),
+            ServerProtocol::Smtp => mail::smtp(asked, session, stage, answer),
             ServerProtocol::Imap => mail::imap(answer),
             ServerProtocol::Pop3 => mail::pop3(answer),
-            ServerProtocol::Dns => dns::answered(asked, answer),
+            ServerProtocol::Dns => dns::answered(asked, session, stage, answer),
             ServerProtocol::Sip => sip::answered(answer),
             ServerProtocol::Mqtt => mqtt::answered(answer),
-            ServerProtocol::Radius => radius::answered(login, answer),
+            ServerProtocol::Radius => radius::answered(session, answer),
             // A broker waits for its client's first word, and the check has none.
             ServerProtocol::Amqp => Err(not_this("AMQP", answer)),
         };
-        // A reason quotes the answer.
-        let echo = || self.login.password.as_ref().is_some_and(|password| password.is_in(&self.received));
-        let step = match step {
-            Err(Unwell::Failed(_)) if echo() => {
-                return Err(Unwell::Failed("answers with the password, and is not quoted".to_owned()));
-            }
-            step => step?,
-        };
+        let step = next.map_err(|unwell| self.without_password(unwell))?;
         match &step {
             Step::More if self.received.len() > ANSWER_MAX => {
                 return Err(Unwell::Failed(format!("answered more than {ANSWER_MAX} bytes")));
@@ -152,24 +180,74 @@ impl<'c> Conversation<'c> {
                 self.stage = *stage;
                 self.received.clear();
             }
-            // Whatever came before the handshake could be anybody's.
-            Step::Secure(_, _, stage) => {
-                self.stage = *stage;
-                (self.login.wants_tls, self.login.is_private) = (false, true);
-                self.received.clear();
-            }
-            Step::Stretch(_) => self.received.clear(),
+            // Bytes from before a handshake are not authenticated.
+            Step::Secure(_) | Step::Stretch(_) => self.received.clear(),
             Step::More | Step::Well(_) => {}
         }
         Ok(step)
     }
 
-    /// Takes the key that [`Step::Stretch`] has asked for; returns what is said next.
+    /// Reasons quote the response, and a server may echo the password.
+    fn without_password(&self, mut unwell: Unwell) -> Unwell {
+        let is_echo = self.session.password.as_ref().is_some_and(|password| password.is_in(&self.received));
+        if is_echo && !matches!(unwell, Unwell::OtherRole(_)) {
+            "answers with the password, and is not quoted".clone_into(unwell.reason_mut());
+        }
+        unwell
+    }
+
+    /// Returns the first request after the handshake of [`Step::Secure`]. `distrust`: why the certificate was not accepted; only
+    /// MySQL goes on then.
+    pub(super) fn secured(&mut self, distrust: Option<String>) -> Vec<u8> {
+        (self.session.wants_tls, self.session.is_private) = (false, true);
+        if self.asked.protocol != ServerProtocol::MySql {
+            return self.first();
+        }
+        self.stage = Stage::Login;
+        mysql::secured(self.asked, &mut self.session, distrust)
+    }
+
+    /// Takes the key of [`Step::Stretch`], and returns the next request.
     ///
     /// # Errors
     /// The library refuses.
     pub(super) fn stretched(&mut self, key: &[u8; 32]) -> Result<Vec<u8>, ErrorStack> {
-        postgresql::proof(&mut self.login, key)
+        postgresql::proof(&mut self.session, key)
+    }
+
+    /// Judges a server that has closed the connection in the middle of the conversation.
+    ///
+    /// # Errors
+    /// It has not passed, which is the rule.
+    pub(super) fn closed(&mut self) -> Next {
+        match (self.asked.protocol, self.asked.role, self.stage) {
+            (ServerProtocol::Redis, Role::Any, Stage::Role) => redis::lacks_role(&mut self.session),
+            _ => Err(Unwell::Failed("the connection ended before its answer was whole".to_owned())),
+        }
+    }
+
+    /// Whether a mail server has sent a part of its greeting, and makes the client wait for the rest.
+    pub(super) fn is_in_greet_pause(&self) -> bool {
+        self.asked.protocol == ServerProtocol::Smtp
+            && self.stage == Stage::First
+            && self.received.starts_with(b"220-")
+    }
+
+    /// The bytes that end the session at this point, whatever the verdict.
+    pub(super) fn goodbye(&self) -> &'static [u8] {
+        match self.asked.protocol {
+            ServerProtocol::MySql if self.session.mysql.is_logged_in => mysql::GOODBYE,
+            ServerProtocol::PostgreSql if self.stage == Stage::Question => postgresql::GOODBYE,
+            ServerProtocol::Redis | ServerProtocol::Smtp | ServerProtocol::Pop3 => b"QUIT\r\n",
+            ServerProtocol::Imap => b"a LOGOUT\r\n",
+            ServerProtocol::Ldap => ldap::GOODBYE,
+            ServerProtocol::Mqtt => mqtt::goodbye(&self.received),
+            _ => b"",
+        }
+    }
+
+    pub(super) fn session(&self) -> &Session {
+        &self.session
     }
 }
 
@@ -178,22 +256,41 @@ fn unable(error: &ErrorStack) -> Unwell {
     Unwell::Failed(format!("the login cannot be made here: {error}"))
 }
 
-/// What the server answered, for a reason: one line of printable text.
+/// Foreign bytes for a reason. Only characters that a terminal would not print as they are get an escape.
+pub(super) fn printable(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let mut shown = String::new();
+    for letter in text.chars().take(QUOTE_MAX) {
+        match letter {
+            '"' | '\'' | '\\' => shown.push(letter),
+            _ => shown.extend(letter.escape_debug()),
+        }
+    }
+    if text.chars().nth(QUOTE_MAX).is_some() {
+        shown.push('…');
+    }
+    shown
+}
+
+/// The first line of a response, for a reason.
 fn quoted(answer: &[u8]) -> String {
-    let line = answer.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default();
-    let text: String = String::from_utf8_lossy(line).chars().filter(|letter| !letter.is_control()).collect();
-    cygnet_config::shortened(&text)
+    printable(answer.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default())
 }
 
 fn not_this(protocol: &str, answer: &[u8]) -> Unwell {
-    Unwell::Failed(format!("answered \"{}\", which is not {protocol}", quoted(answer)))
+    /// Enough to recognize another protocol, bytes.
+    const SAMPLE: usize = 64;
+    Unwell::Failed(format!(
+        "answered \"{}\", which is not {protocol}",
+        quoted(&answer[..answer.len().min(SAMPLE)])
+    ))
 }
 
 /// Compares the role that a server has with the one that is wanted.
-fn has_role(wanted: Role, is_primary: bool, goodbye: &[u8]) -> Next {
+fn require_role(wanted: Role, is_primary: bool) -> Result<(), Unwell> {
     match (wanted, is_primary) {
-        (Role::Any, _) | (Role::Primary, true) | (Role::Replica, false) => Ok(Step::Well(goodbye.to_vec())),
-        (Role::Primary, false) => Err(Unwell::OtherRole("it is a replica", goodbye.to_vec())),
-        (Role::Replica, true) => Err(Unwell::OtherRole("it is the primary", goodbye.to_vec())),
+        (Role::Any, _) | (Role::Primary, true) | (Role::Replica, false) => Ok(()),
+        (Role::Primary, false) => Err(Unwell::OtherRole("it is a replica".to_owned())),
+        (Role::Replica, true) => Err(Unwell::OtherRole("it is the primary".to_owned())),
     }
 }

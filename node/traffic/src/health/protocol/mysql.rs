@@ -1,32 +1,66 @@
 //! MySQL and MariaDB (<https://dev.mysql.com/doc/dev/mysql-server/latest/PAGE_PROTOCOL.html>).
 //!
-//! The check logs in with an account that has no rights. A server counts a client that goes without a login, and
-//! locks its host out after some.
+//! The check logs in with an account that has no rights. A server counts each client that leaves in the middle of a login, and
+//! blocks its host after some (`max_connect_errors`). So a check that has already failed completes the login, without the password.
+//!
+//! ```text
+//! login -> read_only -> settings of replication -> [Galera: status]
+//! ```
+//!
+//! A node of Galera that refuses all work still runs `SHOW`, and a `SELECT` without a table.
 
-use cygnet_config::model::{Asked, Role};
+use cygnet_config::model::Asked;
 use openssl::error::ErrorStack;
 use openssl::rsa::{Padding, Rsa};
 use openssl::sha::{sha1, sha256};
 
-use super::{Login, Next, Stage, Step, Unwell, has_role, not_this, quoted, unable};
+use super::{Next, PASSED, Session, Stage, Step, Unwell, Well, not_this, quoted, require_role, unable};
 
 /// CLIENT_LONG_PASSWORD, _PROTOCOL_41, _SECURE_CONNECTION, _PLUGIN_AUTH.
 const CAPABILITIES: u32 = 0x1 | 0x200 | 0x8000 | 0x8_0000;
 const TLS: u16 = 0x800;
 const UTF8: u8 = 33;
 /// COM_QUIT and COM_QUERY.
-const QUIT: [u8; 5] = [1, 0, 0, 0, 1];
+pub(super) const GOODBYE: &[u8] = &[1, 0, 0, 0, 1];
 const QUERY: u8 = 3;
-/// Each query of a node of Galera that is out of step fails, with this error.
-const NOT_PREPARED: u16 = 1047;
-/// ER_CON_COUNT_ERROR, ER_SERVER_SHUTDOWN.
-const FULL: u16 = 1040;
-const SHUTS_DOWN: u16 = 1053;
+/// Any account may run these.
+const READ_ONLY: &str = "SELECT @@global.read_only";
+const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+    ('wsrep_on', 'wsrep_provider', 'wsrep_reject_queries', 'group_replication_single_primary_mode')";
+const STATUS: &str = "SHOW GLOBAL STATUS WHERE Variable_name IN \
+    ('wsrep_cluster_status', 'wsrep_local_state', 'wsrep_local_state_comment', 'wsrep_ready')";
+/// ER_CON_COUNT_ERROR, ER_CANT_CREATE_THREAD, ER_TOO_MANY_USER_CONNECTIONS, ER_USER_LIMIT_REACHED.
+const FULL: [u16; 4] = [1040, 1135, 1203, 1226];
+/// ER_UNKNOWN_COM_ERROR, with which Galera refuses work; ER_SERVER_SHUTDOWN, ER_SERVER_OFFLINE_MODE.
+const NOT_READY: [u16; 3] = [1047, 1053, 3032];
+/// ER_LOCK_WAIT_TIMEOUT: with `wsrep_sync_wait`, a node without its cluster fails even `SHOW`.
+const LOCK_WAIT_TIMEOUT: u16 = 1205;
+/// The value of `wsrep_local_state` of a node that is in step.
+const SYNCED: &[u8] = b"4";
 /// The usual ways to log in, of MariaDB and MySQL.
 const NATIVE: &[u8] = b"mysql_native_password";
 const CACHING: &[u8] = b"caching_sha2_password";
 /// The length of a challenge without its final zero.
 const CHALLENGE: usize = 20;
+
+/// The state of one conversation.
+#[derive(Debug, Default)]
+pub(in crate::health) struct State {
+    /// The server's random bytes for the proof.
+    challenge: Vec<u8>,
+    /// The authentication plugin of the first attempt.
+    plugin: Vec<u8>,
+    /// Why the check has failed, while it only completes the login.
+    pub(in crate::health) failure: Option<String>,
+    pub(super) is_logged_in: bool,
+    is_writable: bool,
+}
+
+/// Fails the check, and keeps the password from the rest of the login.
+fn give_up(session: &mut Session, reason: String) {
+    session.password = None;
+    session.mysql.failure.get_or_insert(reason);
+}
 
 /// Splits a packet off: its number, its contents, and what follows.
 fn packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
@@ -40,114 +74,135 @@ fn packed(number: u8, contents: &[u8]) -> Vec<u8> {
     [&length[..3], &[number], contents].concat()
 }
 
-pub(super) fn answered(asked: &Asked, login: &mut Login, stage: Stage, answer: &[u8]) -> Next {
+fn query(sql: &str, stage: Stage) -> Next {
+    Ok(Step::Say(packed(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
+}
+
+pub(super) fn answered(asked: &Asked, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
     // Of another protocol the first letters would be a length that is never reached.
     if answer.get(2).is_some_and(|high| *high != 0) {
         return Err(not_this("MySQL", answer));
     }
-    let Some((number, contents, rest)) = packet(answer) else { return Ok(Step::More) };
-    if let [0xff, error @ ..] = contents {
-        return Err(refused(error));
+    if !matches!(stage, Stage::First | Stage::Login) {
+        return result(asked, &mut session.mysql, stage, answer);
     }
+    let next = log_in(asked, session, stage, answer);
+    match &session.mysql.failure {
+        Some(reason) if next.is_err() || session.mysql.is_logged_in => Err(Unwell::Failed(reason.clone())),
+        _ => next,
+    }
+}
+
+fn log_in(asked: &Asked, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+    let Some((number, contents, rest)) = packet(answer) else { return Ok(Step::More) };
     let say = |contents: &[u8]| Ok(Step::Say(packed(number.wrapping_add(1), contents), Stage::Login));
     match (stage, contents) {
-        (Stage::First, [10, greeting @ ..]) => greeted(asked, login, number, greeting),
-        // Any account may ask this.
+        (_, [0xff, error @ ..]) => Err(refused(error)),
+        (Stage::First, [10, greeting @ ..]) => {
+            read_greeting(session, greeting);
+            match session.wants_tls {
+                true => Ok(Step::Secure(packed(1, &capabilities(true)))),
+                false => say(&handshake_response(asked, session, false)),
+            }
+        }
         (Stage::Login, [0, ..]) => {
-            let question = [&[QUERY], b"SELECT @@global.read_only".as_slice()].concat();
-            Ok(Step::Say(packed(0, &question), Stage::Question))
+            session.mysql.is_logged_in = true;
+            query(READ_ONLY, Stage::Role)
         }
         // The account has another plugin than the server's default.
         (Stage::Login, [0xfe, switch @ ..]) => {
             let mut parts = switch.splitn(2, |byte| *byte == 0);
             let (plugin, challenge) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-            login.challenge = challenge.iter().copied().take(CHALLENGE).collect();
-            say(&proof(plugin, login)?)
+            session.mysql.challenge = challenge.iter().copied().take(CHALLENGE).collect();
+            say(&proof(plugin, session))
         }
         // The account is known to the cache of that plugin; the real answer follows.
-        (Stage::Login, [1, 3]) if !rest.is_empty() => answered(asked, login, stage, rest),
-        (Stage::Login, [1, 3]) => Ok(Step::More),
+        (Stage::Login, [1, 3]) => log_in(asked, session, stage, rest),
         // It is not: the server wants the password itself.
-        (Stage::Login, [1, 4]) if login.is_private => say(&with_end(login)),
+        (Stage::Login, [1, 4]) if session.is_private => say(&with_end(session)),
         (Stage::Login, [1, 4]) => say(&[2]),
-        (Stage::Login, [1, key @ ..]) => say(&sealed(login, key).map_err(|error| unable(&error))?),
-        (Stage::Question, _) => result(asked.role, answer),
+        (Stage::Login, [1, key @ ..]) => say(&sealed(session, key).map_err(|error| unable(&error))?),
         (_, other) => Err(not_this("MySQL", other)),
     }
 }
 
-/// Answers the greeting: a version, the number of the connection, eight bytes of the challenge, a zero, what the server can do,
+/// The greeting has a version, the number of the connection, eight bytes of the challenge, a zero, the server's capabilities,
 /// 15 more bytes, the rest of the challenge, and the plugin that the server prefers.
-fn greeted(asked: &Asked, login: &mut Login, number: u8, greeting: &[u8]) -> Next {
+fn read_greeting(session: &mut Session, greeting: &[u8]) {
     let fixed = greeting.iter().position(|byte| *byte == 0).and_then(|end| greeting.get(end + 1..));
     let fixed = fixed.unwrap_or_default();
     let part = |range| fixed.get(range).unwrap_or_default();
-    login.challenge = [part(4..12), part(31..43)].concat();
-    let able = part(13..15).try_into().map_or(0, u16::from_le_bytes);
+    session.mysql.challenge = [part(4..12), part(31..43)].concat();
     let plugin = greeting.strip_suffix(&[0]).and_then(|it| it.rsplit(|byte| *byte == 0).next());
-    let plugin = plugin.filter(|name| name.ends_with(b"password")).unwrap_or(NATIVE);
     // The server names the account's own plugin afterwards.
-    let plugin = if login.password.is_some() && plugin != CACHING { NATIVE } else { plugin };
-    let proof = if login.password.is_some() { proof(plugin, login)? } else { Vec::new() };
-    let mut wishes = CAPABILITIES;
-    if login.wants_tls {
-        wishes |= u32::from(TLS);
-    }
-    let mut packet = wishes.to_le_bytes().to_vec();
-    packet.extend(0x0100_0000_u32.to_le_bytes());
-    packet.push(UTF8);
-    packet.extend([0; 23]);
-    let start = packet.clone();
-    packet.extend(asked.user.as_deref().unwrap_or_default().bytes().chain([0]));
-    packet.push(u8::try_from(proof.len()).unwrap_or_default());
-    packet.extend(proof);
-    packet.extend(plugin.iter().copied().chain([0]));
-    match login.wants_tls {
-        false => Ok(Step::Say(packed(number.wrapping_add(1), &packet), Stage::Login)),
-        true if able & TLS == 0 => Err(Unwell::Failed("does not speak TLS".to_owned())),
-        true => {
-            let [first, then] =
-                [(1, &start), (2, &packet)].map(|(after, it)| packed(number.wrapping_add(after), it));
-            Ok(Step::Secure(first, then, Stage::Login))
-        }
+    session.mysql.plugin = plugin.filter(|name| *name == CACHING).unwrap_or(NATIVE).to_vec();
+    if session.wants_tls && part(13..15).try_into().map_or(0, u16::from_le_bytes) & TLS == 0 {
+        session.wants_tls = false;
+        give_up(session, "does not speak TLS".to_owned());
     }
 }
 
-/// What shows that the client knows the password. An empty one is nothing, or one zero.
-fn proof(plugin: &[u8], login: &Login) -> Result<Vec<u8>, Unwell> {
+/// The beginning of the response to the greeting. Alone, it is the request for TLS.
+fn capabilities(with_tls: bool) -> Vec<u8> {
+    let flags = if with_tls { CAPABILITIES | u32::from(TLS) } else { CAPABILITIES };
+    [flags.to_le_bytes().as_slice(), &0x0100_0000_u32.to_le_bytes(), &[UTF8], &[0; 23]].concat()
+}
+
+fn handshake_response(asked: &Asked, session: &mut Session, with_tls: bool) -> Vec<u8> {
+    let plugin = session.mysql.plugin.clone();
+    let proof = if session.password.is_some() { proof(&plugin, session) } else { Vec::new() };
+    let mut packet = capabilities(with_tls);
+    packet.extend(asked.user.as_deref().unwrap_or_default().bytes().chain([0]));
+    packet.push(u8::try_from(proof.len()).unwrap_or_default());
+    packet.extend(proof);
+    packet.extend(plugin.into_iter().chain([0]));
+    packet
+}
+
+/// The login after the TLS handshake. `distrust`: why the server's certificate was not accepted.
+pub(super) fn secured(asked: &Asked, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
+    if let Some(reason) = distrust {
+        give_up(session, reason);
+    }
+    packed(2, &handshake_response(asked, session, true))
+}
+
+/// Proves that the client knows the password. Without one, returns what the plugin takes for a well-formed attempt.
+fn proof(plugin: &[u8], session: &mut Session) -> Vec<u8> {
     let xor = |one: &[u8], other: &[u8]| one.iter().zip(other).map(|(one, other)| one ^ other).collect();
-    let Some(password) = &login.password else {
-        return Ok(if plugin == CACHING { vec![0] } else { Vec::new() });
-    };
-    let (password, challenge) = (password.as_bytes(), login.challenge.as_slice());
-    match plugin {
-        NATIVE => {
-            let once = sha1(password);
-            Ok(xor(&once, &sha1(&[challenge, &sha1(&once)].concat())))
+    let challenge = session.mysql.challenge.as_slice();
+    match (plugin, &session.password) {
+        (NATIVE, Some(password)) => {
+            let once = sha1(password.as_bytes());
+            xor(&once, &sha1(&[challenge, &sha1(&once)].concat()))
         }
-        CACHING => {
-            let once = sha256(password);
-            Ok(xor(&once, &sha256(&[&sha256(&once), challenge].concat())))
+        (CACHING, Some(password)) => {
+            let once = sha256(password.as_bytes());
+            xor(&once, &sha256(&[&sha256(&once), challenge].concat()))
         }
-        other => {
-            let what = format!(
+        (NATIVE, None) => Vec::new(),
+        (CACHING | b"sha256_password", None) => vec![0],
+        (other, _) => {
+            let reason = format!(
                 "its account logs in by {}, which checks do not speak; create it with {}",
                 quoted(other),
                 "mysql_native_password or caching_sha2_password"
             );
-            Err(Unwell::Failed(what))
+            give_up(session, reason);
+            // A signature of another length would count as a broken handshake.
+            vec![0; if other == b"client_ed25519" { 64 } else { 1 }]
         }
     }
 }
 
-fn with_end(login: &Login) -> Vec<u8> {
-    [login.password.as_ref().map_or(&[][..], |password| password.as_bytes()), &[0]].concat()
+fn with_end(session: &Session) -> Vec<u8> {
+    [session.password.as_ref().map_or(&[][..], |password| password.as_bytes()), &[0]].concat()
 }
 
 /// The password for the owner of this key alone (PEM).
-fn sealed(login: &Login, key: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+fn sealed(session: &Session, key: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     let key = Rsa::public_key_from_pem(key)?;
-    let mixed = with_end(login).into_iter().zip(login.challenge.iter().cycle());
+    let mixed = with_end(session).into_iter().zip(session.mysql.challenge.iter().cycle());
     let mixed: Vec<u8> = mixed.map(|(letter, challenge)| letter ^ challenge).collect();
     let mut sealed = vec![0; key.size() as usize];
     let length = key.public_encrypt(&mixed, &mut sealed, Padding::PKCS1_OAEP)?;
@@ -162,25 +217,119 @@ fn refused(error: &[u8]) -> Unwell {
     let text = if text.starts_with(b"#") { text.get(6..).unwrap_or_default() } else { text };
     let text = format!("error {code}: {}", quoted(text));
     match code {
-        NOT_PREPARED | SHUTS_DOWN | FULL => Unwell::NotReady(text),
+        _ if FULL.contains(&code) => Unwell::Full(text),
+        _ if NOT_READY.contains(&code) => Unwell::NotReady(text),
         _ => Unwell::Failed(text),
     }
 }
 
-/// The number of columns, their descriptions, an end, the rows, an end. There is one column and one row.
-fn result(role: Role, mut answer: &[u8]) -> Next {
-    let mut ends = 0;
-    while let Some((_, contents, rest)) = packet(answer) {
-        match contents {
-            [0xff, error @ ..] => return Err(refused(error)),
-            [0xfe, ..] if contents.len() < 9 => ends += 1,
-            [length, value @ ..] if ends == 1 && usize::from(*length) == value.len() => {
-                let is_primary = matches!(value, b"0" | b"OFF");
-                return has_role(role, is_primary, &QUIT);
-            }
-            _ => {}
+type Row<'a> = Vec<&'a [u8]>;
+
+/// A result set has the number of columns, their descriptions, an end, the rows, and an end. `None`: it is not complete.
+///
+/// # Errors
+/// The contents of the server's error packet.
+fn rows(mut answer: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
+    let mut rows: Option<Vec<Row<'_>>> = None;
+    while let Some((number, contents, rest)) = packet(answer) {
+        match (contents, &mut rows) {
+            ([0xff, error @ ..], _) => return Err(error),
+            // A proxy acknowledges a statement that it ignores.
+            ([0, ..], None) if number == 1 => return Ok(Some(Vec::new())),
+            ([0xfe, ..], None) => rows = Some(Vec::new()),
+            ([0xfe, ..], Some(_)) => return Ok(rows),
+            (row, Some(rows)) => rows.push(columns(row)),
+            (_, None) => {}
         }
         answer = rest;
     }
-    Ok(Step::More)
+    Ok(None)
+}
+
+/// Splits a row into its length-encoded strings; NULL is empty.
+fn columns(mut row: &[u8]) -> Row<'_> {
+    let column = || {
+        let (length, rest) = match row {
+            [0xfb, rest @ ..] => (0, rest),
+            [0xfc, low, high, rest @ ..] => (u16::from_le_bytes([*low, *high]), rest),
+            [length, rest @ ..] => (u16::from(*length), rest),
+            [] => return None,
+        };
+        let (value, rest) = rest.split_at_checked(length.into())?;
+        row = rest;
+        Some(value)
+    };
+    std::iter::from_fn(column).collect()
+}
+
+/// The value of a variable in the result of `SHOW`.
+fn variable<'a>(rows: &[Row<'a>], name: &str) -> Option<&'a [u8]> {
+    rows.iter().find_map(|row| match row[..] {
+        [key, value] if key.eq_ignore_ascii_case(name.as_bytes()) => Some(value),
+        _ => None,
+    })
+}
+
+fn result(asked: &Asked, state: &mut State, stage: Stage, answer: &[u8]) -> Next {
+    let rows = match rows(answer) {
+        Ok(Some(rows)) => rows,
+        Ok(None) => return Ok(Step::More),
+        Err(error) => {
+            let is_timeout = error.starts_with(&LOCK_WAIT_TIMEOUT.to_le_bytes());
+            return match refused(error) {
+                // Not every server of this protocol has the statement.
+                Unwell::Failed(_) if stage == Stage::Settings && !is_timeout => PASSED,
+                unwell => Err(unwell),
+            };
+        }
+    };
+    match stage {
+        Stage::Settings => judge_settings(state, &rows),
+        Stage::Status => judge_galera(state, &rows),
+        _ => {
+            let read_only = rows.first().and_then(|row| row.first());
+            let read_only = read_only.ok_or_else(|| Unwell::Failed("returns no row".to_owned()))?;
+            state.is_writable = matches!(*read_only, b"0" | b"OFF");
+            require_role(asked.role, state.is_writable)?;
+            query(SETTINGS, Stage::Settings)
+        }
+    }
+}
+
+fn judge_settings(state: &State, rows: &[Row<'_>]) -> Next {
+    let has_provider = !matches!(variable(rows, "wsrep_provider"), None | Some(b"" | b"none"));
+    if has_provider && variable(rows, "wsrep_on") != Some(b"OFF") {
+        return match variable(rows, "wsrep_reject_queries") {
+            None | Some(b"NONE") => query(STATUS, Stage::Status),
+            Some(mode) => {
+                Err(Unwell::NotReady(format!("rejects queries (wsrep_reject_queries = {})", quoted(mode))))
+            }
+        };
+    }
+    // Group replication makes a member read-only until it is online.
+    match variable(rows, "group_replication_single_primary_mode") {
+        Some(b"OFF") => Ok(member(state)),
+        _ => PASSED,
+    }
+}
+
+fn judge_galera(state: &State, rows: &[Row<'_>]) -> Next {
+    let value = |name| variable(rows, name).unwrap_or_default();
+    let component = value("wsrep_cluster_status");
+    if !component.eq_ignore_ascii_case(b"Primary") {
+        return Err(Unwell::NotReady(format!("has lost its Galera cluster ({})", quoted(component))));
+    }
+    if value("wsrep_local_state") != SYNCED {
+        let comment = quoted(value("wsrep_local_state_comment"));
+        return Err(Unwell::Starting(format!("is not synced with its Galera cluster ({comment})")));
+    }
+    if value("wsrep_ready") != b"ON" {
+        return Err(Unwell::NotReady("rejects queries (wsrep_ready = OFF)".to_owned()));
+    }
+    Ok(member(state))
+}
+
+/// Passes a member of a cluster in which each member may write.
+fn member(state: &State) -> Step {
+    Step::Well(if state.is_writable { Well::MultiPrimary } else { Well::Serving })
 }

@@ -1,17 +1,37 @@
 //! Redis and its successors (RESP, <https://redis.io/docs/latest/develop/reference/protocol-spec/>).
+//!
+//! No single command shows that a server can serve: `ROLE` works while it loads, and `PING` on a replica that has never had data.
+//!
+//! ```text
+//! with a role:  [AUTH] -> ROLE -> [INFO replication] -> PING
+//! without:      [AUTH] -> PING -> ROLE -> [INFO replication]
+//! ```
+//!
+//! `INFO` goes only to a replica that has no link to its primary. One that has lost the link keeps its data, and passes: otherwise
+//! each failover would take all replicas out.
 
 use cygnet_config::model::{Asked, Role};
+use memchr::memmem;
 
-use super::{Login, Next, Stage, Step, Unwell, has_role, not_this, quoted};
+use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this, quoted, require_role};
 
-const GOODBYE: &[u8] = b"QUIT\r\n";
+const PING: &[&[u8]] = &[b"PING"];
+const ROLE: &[&[u8]] = &[b"ROLE"];
+const INFO: &[&[u8]] = &[b"INFO", b"replication"];
+const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients";
 
-/// The login, if there is one; else the question.
-pub(super) fn first(asked: &Asked, login: &Login) -> Vec<u8> {
-    let Some(password) = &login.password else { return question(asked.role) };
-    let user = asked.user.as_deref().map(str::as_bytes);
-    let words = [Some(b"AUTH".as_slice()), user, Some(password.as_bytes())].into_iter().flatten();
-    let mut command = format!("*{}\r\n", words.clone().count()).into_bytes();
+/// The findings of earlier checks of a server, since the last one that failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::health) struct RedisHistory {
+    /// The replica was seen with a link to its primary. Decides where the account may not run `INFO`.
+    has_synced: bool,
+    /// The server has refused `ROLE`. A proxy such as twemproxy would log each further attempt.
+    lacks_role: bool,
+}
+
+/// An array of bulk strings: proxies take no inline commands.
+fn command(words: &[&[u8]]) -> Vec<u8> {
+    let mut command = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
         command.extend(format!("${}\r\n", word.len()).bytes());
         command.extend(word.iter().chain(b"\r\n"));
@@ -19,59 +39,131 @@ pub(super) fn first(asked: &Asked, login: &Login) -> Vec<u8> {
     command
 }
 
-fn question(role: Role) -> Vec<u8> {
-    match role {
-        Role::Any => b"PING\r\n".to_vec(),
-        Role::Primary | Role::Replica => b"ROLE\r\n".to_vec(),
+fn send(words: &[&[u8]], stage: Stage) -> Next {
+    Ok(Step::Say(command(words), stage))
+}
+
+/// The first command after the login.
+fn opening(role: Role) -> (&'static [&'static [u8]], Stage) {
+    if role == Role::Any { (PING, Stage::Question) } else { (ROLE, Stage::Role) }
+}
+
+pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
+    match (&session.password, &asked.user) {
+        (Some(password), Some(user)) => command(&[b"AUTH", user.as_bytes(), password.as_bytes()]),
+        (Some(password), None) => command(&[b"AUTH", password.as_bytes()]),
+        (None, _) => command(opening(asked.role).0),
     }
 }
 
-/// The answer to `AUTH`, `PING` or `ROLE`. The first element of a role is `master`, `slave` or `sentinel`.
-pub(super) fn answered(role: Role, login: &Login, stage: Stage, answer: &[u8]) -> Next {
-    let mut lines = answer.split_inclusive(|byte| *byte == b'\n');
-    let Some(first) = lines.next().and_then(|line| line.strip_suffix(b"\r\n")) else { return Ok(Step::More) };
-    if login.password.is_some() && stage == Stage::First {
-        return match first {
-            b"+OK" => Ok(Step::Say(question(role), Stage::Question)),
-            // Some quote what they do not know, and this is a password: the first word must do.
-            [b'-', error @ ..] => {
-                let word = error.split(|byte| !byte.is_ascii_uppercase()).next().unwrap_or_default();
-                Err(Unwell::Failed(format!("refuses the login ({})", quoted(word))))
+/// The strings and numbers of a reply, with nested arrays flattened. `None`: it is not complete.
+fn values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
+    let (mut values, mut missing) = (Vec::new(), 1_usize);
+    while missing > 0 {
+        let end = memmem::find(rest, b"\r\n")?;
+        let (kind, text) = rest[..end].split_first()?;
+        rest = &rest[end + 2..];
+        missing -= 1;
+        match (kind, str::from_utf8(text).ok().and_then(|digits| digits.parse::<usize>().ok())) {
+            (b'*', Some(count)) => missing = missing.saturating_add(count),
+            (b'$', Some(length)) => {
+                values.push(rest.get(..length)?);
+                rest = rest.get(length + 2..)?;
             }
-            _ => Err(Unwell::Failed("answers a login with something that is not Redis".to_owned())),
-        };
-    }
-    match first {
-        [b'+', ..] if role == Role::Any => Ok(Step::Well(GOODBYE.to_vec())),
-        [b'-', error @ ..] => refused(role, error),
-        [b'*', ..] => {
-            let Some(name) = lines.nth(1).and_then(|line| line.strip_suffix(b"\r\n")) else {
-                return Ok(Step::More);
-            };
-            match name {
-                b"master" => has_role(role, true, GOODBYE),
-                b"slave" => has_role(role, false, GOODBYE),
-                other => Err(Unwell::Failed(format!("has the role \"{}\"", quoted(other)))),
-            }
+            _ => values.push(text),
         }
-        other => Err(not_this("Redis", other)),
+    }
+    Some(values)
+}
+
+pub(super) fn answered(role: Role, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+    if !matches!(answer.first(), Some(b'+' | b'-' | b'*' | b'$')) {
+        return Err(not_this("Redis", answer));
+    }
+    let Some(values) = values(answer) else { return Ok(Step::More) };
+    let text = values.first().copied().unwrap_or_default();
+    let is_error = answer.starts_with(b"-");
+    if is_error && text.starts_with(TOO_MANY_CLIENTS) {
+        return Err(Unwell::Full(quoted(text)));
+    }
+    let stage = match stage {
+        Stage::First if session.password.is_some() => Stage::Login,
+        Stage::First => opening(role).1,
+        later => later,
+    };
+    match (stage, is_error) {
+        (Stage::Login, false) => send(opening(role).0, opening(role).1),
+        // Some servers quote the arguments of a command that they do not know, so only the first word is shown.
+        (Stage::Login, true) => {
+            let word = text.split(|byte| !byte.is_ascii_uppercase()).next().unwrap_or_default();
+            Err(Unwell::Failed(format!("refuses the login ({})", quoted(word))))
+        }
+        (Stage::Role, false) => judge_role(role, session, &values),
+        (Stage::Role, true) if role == Role::Any => lacks_role(session),
+        (Stage::Status, _) => judge_link(role, session, text),
+        (_, true) => refused(role, stage, text),
+        (_, false) if role == Role::Any && !session.redis.lacks_role => send(ROLE, Stage::Role),
+        (_, false) => PASSED,
     }
 }
 
-fn refused(role: Role, error: &[u8]) -> Next {
-    let text = quoted(error);
-    if error.starts_with(b"LOADING") || error.starts_with(b"MASTERDOWN") {
-        return Err(Unwell::NotReady(text));
+/// Passes a server that has responded to `PING`, and does not take `ROLE`.
+pub(super) fn lacks_role(session: &mut Session) -> Next {
+    session.redis.lacks_role = true;
+    PASSED
+}
+
+/// A replica replies with `slave`, its primary's host and port, the state of the link, and an offset.
+fn judge_role(wanted: Role, session: &mut Session, reply: &[&[u8]]) -> Next {
+    match reply {
+        [b"master", ..] => {
+            session.redis.has_synced = false;
+            require_role(wanted, true)?;
+        }
+        [b"slave", _, _, link, ..] => {
+            require_role(wanted, false)?;
+            if *link != b"connected" {
+                return send(INFO, Stage::Status);
+            }
+            session.redis.has_synced = true;
+        }
+        _ if wanted == Role::Any => {}
+        _ => {
+            let role = quoted(reply.first().copied().unwrap_or_default());
+            return Err(Unwell::Failed(format!("has the role \"{role}\"")));
+        }
     }
-    if !error.starts_with(b"NOAUTH") {
-        return Err(Unwell::Failed(text));
+    after_role(wanted)
+}
+
+/// `ROLE` has the offset -1 whenever the link is down. Only `INFO` shows whether it was ever up.
+fn judge_link(wanted: Role, session: &Session, info: &[u8]) -> Next {
+    let has = |field: &[u8]| memmem::find(info, field).is_some();
+    let (has_synced, remedy) = match has(b"role:") {
+        true => (!has(b"master_link_down_since_seconds:-1"), ""),
+        false => (session.redis.has_synced, " (if it has, allow INFO to the check's account)"),
+    };
+    if !has_synced {
+        return Err(Unwell::Starting(format!("has not synced with its primary yet{remedy}")));
     }
-    match role {
-        // Who asks for a password is alive.
-        Role::Any => Ok(Step::Well(GOODBYE.to_vec())),
-        Role::Primary | Role::Replica => Err(Unwell::Failed(
-            "asks for a password before it tells its role; add `password`, or allow ROLE to the default user (ACL SETUSER default on nopass -@all +role +ping)"
+    after_role(wanted)
+}
+
+fn after_role(wanted: Role) -> Next {
+    if wanted == Role::Any { PASSED } else { send(PING, Stage::Question) }
+}
+
+fn refused(role: Role, stage: Stage, error: &[u8]) -> Next {
+    match error.split(|byte| *byte == b' ').next().unwrap_or_default() {
+        b"LOADING" | b"MASTERDOWN" => Err(Unwell::Starting(quoted(error))),
+        // A server that requires a password is alive.
+        b"NOAUTH" if role == Role::Any => PASSED,
+        b"NOAUTH" => Err(Unwell::Failed(
+            "requires a login before it reports its role; add `user` and `password` (docs/health-checks.md)"
                 .to_owned(),
         )),
+        // The account may run `ROLE` alone.
+        b"NOPERM" if role != Role::Any && stage == Stage::Question => PASSED,
+        _ => Err(Unwell::Failed(quoted(error))),
     }
 }

@@ -32,7 +32,11 @@ impl Stretch {
     /// Does the work.
     pub(in crate::health) fn run(&self) -> Result<[u8; 32], ErrorStack> {
         let mut key = [0; 32];
-        let (password, rounds) = (self.password.as_bytes(), self.rounds as usize);
+        // SASLprep (RFC 4013). PostgreSQL takes the bytes as they are where it fails.
+        let raw = self.password.as_bytes();
+        let prepared = str::from_utf8(raw).ok().and_then(|text| stringprep::saslprep(text).ok());
+        let password = prepared.as_deref().filter(|text| !text.is_empty()).map_or(raw, str::as_bytes);
+        let rounds = self.rounds as usize;
         pbkdf2_hmac(password, &self.salt, rounds, MessageDigest::sha256(), &mut key).map(|()| key)
     }
 }

@@ -1,20 +1,39 @@
-//! SIP (RFC 3261): OPTIONS, which each server answers, if only with a refusal.
+//! SIP (RFC 3261): OPTIONS, to which each server responds, if only with a refusal.
+
+use std::net::SocketAddr;
 
 use cygnet_config::model::Asked;
 
-use super::{Next, Step, Unwell, not_this, quoted};
+use super::{Next, PASSED, Session, Step, Unwell, not_this, quoted};
 
-/// The reserved name stands for this node: with `rport` (RFC 3581) the answer comes to where the question came from.
-pub(super) fn options(asked: &Asked) -> Vec<u8> {
-    let transport = if asked.datagrams { "UDP" } else { "TCP" };
+/// Stands for both sides of a Unix socket.
+const NO_ADDRESS: &str = "cygnet.invalid";
+
+/// Each request is a new transaction (section 8.1.1.7): a server takes a known `branch` for a retransmission, and responds to the
+/// port of the first. `Via` has the real address, for servers without `rport` (RFC 3581).
+pub(super) fn options(asked: &Asked, session: &Session) -> Vec<u8> {
+    let transport = match (asked.datagrams, session.is_private) {
+        (true, _) => "UDP",
+        (false, false) => "TCP",
+        (false, true) => "TLS",
+    };
+    // Without the scope of a link-local address.
+    let written = |address: SocketAddr| SocketAddr::new(address.ip(), address.port()).to_string();
+    let (own, server) = match session.addresses {
+        Some((own, server)) => (written(own), written(server)),
+        None => (NO_ADDRESS.to_owned(), NO_ADDRESS.to_owned()),
+    };
+    let nonce = &session.nonce;
     let lines = [
-        "OPTIONS sip:check@cygnet.invalid SIP/2.0",
-        &format!("Via: SIP/2.0/{transport} cygnet.invalid;rport;branch=z9hG4bK-check"),
+        &format!("OPTIONS sip:{server} SIP/2.0"),
+        &format!("Via: SIP/2.0/{transport} {own};rport;branch=z9hG4bK{nonce}"),
+        // A proxy must respond itself.
         "Max-Forwards: 0",
-        "From: <sip:check@cygnet.invalid>;tag=check",
-        "To: <sip:check@cygnet.invalid>",
-        "Call-ID: check@cygnet.invalid",
+        &format!("From: <sip:check@cygnet.invalid>;tag={nonce}"),
+        &format!("To: <sip:{server}>"),
+        &format!("Call-ID: {nonce}@cygnet.invalid"),
         "CSeq: 1 OPTIONS",
+        "Accept: application/sdp",
         "User-Agent: cygnet-check",
         "Content-Length: 0",
         "\r\n",
@@ -22,14 +41,16 @@ pub(super) fn options(asked: &Asked) -> Vec<u8> {
     lines.join("\r\n").into_bytes()
 }
 
-/// Interim answers (1xx) may come before the real one.
+/// Provisional responses (1xx) may come before the final one.
 pub(super) fn answered(answer: &[u8]) -> Next {
     let mut rest = answer;
     while let Some(end) = rest.windows(4).position(|four| four == b"\r\n\r\n") {
         match rest.strip_prefix(b"SIP/2.0 ").unwrap_or_default() {
             [b'1', ..] => rest = &rest[end + 4..],
-            [b'2'..=b'4', ..] => return Ok(Step::Well(Vec::new())),
-            [b'5' | b'6', ..] => return Err(Unwell::NotReady(quoted(rest))),
+            // These refuse the request or its user, and say nothing against the server.
+            [b'2'..=b'4', ..] | [b'5', b'0', b'1', ..] | [b'6', b'0', b'3' | b'4', ..] => return PASSED,
+            [b'5', b'0', b'3', ..] => return Err(Unwell::NotReady(quoted(rest))),
+            [b'5' | b'6', ..] => return Err(Unwell::Failed(quoted(rest))),
             _ => return Err(not_this("SIP", rest)),
         }
     }

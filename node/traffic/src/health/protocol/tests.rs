@@ -10,11 +10,20 @@ fn packet(number: u8, contents: &[u8]) -> Vec<u8> {
     [&[u8::try_from(contents.len()).unwrap(), 0, 0, number], contents].concat()
 }
 
-fn read_only(value: &[u8]) -> Vec<u8> {
-    let column = b"\x03def\0\0\0\x12@@global.read_only\0\x0c\x3f\0\x01\0\0\0\x08\x80\0\0\0\0";
+/// A result set of one row; the check does not read the descriptions of columns.
+fn result(row: &[&[u8]]) -> Vec<u8> {
     let end = b"\xfe\0\0\x02\0";
-    let row = [&[u8::try_from(value.len()).unwrap()], value].concat();
-    [packet(1, &[1]), packet(2, column), packet(3, end), packet(4, &row), packet(5, end)].concat()
+    let row: Vec<u8> =
+        row.iter().flat_map(|value| [&[u8::try_from(value.len()).unwrap()], *value].concat()).collect();
+    [packet(1, &[1]), packet(2, b"\x03def"), packet(3, end), packet(4, &row), packet(5, end)].concat()
+}
+
+fn read_only(value: &[u8]) -> Vec<u8> {
+    result(&[value])
+}
+
+fn no_galera() -> Vec<u8> {
+    result(&[b"wsrep_provider", b"none"])
 }
 
 fn message(kind: u8, contents: &[u8]) -> Vec<u8> {
@@ -31,20 +40,23 @@ fn in_role(protocol: ServerProtocol, role: Role) -> Asked {
 
 /// Plays the answers of a server, in pieces of `size` bytes; returns all that the check has said, and its end.
 fn play(asked: &Asked, answers: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<(), Unwell>) {
-    let mut conversation = Conversation::new(asked, Login::default());
+    let mut conversation = Conversation::new(asked, Session::default());
     let mut said = vec![conversation.first()];
     for answer in answers {
         for piece in answer.chunks(size) {
             match conversation.take(piece) {
                 Ok(Step::More) => {}
                 Ok(Step::Say(bytes, _)) => said.push(bytes),
-                Ok(Step::Secure(first, then, _)) => said.extend([first, then]),
+                Ok(Step::Secure(request)) => said.extend([request, conversation.secured(None)]),
                 Ok(Step::Stretch(work)) => said.push(conversation.stretched(&work.run().unwrap()).unwrap()),
-                Ok(Step::Well(bytes)) => {
-                    said.push(bytes);
+                Ok(Step::Well(_)) => {
+                    said.push(conversation.goodbye().to_vec());
                     return (said, Ok(()));
                 }
-                Err(unwell) => return (said, Err(unwell)),
+                Err(unwell) => {
+                    said.push(conversation.goodbye().to_vec());
+                    return (said, Err(unwell));
+                }
             }
         }
     }
@@ -68,16 +80,16 @@ fn not_ready(reason: &str) -> Result<(), Unwell> {
 fn a_server_of_mysql_gets_a_login_and_a_goodbye() {
     let asked = Asked { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
     let greeting = packet(0, GREETING);
-    let (said, end_of) = play(&asked, &[&greeting, ACCEPTED, &read_only(b"1")], usize::MAX);
+    let (said, end_of) = play(&asked, &[&greeting, ACCEPTED, &read_only(b"1"), &no_galera()], usize::MAX);
     assert_eq!(end_of, Ok(()));
     assert_eq!(said[0], b"", "the server speaks first");
     assert_eq!(said[1][3], 1, "the number after that of the greeting");
     assert!(said[1].ends_with(b"cygnet\0\0mysql_native_password\0"), "{:?}", said[1]);
     assert_eq!(said[2], b"\x1a\0\0\0\x03SELECT @@global.read_only");
-    assert_eq!(said[3], [1, 0, 0, 0, 1]);
+    assert_eq!(said[4], [1, 0, 0, 0, 1]);
     // An account with the plugin of MySQL 8.
     let switch = packet(2, b"\xfecaching_sha2_password\0abcdefghijklmnopqrst\0");
-    let (said, _) = play(&asked, &[&greeting, &switch, ACCEPTED, &read_only(b"0")], usize::MAX);
+    let (said, _) = play(&asked, &[&greeting, &switch, ACCEPTED, &read_only(b"0"), &no_galera()], usize::MAX);
     assert_eq!(said[2], [1, 0, 0, 3, 0]);
 }
 
@@ -85,18 +97,21 @@ fn a_server_of_mysql_gets_a_login_and_a_goodbye() {
 fn roles_are_told_apart() {
     let mysql = |role, value: &[u8]| {
         let asked = Asked { user: Some("cygnet".into()), ..in_role(ServerProtocol::MySql, role) };
-        end(&asked, &[&packet(0, GREETING), ACCEPTED, &read_only(value)])
+        end(&asked, &[&packet(0, GREETING), ACCEPTED, &read_only(value), &no_galera()])
     };
     let redis = |role, name: &str| {
-        let answer = format!("*3\r\n${}\r\n{name}\r\n:7\r\n*0\r\n", name.len());
-        end(&in_role(ServerProtocol::Redis, role), &[answer.as_bytes()])
+        let answer = match name {
+            "master" => "*3\r\n$6\r\nmaster\r\n:7\r\n*1\r\n*3\r\n$3\r\n::1\r\n$1\r\n1\r\n$1\r\n7\r\n",
+            _ => "*5\r\n$5\r\nslave\r\n$3\r\n::1\r\n:1\r\n$9\r\nconnected\r\n:7\r\n",
+        };
+        end(&in_role(ServerProtocol::Redis, role), &[answer.as_bytes(), b"+PONG\r\n"])
     };
     let postgresql = |role, in_recovery: &[u8]| {
         let login = [message(b'R', &[0; 4]), message(b'S', b"a\0b\0"), message(b'Z', b"I")].concat();
         let row = [b"\0\x01\0\0\0\x01", in_recovery].concat();
         end(
             &in_role(ServerProtocol::PostgreSql, role),
-            &[&login, &[message(b'T', b"\0"), message(b'D', &row)].concat()],
+            &[&login, &[message(b'T', b"\0"), message(b'D', &row), message(b'Z', b"I")].concat()],
         )
     };
     let ends = |role| {
@@ -105,9 +120,7 @@ fn roles_are_told_apart() {
         (primary, replica)
     };
     let well = || [Ok(()), Ok(()), Ok(()), Ok(())];
-    // Who is well gets the same goodbye in each role.
-    let goodbyes: [&[u8]; 4] = [&[1, 0, 0, 0, 1], &[1, 0, 0, 0, 1], b"QUIT\r\n", b"X\0\0\0\x04"];
-    let other = |role| goodbyes.map(|goodbye| Err(Unwell::OtherRole(role, goodbye.to_vec())));
+    let other = |role: &str| [(); 4].map(|()| Err(Unwell::OtherRole(role.to_owned())));
     assert_eq!(ends(Role::Primary), (well(), other("it is a replica")));
     assert_eq!(ends(Role::Replica), (other("it is the primary"), well()));
 }
@@ -121,16 +134,19 @@ fn a_server_that_cannot_serve_says_so() {
     let starts = message(b'E', b"SFATAL\0C57P03\0Mthe database system is starting up\0\0");
     assert_eq!(
         end(&asked(ServerProtocol::PostgreSql), &[&starts]),
-        not_ready("the database system is starting up")
+        Err(Unwell::Starting("the database system is starting up".into()))
     );
     let loads = b"-LOADING Redis is loading the dataset in memory\r\n";
     assert_eq!(
         end(&asked(ServerProtocol::Redis), &[loads]),
-        not_ready("LOADING Redis is loading the dataset in memory")
+        Err(Unwell::Starting("LOADING Redis is loading the dataset in memory".into()))
     );
     let busy = b"\x30\x0c\x02\x01\x01\x61\x07\x0a\x01\x33\x04\0\x04\0";
-    assert_eq!(end(&asked(ServerProtocol::Ldap), &[busy]), not_ready("is busy (result 51)"));
-    assert_eq!(end(&asked(ServerProtocol::Smtp), &[b"421 too busy\r\n"]), not_ready("421 too busy"));
+    assert_eq!(end(&asked(ServerProtocol::Ldap), &[busy]), Err(Unwell::Full("is busy (result 51)".into())));
+    assert_eq!(
+        end(&asked(ServerProtocol::Smtp), &[b"421 too busy\r\n"]),
+        Err(Unwell::Full("421 too busy".into()))
+    );
     assert_eq!(end(&asked(ServerProtocol::Imap), &[b"* BYE full\r\n"]), not_ready("* BYE full"));
     assert_eq!(
         end(&asked(ServerProtocol::Sip), &[b"SIP/2.0 503 Gone\r\n\r\n"]),
@@ -160,20 +176,51 @@ fn a_server_that_serves_others_is_well() {
 fn a_name_server_is_asked_in_both_ways() {
     let named =
         |datagrams| Asked { datagrams, query: Some("www.example.org".into()), ..asked(ServerProtocol::Dns) };
-    let query = Conversation::new(&named(true), Login::default()).first();
+    let query = Conversation::new(&named(true), Session::default()).first();
     assert_eq!(&query[12..], b"\x03www\x07example\x03org\0\0\x01\0\x01");
     assert_eq!(
-        Conversation::new(&named(false), Login::default()).first(),
+        Conversation::new(&named(false), Session::default()).first(),
         [&[0, 33], query.as_slice()].concat()
     );
-    let answer = |code: u8| [0x63, 0x79, 0x81, 0x80 | code, 0, 1, 0, 0, 0, 0, 0, 0];
-    let take = |asked: &Asked, code| Conversation::new(asked, Login::default()).take(&answer(code));
+    // Without a nonce, the identifier is the type of the query.
+    let response = |id: u8, code: u8, records: u8| [0, id, 0x81, 0x80 | code, 0, 1, 0, records, 0, 0, 0, 0];
+    let take = |asked: &Asked, response: &[u8]| Conversation::new(asked, Session::default()).take(response);
     let root = Asked { datagrams: true, ..asked(ServerProtocol::Dns) };
-    assert_eq!([take(&root, 0), take(&root, 5)], [Ok(Step::Well(Vec::new())), Ok(Step::Well(Vec::new()))]);
-    assert_eq!(take(&root, 2), Err(Unwell::NotReady("answered SERVFAIL".into())));
-    let unknown = "does not know www.example.org (NXDOMAIN)";
-    assert_eq!(take(&named(true), 3), Err(Unwell::Failed(unknown.into())));
-    assert_eq!(end(&named(false), &[&[&[0, 12], answer(0).as_slice()].concat()]), Ok(()));
+    assert_eq!([0, 2, 5].map(|code| take(&root, &response(2, code, 0))), [PASSED, PASSED, PASSED]);
+    let failed = |reason: &str| Err(Unwell::Failed(reason.to_owned()));
+    assert_eq!(take(&named(true), &response(1, 3, 0)), failed("does not know www.example.org (NXDOMAIN)"));
+    assert_eq!(take(&named(true), &response(1, 2, 0)), failed("cannot resolve www.example.org (SERVFAIL)"));
+    let framed = |id, records| [&[0, 12], response(id, 0, records).as_slice()].concat();
+    assert_eq!(end(&named(false), &[&framed(1, 1)]), Ok(()));
+    assert_eq!(end(&named(false), &[&framed(1, 0), &framed(28, 1)]), Ok(()), "IPv6 alone");
+    let empty = end(&named(false), &[&framed(1, 0), &framed(28, 0)]);
+    assert_eq!(empty, Err(Unwell::Failed("returns no address for www.example.org".into())));
+}
+
+#[test]
+fn a_mail_server_gets_a_valid_name_and_a_goodbye_after_a_refusal_too() {
+    let requests = |ehlo: Option<&str>, replies: &[&[u8]]| {
+        let asked = Asked { ehlo: ehlo.map(str::to_owned), ..asked(ServerProtocol::Smtp) };
+        let (said, end) = play(&asked, replies, usize::MAX);
+        (String::from_utf8(said.concat()).unwrap(), end.is_ok())
+    };
+    let greeting = b"220 mx\r\n";
+    assert_eq!(requests(None, &[b"554 no\r\n"]), ("QUIT\r\n".into(), false));
+    assert_eq!(
+        requests(Some("lb.test"), &[greeting, b"504 no\r\n"]),
+        ("EHLO lb.test\r\nQUIT\r\n".into(), false)
+    );
+    let old = requests(Some("::1"), &[greeting, b"502 what\r\n", b"250 mx\r\n"]);
+    assert_eq!(old, ("EHLO [IPv6:::1]\r\nHELO [IPv6:::1]\r\nQUIT\r\n".into(), true));
+}
+
+#[test]
+fn a_reason_keeps_quotes_and_escapes_what_a_terminal_would_obey() {
+    assert_eq!(
+        quoted("user \"o'ß\" \x1b[0m\u{9b}\u{202e}\nmore".as_bytes()),
+        r#"user "o'ß" \u{1b}[0m\u{9b}\u{202e}"#
+    );
+    assert_eq!(printable(&[b'x'; 999]).chars().count(), QUOTE_MAX + 1);
 }
 
 /// The question as FreeRADIUS 3.2 has accepted it, and its answers from the ports for logins and for accounting.
@@ -188,16 +235,16 @@ fn a_server_of_radius_answers_whoever_knows_its_secret() {
     let take = |login, answer: &[u8]| Conversation::new(&asked, login).take(answer);
     assert_eq!(Conversation::new(&asked, with_password(false)).first(), QUESTION);
     for answer in ANSWERS {
-        assert_eq!(take(with_password(false), answer), Ok(Step::Well(Vec::new())));
+        assert_eq!(take(with_password(false), answer), PASSED);
         assert_eq!(take(with_password(false), &answer[..19]), Ok(Step::More));
-        let other = Login { password: Some(Password::of_file(b"other").unwrap()), ..with_password(false) };
+        let other = Session { password: Some(Password::of_file(b"other").unwrap()), ..with_password(false) };
         assert_eq!(take(other, answer), Err(Unwell::Failed("answers with another secret".into())));
     }
 }
 
-fn with_password(wants_tls: bool) -> Login {
+fn with_password(wants_tls: bool) -> Session {
     let password = Some(Password::of_file(b"s3cret").unwrap());
-    Login { password, wants_tls, nonce: "abc".into(), ..Login::default() }
+    Session { password, wants_tls, nonce: "abc".into(), ..Session::default() }
 }
 
 /// What a check says to a server of MySQL 8, whose proof is that of this password and this challenge.
@@ -226,7 +273,7 @@ fn a_login_by_caching_sha2_passes_the_password_only_to_the_owner_of_the_key() {
     let count = key.private_decrypt(&sealed[4..], &mut opened, openssl::rsa::Padding::PKCS1_OAEP).unwrap();
     let password: Vec<u8> = opened[..count].iter().zip(b"abcdefg").map(|(one, other)| one ^ other).collect();
     assert_eq!(password, b"s3cret\0");
-    assert!(matches!(conversation.take(&packet(8, &ACCEPTED[4..])), Ok(Step::Say(_, Stage::Question))));
+    assert!(matches!(conversation.take(&packet(8, &ACCEPTED[4..])), Ok(Step::Say(_, Stage::Role))));
 }
 
 #[test]
@@ -235,21 +282,30 @@ fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
     let mut conversation = Conversation::new(&asked, with_password(true));
     // What a server can do: the fourth bit of this byte stands for TLS.
     let able = [&GREETING[..31], &[0xff], &GREETING[32..]].concat();
-    let Ok(Step::Secure(first, then, Stage::Login)) = conversation.take(&packet(0, &able)) else {
+    let Ok(Step::Secure(first)) = conversation.take(&packet(0, &able)) else {
         panic!("the server speaks TLS")
     };
+    let then = conversation.secured(None);
     assert_eq!((first.len(), first[3], first[5] & 8), (4 + 32, 1, 8));
     assert!(then[3] == 2 && then.windows(7).any(|part| part == b"cygnet\0"));
     assert_eq!(conversation.take(&packet(3, &[1, 4])), Ok(Step::Say(packet(4, b"s3cret\0"), Stage::Login)));
-    let refused = Conversation::new(&asked, with_password(true)).take(&packet(0, GREETING));
-    assert_eq!(refused, Err(Unwell::Failed("does not speak TLS".into())));
+    // Neither a server without TLS nor one with a bad certificate gets a proof, or the password.
+    let mut plain = Conversation::new(&asked, with_password(true));
+    let Ok(Step::Say(login, _)) = plain.take(&packet(0, GREETING)) else { panic!("the login goes on") };
+    assert!(login.ends_with(b"cygnet\0\0mysql_native_password\0"), "{login:?}");
+    assert_eq!(plain.take(ACCEPTED), Err(Unwell::Failed("does not speak TLS".into())));
+    let mut distrusted = Conversation::new(&asked, with_password(true));
+    distrusted.take(&packet(0, &able)).unwrap();
+    assert!(distrusted.secured(Some("expired".into())).ends_with(b"cygnet\0\0mysql_native_password\0"));
+    assert_eq!(distrusted.take(&packet(3, &[1, 4])), Ok(Step::Say(packet(4, b"\0"), Stage::Login)));
+    assert_eq!(distrusted.take(ACCEPTED), Err(Unwell::Failed("expired".into())));
     let asked = Asked::new(ServerProtocol::PostgreSql);
     let begin = |answer: &[u8]| {
         let mut conversation = Conversation::new(&asked, with_password(true));
         assert_eq!(conversation.first(), [0, 0, 0, 8, 4, 210, 22, 47]);
         conversation.take(answer)
     };
-    assert!(matches!(begin(b"S"), Ok(Step::Secure(first, _, Stage::First)) if first.is_empty()));
+    assert!(matches!(begin(b"S"), Ok(Step::Secure(first)) if first.is_empty()));
     assert_eq!(begin(b"N"), Err(Unwell::Failed("does not speak TLS".into())));
     assert!(begin(b"SR\0\0\0\x08\0\0\0\0").is_err(), "what comes before the handshake is nobody's");
 }
@@ -277,7 +333,8 @@ fn a_password_is_not_given_away() {
 fn another_protocol_is_named_in_the_reason() {
     for protocol in ServerProtocol::ALL {
         let answer = b"HTTP/1.1 400 Bad Request\r\nA: b\r\n\r\n";
-        let Err(Unwell::Failed(reason)) = Conversation::new(&asked(protocol), Login::default()).take(answer)
+        let Err(Unwell::Failed(reason)) =
+            Conversation::new(&asked(protocol), Session::default()).take(answer)
         else {
             panic!("{protocol:?} believes in HTTP")
         };
@@ -294,7 +351,7 @@ proptest! {
         datagrams: bool, login: bool, wants_tls: bool,
     ) {
         let asked = Asked { datagrams, ..in_role(ServerProtocol::ALL[at], Role::Primary) };
-        let login = if login { with_password(wants_tls) } else { Login::default() };
+        let login = if login { with_password(wants_tls) } else { Session::default() };
         let mut conversation = Conversation::new(&asked, login);
         for piece in &pieces {
             if conversation.take(piece).is_err() {

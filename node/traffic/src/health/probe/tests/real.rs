@@ -93,7 +93,7 @@ impl Server {
 
     /// Waits until the server has told all that it wants to tell; what it has told since `before`.
     async fn told_since(&self, before: &str) -> String {
-        tokio::time::sleep(known::GOODBYE * 2).await;
+        tokio::time::sleep(SHORT * 2).await;
         self.log()[before.len()..].to_owned()
     }
 }
@@ -196,7 +196,7 @@ async fn postgresql_lets_a_check_in_with_its_password() {
     }
     assert_eq!(server.told_since(&before).await, "", "it has a line about checks that passed");
     let reason = failed(ask("postgres", Some("wrong"), Role::Any).await);
-    assert_eq!(reason, "password authentication failed for user \\\"postgres\\\"");
+    assert_eq!(reason, "password authentication failed for user \"postgres\"");
     assert!(failed(ask("postgres", None, Role::Primary).await).contains("add `password`"));
     hangs(&server, ServerProtocol::PostgreSql).await;
 }

@@ -1,0 +1,95 @@
+//! The state that one check of a server leaves for the next.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::health::protocol::{RedisHistory, Stretch};
+
+/// The longest wait before a TLS handshake with MySQL is tried again.
+const BACKOFF_MAX: Duration = Duration::from_secs(300);
+
+/// Shared by the checks of one server, until its configuration changes.
+#[derive(Clone, Debug, Default)]
+pub struct Memory(Arc<Mutex<Inner>>);
+
+#[derive(Debug, Default)]
+struct Inner {
+    /// The last SCRAM key. Deriving one takes milliseconds, and a server sends the same salt each time.
+    key: Option<(Stretch, [u8; 32])>,
+    redis: RedisHistory,
+    has_straggler: bool,
+    backoff: Option<Backoff>,
+}
+
+/// TLS handshakes that have failed in a row.
+#[derive(Debug)]
+struct Backoff {
+    first: Instant,
+    retry: Instant,
+    reason: String,
+}
+
+/// The permit of the one conversation that may outlast its check by long.
+pub(super) struct Straggler(Memory);
+
+impl Drop for Straggler {
+    fn drop(&mut self) {
+        self.0.lock().has_straggler = false;
+    }
+}
+
+impl Memory {
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn key(&self, stretch: &Stretch) -> Option<[u8; 32]> {
+        self.lock().key.as_ref().filter(|(same, _)| same == stretch).map(|(_, key)| *key)
+    }
+
+    pub(super) fn set_key(&self, stretch: Stretch, key: [u8; 32]) {
+        self.lock().key = Some((stretch, key));
+    }
+
+    pub(super) fn redis(&self) -> RedisHistory {
+        self.lock().redis
+    }
+
+    pub(super) fn set_redis(&self, history: RedisHistory) {
+        self.lock().redis = history;
+    }
+
+    /// A server that fails may come back empty, or as another program.
+    pub(super) fn forget_redis(&self) {
+        self.set_redis(RedisHistory::default());
+    }
+
+    pub(super) fn straggler(&self) -> Option<Straggler> {
+        let is_taken = std::mem::replace(&mut self.lock().has_straggler, true);
+        (!is_taken).then(|| Straggler(self.clone()))
+    }
+
+    /// Records a failed handshake. The next one waits for as long as they have been failing, so the waits double.
+    pub(super) fn back_off(&self, reason: &str) {
+        let (mut inner, now) = (self.lock(), Instant::now());
+        let first = inner.backoff.as_ref().map_or(now, |backoff| backoff.first);
+        let retry = now + (now - first).min(BACKOFF_MAX);
+        inner.backoff = Some(Backoff { first, retry, reason: reason.to_owned() });
+    }
+
+    pub(super) fn end_backoff(&self) {
+        self.lock().backoff = None;
+    }
+
+    /// The reason of the last failed handshake, while the next one is not due.
+    pub(super) fn backoff(&self) -> Option<String> {
+        let inner = self.lock();
+        inner
+            .backoff
+            .as_ref()
+            .filter(|backoff| Instant::now() < backoff.retry)
+            .map(|backoff| backoff.reason.clone())
+    }
+}
