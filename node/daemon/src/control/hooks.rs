@@ -35,6 +35,9 @@ pub struct Progress {
     /// The hook is running there now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
+    /// Successful runs on that node since its start.
+    #[serde(default)]
+    pub passed: u64,
 }
 
 impl Progress {
@@ -43,6 +46,16 @@ impl Progress {
     pub fn covers(&self, number: u64) -> bool {
         self.from < number && number <= self.through
     }
+}
+
+/// A hook whose last run on a node has failed, whether it is retried or was given up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingHook {
+    pub name: String,
+    /// Why the last run has failed.
+    pub reason: String,
+    /// Time since the first failure in a row.
+    pub for_ms: u64,
 }
 
 /// `GET /v1/hooks`.

@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use ability::Unable;
 
 use super::health::{HealthReport, ServerCheck};
-use super::hooks::HooksReport;
+use super::hooks::{FailingHook, HooksReport};
 use super::learnt::Learnt;
 use super::machines::MachineFacts;
 use super::types::ProcessBefore;
@@ -145,6 +145,9 @@ pub struct Facts {
     /// Host names of servers that cannot be looked up. Their servers stay where they were.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub names: Vec<NameFacts>,
+    /// Hooks that are failing on this node. Those of other nodes are in their reports.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_hooks: Vec<FailingHook>,
     /// Machines that are drained in all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFacts>,
@@ -263,6 +266,9 @@ pub struct NodeReport {
     /// How far it is with its hooks; `None`: there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hooks: Option<HooksReport>,
+    /// Hooks that are failing there.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failing_hooks: Vec<FailingHook>,
     /// The services that it cannot serve; `None`: not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<Unable>,

@@ -182,6 +182,7 @@ pub(crate) fn facts() -> Facts {
         }],
         far_vips: Vec::new(),
         countries_problem: None,
+        failing_hooks: Vec::new(),
         names: Vec::new(),
         machines: Vec::new(),
         remembered: Vec::new(),

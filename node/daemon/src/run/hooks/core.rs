@@ -23,10 +23,10 @@ use std::time::Duration;
 use cygnet_config::model::Hook;
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::state::{Chronicle, Remembered};
-use cygnet_ha::time::Time;
+use cygnet_ha::time::{Time, milliseconds};
 use serde::{Deserialize, Serialize};
 
-use crate::control::hooks::{HooksReport, Progress};
+use crate::control::hooks::{FailingHook, HooksReport, Progress};
 pub(super) use queue::{Id, Waiting};
 use queue::{Queue, Whose};
 
@@ -36,6 +36,9 @@ pub(super) const SETTLE: Duration = Duration::from_secs(2);
 
 /// An own event waits so long for its place in the agreed order, while the nodes hear each other. Usually it takes 0.1 s.
 const AGREE_WITHIN: Duration = Duration::from_millis(500);
+
+/// Maximum length of a failure's reason in a report, which has 16 KiB for everything.
+const REASON_BYTES_MAX: usize = 160;
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq)]
@@ -206,6 +209,14 @@ impl Core {
             .filter(|(_, report)| of_log(report))
             .map(|(id, report)| (*id, report.clone()))
             .collect();
+        for (name, queue) in &mut self.queues {
+            let passed = |report: Option<&HooksReport>| Some(report?.hooks.get(name)?.passed);
+            let has_passed =
+                |id| passed(self.heard.get(id)).is_some_and(|before| passed(heard.get(id)) > Some(before));
+            if heard.keys().any(has_passed) {
+                queue.failure = None;
+            }
+        }
         if who(&heard) != who(&self.heard) {
             self.same_since = now;
         }
@@ -298,6 +309,16 @@ impl Core {
     pub(super) fn report(&self) -> HooksReport {
         let progress = |(name, queue): (&String, &Queue)| (name.clone(), queue.progress(self.number));
         HooksReport { life: self.own.1, epoch: self.epoch, hooks: self.queues.iter().map(progress).collect() }
+    }
+
+    /// The hooks whose last run has failed here, unless another node has run them successfully since.
+    pub(super) fn failing(&self, now: Time) -> Vec<FailingHook> {
+        let failing = |(name, queue): (&String, &Queue)| {
+            let (since, why) = queue.failure.as_ref()?;
+            let reason = why[..why.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+            Some(FailingHook { name: name.clone(), reason, for_ms: milliseconds(now.since(*since)) })
+        };
+        self.queues.iter().filter_map(failing).collect()
     }
 
     /// What is to be stored.

@@ -34,7 +34,7 @@ use super::facts;
 use super::maintenance::write;
 use super::node::Node;
 use super::passwords;
-use crate::control::hooks::{HookList, HookNews, HookTested, HookView, HooksReport, TestHook};
+use crate::control::hooks::{FailingHook, HookList, HookNews, HookTested, HookView, HooksReport, TestHook};
 use crate::control::types::{ApiError, ErrorCode};
 use message::{Message, Origin};
 
@@ -101,6 +101,11 @@ impl HooksState {
     /// For the node's report; `None`: there are no hooks.
     pub(super) fn report(&self) -> Option<HooksReport> {
         self.core().as_ref().map(Core::report).filter(|report| !report.hooks.is_empty())
+    }
+
+    /// The hooks whose last run on this node has failed.
+    pub(super) fn failing(&self) -> Vec<FailingHook> {
+        self.core().as_ref().map_or_else(Vec::new, |core| core.failing(self.now()))
     }
 
     fn tell_changes(&self) {

@@ -73,6 +73,9 @@ pub(in crate::run::hooks) struct Queue {
     waiting: VecDeque<Waiting>,
     running: Option<(Id, Time)>,
     failing: Option<Failing>,
+    /// Since when runs have been failing, and the last reason.
+    pub(super) failure: Option<(Time, String)>,
+    passed: u64,
     lost: u64,
     lost_told: Option<Time>,
 }
@@ -86,6 +89,8 @@ impl Queue {
             waiting: VecDeque::new(),
             running: None,
             failing: None,
+            failure: None,
+            passed: 0,
             lost: 0,
             lost_told: None,
         }
@@ -108,7 +113,7 @@ impl Queue {
         }
         if *self.hook != *hook {
             // Perhaps this was the remedy.
-            self.failing = None;
+            (self.failing, self.failure) = (None, None);
             self.hook = Arc::new(hook.clone());
         }
     }
@@ -231,7 +236,10 @@ impl Queue {
         let waiting = self.waiting.get(at)?;
         let (age, told) =
             (now.since(waiting.since), format!("{}: {}", waiting.event.subject, waiting.event.what));
+        let since = self.failure.take().map_or(now, |(since, _)| since);
+        self.failure = result.clone().err().map(|why| (since, why));
         let Err(why) = result else {
+            self.passed += 1;
             self.waiting.remove(at);
             let again = if times > 1 { format!(", at attempt {times}") } else { String::new() };
             let what = format!("has run in {:.1?}{again}", now.since(began));
@@ -279,7 +287,7 @@ impl Queue {
     pub(super) fn progress(&self, number: u64) -> Progress {
         let first = self.waiting.iter().filter_map(|waiting| waiting.number).min();
         let through = first.map_or(number, |first| first.saturating_sub(1));
-        Progress { from: self.from, through, running: self.running.is_some() }
+        Progress { from: self.from, through, running: self.running.is_some(), passed: self.passed }
     }
 
     pub(super) fn from(&self) -> u64 {

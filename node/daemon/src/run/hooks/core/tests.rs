@@ -409,7 +409,7 @@ fn a_hook_that_fails_is_tried_again_with_growing_pauses_until_the_event_is_too_o
 fn no_node_says_that_a_hook_fails_after_another_one_is_done_with_it() {
     let mut world = World::new(6, false, hook(true));
     let fails = |world: &World| {
-        let of = |node: &Node| node.core.as_ref().unwrap().queues["cloud"].fails(world.now).is_some();
+        let of = |node: &Node| !node.core.as_ref().unwrap().failing(world.now).is_empty();
         world.nodes.iter().map(of).collect::<Vec<_>>()
     };
     world.failures = 100;
