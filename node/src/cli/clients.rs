@@ -9,7 +9,7 @@ use super::output::{Cell, Shown, Table};
 use crate::control::status::age;
 use crate::control::types::{CLIENTS_PAGE_MAX, ClientView, Clients};
 
-/// Default number of listed clients.
+/// Default number of listed clients on a terminal, and in JSON, which has a cursor.
 const DEFAULT_LIMIT: usize = 100;
 
 /// `cygnet clients`.
@@ -27,9 +27,9 @@ enum Verb {
         /// Only those of this service
         #[arg(long, value_name = "SERVICE")]
         service: Option<String>,
-        /// How many at most, 1 to 1000
-        #[arg(long, value_name = "N", default_value_t = DEFAULT_LIMIT, value_parser = limit)]
-        limit: usize,
+        /// How many at most, 1 to 1000 [default: 100; all in a table that goes to a pipe or a file]
+        #[arg(long, value_name = "N", value_parser = limit)]
+        limit: Option<usize>,
         /// Where the last page ended
         #[arg(long, value_name = "CURSOR")]
         after: Option<String>,
@@ -45,8 +45,18 @@ fn limit(text: &str) -> Result<usize, String> {
 
 pub(super) fn run(args: &ClientsArgs, session: &mut Session<'_>) -> Outcome {
     let Verb::List { service, limit, after } = &args.verb;
-    let query = [("service", service.clone()), ("limit", Some(limit.to_string())), ("after", after.clone())];
-    let page: Clients = session.client.get(&with_query("/v1/clients", &query))?;
+    let all = limit.is_none() && !session.screen.shortens() && !session.screen.is_json();
+    let limit = limit.unwrap_or(if all { CLIENTS_PAGE_MAX } else { DEFAULT_LIMIT });
+    let get = |after: Option<String>| {
+        let query = [("service", service.clone()), ("limit", Some(limit.to_string())), ("after", after)];
+        session.client.get::<Clients>(&with_query("/v1/clients", &query))
+    };
+    let mut page = get(after.clone())?;
+    while let Some(after) = page.next.take_if(|_| all) {
+        let Clients { clients, next, .. } = get(Some(after))?;
+        page.clients.extend(clients);
+        page.next = next;
+    }
     if session.screen.has_written(&page)? {
         return Ok(Exit::Ok);
     }

@@ -10,12 +10,13 @@ use super::client::with_query;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Screen, Shown, Table, or_dash};
 use crate::control::connections::{
-    By, Connections, ConnectionsEnded, EndConnections, ROWS_MAX, Row, SilentNode, Sort,
+    By, Connections, ConnectionsEnded, EndConnections, Gap, ROWS_MAX, Row, SilentNode, Sort,
 };
+use crate::control::counts::plural;
 use crate::control::status::age;
-use crate::control::types::ErrorCode;
+use crate::control::types::{ApiError, ErrorCode};
 
-/// Default number of rows: one screen.
+/// Default number of rows on a terminal: one screen.
 const DEFAULT_LIMIT: usize = 20;
 /// For how long rates are measured.
 const OVER: Duration = Duration::from_secs(1);
@@ -37,16 +38,17 @@ enum Verb {
     List {
         #[command(flatten)]
         view: ViewArgs,
-        /// How many rows at most, 1 to 1000
-        #[arg(long, value_name = "N", default_value_t = DEFAULT_LIMIT, value_parser = limit)]
-        limit: usize,
+        /// How many rows at most, 1 to 50000 [default: 20 on a terminal, otherwise 50000]
+        #[arg(long, value_name = "N", value_parser = limit)]
+        limit: Option<usize>,
     },
-    /// End connections through this node: one, or all of a client, a server or a service
+    /// End connections on all nodes: one, or all of a client, a server or a service
     #[command(
-        after_help = "Examples:\n  cygnet connections close 1a3\n  cygnet connections close --client 192.0.2.7 --service web"
+        after_help = "Examples:\n  cygnet connections close 1a3\n  cygnet connections close --client 192.0.2.7 --service web\n\n\
+                      Exits with 1 if a connected node or an old process could not be reached."
     )]
     Close {
-        /// The number of one connection, as `list` and its lines in a log name it
+        /// The number of one connection, as `list` shows it
         #[arg(value_name = "ID")]
         id: Option<String>,
         #[command(flatten)]
@@ -106,9 +108,17 @@ pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> Outcome 
         Verb::Close { id, which, yes, dry_run, comment } => {
             let WhichArgs { client, service, server } = which.clone();
             let (author, comment) = (session.author.to_owned(), comment.clone());
-            let wish =
-                EndConnections { id: id.clone(), client, service, server, author, comment, dry_run: true };
-            close(&wish, *yes, *dry_run, session)
+            let wish = EndConnections {
+                id: id.clone(),
+                client,
+                service,
+                server,
+                author,
+                comment,
+                dry_run: true,
+                cluster: true,
+            };
+            close(wish, *yes, *dry_run, session)
         }
     }
 }
@@ -133,29 +143,36 @@ pub(super) fn ask(
     ];
     let own = with_query("/v1/connections", &query);
     match session.client.get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        // The node still runs an older version than this command.
-        Err(error) if error.code == ErrorCode::Usage && error.error.contains("`cluster`") => {
-            Ok(session.client.get(&own)?)
-        }
+        Err(error) if knows_no_cluster(&error) => Ok(session.client.get(&own)?),
         answer => Ok(answer?),
     }
 }
 
-/// The nodes that say nothing of their connections.
+/// Whether the node runs an older version than this command, and refuses the field `cluster`.
+fn knows_no_cluster(error: &ApiError) -> bool {
+    error.code == ErrorCode::Usage && error.error.contains("`cluster`")
+}
+
+/// The nodes and old processes whose connections are missing.
 pub(super) fn silent(answer: &Connections, screen: &mut Screen<'_>) -> io::Result<()> {
-    answer.silent.iter().try_for_each(|silent| {
-        let SilentNode { node, why } = silent;
-        screen.line(&format!("those through {node} are not known: {why}"))
-    })
+    answer.silent.iter().try_for_each(|silent| screen.line(&silent.describe()))
 }
 
 /// What is said where there are none.
 pub(super) fn nothing(answer: &Connections) -> String {
     let nodes = if answer.nodes.is_empty() { answer.node.clone() } else { answer.nodes.join(" or ") };
-    format!("no such connection goes through {nodes}")
+    none_through(&nodes, &answer.silent)
 }
 
-fn list(view: &ViewArgs, limit: usize, session: &mut Session<'_>) -> Outcome {
+fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
+    match silent.iter().all(|silent| matches!(silent.gap, Gap::Node | Gap::Disconnected)) {
+        true => format!("no such connection goes through {nodes}"),
+        false => format!("no such connection was found on {nodes}"),
+    }
+}
+
+fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Outcome {
+    let limit = limit.unwrap_or(if session.screen.shortens() { DEFAULT_LIMIT } else { ROWS_MAX });
     let answer = ask(view, By::Connection, limit, OVER, session)?;
     if session.screen.has_written(&answer)? {
         return Ok(Exit::Ok);
@@ -167,7 +184,11 @@ fn list(view: &ViewArgs, limit: usize, session: &mut Session<'_>) -> Outcome {
     }
     session.screen.table(&table(&answer))?;
     let (listed, total) = (answer.rows.len() as u64, answer.rows_total);
-    if listed < total {
+    if listed < total.min(limit as u64) {
+        session
+            .screen
+            .line(&format!("{listed} of {total}; the others did not fit: run it on their node, or filter"))?;
+    } else if listed < total {
         session.screen.line(&format!("{listed} of {total}; more: --limit {}", total.min(ROWS_MAX as u64)))?;
     }
     silent(&answer, &mut session.screen)?;
@@ -226,24 +247,55 @@ fn size(bytes: u64) -> String {
     if unit.is_empty() || value >= 9.95 { format!("{value:.0}{unit}") } else { format!("{value:.1}{unit}") }
 }
 
-fn close(wish: &EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
-    let first: ConnectionsEnded = session.client.post("/v1/connections", wish)?;
-    let many =
-        |count: u64| if count == 1 { "1 connection".to_owned() } else { format!("{count} connections") };
-    if dry_run || first.ended == 0 {
-        let line = match first.ended {
-            0 => format!("no such connection goes through {}", first.node),
-            count => format!("{} would be ended (dry run)", many(count)),
-        };
-        session.screen.answer(&first, &line)?;
-        return Ok(if first.ended > 0 { Exit::Differs } else { Exit::Ok });
+fn close(mut wish: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
+    let first: ConnectionsEnded = match session.client.post("/v1/connections", &wish) {
+        Err(error) if knows_no_cluster(&error) => {
+            wish.cluster = false;
+            session.client.post("/v1/connections", &wish)?
+        }
+        first => first?,
+    };
+    let nodes = |wanted: &dyn Fn(u64) -> bool, word: &str| {
+        let nodes = first.nodes.iter().filter(|(_, ended)| wanted(**ended)).map(|(node, _)| node.as_str());
+        let nodes: Vec<&str> = nodes.collect();
+        if nodes.is_empty() { first.node.clone() } else { nodes.join(word) }
+    };
+    if first.ended == 0 {
+        return report(&first, &none_through(&nodes(&|_| true, " or "), &first.silent), Exit::Ok, session);
     }
-    session
-        .confirm(yes || wish.id.is_some(), &format!("end {} through {}?", many(first.ended), first.node))?;
+    if dry_run {
+        return report(
+            &first,
+            &format!("{} would be ended (dry run)", plural(first.ended)),
+            Exit::Differs,
+            session,
+        );
+    }
+    let question = format!("end {} through {}?", plural(first.ended), nodes(&|ended| ended > 0, " and "));
+    session.confirm(yes || wish.id.is_some(), &question)?;
     let done: ConnectionsEnded =
-        session.client.post("/v1/connections", &EndConnections { dry_run: false, ..wish.clone() })?;
-    session.screen.answer(&done, &format!("{} ended", many(done.ended)))?;
-    Ok(Exit::Ok)
+        session.client.post("/v1/connections", &EndConnections { dry_run: false, ..wish })?;
+    report(&done, &format!("{} ended", plural(done.ended)), Exit::Ok, session)
+}
+
+/// Prints the result of `close`. It is an error if connections may be left, unless their node is down or cut off and
+/// another one was reached: closing must keep working during a failover.
+fn report(result: &ConnectionsEnded, line: &str, exit: Exit, session: &mut Session<'_>) -> Outcome {
+    let reached_none = result.nodes.is_empty() && !result.silent.is_empty();
+    if !session.screen.has_written(result)? {
+        if !reached_none {
+            session.screen.line(line)?;
+        }
+        for silent in &result.silent {
+            session.screen.line(&format!(
+                "connections {} were not reached: {}",
+                silent.place(),
+                silent.why
+            ))?;
+        }
+    }
+    let is_partial = reached_none || result.silent.iter().any(|silent| silent.gap != Gap::Disconnected);
+    Ok(if is_partial && exit == Exit::Ok { Exit::Error } else { exit })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use super::output::{Cell, Shown, Table, or_dash};
 use crate::control::status::age;
 use crate::control::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 
-/// Default number of connections in a table: one screen. JSON lists all.
+/// Default number of connections on a terminal: one screen.
 const DEFAULT_LISTED: usize = 20;
 
 /// `cygnet drain`.
@@ -28,7 +28,7 @@ enum Verb {
                             Exits with 3 while the node has a virtual address or connections are left, with 0 when it can be \
                             stopped without breaking one. With -o json, all of them are listed, up to 50000. `drain_deadline` of a [[vip]] bounds the time.")]
     Status {
-        /// How many connections are named one by one [default: 20; with -o json, 50000]
+        /// How many connections are named one by one [default: 20 on a terminal, otherwise 50000]
         #[arg(long, value_name = "N", value_parser = limit)]
         limit: Option<usize>,
     },
@@ -41,7 +41,7 @@ fn limit(text: &str) -> Result<usize, String> {
 
 pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     let Verb::Status { limit } = &args.verb;
-    let all = if session.screen.is_json() { DRAIN_LISTED_MAX } else { DEFAULT_LISTED };
+    let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
     let answer: Drains = session.client.get(&with_query("/v1/drain", &query))?;
     let nobody_left = answer.drains.iter().all(|drain| drain.left.left == 0);

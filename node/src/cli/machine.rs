@@ -1,19 +1,28 @@
 //! `cygnet server drain` and `ready` for a whole machine, which may have servers of many services.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Session;
+use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
+use crate::control::counts::CountsQuery;
 use crate::control::machines::{MachineSet, SetMachine};
 use crate::control::types::{Admin, ServerView, Servers};
 
-pub(super) fn drain(which: &SetArgs, moves: bool, comment: &str, session: &mut Session<'_>) -> Outcome {
+pub(super) fn drain(
+    which: &SetArgs,
+    moves: bool,
+    comment: &str,
+    wait: Option<Duration>,
+    session: &mut Session<'_>,
+) -> Outcome {
     let wish = SetMachine { moves, comment: comment.to_owned(), ..wish(which, Admin::Drain, session) };
     let first: MachineSet =
         session.client.post("/v1/machines", &SetMachine { dry_run: true, ..wish.clone() })?;
     if which.dry_run || !first.changed {
-        return tell(&first, &wish, session);
+        return tell(&first, &wish, wait, session);
     }
     if !first.without_server.is_empty() {
         let question = format!(
@@ -24,13 +33,13 @@ pub(super) fn drain(which: &SetArgs, moves: bool, comment: &str, session: &mut S
         session.confirm(which.yes, &question)?;
     }
     let set: MachineSet = session.client.post("/v1/machines", &wish)?;
-    tell(&set, &wish, session)
+    tell(&set, &wish, wait, session)
 }
 
 pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     let wish = wish(which, Admin::Ready, session);
     let set: MachineSet = session.client.post("/v1/machines", &wish)?;
-    let exit = tell(&set, &wish, session)?;
+    let exit = tell(&set, &wish, None, session)?;
     if wish.dry_run || session.screen.is_json() {
         return Ok(exit);
     }
@@ -59,11 +68,8 @@ fn wish(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
     }
 }
 
-fn tell(set: &MachineSet, wish: &SetMachine, session: &mut Session<'_>) -> Outcome {
+fn tell(set: &MachineSet, wish: &SetMachine, wait: Option<Duration>, session: &mut Session<'_>) -> Outcome {
     let exit = if wish.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
-    if session.screen.has_written(set)? {
-        return Ok(exit);
-    }
     let MachineSet { machine, address, servers, .. } = set;
     let word = if set.admin == Admin::Drain { "drained" } else { "ready" };
     let state = match (set.changed, wish.dry_run) {
@@ -75,12 +81,12 @@ fn tell(set: &MachineSet, wish: &SetMachine, session: &mut Session<'_>) -> Outco
         if *machine == address.to_string() { machine.clone() } else { format!("{machine} ({address})") };
     let there: Vec<String> = servers.iter().map(|one| format!("{} {}", one.service, one.server)).collect();
     let there = if there.is_empty() { "no service has a server there".to_owned() } else { there.join(", ") };
-    session.screen.line(&format!("{name} {state}: {there}"))?;
-    let connections: u64 = servers.iter().map(|one| one.connections).sum();
-    if set.admin == Admin::Drain && connections > 0 {
-        let fate =
-            if wish.moves { "are ended, so that clients go elsewhere" } else { "go on until they end" };
-        session.screen.line(&format!("{connections} connections through this node {fate}"))?;
+    let line = format!("{name} {state}: {there}");
+    let query = CountsQuery { machine: Some(*address), ..CountsQuery::default() };
+    match set.admin {
+        Admin::Drain => Drain { name: &name, query, moves: wish.moves && !wish.dry_run, wait }
+            .report(set, &line, session)?,
+        Admin::Ready => session.screen.answer(set, &line)?,
     }
     Ok(exit)
 }

@@ -10,6 +10,7 @@ mod clients;
 mod cluster;
 mod config;
 mod connections;
+mod counts;
 mod drain;
 mod drill;
 mod events;

@@ -124,6 +124,11 @@ impl Screen<'_> {
         self.format == Format::Wide
     }
 
+    /// Whether long lists are cut to a screen. A pipe or a file gets every row, so that it can be searched.
+    pub(super) fn shortens(&self) -> bool {
+        self.folds && self.format == Format::Table
+    }
+
     /// Writes a text with its remedy after `head`, which is `indent` characters wide. The following lines are
     /// indented by that width. `-o wide` writes everything in one line.
     pub(super) fn advice(&mut self, head: &str, indent: usize, what: &str, remedy: &str) -> io::Result<()> {

@@ -3,24 +3,29 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use super::Session;
 use super::client::with_query;
+use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::machine;
-use super::output::{Cell, Colour, Shown, Table, or_dash};
+use super::output::{Cell, Colour, Screen, Shown, Table, or_dash};
+use crate::control::counts::{CountsQuery, Upstream};
 use crate::control::known_server;
 use crate::control::status::{NO_ADDRESS, age};
 use crate::control::types::{Admin, CheckView, ServerView, Servers, SetServer};
 
-/// With more servers than this, the table only shows those with problems and the busiest, [`SERVERS_SHOWN`]
+/// With more servers than this, a terminal only shows those with problems and the busiest, [`SERVERS_SHOWN`]
 /// in total.
 const SERVERS_MAX: usize = 40;
 const SERVERS_SHOWN: usize = 16;
-/// Maximum number of lines below the table.
+/// Maximum number of lines below the table on a terminal.
 const CAUSES_SHOWN: usize = 8;
+/// The default of `--wait`.
+const WAIT: &str = "10m";
 
 /// `cygnet server`.
 #[derive(Debug, Args)]
@@ -31,7 +36,7 @@ pub(super) struct ServerArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The servers with their state and connections on this node
+    /// The servers with their state on this node, and their connections through all nodes
     #[command(after_help = "Example: cygnet server list --service web")]
     List {
         /// Only those of this service
@@ -44,7 +49,8 @@ enum Verb {
     /// Send no new clients to a server, or to a whole machine, on all nodes; running connections go on
     #[command(
         after_help = "Examples:\n  cygnet server drain web s1                            # one server of one service\n  \
-                            cygnet server drain db3 --move --comment 'new disk'   # the machine, in all services"
+                            cygnet server drain db3 --move --comment 'new disk'   # the machine, in all services\n  \
+                            cygnet server drain db3 --wait=30m && ssh db3 reboot"
     )]
     Drain(DrainArgs),
     /// Send clients there again, on all nodes
@@ -77,17 +83,27 @@ struct DrainArgs {
     /// Why, for the others (only for a whole machine)
     #[arg(long, value_name = "TEXT", default_value = "", conflicts_with = "service")]
     comment: String,
+    /// Wait until no node and no old process has a connection there, at most 10m or this time; exits with 7 if some are
+    /// left or cannot be counted
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = WAIT,
+          value_parser = timeout, conflicts_with = "dry_run")]
+    wait: Option<Duration>,
+}
+
+/// A number alone means seconds, as for `config apply --wait`.
+fn timeout(text: &str) -> Result<Duration, humantime::DurationError> {
+    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
 pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Verb::List { service, failed } => list(service.as_deref(), *failed, session),
-        Verb::Drain(DrainArgs { which, moves, comment }) => match &which.service {
-            Some(service) => set(service, which, Admin::Drain, session),
-            None => machine::drain(which, *moves, comment, session),
+        Verb::Drain(DrainArgs { which, moves, comment, wait }) => match &which.service {
+            Some(service) => set(service, which, Admin::Drain, *wait, session),
+            None => machine::drain(which, *moves, comment, *wait, session),
         },
         Verb::Ready(which) => match &which.service {
-            Some(service) => set(service, which, Admin::Ready, session),
+            Some(service) => set(service, which, Admin::Ready, None, session),
             None => machine::ready(which, session),
         },
     }
@@ -100,16 +116,24 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     if failed {
         answer.servers.retain(|server| trouble(server).is_some());
     }
+    let counts =
+        counts::get(&CountsQuery { service: service.map(str::to_owned), ..CountsQuery::default() }, session)?;
     let screen = &mut session.screen;
-    if screen.has_written(&answer)? {
+    if screen.has_written(&WithCounts { body: &answer, counts: counts.as_ref() })? {
         return Ok(Exit::Ok);
+    }
+    if let Some(sums) = counts.as_ref().map(|counts| counts.sums(|count| &count.upstream)) {
+        for server in &mut answer.servers {
+            let upstream = Upstream::new(&server.service, &server.name, &server.address);
+            server.connections = sums.get(&upstream).copied().unwrap_or(0);
+        }
     }
     if failed && answer.servers.is_empty() {
         screen.line(&format!("none of {total} servers has failed"))?;
         return Ok(Exit::Ok);
     }
     let mut shown: Vec<&ServerView> = answer.servers.iter().collect();
-    if !failed && service.is_none() && !screen.is_wide() && total > SERVERS_MAX {
+    if !failed && service.is_none() && screen.shortens() && total > SERVERS_MAX {
         shown.sort_by_key(|server| Reverse((trouble(server).is_some(), server.connections)));
         shown.truncate(SERVERS_SHOWN);
     }
@@ -121,6 +145,12 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
             "and {more} more, {usable} of {total} are usable: --service, --failed, -o wide"
         ))?;
     }
+    counts::print_gaps(counts.as_ref(), screen)?;
+    print_notes(&answer, screen)
+}
+
+/// The lines below the table: drained machines, and why servers get no clients.
+fn print_notes(answer: &Servers, screen: &mut Screen<'_>) -> Outcome {
     let machines = machine::drained(&answer.servers);
     if !machines.is_empty() {
         screen.line("")?;
@@ -138,11 +168,12 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     if !causes.is_empty() {
         screen.line("")?;
     }
-    for cause in causes.iter().take(CAUSES_SHOWN) {
+    let shown = if screen.shortens() { CAUSES_SHOWN } else { causes.len() };
+    for cause in causes.iter().take(shown) {
         screen.advice("", 2, cause, "")?;
     }
-    if let Some(more @ 1..) = causes.len().checked_sub(CAUSES_SHOWN) {
-        screen.line(&format!("and {more} more"))?;
+    if let Some(more @ 1..) = causes.len().checked_sub(shown) {
+        screen.line(&format!("and {more} more: -o wide"))?;
     }
     Ok(Exit::Ok)
 }
@@ -238,7 +269,13 @@ fn causes(servers: &[ServerView]) -> Vec<String> {
     causes.into_iter().map(line).collect()
 }
 
-fn set(service: &str, args: &SetArgs, admin: Admin, session: &mut Session<'_>) -> Outcome {
+fn set(
+    service: &str,
+    args: &SetArgs,
+    admin: Admin,
+    wait: Option<Duration>,
+    session: &mut Session<'_>,
+) -> Outcome {
     let Servers { servers } = session.client.get("/v1/servers")?;
     let server = known_server(&servers, service, &args.server)?;
     let word = if admin == Admin::Drain { "drain" } else { "ready" };
@@ -251,14 +288,19 @@ fn set(service: &str, args: &SetArgs, admin: Admin, session: &mut Session<'_>) -
     let name = format!("server {} of service {service}", args.server);
     // Where the whole machine is drained, what was said of this server alone is not known here.
     let changes = server.admin != admin || server.machine.is_some();
-    if !changes || args.dry_run {
-        let what = if changes {
-            format!("{name} would be set to {word} (dry run)")
-        } else {
-            format!("{name} is {word} already")
-        };
-        session.screen.answer(&change, &what)?;
-        return Ok(if changes { Exit::Differs } else { Exit::Ok });
+    let query =
+        CountsQuery { service: Some(service.to_owned()), server: Some(args.server.clone()), machine: None };
+    let drain = Drain { name: &name, query, moves: false, wait };
+    let finish = |body: &SetServer, line: String, session: &mut Session<'_>| match admin {
+        Admin::Drain => drain.report(body, &line, session),
+        Admin::Ready => Ok(session.screen.answer(body, &line)?),
+    };
+    if !changes {
+        return finish(&change, format!("{name} is {word} already"), session).map(|()| Exit::Ok);
+    }
+    if args.dry_run {
+        return finish(&change, format!("{name} would be set to {word} (dry run)"), session)
+            .map(|()| Exit::Differs);
     }
     let others = servers.iter().filter(|other| other.service == service && other.name != args.server);
     if admin == Admin::Drain && !others.clone().any(ServerView::is_usable) {
@@ -266,6 +308,6 @@ fn set(service: &str, args: &SetArgs, admin: Admin, session: &mut Session<'_>) -
         session.confirm(args.yes, &question)?;
     }
     let done: SetServer = session.client.post("/v1/servers", &change)?;
-    session.screen.answer(&done, &format!("{name} is set to {word}"))?;
+    finish(&done, format!("{name} is set to {word}"), session)?;
     Ok(Exit::Ok)
 }

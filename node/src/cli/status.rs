@@ -7,6 +7,7 @@ use cygnet_ha::consensus::TicketStatus;
 use cygnet_ha::vip::Role;
 
 use super::Session;
+use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Screen, Shown, Table, moment, or_dash};
 use super::vip;
@@ -32,10 +33,12 @@ pub(super) struct StatusArgs {
 }
 
 pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
-    let status: Status = session.client.get("/v1/status")?;
+    let mut status: Status = session.client.get("/v1/status")?;
     if session.screen.is_json() {
-        session.screen.json(&status)?;
+        let counts = counts::get(&Default::default(), session)?;
+        session.screen.json(&WithCounts { body: &status, counts: counts.as_ref() })?;
     } else {
+        counts::complete(&mut status, session)?;
         let Screen { format, colour, folds, .. } = session.screen;
         let (mut text, err) = (Vec::new(), &mut std::io::sink());
         print(&status, SERVICES_SHOWN, &mut Screen { format, colour, folds, out: &mut text, err })?;

@@ -11,7 +11,7 @@ use super::client::with_query;
 use super::connections::{ViewArgs, ask, nothing, silent, table};
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Format, Screen, moment, printable};
-use super::{Session, status};
+use super::{Session, counts, status};
 use crate::control::connections::{By, Connections};
 use crate::control::status::Status;
 use crate::control::types::{ApiError, ErrorCode, Events};
@@ -74,7 +74,11 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         let size = terminal();
         let (width, height) = size.unwrap_or(SIZE);
         let answer = ask(&args.view, By::Client, height, args.every, session)?;
-        let status: Status = session.client.get("/v1/status")?;
+        let mut status: Status = session.client.get("/v1/status")?;
+        let reasons = status.reasons.len();
+        counts::complete(&mut status, session)?;
+        // The lines below the rows say what is not counted.
+        status.reasons.truncate(reasons);
         recent.look(session)?;
         let lines = picture(&status, &answer, &recent.0, height, session)?;
         let out = &mut session.screen.out;
@@ -130,8 +134,6 @@ fn picture(
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
     status::verdict(status, REASONS, &mut screen)?;
     screen.line("")?;
-    // The rows below are those of all nodes.
-    screen.line(&format!("services as {} counts them:", status.facts.node))?;
     let heading = screen_lines(&text).len();
     // Services may also take the lines that nothing else needs.
     let others = heading + FRAME + answer.rows.len().max(ROWS_MIN) + answer.silent.len() + events.len();

@@ -14,7 +14,7 @@ fn words() -> [Message; 6] {
     let program = Program { version: "0.1.0".into(), pid: 7 };
     let names = vec![
         Name::Tcp(([192, 0, 2, 1], 80).into()),
-        Name::Earlier { program: program.clone(), connections: 5 },
+        Name::Earlier { program: program.clone(), connections: 5, queries: true },
     ];
     [
         Message::Here { level: LEVEL, program },

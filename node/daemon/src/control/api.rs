@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use cygnet_config::model::NodeConfig;
 use cygnet_ha::vip::VipView;
-use cygnet_traffic::proxy::{Open, ServiceCourse, Which};
+use cygnet_traffic::proxy::{Open, ServiceCourse};
 
-use super::connections::{Connections, ConnectionsQuery};
+use super::connections::{
+    Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
+};
+use super::counts::{Counts, CountsQuery};
 use super::hooks::{HookList, HookTested, TestHook};
 use super::load::{Load, LoadQuery};
 use super::machines::SetMachine;
@@ -135,18 +138,35 @@ pub trait NodeApi: Send + Sync + 'static {
     /// What the services had to do in the last hours.
     fn load(&self, query: LoadQuery) -> impl Future<Output = Answer<Load>> + Send;
 
-    /// The open connections that are meant, at most [`super::connections::LOOKED_AT_MAX`].
-    fn connections(&self, which: Which) -> impl Future<Output = Answer<Vec<Open>>> + Send;
+    /// The selected connections of this node, at most [`super::connections::LOOKED_AT_MAX`], and the old processes that
+    /// could not be queried.
+    fn connections(
+        &self,
+        selection: Selection,
+    ) -> impl Future<Output = Answer<(Vec<Open>, Vec<SilentNode>)>> + Send;
 
-    /// The connections through each other node that carries traffic, or why it does not answer. `query.cluster` does not matter. Takes
-    /// little longer than `query.over_ms`.
+    /// The connections through each other node that carries traffic. `query.cluster` does not matter. Takes little longer
+    /// than `query.over_ms`.
     fn connections_elsewhere(
         &self,
         query: &ConnectionsQuery,
-    ) -> impl Future<Output = Vec<(String, Result<Connections, String>)>> + Send;
+    ) -> impl Future<Output = Vec<Result<Connections, SilentNode>>> + Send;
 
-    /// Ends the connections that are meant, and returns how many there were.
-    fn end_connections(&self, which: Which) -> impl Future<Output = Answer<u64>> + Send;
+    /// Ends the selected connections of this node. Returns their number, and the old processes that could not be reached.
+    fn end_connections(
+        &self,
+        selection: Selection,
+    ) -> impl Future<Output = Answer<(u64, Vec<SilentNode>)>> + Send;
+
+    /// The same on each other node that carries traffic, or `only` on one.
+    fn end_connections_elsewhere(
+        &self,
+        only: Option<&str>,
+        wish: &EndConnections,
+    ) -> impl Future<Output = Vec<Result<ConnectionsEnded, SilentNode>>> + Send;
+
+    /// The number of connections to each server, through all nodes.
+    fn counts(&self, query: CountsQuery) -> impl Future<Output = Counts> + Send;
 
     /// One page of remembered clients. The router has set and limited `limit`.
     fn clients(&self, query: ClientsQuery) -> impl Future<Output = Answer<Clients>> + Send;

@@ -22,8 +22,9 @@ use super::types::{ApiError, ErrorCode};
 
 /// The most connections that are looked through, because the workers answer between their turns.
 pub const LOOKED_AT_MAX: usize = 200_000;
-/// The most rows of an answer.
-pub const ROWS_MAX: usize = 1000;
+/// The most rows of a response, and their number if the query sets none.
+pub const ROWS_MAX: usize = 50_000;
+const ROWS_DEFAULT: usize = 1000;
 /// For how long rates are measured at most.
 const OVER_MAX_MS: u64 = 10_000;
 
@@ -71,7 +72,7 @@ pub struct ConnectionsQuery {
     pub client: Option<String>,
     pub service: Option<String>,
     pub server: Option<String>,
-    /// Maximum number of rows, up to [`ROWS_MAX`] (the default).
+    /// Maximum number of rows, up to [`ROWS_MAX`].
     pub limit: Option<usize>,
     /// For how long rates are measured, up to 10 s; 0 (the default): there are none.
     #[serde(default)]
@@ -96,16 +97,59 @@ pub struct Connections {
     /// How many rows there would be without a limit.
     pub rows_total: u64,
     pub rows: Vec<Row>,
-    /// Other nodes that were to be asked, and did not answer.
+    /// Nodes and old processes whose connections are missing.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<SilentNode>,
 }
 
-/// A node that says nothing of its connections.
+/// A node, or a part of one, whose connections a command could not reach.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SilentNode {
     pub node: String,
+    #[serde(default)]
+    pub gap: Gap,
     pub why: String,
+}
+
+/// The part of a node that a command could not reach.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Gap {
+    /// All of a node that is connected.
+    #[default]
+    Node,
+    /// All of a node that is down or cut off.
+    Disconnected,
+    /// The old process with this id.
+    OldProcess(u32),
+    /// Its old processes, if it has any.
+    OldProcesses,
+}
+
+impl SilentNode {
+    /// `through lb2`, `in old process 811 of lb1`.
+    #[must_use]
+    pub fn place(&self) -> String {
+        let node = &self.node;
+        match self.gap {
+            Gap::Node | Gap::Disconnected => format!("through {node}"),
+            Gap::OldProcess(pid) => format!("in old process {pid} of {node}"),
+            Gap::OldProcesses => format!("in old processes of {node}"),
+        }
+    }
+
+    #[must_use]
+    pub fn describe(&self) -> String {
+        format!("connections {} are not known: {}", self.place(), self.why)
+    }
+}
+
+/// The connections of a node that a command refers to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Selection {
+    pub which: Which,
+    /// The old process that has given out `which.id`. Each process numbers its own connections.
+    pub process: Option<u32>,
 }
 
 /// A connection, or several together.
@@ -114,7 +158,8 @@ pub struct Row {
     /// The node through which it goes, if several were asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Of one connection: the `id` that its lines in a log have, too. Datagrams have none.
+    /// Of one connection: the `id` that its lines in a log have, too, followed by `@` and the id of the process if
+    /// that is an old one. Datagrams have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The client, with its port if this is one connection.
@@ -144,7 +189,7 @@ pub struct Row {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EndConnections {
-    /// [`Row::id`].
+    /// [`Row::id`]; after the name of a node and a slash if it goes through another one.
     pub id: Option<String>,
     /// An address, or a network.
     pub client: Option<String>,
@@ -156,17 +201,41 @@ pub struct EndConnections {
     /// Only count them.
     #[serde(default)]
     pub dry_run: bool,
+    /// Also those through the other nodes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cluster: bool,
 }
 
 /// The answer to [`EndConnections`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionsEnded {
     pub node: String,
     /// How many were ended, or would be.
     pub ended: u64,
+    /// The same for each node that was reached.
+    #[serde(default)]
+    pub nodes: BTreeMap<String, u64>,
+    /// Nodes and old processes that were not.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<SilentNode>,
 }
 
 impl EndConnections {
+    fn selection(&self) -> Answer<Selection> {
+        let id = self.id.as_deref().map(number).transpose()?;
+        let which = Which {
+            id: id.map(|(number, _)| number),
+            client: self.client.as_deref().map(network).transpose()?,
+            service: self.service.clone(),
+            server: self.server.clone(),
+        };
+        if which == Which::default() {
+            let remedy = "say which: a number, --client, --service or --server";
+            return Err(ApiError::new(ErrorCode::Usage, "this would end all connections", remedy));
+        }
+        Ok(Selection { which, process: id.and_then(|(_, process)| process) })
+    }
+
     /// As they are written on the command line.
     pub(super) fn options(&self) -> String {
         let id = self.id.iter().map(|id| format!(" {id}"));
@@ -189,16 +258,15 @@ fn network(text: &str) -> Answer<IpNet> {
     })
 }
 
-fn number(id: &str) -> Answer<u64> {
-    if let Some((node, id)) = id.split_once('/') {
-        let what = format!("that connection goes through {}", cygnet_config::shortened(node));
-        let remedy = format!("run it there: cygnet connections close {}", cygnet_config::shortened(id));
-        return Err(ApiError::new(ErrorCode::Usage, what, remedy));
-    }
-    u64::from_str_radix(id, 16).map_err(|_| {
-        let what = format!("{} is no number of a connection", cygnet_config::shortened(id));
-        ApiError::new(ErrorCode::Usage, what, "see `cygnet connections list`")
-    })
+/// Parses `1a3` or `1a3@811`: the number of a connection, and its old process.
+fn number(id: &str) -> Answer<(u64, Option<u32>)> {
+    let (number, process) = id.split_once('@').map_or((id, None), |(number, pid)| (number, Some(pid)));
+    u64::from_str_radix(number, 16)
+        .and_then(|number| Ok((number, process.map(str::parse).transpose()?)))
+        .map_err(|_| {
+            let what = format!("{} is no number of a connection", cygnet_config::shortened(id));
+            ApiError::new(ErrorCode::Usage, what, "see `cygnet connections list`")
+        })
 }
 
 pub(super) fn routes<A: NodeApi>() -> Router<Arc<A>> {
@@ -226,79 +294,112 @@ async fn list<A: NodeApi>(State(api): State<Arc<A>>, query: Params<ConnectionsQu
 pub async fn here<A: NodeApi>(api: &A, query: &ConnectionsQuery) -> Answer<Connections> {
     let ConnectionsQuery { client, service, server, .. } = query.clone();
     let client = client.as_deref().map(network).transpose()?;
-    let which = Which { id: None, client, service, server };
+    let selection = Selection { which: Which { id: None, client, service, server }, process: None };
     let over = Duration::from_millis(query.over_ms);
     let (mut before, since) = (None, Instant::now());
     if !over.is_zero() {
-        before = Some(api.connections(which.clone()).await?);
+        before = Some(api.connections(selection.clone()).await?.0);
         tokio::time::sleep(over).await;
     }
-    let now = api.connections(which).await?;
+    let (now, silent) = api.connections(selection).await?;
     let measured = before.map(|before| (before, since.elapsed()));
     let rows = rows(&now, measured.as_ref(), query.by);
     let (total, more, rows_total) = (now.len() as u64, now.len() >= LOOKED_AT_MAX, rows.len() as u64);
     let node = api.node_config().name.clone();
     let rows = first(rows, query);
-    Ok(Connections { node, total, more, rows_total, rows, ..Connections::default() })
+    Ok(Connections { node, total, more, rows_total, rows, silent, ..Connections::default() })
 }
 
 /// The rows that were asked for.
 fn first(mut rows: Vec<Row>, query: &ConnectionsQuery) -> Vec<Row> {
     sort(&mut rows, query.sort);
-    rows.truncate(query.limit.unwrap_or(ROWS_MAX).min(ROWS_MAX));
+    rows.truncate(query.limit.unwrap_or(ROWS_DEFAULT).min(ROWS_MAX));
     rows
 }
 
 /// The answers of several nodes as one. `elsewhere`: of each other node, or why there is none.
 fn together(
     here: Connections,
-    elsewhere: Vec<(String, Result<Connections, String>)>,
+    elsewhere: Vec<Result<Connections, SilentNode>>,
     query: &ConnectionsQuery,
 ) -> Connections {
     let mut all = Connections { node: here.node.clone(), ..Connections::default() };
-    for (node, answer) in [(here.node.clone(), Ok(here))].into_iter().chain(elsewhere) {
+    for answer in [Ok(here)].into_iter().chain(elsewhere) {
         match answer {
             Ok(answer) => {
+                let node = answer.node;
+                all.silent.extend(answer.silent);
                 all.total += answer.total;
                 all.rows_total += answer.rows_total;
                 all.nodes.push(node.clone());
                 all.more |= answer.more;
                 all.rows.extend(answer.rows.into_iter().map(|row| Row { node: Some(node.clone()), ..row }));
             }
-            Err(why) => all.silent.push(SilentNode { node, why }),
+            Err(silent) => all.silent.push(silent),
         }
     }
     Connections { rows: first(all.rows, query), ..all }
 }
 
 async fn end<A: NodeApi>(State(api): State<Arc<A>>, request: Body<EndConnections>) -> Response {
-    command(request, async |wish: EndConnections| {
-        let which = Which {
-            id: wish.id.as_deref().map(number).transpose()?,
-            client: wish.client.as_deref().map(network).transpose()?,
-            service: wish.service.clone(),
-            server: wish.server.clone(),
-        };
-        if which == Which::default() {
-            let error = "this would end all connections";
-            return Err(ApiError::new(
-                ErrorCode::Usage,
-                error,
-                "say which: a number, --client, --service or --server",
-            ));
+    command(request, async |wish| end_everywhere(&*api, wish).await).await
+}
+
+async fn end_everywhere<A: NodeApi>(api: &A, mut wish: EndConnections) -> Answer<ConnectionsEnded> {
+    let here = api.node_config().name.clone();
+    // A number belongs to one node: this one, unless it names another.
+    let mut only = (wish.id.is_some() || !wish.cluster).then(|| here.clone());
+    if let Some((node, id)) = wish.id.as_deref().and_then(|id| id.split_once('/')) {
+        (only, wish.id) = (Some(node.to_owned()), Some(id.to_owned()));
+    }
+    wish.selection()?;
+    let results = match only {
+        Some(node) if node == here => return end_here(api, &wish).await,
+        Some(node) => {
+            let results = api.end_connections_elsewhere(Some(&node), &wish).await;
+            if results.is_empty() {
+                let what = format!("no node {} carries traffic", cygnet_config::shortened(&node));
+                return Err(ApiError::new(ErrorCode::NotFound, what, "see `cygnet connections list`"));
+            }
+            results
         }
-        let ended = match wish.dry_run {
-            true => api.connections(which).await?.len() as u64,
-            false => api.end_connections(which).await?,
-        };
-        Ok(ConnectionsEnded { node: api.facts().await?.node, ended })
-    })
-    .await
+        None => {
+            let (own, others) =
+                tokio::join!(end_here(api, &wish), api.end_connections_elsewhere(None, &wish));
+            [Ok(own?)].into_iter().chain(others).collect()
+        }
+    };
+    let mut all = ConnectionsEnded { node: here, ..ConnectionsEnded::default() };
+    for result in results {
+        match result {
+            Ok(one) => {
+                all.ended += one.ended;
+                all.nodes.extend(one.nodes);
+                all.silent.extend(one.silent);
+            }
+            Err(silent) => all.silent.push(silent),
+        }
+    }
+    Ok(all)
+}
+
+/// Ends those through this node.
+///
+/// # Errors
+/// The request makes no sense, this node is a witness, or its kernel fails.
+pub async fn end_here<A: NodeApi>(api: &A, wish: &EndConnections) -> Answer<ConnectionsEnded> {
+    let selection = wish.selection()?;
+    let (ended, silent) = match wish.dry_run {
+        true => api.connections(selection).await.map(|(open, silent)| (open.len() as u64, silent))?,
+        false => api.end_connections(selection).await?,
+    };
+    let node = api.node_config().name.clone();
+    Ok(ConnectionsEnded { nodes: [(node.clone(), ended)].into(), node, ended, silent })
 }
 
 /// Identifies a connection in two lists.
-fn key(open: &Open) -> (Option<u64>, SocketAddr, &str) {
-    (open.id, open.client, &open.service)
+fn key(open: &Open) -> (Option<u32>, Option<u64>, SocketAddr, &str) {
+    (open.process, open.id, open.client, &open.service)
 }
 
 /// Puts connections together. `before`: an earlier list, and how much time lies between the two.
@@ -334,7 +435,9 @@ fn rows(now: &[Open], before: Option<&(Vec<Open>, Duration)>, by: By) -> Vec<Row
         let named = |open: &Open| {
             let ip = open.client.ip().to_canonical();
             Row {
-                id: open.id.map(|id| format!("{id:x}")),
+                id: open
+                    .id
+                    .map(|id| open.process.map_or_else(|| format!("{id:x}"), |pid| format!("{id:x}@{pid}"))),
                 client: Some(match ip.is_unspecified() {
                     true => "unix".to_owned(),
                     false => SocketAddr::new(ip, open.client.port()).to_string(),
@@ -399,6 +502,8 @@ mod tests {
             from_client: bytes,
             to_client: 10 * bytes,
             by_kernel: false,
+            front: None,
+            process: None,
         }
     }
 

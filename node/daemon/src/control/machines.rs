@@ -7,6 +7,8 @@ use cygnet_config::shortened;
 use cygnet_ha::names::FirstNames;
 use serde::{Deserialize, Serialize};
 
+use super::connections::SilentNode;
+use super::counts::plural;
 use super::router::Answer;
 use super::status::age;
 use super::types::{Admin, ApiError, ErrorCode, ServerView};
@@ -45,8 +47,11 @@ pub struct MachineFacts {
     pub drain: MachineDrain,
     /// The services that have a server there.
     pub services: Vec<String>,
-    /// Its connections through this node.
+    /// Its connections through all nodes.
     pub connections: u64,
+    /// The nodes and old processes that `connections` lacks.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub silent: Vec<SilentNode>,
 }
 
 impl MachineFacts {
@@ -57,10 +62,10 @@ impl MachineFacts {
             || name.parse().is_ok_and(|address: IpAddr| address.to_canonical() == self.address)
     }
 
-    /// `db3 (10.0.0.13) is drained by anna for 2h: new disk (6 services, 12 connections from here)`.
+    /// `db3 (10.0.0.13) is drained by anna for 2h: new disk (6 services, 12 connections)`.
     #[must_use]
     pub fn describe(&self) -> String {
-        let Self { address, drain, services, connections } = self;
+        let Self { address, drain, services, connections, silent } = self;
         let address =
             if drain.machine == address.to_string() { String::new() } else { format!(" ({address})") };
         let services = match services.len() {
@@ -68,11 +73,12 @@ impl MachineFacts {
             1 => "1 service".to_owned(),
             some => format!("{some} services"),
         };
-        format!(
-            "{}{address} is {} ({services}, {connections} connections from here)",
-            drain.machine,
-            drain.describe()
-        )
+        let unknown: Vec<String> = silent.iter().map(SilentNode::place).collect();
+        let connections = match unknown.is_empty() {
+            true => plural(*connections),
+            false => format!("{}, and an unknown number {}", plural(*connections), unknown.join(" and ")),
+        };
+        format!("{}{address} is {} ({services}, {connections})", drain.machine, drain.describe())
     }
 }
 
@@ -263,6 +269,7 @@ mod tests {
             drain,
             services: vec!["db".into()],
             connections: 3,
+            silent: Vec::new(),
         }
     }
 
@@ -309,9 +316,6 @@ mod tests {
         let more = SetMachine { moves: true, ..wish("db3") };
         assert!(consequences(&servers(), &gone, &more).unwrap().changed, "its clients are to go, too");
         let told = gone[1].describe();
-        assert_eq!(
-            told,
-            "db3 (10.1.0.13) is drained by anna for 2h0m: new disk (1 service, 3 connections from here)"
-        );
+        assert_eq!(told, "db3 (10.1.0.13) is drained by anna for 2h0m: new disk (1 service, 3 connections)");
     }
 }

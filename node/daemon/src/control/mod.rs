@@ -9,6 +9,7 @@ mod audit;
 mod certificates;
 mod configuration;
 pub mod connections;
+pub mod counts;
 mod drain;
 pub(crate) mod drill;
 pub mod health;

@@ -26,7 +26,8 @@ use super::types::{
     SetServer, SwitchOver, TOKEN_SECONDS_MAX, Upgrade, Vips, Why,
 };
 use super::{
-    certificates, configuration, connections, drain, hooks, load, machines, metrics, page, switchover, why,
+    certificates, configuration, connections, counts, drain, hooks, load, machines, metrics, page,
+    switchover, why,
 };
 
 /// Maximum length of a request, bytes: the longest configuration as JSON, with room for escapes.
@@ -44,6 +45,7 @@ pub fn router<A: NodeApi>(api: Arc<A>) -> Router {
         .route("/v1/vips", get(vips::<A>))
         .merge(configuration::routes::<A>())
         .merge(connections::routes::<A>())
+        .merge(counts::routes::<A>())
         .merge(load::routes::<A>())
         .route("/v1/servers", get(servers::<A>).post(set_server::<A>))
         .route("/v1/machines", post(set_machine::<A>))
@@ -134,7 +136,7 @@ pub(super) fn params<T>(params: Params<T>) -> Answer<T> {
 }
 
 async fn status<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
-    answer(async { api.facts().await.map(Status::of) }).await
+    answer(async { counts::facts(&*api).await.map(Status::of) }).await
 }
 
 async fn vips<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
@@ -358,7 +360,7 @@ struct WhichVip {
 async fn why<A: NodeApi>(State(api): State<Arc<A>>, which: Params<WhichVip>) -> Response {
     let work = async {
         let which = params(which)?.vip;
-        let facts = api.facts().await?;
+        let facts = counts::facts(&*api).await?;
         let stories = why::stories(&facts, which.as_deref());
         let is_meant = |machine: &MachineFacts| which.as_ref().is_none_or(|name| machine.has_name(name));
         let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();

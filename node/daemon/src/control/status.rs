@@ -285,6 +285,9 @@ pub struct NodeReport {
     /// fails.
     #[serde(default)]
     pub moves: Vec<Event>,
+    /// The level of the requests between nodes that it knows.
+    #[serde(default)]
+    pub request_level: u32,
 }
 
 fn is_zero(digest: &u64) -> bool {

@@ -14,7 +14,7 @@ use cygnet_ha::state::{Admin as LogAdmin, PutConfig, ReturnConfig, Version};
 use cygnet_ha::vip::VipView;
 use cygnet_ha::vip::driver::HandOver;
 use cygnet_traffic::clients::ClientEntry;
-use cygnet_traffic::proxy::{Open, ServerStats, ServiceCourse, ServiceStats, Which, Workers};
+use cygnet_traffic::proxy::{Open, ServerStats, ServiceCourse, ServiceStats};
 
 use super::certificate_store;
 use super::connections;
@@ -34,7 +34,10 @@ use super::remote;
 use super::replica::Replicated;
 use super::running;
 use super::upgrade;
-use crate::control::connections::{Connections, ConnectionsQuery, LOOKED_AT_MAX};
+use crate::control::connections::{
+    Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
+};
+use crate::control::counts::{Counts, CountsQuery};
 use crate::control::hooks::{HookList, HookTested, TestHook};
 use crate::control::load::{Load, LoadQuery};
 use crate::control::machines::SetMachine;
@@ -268,34 +271,28 @@ impl NodeApi for Api {
         load::answer(&self.0, &query)
     }
 
-    async fn connections(&self, which: Which) -> Result<Vec<Open>, ApiError> {
-        let node = Arc::clone(&self.0);
-        self.ask_workers(move |workers| {
-            let mut open = workers.list(&which, LOOKED_AT_MAX);
-            let forwarded = connections::forwarded(&node, &which, LOOKED_AT_MAX - open.len());
-            open.extend(forwarded.into_iter().map(|(_, open)| open));
-            open
-        })
-        .await
+    async fn connections(&self, selection: Selection) -> Result<(Vec<Open>, Vec<SilentNode>), ApiError> {
+        connections::list(&self.0, selection).await
     }
 
-    async fn connections_elsewhere(
+    async fn connections_elsewhere(&self, query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {
+        connections::list_elsewhere(&self.0, query).await
+    }
+
+    async fn end_connections(&self, selection: Selection) -> Result<(u64, Vec<SilentNode>), ApiError> {
+        connections::end(&self.0, selection).await
+    }
+
+    async fn end_connections_elsewhere(
         &self,
-        query: &ConnectionsQuery,
-    ) -> Vec<(String, Result<Connections, String>)> {
-        connections::elsewhere(&self.0, query).await
+        only: Option<&str>,
+        wish: &EndConnections,
+    ) -> Vec<Result<ConnectionsEnded, SilentNode>> {
+        connections::end_elsewhere(&self.0, only, wish).await
     }
 
-    async fn end_connections(&self, which: Which) -> Result<u64, ApiError> {
-        let node = Arc::clone(&self.0);
-        let end =
-            move |workers: &Workers| (workers.end_those(&which), connections::end_forwarded(&node, &which));
-        let (proxied, forwarded) = self.ask_workers(end).await?;
-        let forwarded = forwarded.map_err(|error| {
-            let what = format!("the kernel does not end the connections that it forwards: {error}");
-            ApiError::new(ErrorCode::Error, what, "see `cygnet connections list` for those that are left")
-        })?;
-        Ok((proxied + forwarded) as u64)
+    async fn counts(&self, query: CountsQuery) -> Counts {
+        connections::count(&self.0, query).await
     }
 
     async fn clients(&self, query: ClientsQuery) -> Result<Clients, ApiError> {
@@ -354,17 +351,6 @@ impl NodeApi for Api {
 }
 
 impl Api {
-    /// Asks the workers something, which may take them a moment.
-    async fn ask_workers<T: Send + 'static>(
-        &self,
-        question: impl FnOnce(&Workers) -> T + Send + 'static,
-    ) -> Result<T, ApiError> {
-        let node = Arc::clone(&self.0);
-        let asked = move || node.traffic.as_ref().map(|traffic| question(&traffic.workers));
-        let failed = |error: tokio::task::JoinError| ApiError::new(ErrorCode::Error, error.to_string(), "");
-        tokio::task::spawn_blocking(asked).await.map_err(failed)?.ok_or_else(on_a_witness)
-    }
-
     /// During an upgrade this process is about to lose the addresses, and must not move them.
     fn not_during_an_upgrade(&self) -> Result<(), ApiError> {
         let refused =

@@ -24,6 +24,7 @@ use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::{MissedTickBehavior, sleep_until};
 
 use self::target::target;
+use super::connections::close_server;
 use super::facts::millis;
 use super::node::Node;
 use super::passwords::Passwords;
@@ -369,8 +370,8 @@ impl Driver {
     fn close_connections(&self, service: &Arc<str>) {
         let of_service = self.servers.iter().filter(|((of, _), checked)| of == service && checked.closes);
         let down = of_service.filter_map(|((_, name), checked)| {
-            let state = checked.state.upgrade().filter(|state| state.is_down() && state.connections() > 0)?;
-            Some((Arc::clone(name), state, checked.refuses))
+            let state = checked.state.upgrade().filter(|state| state.is_down())?;
+            Some((Arc::clone(name), checked.address.clone(), state, checked.refuses))
         });
         let is_last = self.is_last(service);
         let left: Vec<_> = down.filter(|(.., refuses)| *refuses || !is_last).collect();
@@ -383,11 +384,9 @@ impl Driver {
             "it is down from here, and another can serve (on_down)"
         };
         let (node, service) = (Arc::clone(&self.node), Arc::clone(service));
-        // A worker may take a moment to answer.
-        tokio::task::spawn_blocking(move || {
-            let Some(traffic) = &node.traffic else { return };
-            for (name, server, _) in left.into_iter().filter(|(_, server, _)| server.is_down()) {
-                let closed = traffic.workers.close_server(&server);
+        tokio::spawn(async move {
+            for (name, address, ..) in left.into_iter().filter(|(_, _, state, _)| state.is_down()) {
+                let closed = close_server(&node, &service, &name, &address).await;
                 if closed > 0 {
                     let what = format!("{closed} connections to server {name} were closed");
                     node.events.record(Severity::Info, &format!("service {service}"), what, why);

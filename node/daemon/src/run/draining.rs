@@ -7,14 +7,12 @@ use std::sync::Arc;
 
 use cygnet_ha::vip::driver::{Leftover, VipHandle};
 use cygnet_netlink::flows::{self, Idle};
-use cygnet_traffic::proxy::ConnectionInfo;
+use cygnet_traffic::proxy::Open;
 
+use super::connections;
 use super::node::Node;
+use crate::control::connections::Selection;
 use crate::control::types::{Drain, LeftConnection};
-
-/// The most connections of the data path that are searched for them, because the workers answer between their
-/// turns. Connections beyond that are listed without service and server.
-const LOOKED_THROUGH_MAX: usize = 200_000;
 
 /// Lists at most `limit` connections individually.
 pub(super) async fn drains(node: &Arc<Node>, vips: &VipHandle, limit: usize) -> Vec<Drain> {
@@ -22,24 +20,24 @@ pub(super) async fn drains(node: &Arc<Node>, vips: &VipHandle, limit: usize) -> 
     if left.is_empty() {
         return Vec::new();
     }
-    let of = Arc::clone(node);
+    // Connections that this list lacks are shown without service and server.
+    let (open, _) = connections::list(node, Selection::default()).await.unwrap_or_default();
     let known = tokio::task::spawn_blocking(move || {
-        let known = of.traffic.as_ref().map(|traffic| traffic.workers.connections(LOOKED_THROUGH_MAX));
-        let known = by_client(known.unwrap_or_default());
+        let known = by_client(open);
         left.into_iter().map(|one| drain(one, &known)).collect()
     });
     // Fails only when the program ends.
     known.await.unwrap_or_default()
 }
 
-type Known = HashMap<SocketAddr, Option<ConnectionInfo>>;
+type Known = HashMap<SocketAddr, Option<Open>>;
 
 /// Connections by the client's address and port. A client with two of them from the same port, to two of our
 /// addresses, is left out.
-fn by_client(infos: Vec<ConnectionInfo>) -> Known {
+fn by_client(infos: Vec<Open>) -> Known {
     let mut known = Known::with_capacity(infos.len());
-    for info in infos {
-        let peer = info.front.unwrap_or(info.peer);
+    for info in infos.into_iter().filter(|info| info.id.is_some() && !info.by_kernel) {
+        let peer = info.front.unwrap_or(info.client);
         let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         known.entry(client).and_modify(|twice| *twice = None).or_insert(Some(info));
     }
@@ -61,7 +59,7 @@ fn drain(left: Leftover, known: &Known) -> Drain {
             client: flow.client,
             to: flow.service,
             service: info.map(|info| info.service.to_string()),
-            server: info.and_then(|info| info.server_name.as_ref()).map(ToString::to_string),
+            server: info.and_then(|info| info.server.as_ref()).map(ToString::to_string),
             idle_ms: idle.get(&flow).copied().flatten().map(u64::from),
         }
     });

@@ -60,11 +60,11 @@ pub(crate) fn facts(node: &Node) -> Facts {
         countries_problem: countries_problem(node),
         names: node.names.failing(),
         failing_hooks: node.hooks.failing(),
-        machines: machines::facts(node, &running),
+        machines: machines::facts(&running),
         remembered: event_history::newest(node, &status, MOVES_REPORTED, is_move),
         soft: soft(node, &status),
         forward: node.forward.facts(),
-        before: node.upgrade.before(),
+        before: node.upgrade.old.views(),
     }
 }
 
@@ -111,6 +111,7 @@ pub(crate) fn report(node: &Node) -> NodeReport {
             .as_ref()
             .map_or_else(Learnt::default, |traffic| traffic_sync::told(traffic, holds)),
         moves: node.events.newest(MOVES_REPORTED, is_move),
+        request_level: super::peer::LEVEL,
     }
 }
 

@@ -6,15 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, Server, Service};
+use cygnet_config::model::{ClusterConfig, Endpoint, Server, Service};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::command::MACHINES_LEVEL;
 use cygnet_ha::state::{DrainedMachine, Machines, SetMachine as Entry};
-use cygnet_traffic::plan::{Admin as PlanAdmin, Plan, ServerState};
+use cygnet_traffic::plan::Admin as PlanAdmin;
+use tokio::task::JoinSet;
 
 use super::api::refused;
-use super::node::{Node, Traffic};
+use super::connections::close_server;
+use super::node::Node;
 use super::running::Running;
 use crate::control::machines::{MachineDrain, MachineFacts, SetMachine};
 use crate::control::types::{Admin, ApiError, ErrorCode};
@@ -58,26 +60,23 @@ pub(super) fn view(wish: &DrainedMachine) -> MachineDrain {
     MachineDrain { machine: name, author, comment, for_ms: unix_ms().saturating_sub(since), moves }
 }
 
-/// The drained machines, with what is left on them.
-pub(super) fn facts(node: &Node, running: &Running) -> Vec<MachineFacts> {
-    let machines = &running.made_from.machines;
-    let stats = if machines.is_empty() { None } else { node.stats() };
+/// The drained machines. Their connections are counted when a status is requested.
+pub(super) fn facts(running: &Running) -> Vec<MachineFacts> {
     let of = |(address, wish): (IpAddr, &DrainedMachine)| {
         let is_there = |at: SocketAddr| at.ip().to_canonical() == address;
         let has_it = |service: &&Service| {
             all_servers(service).filter_map(|server| server.address.inet()).any(is_there)
         };
         let services = running.cluster.services.iter().filter(has_it).map(|service| service.name.clone());
-        let servers = stats.iter().flat_map(|stats| &stats.services).flat_map(|service| &service.servers);
-        let there = servers.filter(|server| server.address.parse().is_ok_and(is_there));
         MachineFacts {
             address,
             drain: view(wish),
             services: services.collect(),
-            connections: there.map(|server| u64::from(server.connections)).sum(),
+            connections: 0,
+            silent: Vec::new(),
         }
     };
-    machines.iter().map(of).collect()
+    running.made_from.machines.iter().map(of).collect()
 }
 
 /// Has the nodes agree on the operator's wish.
@@ -107,18 +106,16 @@ pub(super) async fn set(node: &Node, address: IpAddr, wish: &SetMachine) -> Resu
 pub(super) async fn watch(node: Arc<Node>) {
     let mut running = node.running.clone();
     loop {
-        let left = node.traffic.as_ref().map(|traffic| left(&traffic.workers.plan())).unwrap_or_default();
-        let is_done = left.is_empty();
-        if !is_done {
-            let node = Arc::clone(&node);
-            // A worker may take a moment to answer.
-            let _ = tokio::task::spawn_blocking(move || {
-                if let Some(traffic) = &node.traffic {
-                    left.iter().for_each(|left| close(&node, traffic, left));
+        let mut closing = JoinSet::new();
+        if let Some(traffic) = &node.traffic {
+            for service in &traffic.workers.plan().services {
+                for server in service.servers.iter().filter(|server| server.admin == PlanAdmin::Away) {
+                    let (service, name) = (Arc::clone(&service.name), Arc::clone(&server.name));
+                    closing.spawn(close(Arc::clone(&node), service, name, server.address.clone()));
                 }
-            })
-            .await;
+            }
         }
+        let is_done = closing.join_all().await.is_empty();
         tokio::select! {
             changed = running.changed() => if changed.is_err() {
                 // The reconciler has ended, and the node is about to.
@@ -129,29 +126,10 @@ pub(super) async fn watch(node: Arc<Node>) {
     }
 }
 
-/// A server with connections that are to end.
-struct Left {
-    service: Arc<str>,
-    server: Arc<str>,
-    state: Arc<ServerState>,
-}
-
-fn left(plan: &Plan) -> Vec<Left> {
-    let of =
-        plan.services.iter().flat_map(|service| service.servers.iter().map(move |server| (service, server)));
-    let left = of.filter(|(_, server)| server.admin == PlanAdmin::Away && server.state.connections() > 0);
-    left.map(|(service, server)| Left {
-        service: Arc::clone(&service.name),
-        server: Arc::clone(&server.name),
-        state: Arc::clone(&server.state),
-    })
-    .collect()
-}
-
-fn close(node: &Node, traffic: &Traffic, left: &Left) {
-    let closed = traffic.workers.close_server(&left.state);
+async fn close(node: Arc<Node>, service: Arc<str>, server: Arc<str>, address: Endpoint) {
+    let closed = close_server(&node, &service, &server, &address).await;
     if closed > 0 {
-        let what = format!("{closed} connections to server {} were closed", left.server);
-        node.events.record(Severity::Info, &format!("service {}", left.service), what, MOVED);
+        let what = format!("{closed} connections to server {server} were closed");
+        node.events.record(Severity::Info, &format!("service {service}"), what, MOVED);
     }
 }

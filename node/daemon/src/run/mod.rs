@@ -38,6 +38,7 @@ mod network_state;
 mod node;
 mod notify;
 mod passwords;
+mod peer;
 mod preflight;
 mod reach;
 mod reconciler;
@@ -331,7 +332,7 @@ fn spawn_tasks(node: &Arc<Node>, reconciler: Reconciler) -> JoinSet<()> {
         tasks.spawn(async move {
             // Does not end while the log runs.
             while let Some((from, word)) = words.recv().await {
-                if !drill::hear(&node, from, &word)
+                if !peer::hear(&node, from, &word)
                     && let Some(vips) = &node.vips
                 {
                     vips.hear(from, word);
@@ -370,6 +371,7 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
         None => (Settled::Done, cluster_file::CAUGHT_UP),
     };
     if settled == Settled::Done {
+        node.upgrade.old.set_complete();
         node.forward.begin();
         node.hooks.begin();
         tokio::spawn(cluster_file::look(node, cluster_file, known_after));
@@ -432,7 +434,7 @@ async fn stop(
     end: oneshot::Sender<()>,
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
-    node.upgrade.end_all(STOP_PATIENCE);
+    node.upgrade.old.end_all(STOP_PATIENCE);
     if let Some(vips) = &node.vips
         && timeout(RESIGN_PATIENCE, vips.stop()).await.is_err()
     {

@@ -17,12 +17,12 @@ use super::caught_up::CaughtUp;
 use super::certificates::Certificates;
 use super::checks::Health;
 use super::direct::DirectState;
-use super::drill::Errands;
 use super::forward::ForwardState;
 use super::hooks::HooksState;
 use super::load::LoadState;
 use super::maintenance::Maintenance;
 use super::names::NamesState;
+use super::peer::Errands;
 use super::replica::Replicated;
 use super::running::Running;
 use super::upgrade;
@@ -65,7 +65,7 @@ pub(crate) struct Node {
     pub(crate) traffic: Option<Traffic>,
     /// The virtual addresses; none on a witness.
     pub(crate) vips: Option<VipHandle>,
-    /// The requests between nodes during a drill.
+    /// The requests between nodes.
     pub(crate) errands: Arc<Errands>,
     /// Upgrades to a new program.
     pub(crate) upgrade: Arc<upgrade::UpgradeState>,
@@ -76,7 +76,17 @@ impl Node {
     pub(crate) fn stats(&self) -> Option<Stats> {
         let mut stats = self.traffic.as_ref()?.workers.stats();
         self.forward.complete(&mut stats);
+        self.upgrade.old.add_to(&mut stats);
         Some(stats)
+    }
+
+    /// Runs `work` on a thread that may block, as calls of the workers do; `None` on a witness.
+    pub(crate) async fn with_traffic<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Traffic) -> T + Send + 'static,
+    ) -> Option<T> {
+        let node = Arc::clone(self);
+        tokio::task::spawn_blocking(move || node.traffic.as_ref().map(work)).await.ok().flatten()
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::fake::{self, Served};
 use super::{Exit, run};
-use crate::control::connections::{Connections, Row};
+use crate::control::connections::{Connections, Gap, Row, SilentNode};
 use crate::control::status::ServiceFacts;
 
 #[test]
@@ -76,22 +76,33 @@ fn the_connections_of_both_nodes_are_told_apart_and_a_silent_node_is_named() {
     let served = Served::start();
     let proxied = Row { id: Some("1a3".into()), kernel: false, bytes_in: 5, ..elsewhere().rows[0].clone() };
     let rows = vec![elsewhere().rows[0].clone(), proxied];
-    served.node.world().elsewhere =
-        vec![("lb2".into(), Ok(Connections { rows, rows_total: 2, ..elsewhere() }))];
+    served.node.world().elsewhere = vec![Ok(Connections { rows, rows_total: 2, ..elsewhere() })];
     let all = run(&served, &["connections", "list", "--sort", "bytes"]).out;
     let lines: Vec<Vec<&str>> = all.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!((lines.len(), &lines[0][..3]), (5, ["NODE", "ID", "CLIENT"].as_slice()), "{all}");
     assert_eq!((lines[1][0], lines[1][1]), ("lb1", "1a3"), "{all}");
     assert_eq!(lines[3][..5], ["lb2", "lb2/1a3", "192.0.2.9:40000", "db", "s1"], "{all}");
     assert_eq!(lines[4][..], ["lb2", "-", "192.0.2.9:40000", "db", "s1", "-", "-", "-", "-"], "{all}");
-    let wrong = run(&served, &["connections", "close", "lb2/1a3"]);
-    assert_eq!((wrong.exit, served.node.world().open.len()), (Exit::Usage, 2));
-    assert!(wrong.err.contains("through lb2") && wrong.err.contains("close 1a3"), "{}", wrong.err);
-    served.node.world().elsewhere = vec![("lb2".into(), Err("it cannot be reached".into()))];
-    for command in [&["connections", "list"][..], &["top", "--every", "500ms"]] {
+    let silent = |gap| vec![Err(SilentNode { node: "lb2".into(), gap, why: "it cannot be reached".into() })];
+    served.node.world().elsewhere = silent(Gap::Disconnected);
+    let commands: [&[&str]; 5] = [
+        &["connections", "list"],
+        &["top", "--every", "500ms"],
+        &["status"],
+        &["server", "list"],
+        &["server", "drain", "web", "s1"],
+    ];
+    for command in commands {
         let out = run(&served, command).out;
-        assert!(out.contains("those through lb2 are not known: it cannot be reached"), "{out}");
+        assert!(out.contains("connections through lb2 are not known: it cannot be reached"), "{out}");
     }
+    let there = run(&served, &["connections", "close", "lb2/1a3"]);
+    assert_eq!((there.exit, served.node.world().open.len()), (Exit::Error, 2), "{}", there.out);
+    let close = || run(&served, &["connections", "close", "--service", "web", "--yes"]);
+    assert_eq!(close().exit, Exit::Ok, "a node that is down does not stop the survivor");
+    served.node.world().elsewhere = silent(Gap::Node);
+    let partial = close();
+    assert!(partial.exit == Exit::Error && partial.out.contains("lb2 were not reached"), "{}", partial.out);
 }
 
 #[test]

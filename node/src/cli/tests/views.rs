@@ -492,7 +492,7 @@ fn a_machine_is_drained_in_all_services_with_a_reason_that_is_shown_everywhere()
     assert!(served.node.world().facts.machines.is_empty());
 
     let done = run(&served, &[&drain[..], &["--yes"]].concat());
-    let said = "s1 (10.1.0.11) is drained: web s1\n6 connections through this node are ended, so that clients go elsewhere\n";
+    let said = "s1 (10.1.0.11) is drained: web s1\n6 connections through lb1 being ended, so that clients go elsewhere\n";
     assert_eq!((done.exit, done.out.as_str()), (Exit::Ok, said));
     for words in [&["status"][..], &["server", "list"], &["why"], &["why", "s1"], &["why", "10.1.0.11"]] {
         let told = unfolded(&run(&served, words).out);

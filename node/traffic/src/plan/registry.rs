@@ -29,6 +29,9 @@ pub type SourceOf<'a> = dyn Fn(&Service, &Server) -> Result<Start, String> + 'a;
 /// Returns the state that the operator has set for a server (service, server).
 pub type AdminOf<'a> = dyn Fn(&str, &str) -> Admin + 'a;
 
+/// The name of its service, its own name, its address and its state.
+pub(super) type ServerInUse = (Arc<str>, Arc<str>, Endpoint, Arc<ServerState>);
+
 /// Makes plans, and keeps what must outlive them.
 #[derive(Debug)]
 pub struct Registry {
@@ -105,6 +108,18 @@ impl Registry {
     #[must_use]
     pub fn countries(&self) -> Option<Arc<Countries>> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).countries.clone()
+    }
+
+    /// The servers that have connections, including those that the plan has dropped.
+    /// Blocks while a plan is made.
+    #[must_use]
+    pub fn servers_in_use(&self) -> Vec<ServerInUse> {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_use = kept.servers.iter().filter(|(_, state)| state.connections() > 0);
+        let entry = |((service, name, address), state): (&ServerKey, &Arc<ServerState>)| {
+            Some((Arc::clone(service), Arc::clone(name), address.clone()?, Arc::clone(state)))
+        };
+        in_use.filter_map(entry).collect()
     }
 
     /// Reads certificates and OCSP responses that have changed; new connections use them at once. To be

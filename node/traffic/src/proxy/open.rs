@@ -43,6 +43,8 @@ pub struct Open {
     pub id: Option<u64>,
     /// 0.0.0.0:0 for a client of a Unix socket.
     pub client: SocketAddr,
+    /// The balancer in front that has named the client.
+    pub front: Option<SocketAddr>,
     pub service: Arc<str>,
     /// `None`: there is none yet.
     pub server: Option<Arc<str>>,
@@ -54,6 +56,8 @@ pub struct Open {
     pub to_client: u64,
     /// The kernel forwards it; ages and bytes are 0 unless the kernel counts them.
     pub by_kernel: bool,
+    /// The id of the old process that carries it after an upgrade; `None`: this process.
+    pub process: Option<u32>,
 }
 
 impl Engine {
@@ -73,6 +77,7 @@ impl Engine {
             Open {
                 id: Some(id),
                 client: connection.peer,
+                front: connection.via.as_ref().map(|via| via.front),
                 service: Arc::clone(&connection.service.name),
                 server: connection.server_name().cloned(),
                 age,
@@ -80,6 +85,7 @@ impl Engine {
                 from_client: connection.sent,
                 to_client: connection.received,
                 by_kernel: false,
+                process: None,
             }
         });
         let flows = self.udp.open_flows(self.local.now).filter_map(|flow| {
@@ -89,6 +95,7 @@ impl Engine {
             is_meant.then(|| Open {
                 id: None,
                 client,
+                front: None,
                 service: Arc::clone(service),
                 server: Some(Arc::clone(server)),
                 age: since(begun),
@@ -96,6 +103,7 @@ impl Engine {
                 from_client,
                 to_client,
                 by_kernel: false,
+                process: None,
             })
         });
         open.chain(flows).take(limit).collect()

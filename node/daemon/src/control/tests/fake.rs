@@ -15,13 +15,16 @@ use cygnet_ha::events::{Event, EventLog, Severity};
 use cygnet_ha::state::Standing;
 use cygnet_ha::vip::driver::{Kept, Moved};
 use cygnet_ha::vip::{Role, VipView};
-use cygnet_traffic::proxy::{Open, ServiceCourse, Which};
+use cygnet_traffic::proxy::{Open, ServiceCourse};
 use cygnet_traffic::tls::Stage;
 use openssl::pkey::PKey;
 use openssl::x509::X509;
 use tokio::sync::oneshot;
 
-use crate::control::connections::{Connections, ConnectionsQuery};
+use crate::control::connections::{
+    Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
+};
+use crate::control::counts::{Counts, CountsQuery, ServerCount, Upstream};
 use crate::control::hooks::{HookList, HookTested, HookView, TestHook};
 use crate::control::load::{Load, LoadQuery};
 use crate::control::machines::{MachineDrain, MachineFacts, SetMachine};
@@ -59,7 +62,7 @@ pub(crate) struct World {
     /// What the services had to do in the last hours.
     pub(crate) load: Load,
     /// What other nodes say of their connections.
-    pub(crate) elsewhere: Vec<(String, Result<Connections, String>)>,
+    pub(crate) elsewhere: Vec<Result<Connections, SilentNode>>,
     /// The open connections.
     pub(crate) open: Vec<Open>,
     /// Connections that continue here although their address has moved.
@@ -247,10 +250,7 @@ impl NodeApi for FakeNode {
         Ok(self.world().load.clone())
     }
 
-    async fn connections_elsewhere(
-        &self,
-        _query: &ConnectionsQuery,
-    ) -> Vec<(String, Result<Connections, String>)> {
+    async fn connections_elsewhere(&self, _query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {
         self.world().elsewhere.clone()
     }
 
@@ -271,7 +271,13 @@ impl NodeApi for FakeNode {
             let SetMachine { machine, author, comment, moves, .. } = wish;
             let drain = MachineDrain { machine, author, comment, for_ms: 60_000, moves };
             let services = vec!["web".to_owned()];
-            world.facts.machines.push(MachineFacts { address, drain, services, connections: 6 });
+            world.facts.machines.push(MachineFacts {
+                address,
+                drain,
+                services,
+                connections: 6,
+                silent: Vec::new(),
+            });
         }
         let drained = world.facts.machines.clone();
         for server in &mut world.servers {
@@ -353,17 +359,38 @@ impl NodeApi for FakeNode {
         Ok(drains)
     }
 
-    async fn connections(&self, which: Which) -> Result<Vec<Open>, ApiError> {
+    async fn connections(&self, selection: Selection) -> Result<(Vec<Open>, Vec<SilentNode>), ApiError> {
         let mut open = self.world().open.clone();
-        open.retain(|one| which.id.is_none_or(|id| one.id == Some(id)));
-        Ok(open)
+        open.retain(|one| selection.which.id.is_none_or(|id| one.id == Some(id)));
+        Ok((open, Vec::new()))
     }
 
-    async fn end_connections(&self, which: Which) -> Result<u64, ApiError> {
+    async fn end_connections(&self, selection: Selection) -> Result<(u64, Vec<SilentNode>), ApiError> {
         let open = &mut self.world().open;
         let before = open.len();
-        open.retain(|one| which.id.is_some_and(|id| one.id != Some(id)));
-        Ok((before - open.len()) as u64)
+        open.retain(|one| selection.which.id.is_some_and(|id| one.id != Some(id)));
+        Ok(((before - open.len()) as u64, Vec::new()))
+    }
+
+    async fn end_connections_elsewhere(
+        &self,
+        _only: Option<&str>,
+        _wish: &EndConnections,
+    ) -> Vec<Result<ConnectionsEnded, SilentNode>> {
+        self.world().elsewhere.iter().filter_map(|other| other.clone().err()).map(Err).collect()
+    }
+
+    async fn counts(&self, query: CountsQuery) -> Counts {
+        let world = self.world();
+        let count = |server: &ServerView| ServerCount {
+            node: "lb1".into(),
+            upstream: Upstream::new(&server.service, &server.name, &server.address),
+            connections: server.connections,
+            drained: server.admin == Admin::Drain,
+        };
+        let servers = world.servers.iter().map(count).filter(|count| query.includes(count)).collect();
+        let silent = world.elsewhere.iter().filter_map(|other| other.clone().err()).collect();
+        Counts { nodes: vec!["lb1".into()], servers, silent }
     }
 
     async fn clients(&self, query: ClientsQuery) -> Result<Clients, ApiError> {

@@ -243,5 +243,7 @@ pub(crate) fn open((id, last, port): (u64, u8, u16)) -> Open {
         from_client: 100 * id,
         to_client: 10_000 * id,
         by_kernel: false,
+        front: None,
+        process: None,
     }
 }

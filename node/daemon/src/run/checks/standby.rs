@@ -9,6 +9,7 @@ use cygnet_traffic::health::Heard;
 use super::{Checked, Driver, Key};
 use crate::control::health::HealthReport;
 use crate::control::status::ability::vips_of;
+use crate::run::connections::has_old_sessions;
 use crate::run::facts;
 use crate::run::traffic_sync::holds;
 
@@ -49,7 +50,10 @@ impl Driver {
             others.iter().find(|(_, age_ms, report)| *age_ms < STALE_MS && holds(report.roles.values()));
         let report = active.and_then(|(.., report)| report.health.as_ref());
         let is_shared = |key: &Key| {
-            self.behind_vips.contains(&*key.0) && self.servers.get(key).is_some_and(Checked::can_rest)
+            let can_rest = |checked: &Checked| {
+                checked.can_rest() && !has_old_sessions(&self.node, &key.0, &key.1, &checked.address)
+            };
+            self.behind_vips.contains(&*key.0) && self.servers.get(key).is_some_and(can_rest)
         };
         let says =
             |key: &Key| report.filter(|_| is_shared(key)).map_or(Heard::Nothing, |report| heard(report, key));

@@ -3,8 +3,7 @@
 //!
 //! It runs as a task of the node, so that the addresses return even if the client of the API goes away.
 
-mod errand;
-mod probe;
+pub(super) mod probe;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,12 +16,11 @@ use cygnet_ha::vip::Role;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use errand::{Done, Errand, Errands, ask, hear};
-
 use cygnet_config::model::{Endpoint, Transport};
 
 use super::api::Api;
 use super::node::Node;
+use super::peer::{self, Done, Errand, ask};
 use crate::control::NodeApi;
 use crate::control::drill::judge;
 use crate::control::types::{
@@ -168,7 +166,7 @@ impl Course {
 
     /// Makes one move, with its probes.
     async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
-        let drill = errand::rand();
+        let drill = peer::rand();
         let mut probes = JoinSet::new();
         let members = self.node.log.status().members;
         let own = &self.node.config.name;
@@ -183,7 +181,7 @@ impl Course {
             let (node, here) = (Arc::clone(&self.node), member.name == *own);
             probes.spawn(async move {
                 match here {
-                    true => errand::run(&node, look).await,
+                    true => peer::run(&node, look).await,
                     false => ask(&node, member.id, look, probe::LOOK_MAX + SEEN_PATIENCE).await,
                 }
             });
@@ -214,7 +212,7 @@ impl Course {
                 let here = member.name == node.config.name;
                 let enough = Errand::Enough { drill };
                 let _ = match here {
-                    true => errand::run(&node, enough).await,
+                    true => peer::run(&node, enough).await,
                     false => ask(&node, member.id, enough, AFTER).await,
                 };
             });

@@ -33,7 +33,7 @@ pub(super) const LISTENERS_MAX: usize = 8;
 pub(super) const LOOK_MAX: Duration = Duration::from_secs(40);
 
 /// Connects until `end` is ready, and waits for the attempts in progress.
-pub(super) async fn look(targets: &[SocketAddr], end: impl Future<Output = ()>) -> Vec<Attempt> {
+pub(crate) async fn look(targets: &[SocketAddr], end: impl Future<Output = ()>) -> Vec<Attempt> {
     let began = Instant::now();
     let mut tick = interval(EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);

@@ -77,7 +77,7 @@ impl Channel {
 
     /// Sends a short message without waiting; fails if it does not fit.
     pub(super) fn send_now(&self, message: &Message) -> io::Result<()> {
-        send_now(&self.stream, message)
+        send_now(&self.stream, message, &[])
     }
 
     /// Receives the next message; `None`: the other end is closed. Cancel-safe.
@@ -105,9 +105,9 @@ impl Channel {
 }
 
 /// Sends a message on a copy of an end, without waiting.
-pub(super) fn send_now(socket: &impl AsFd, message: &Message) -> io::Result<()> {
+pub(super) fn send_now(socket: &impl AsFd, message: &Message, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     let bytes = message.encode().map_err(io::Error::other)?;
-    send(socket, &bytes, &[]).map(drop)
+    send(socket, &bytes, sockets).map(drop)
 }
 
 fn send(socket: &impl AsFd, bytes: &[u8], sockets: &[BorrowedFd<'_>]) -> io::Result<usize> {

@@ -19,8 +19,8 @@ use super::binary::trusted;
 use super::channel::{Channel, Received};
 use super::giver::{Giver, Step};
 use super::message::{Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State};
+use super::old::OLD_PROCESSES_MAX;
 use super::retire::Retirement;
-use super::state::EARLIER_MAX;
 use super::succeed::{FIRST_STAGE, SUCCESSOR};
 use crate::control::types::{ApiError, ErrorCode, Upgrade, Upgraded};
 use crate::run::cluster_file;
@@ -133,8 +133,8 @@ fn obstacle(node: &Node) -> Result<(), ApiError> {
             "wait until they have ended: `cygnet drain status` on the node that moved it",
         ));
     }
-    if node.upgrade.before().len() >= EARLIER_MAX {
-        let error = format!("{EARLIER_MAX} processes before this one have connections still");
+    if node.upgrade.old.views().len() >= OLD_PROCESSES_MAX {
+        let error = format!("{OLD_PROCESSES_MAX} processes before this one have connections still");
         return Err(refusal(&error, "see `cygnet status`; a `--deadline` bounds how long they stay"));
     }
     Ok(())
@@ -242,6 +242,7 @@ impl Give {
             ready: running.ready,
             listen_problems: running.listen_problems.len(),
             held: self.held.clone(),
+            queries: true,
         };
         let said = self.channel.send(&Message::State(Box::new(state)), &[]).await;
         self.said(said)
@@ -293,9 +294,7 @@ impl Give {
         let peers = self.node.log.listeners()?.into_iter().rev();
         all.extend(peers.map(|socket| (Name::Peers, socket.into())));
         all.push((Name::Api, self.node.upgrade.api.try_clone()?));
-        for (program, connections, way) in self.node.upgrade.ways() {
-            all.push((Name::Earlier { program, connections }, way.try_clone()?));
-        }
+        all.extend(self.node.upgrade.old.sockets()?);
         Ok(all)
     }
 

@@ -8,6 +8,7 @@
 //!   new: took --------------------> old        serves, and holds what the old one holds
 //!   old: released ----------------> new        has released everything but its connections
 //!   old: left, left, ... ---------> new        how many of them are left
+//!   new: attach ------------------> old        a socket for queries about them (`query.rs`)
 //! ```
 //! Instead of its next message the new process may send `refused`, and the old one `abort` until it has sent
 //! `released`: then everything stays as it was. A message is its length in four bytes, the most significant
@@ -66,6 +67,9 @@ pub struct State {
     /// How many addresses could not be listened on.
     pub listen_problems: usize,
     pub held: Vec<Held>,
+    /// Whether the old process understands [`Message::Attach`]. One that does not closes the socket on it.
+    #[serde(default)]
+    pub queries: bool,
 }
 
 /// The level of the only programs that do not send it.
@@ -101,6 +105,9 @@ pub enum Name {
         program: Program,
         /// Their number, as last reported.
         connections: u64,
+        /// As [`State::queries`].
+        #[serde(default)]
+        queries: bool,
     },
 }
 
@@ -169,6 +176,8 @@ pub enum Message {
         /// From now, ms.
         within_ms: u64,
     },
+    /// Carries a socket on which the old process is to serve queries, in place of any earlier one.
+    Attach,
 }
 
 impl Message {
@@ -177,6 +186,7 @@ impl Message {
     pub fn sockets(&self) -> usize {
         match self {
             Self::Sockets(names) => names.len(),
+            Self::Attach => 1,
             _ => 0,
         }
     }
@@ -272,6 +282,7 @@ mod tests {
             ready: true,
             listen_problems: 1,
             held: vec![held],
+            queries: true,
         };
         let names = vec![
             Name::Tcp(address),
@@ -279,7 +290,7 @@ mod tests {
             Name::Unix("/run/web".into()),
             Name::Peers,
             Name::Api,
-            Name::Earlier { program: program.clone(), connections: 5 },
+            Name::Earlier { program: program.clone(), connections: 5, queries: true },
         ];
         vec![
             Message::Here { level: LEVEL, program },
@@ -293,6 +304,7 @@ mod tests {
             Message::Abort { why: "late".into() },
             Message::Left { connections: 2 },
             Message::End { within_ms: 3000 },
+            Message::Attach,
         ]
     }
 
@@ -346,7 +358,7 @@ mod tests {
         );
         let state = r#"{"state":{"level":1,"program":{"version":"0.1.0","pid":7},"node":"lb1","state_dir":"/s","text":"","ready":true,"listen_problems":0,"held":[]}}"#;
         let Ok(Some(Message::State(state))) = told(state) else { panic!("the words of 0.1.0 are known") };
-        assert_eq!((state.node.as_str(), state.feature_level), ("lb1", 8));
+        assert_eq!((state.node.as_str(), state.feature_level, state.queries), ("lb1", 8, false));
         assert!(matches!(told(r#"{"farewell":{}}"#), Err(MessageError::Malformed(_))));
     }
 

@@ -8,13 +8,16 @@
 //! all of that until its connections have ended.
 //!
 //! `give.rs` drives the old process, and `retire.rs` what is left of it afterwards; `succeed.rs` and
-//! `settle.rs` drive the new one.
+//! `settle.rs` drive the new one. The new one keeps track of all old processes (`old.rs`), and lists and ends
+//! their connections through `query.rs`.
 
 mod binary;
 mod channel;
 mod give;
 mod giver;
 pub mod message;
+mod old;
+mod query;
 mod retire;
 mod settle;
 mod state;
@@ -22,6 +25,7 @@ mod succeed;
 mod taker;
 
 pub(super) use give::upgrade;
+pub(super) use old::Missing;
 pub(super) use retire::{Retirement, retire};
 pub(super) use settle::{Settled, settle};
 pub(super) use state::{Started, UpgradeState};

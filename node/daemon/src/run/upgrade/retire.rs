@@ -7,8 +7,9 @@ use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::channel::Channel;
+use super::channel::{Channel, Received};
 use super::message::{Message, Program};
+use super::query;
 use crate::run::node::Node;
 use crate::run::{API_PATIENCE, STOP_PATIENCE, Signals, notify};
 
@@ -46,7 +47,7 @@ pub(crate) async fn retire(
         tracing::error!("the elections did not end; they end with this process");
     }
     node.direct.end();
-    node.upgrade.leave_off();
+    node.upgrade.old.leave_off();
     // No further command is accepted; the answer to this one is still sent.
     let _ = end.send(());
     tokio::task::yield_now().await;
@@ -80,6 +81,7 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
         }
     };
     let mut channel = Some(channel);
+    let mut queries = JoinSet::new();
     let mut tick = interval(TELL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -96,7 +98,13 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
                 }
             }
             received = receive(&mut channel) => match received {
-                Some(Message::End { within_ms }) => within(Duration::from_millis(within_ms)),
+                Some(Received { message: Message::End { within_ms }, .. }) => within(Duration::from_millis(within_ms)),
+                Some(Received { message: Message::Attach, mut sockets }) => {
+                    queries.shutdown().await;
+                    if let Some(socket) = sockets.pop() {
+                        queries.spawn(query::serve(Arc::clone(node), socket));
+                    }
+                }
                 Some(_) => {}
                 // The new process has ended, or has handed the socket to a newer one. The connections need
                 // neither.
@@ -107,9 +115,9 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
     }
 }
 
-async fn receive(channel: &mut Option<Channel>) -> Option<Message> {
+async fn receive(channel: &mut Option<Channel>) -> Option<Received> {
     match channel {
-        Some(channel) => channel.receive().await.ok().flatten().map(|received| received.message),
+        Some(channel) => channel.receive().await.ok().flatten(),
         None => std::future::pending().await,
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::sleep;
 
 use super::channel::Channel;
 use super::message::{Go, Message, State};
+use super::old::{self, Handed};
 use super::succeed::Succession;
 use super::taker::{Step, Taker};
 use crate::run::node::Node;
@@ -78,16 +79,24 @@ pub(crate) async fn settle(node: Arc<Node>, succession: Succession) -> Settled {
     let what = format!("took over from {}", state.program);
     let why = match left {
         Some(0) => "no connection goes on there".to_owned(),
-        Some(left) => format!("{left} connections go on there until they end"),
+        Some(left) if state.queries => format!("{left} connections go on there until they end"),
+        Some(left) => {
+            format!("{left} connections go on there until they end; {}", old::too_old(state.program.pid))
+        }
         None => "it has died meanwhile, and its connections with it".to_owned(),
     };
     node.events.record(Severity::Info, "node", what, why);
-    if let Some(left) = left {
-        node.upgrade.watch(state.program, left, channel, taker);
+    if let Some(connections) = left {
+        old::watch(
+            &node,
+            Handed { program: state.program, connections, queries: state.queries },
+            channel,
+            taker,
+        );
     }
-    for (program, connections, socket) in earlier {
+    for (handed, socket) in earlier {
         if let Ok(channel) = Channel::of(socket) {
-            node.upgrade.watch(program, connections, channel, Taker::settled());
+            old::watch(&node, handed, channel, Taker::settled());
         }
     }
     Settled::Done

@@ -1,26 +1,16 @@
 //! The state of upgrades: whether one is in progress, and the older processes of this node.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
-use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::channel::{Channel, send_now};
-use super::message::{Message, Program};
+use super::old::OldProcesses;
 use super::retire::Retirement;
 use super::succeed::SUCCESSOR;
-use super::taker::{Step, Taker};
-use crate::control::types::ProcessBefore;
-
-/// The most older processes that may exist for the sake of their connections. Each has its memory and its
-/// threads.
-pub(super) const EARLIER_MAX: usize = 32;
 
 /// How this process was started.
 #[derive(Clone, Debug)]
@@ -43,15 +33,6 @@ impl Started {
     }
 }
 
-/// An older process of this node.
-struct Earlier {
-    version: String,
-    connections: u64,
-    since: Instant,
-    /// The socket to it.
-    socket: Arc<OwnedFd>,
-}
-
 /// See the module.
 pub(crate) struct UpgradeState {
     pub(super) started: Started,
@@ -63,9 +44,7 @@ pub(crate) struct UpgradeState {
     turn: Semaphore,
     called_off: Notify,
     retire: mpsc::Sender<Retirement>,
-    earlier: Mutex<BTreeMap<u32, Earlier>>,
-    /// The tasks that listen to the older processes.
-    watchers: Mutex<JoinSet<()>>,
+    pub(crate) old: OldProcesses,
 }
 
 impl UpgradeState {
@@ -77,8 +56,8 @@ impl UpgradeState {
     ) -> (Self, mpsc::Receiver<Retirement>) {
         let (retire, retirement) = mpsc::channel(1);
         let (turn, called_off) = (Semaphore::new(1), Notify::new());
-        let (earlier, watchers) = (Mutex::default(), Mutex::default());
-        (Self { started, cluster_file, api, turn, called_off, retire, earlier, watchers }, retirement)
+        let old = OldProcesses::default();
+        (Self { started, cluster_file, api, turn, called_off, retire, old }, retirement)
     }
 
     /// Whether a new process is taking over, or has done so.
@@ -108,88 +87,6 @@ impl UpgradeState {
     /// Tells the node that another process has taken over.
     pub(super) async fn retire(&self, retirement: Retirement) -> bool {
         self.retire.send(retirement).await.is_ok()
-    }
-
-    fn earlier(&self) -> MutexGuard<'_, BTreeMap<u32, Earlier>> {
-        // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
-        self.earlier.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The older processes that still have connections.
-    pub(crate) fn before(&self) -> Vec<ProcessBefore> {
-        let view = |(pid, one): (&u32, &Earlier)| ProcessBefore {
-            pid: *pid,
-            version: one.version.clone(),
-            connections: one.connections,
-            since_ms: crate::run::facts::millis(one.since.elapsed()),
-        };
-        self.earlier().iter().map(view).collect()
-    }
-
-    /// The sockets to the older processes, with the number of connections of each, for the next process.
-    pub(super) fn ways(&self) -> Vec<(Program, u64, Arc<OwnedFd>)> {
-        let way = |(pid, one): (&u32, &Earlier)| {
-            let program = Program { version: one.version.clone(), pid: *pid };
-            (program, one.connections, Arc::clone(&one.socket))
-        };
-        self.earlier().iter().map(way).collect()
-    }
-
-    /// Listens to an older process until it has ended.
-    pub(super) fn watch(
-        self: &Arc<Self>,
-        program: Program,
-        connections: u64,
-        channel: Channel,
-        taker: Taker,
-    ) {
-        let Ok(socket) = channel.copy() else { return };
-        let earlier = Earlier {
-            version: program.version,
-            connections,
-            since: Instant::now(),
-            socket: Arc::new(socket),
-        };
-        self.earlier().insert(program.pid, earlier);
-        let upgrades = Arc::downgrade(self);
-        let listen = async move {
-            let (mut channel, mut taker) = (channel, taker);
-            loop {
-                let step = match channel.receive().await {
-                    Ok(Some(received)) => taker.received(received.message),
-                    // A message that cannot be decoded is treated like the end.
-                    Ok(None) | Err(_) => taker.closed(),
-                };
-                let Some(upgrades) = upgrades.upgrade() else { return };
-                match step {
-                    Step::Left(Some(connections)) => {
-                        upgrades.earlier().entry(program.pid).and_modify(|one| one.connections = connections);
-                    }
-                    Step::Left(None) => {
-                        upgrades.earlier().remove(&program.pid);
-                        return;
-                    }
-                    _ => {}
-                }
-            }
-        };
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner).spawn(listen);
-    }
-
-    /// Stops listening to the older processes, because the next process does from now on.
-    pub(super) fn leave_off(&self) {
-        self.watchers.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
-        self.earlier().clear();
-    }
-
-    /// Tells the older processes to end within this time, because the node stops.
-    pub(crate) fn end_all(&self, within: Duration) {
-        let message = Message::End { within_ms: crate::run::facts::millis(within) };
-        for (program, _, socket) in self.ways() {
-            if let Err(error) = send_now(&*socket, &message) {
-                tracing::debug!(%error, %program, "not told of the stop");
-            }
-        }
     }
 }
 

@@ -17,7 +17,8 @@ use tokio::net::UnixListener;
 
 use super::channel::{Channel, Received};
 use super::give::own_program;
-use super::message::{Go, LEVEL, Message, Name, Program, State};
+use super::message::{Go, LEVEL, Message, Name, State};
+use super::old::Handed;
 use super::state::Started;
 use super::taker::{Step, Taker};
 use crate::control;
@@ -58,8 +59,8 @@ pub(crate) struct Succession {
     sockets: InheritedSockets,
     peers: Vec<TcpListener>,
     api: Option<OwnedFd>,
-    /// Older processes, with the number of connections of each.
-    pub(super) earlier: Vec<(Program, u64, OwnedFd)>,
+    /// The processes before the old one that still have connections.
+    pub(super) earlier: Vec<(Handed, OwnedFd)>,
 }
 
 impl Succession {
@@ -112,8 +113,8 @@ impl Succession {
             match name {
                 Name::Peers => self.peers.push(socket.into()),
                 Name::Api => self.api = Some(socket),
-                Name::Earlier { program, connections } => {
-                    self.earlier.push((program, connections, socket));
+                Name::Earlier { program, connections, queries } => {
+                    self.earlier.push((Handed { program, connections, queries }, socket));
                 }
                 served => {
                     if let Some(at) = served.listen_at() {

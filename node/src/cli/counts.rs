@@ -1,0 +1,166 @@
+//! Connection counts over all nodes, for the commands that show servers and services; and waiting until they are zero.
+
+use std::io;
+use std::time::{Duration, Instant};
+
+use serde::Serialize;
+
+use super::Session;
+use super::client::with_query;
+use super::exit::Stop;
+use super::output::Screen;
+use crate::control::connections::{Gap, SilentNode};
+use crate::control::counts::{Counts, CountsQuery};
+use crate::control::status::{Reason, Status, Verdict};
+use crate::control::types::{ApiError, ErrorCode};
+
+/// The interval at which `--wait` polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long `--wait` tolerates a node that does not respond. Its API changes hands during an upgrade.
+const OUTAGE_MAX: Duration = Duration::from_secs(5);
+
+/// A response in JSON, with the counts of all nodes beside its own fields.
+#[derive(Serialize)]
+pub(super) struct WithCounts<'w, T> {
+    #[serde(flatten)]
+    pub(super) body: &'w T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) counts: Option<&'w Counts>,
+}
+
+/// `None`: the node runs a version that only counts its own connections.
+pub(super) fn get(query: &CountsQuery, session: &Session<'_>) -> Result<Option<Counts>, ApiError> {
+    let CountsQuery { service, server, machine } = query.clone();
+    let query = [("service", service), ("server", server), ("machine", machine.map(|at| at.to_string()))];
+    match session.client.get(&with_query("/v1/connections/counts", &query)) {
+        Err(error) if error.code == ErrorCode::NotFound => Ok(None),
+        counts => counts.map(Some),
+    }
+}
+
+/// One line for each part of the cluster that the counts lack.
+fn gaps(counts: Option<&Counts>) -> Vec<String> {
+    match counts {
+        Some(counts) => counts.silent.iter().map(SilentNode::describe).collect(),
+        None => vec!["only this node's connections are counted: it runs an older version".to_owned()],
+    }
+}
+
+pub(super) fn print_gaps(counts: Option<&Counts>, screen: &mut Screen<'_>) -> io::Result<()> {
+    gaps(counts).iter().try_for_each(|line| screen.advice("", 2, line, ""))
+}
+
+/// Prepares a status for people: its services get the connections of all nodes, and a note names what is not counted.
+pub(super) fn complete(status: &mut Status, session: &Session<'_>) -> Result<(), ApiError> {
+    if status.facts.services.is_empty() {
+        return Ok(());
+    }
+    let counts = get(&CountsQuery::default(), session)?;
+    if let Some(counts) = &counts {
+        let sums = counts.sums(|count| count.upstream.service.as_str());
+        for service in &mut status.facts.services {
+            service.connections = sums.get(service.name.as_str()).copied().unwrap_or(0);
+        }
+    }
+    let note = |what| Reason { verdict: Verdict::Ok, what, remedy: String::new() };
+    status.reasons.extend(gaps(counts.as_ref()).into_iter().map(note));
+    Ok(())
+}
+
+/// The servers that `server drain` is about.
+pub(super) struct Drain<'d> {
+    pub(super) name: &'d str,
+    pub(super) query: CountsQuery,
+    /// `--move`.
+    pub(super) moves: bool,
+    /// `--wait`.
+    pub(super) wait: Option<Duration>,
+}
+
+impl Drain<'_> {
+    /// Prints the result, as `line` or as `body`, with the connections that are left, and waits for their end.
+    pub(super) fn report(
+        &self,
+        body: &impl Serialize,
+        line: &str,
+        session: &mut Session<'_>,
+    ) -> Result<(), Stop> {
+        let mut counts = get(&self.query, session)?;
+        let screen = &mut session.screen;
+        if !screen.is_json() {
+            screen.line(line)?;
+            if let Some(counts) = counts.as_ref().filter(|counts| counts.total() > 0) {
+                let fate =
+                    if self.moves { "being ended, so that clients go elsewhere" } else { "still open" };
+                screen.line(&format!("{} {fate}", counts.describe()))?;
+            }
+            print_gaps(counts.as_ref(), screen)?;
+            screen.out.flush()?;
+        }
+        if let Some(timeout) = self.wait {
+            counts = Some(wait_until_idle(self.name, &self.query, timeout, session)?);
+        }
+        if !session.screen.has_written(&WithCounts { body, counts: counts.as_ref() })? && self.wait.is_some()
+        {
+            session.screen.line(&format!("{} is idle: no connection is left on any node", self.name))?;
+        }
+        Ok(())
+    }
+}
+
+/// Why the servers are not idle yet; empty if they are.
+fn obstacles(counts: &Counts) -> Vec<String> {
+    let open = (counts.total() > 0).then(|| format!("{} still open", counts.describe()));
+    let serving = counts.servers.iter().find(|count| !count.drained);
+    let serving = serving.map(|count| format!("it is not drained on {}", count.node));
+    open.into_iter().chain(serving).chain(counts.silent.iter().map(SilentNode::describe)).collect()
+}
+
+/// Polls until every node has drained these servers, and no connection to them is left.
+///
+/// # Errors
+/// [`ErrorCode::TimedOut`], also if a node or an old process could not be counted until then.
+fn wait_until_idle(
+    name: &str,
+    query: &CountsQuery,
+    timeout: Duration,
+    session: &Session<'_>,
+) -> Result<Counts, ApiError> {
+    let started = Instant::now();
+    let (mut responded, mut was_idle) = (started, false);
+    loop {
+        let counts = match get(query, session) {
+            Ok(Some(counts)) => counts,
+            Ok(None) => {
+                let error = format!("{name} is drained, but this node's version is too old for --wait");
+                return Err(ApiError::new(ErrorCode::Error, error, "run `cygnet upgrade` first"));
+            }
+            Err(_) if responded.elapsed() < OUTAGE_MAX && started.elapsed() < timeout => {
+                std::thread::sleep(POLL_INTERVAL);
+                continue;
+            }
+            Err(error) => return Err(error),
+        };
+        responded = Instant::now();
+        let obstacles = obstacles(&counts);
+        // Twice in a row: while an address moves, neither node may count its kernel connections.
+        if obstacles.is_empty() && was_idle {
+            return Ok(counts);
+        }
+        was_idle = obstacles.is_empty();
+        if !was_idle && started.elapsed() >= timeout {
+            let time = humantime::format_duration(timeout);
+            let error = format!("{name} is not idle after {time}: {}", obstacles.join("; "));
+            let remedy = match counts.silent.iter().any(|silent| silent.gap == Gap::Disconnected) {
+                true => {
+                    "the drain stays; a node that is switched off has no connections, but one that is cut off may"
+                }
+                false => {
+                    "the drain stays; wait again, or see `cygnet connections list` and `cygnet connections close`"
+                }
+            };
+            return Err(ApiError::new(ErrorCode::TimedOut, error, remedy));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
