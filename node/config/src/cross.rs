@@ -224,6 +224,14 @@ fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Re
         let what = "nobody checks the servers, so none of them ever fails a check";
         section.fault(report, "when_none", Fault::new(what, "add [service.check], or remove it"));
     }
+    if section.has("primaries") && service.role() != crate::model::Role::Primary {
+        let what = "the check does not look for a primary";
+        section.fault(
+            report,
+            "primaries",
+            Fault::new(what, "add `role = \"primary\"` to [service.check], or remove it"),
+        );
+    }
     let redirects = service.http.as_ref().is_some_and(|http| http.redirect.is_some());
     if redirects && all_servers(service).next().is_some() {
         let what = "every request is redirected, so its servers would never be asked";

@@ -35,7 +35,7 @@ pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source, Whom};
 pub use rate::ClientRate;
 pub use server::{Endpoint, Server};
-pub use service::{Algorithm, FastClose, PenRules, Service, StickyBy, Transport, WhenNone};
+pub use service::{Algorithm, FastClose, PenRules, Primaries, Service, StickyBy, Transport, WhenNone};
 pub use tls::{CLUSTER_CERTIFICATE, Certificate, Route, TlsConnect, TlsListen, TlsVersion};
 pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 

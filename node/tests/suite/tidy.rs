@@ -49,6 +49,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/control/why.rs",
     "node/traffic/src/health/checks",
     "node/traffic/src/health/event_limit.rs",
+    "node/traffic/src/health/pool/",
     "node/traffic/src/health/protocol/",
     "node/traffic/src/health/verdict.rs",
     "node/pen/src/answers",

@@ -23,7 +23,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Check, Direct, Endpoint, Server, Service, Transport, Way, WhenNone};
+use cygnet_config::model::{Check, Direct, Endpoint, Server, Service, Transport, Way};
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
@@ -40,7 +40,9 @@ pub use registry::{AdminOf, Registry, SourceOf};
 pub use routes::Routes;
 pub use schedule::Schedule;
 pub use slow_start::Return;
-pub use state::{Counter, Lease, Limiter, ServerShard, ServerState, ServiceShard, ServiceState, Standing};
+pub use state::{
+    Admission, Counter, Lease, Limiter, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
+};
 
 /// Into how many parts the `sticky` time is divided: a client that connects again and again has its entry
 /// renewed (and replicated) once in `sticky / 16`, not once a connection.
@@ -293,16 +295,6 @@ impl ServicePlan {
         &self.servers[..self.regular]
     }
 
-    /// Whether servers of this role may get clients although their health checks fail: only when no server
-    /// passes, the emergency server included, and the service does not refuse clients then. The abuse server
-    /// is judged alone.
-    #[must_use]
-    pub fn may_try_down(&self, role: Role) -> bool {
-        let mut others = self.servers.iter().enumerate().filter(|(at, _)| self.role(*at) != Role::Abuse);
-        self.settings.when_none == WhenNone::Try
-            && (role == Role::Abuse || others.all(|(_, server)| server.state.is_down()))
-    }
-
     /// The TLS for health checks of the server at this position: the check's own settings, or else those of
     /// the server's connections, or else settings that accept any certificate. `None`: no TLS.
     #[must_use]
@@ -343,6 +335,16 @@ impl ServicePlan {
     pub fn standing(&self, position: usize, now: Time) -> Standing {
         let server = self.servers.get(position);
         server.map_or(Standing::Good, |server| server.state.standing(now, self.settings.blacklist))
+    }
+
+    /// The end of the blacklisting of the server at this position, while it lasts.
+    #[must_use]
+    pub fn blacklisted_until(&self, position: usize, now: Time) -> Option<Time> {
+        self.servers
+            .get(position)?
+            .state
+            .blacklisted_until(self.settings.blacklist)
+            .filter(|until| *until > now)
     }
 
     /// Notes which servers are there and which are away, for the slow start of those that return.

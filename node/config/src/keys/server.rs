@@ -7,7 +7,7 @@ use super::{Fits, Key, Show, Told, keys, put, table, word};
 use crate::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::model::{Resolve, Server};
 use crate::problem::Fault;
-use crate::values::{integer, name, server};
+use crate::values::{boolean, integer, name, server};
 
 words! {
     Resolve: "first" = Resolve::First, "all" = Resolve::All;
@@ -36,6 +36,12 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// The lower the earlier, with `algorithm = "priority"`.
     priority = |v| integer(v, i32::MIN..=i32::MAX, "priority"), fits: Fits::Passing;
 
+    /// The server gets clients only while health checks or drains have taken out all servers that are no backups. Without a health
+    /// check, TCP servers are out when they accept no connection.
+    backup,
+        read: Some(|server, v| put(&mut server.tier, v, |v| boolean(v).map(u32::from))),
+        show: |server| (server.tier > 0).show(), fits: Fits::Passing;
+
     /// Connections at once, up to 1000000; 0: no limit. A connection whose server has hung up does not count any more, though
     /// its client may still be there.
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied, told: Told::Always, common: true;
@@ -60,7 +66,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
 };
 
 /// Keys that mean a choice between servers, which there is none of where one stands alone.
-pub(crate) const OF_MANY: [&str; 5] = ["resolve", "weight", "priority", "hard", "acl"];
+pub(crate) const OF_MANY: [&str; 6] = ["resolve", "weight", "priority", "backup", "hard", "acl"];
 
 fn weight(value: &DeValue<'_>) -> Result<u16, Fault> {
     integer(value, 1..=WEIGHT_MAX, "weight").map_err(|fault| {

@@ -10,7 +10,7 @@ use crate::cluster::{
     CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
 };
 use crate::model::{
-    Acl, Algorithm, FastClose, Forward, LogFormat, Route, Service, StickyBy, Transport, WhenNone,
+    Acl, Algorithm, FastClose, Forward, LogFormat, Primaries, Route, Service, StickyBy, Transport, WhenNone,
 };
 use crate::problem::Fault;
 use crate::values::{address, boolean, client_rate, duration, duration_or_never, integer, log, name};
@@ -68,7 +68,11 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A server that has not accepted by then is passed over, 1 ms to 1 h.
     connect_timeout = |v| duration(v, Duration::from_millis(1)..=HOUR), fits: Fits::Proxied, told: Told::Always, common: true;
 
-    /// How long a server that failed is left alone, 0 s to 24 h.
+    /// How long a client that has no other server retries those that refuse the connect, or waits for a pending health check, 0 s
+    /// to 1 h. Servers that are known to be down are not waited for.
+    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), fits: Fits::Tcp, common: true;
+
+    /// How long a server is avoided after a failed connect, 0 s to 24 h. `rise` health checks that pass end this earlier.
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), told: Told::Always, common: true;
 
     /// Connections at once through one node, up to 1000000; 0: no limit but those of the servers. Those of the `abuse` server do
@@ -120,13 +124,17 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// login, and lock the balancer out.
     idlers = |v| integer(v, 0..=IDLERS_MAX, "number of connections"), fits: Fits::Tcp;
 
-    /// How many usable servers are enough. With fewer `cygnet status` says `DEGRADED`. Where only one server may serve, such
-    /// as the primary of a database, write `1`.
+    /// How many usable servers are enough. With fewer `cygnet status` says `DEGRADED`. Healthy servers in another `role` are not
+    /// missed. Where a check without `role` lets only one server pass, write `1`.
     min_usable = |v| integer(v, 1..=SERVERS_MAX as u32, "number of servers"), default: Some("all servers");
 
     /// What happens to new clients while every server fails its health check. `"try"`: the servers are tried all the same.
     /// `"refuse"`: clients are refused. Needs `[service.check]`.
     when_none = word::<WhenNone>, fits: Fits::Passing;
+
+    /// With `role = "primary"` in the check. `"one"`: clients stay with the primary that has served, and a second one raises an alert.
+    /// `"many"`: all primaries get clients. Nodes of Galera always count as many.
+    primaries = word::<Primaries>, fits: Fits::Passing;
 
     /// A line for each connection, or for each request of a service with `[service.http]`: `"stdout"` (the journal, under
     /// systemd); `"syslog"`, the syslog daemon of the node; `"syslog:192.0.2.5:514"`, one elsewhere, by UDP; or a file, such as
@@ -219,5 +227,6 @@ words! {
     Forward: "proxy" = Self::Proxy, "kernel" = Self::Kernel;
     LogFormat: "json" = Self::Json, "haproxy" = Self::Haproxy, "combined" = Self::Combined;
     FastClose: "off" = Self::Off, "up" = Self::Up, "down" = Self::Down, "both" = Self::Both;
+    Primaries: "one" = Self::One, "many" = Self::Many;
     WhenNone: "try" = Self::Try, "refuse" = Self::Refuse;
 }

@@ -52,6 +52,8 @@ pub struct Service {
     pub client_rate: Option<ClientRate>,
     /// A server that does not accept within this time is passed over. Default 3 s.
     pub connect_timeout: Duration,
+    /// How long a client that has no other server retries those that refuse it. Default 2 s.
+    pub connect_retry: Duration,
     /// How long a server that failed is left alone. Default 30 s.
     pub blacklist: Duration,
     /// Connections at once through one node; 0: no limit.
@@ -84,6 +86,8 @@ pub struct Service {
     pub min_usable: Option<u32>,
     /// What happens to clients while no server passes its check.
     pub when_none: WhenNone,
+    /// How many servers may get clients while the check wants the primary.
+    pub primaries: Primaries,
     /// Frames are passed on to the servers, which answer clients themselves; then there are no connections here.
     pub dsr: Option<Direct>,
     /// Where a line for each connection or request goes; `None`: there are none.
@@ -122,6 +126,7 @@ impl Service {
             accept_proxy: None,
             client_rate: None,
             connect_timeout: DEFAULT_CONNECT_TIMEOUT,
+            connect_retry: Duration::from_secs(2),
             blacklist: DEFAULT_BLACKLIST,
             max: 0,
             queue: 0,
@@ -138,6 +143,7 @@ impl Service {
             check: None,
             min_usable: None,
             when_none: WhenNone::Try,
+            primaries: Primaries::One,
             dsr: None,
             log: None,
             log_format: LogFormat::default(),
@@ -147,6 +153,18 @@ impl Service {
             servers: Vec::new(),
             conduct: Conduct::default(),
         }
+    }
+
+    /// The role that its check wants servers to have.
+    #[must_use]
+    pub fn role(&self) -> super::Role {
+        self.check.as_ref().map_or(super::Role::Any, Check::role)
+    }
+
+    /// Whether a wrong server does harm, so that one which has restarted must pass a check before it gets clients.
+    #[must_use]
+    pub fn needs_passed_check(&self) -> bool {
+        self.check.is_some() && (self.when_none == WhenNone::Refuse || self.role() == super::Role::Primary)
     }
 }
 
@@ -217,4 +235,14 @@ pub enum WhenNone {
     Try,
     /// Clients are refused. For services in which a wrong server does harm, such as the primary of a database.
     Refuse,
+}
+
+/// How many primaries a service may have.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Primaries {
+    /// Clients stay with one, and a second one is an alert.
+    #[default]
+    One,
+    /// All of them get clients, as with circular replication.
+    Many,
 }

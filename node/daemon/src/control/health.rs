@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_traffic::health::{Claim, Heard};
 use serde::{Deserialize, Serialize};
 
 use super::status::age;
@@ -11,6 +12,45 @@ use super::status::age;
 pub const SERVERS_REPORTED: usize = 64;
 /// Maximum number of servers in it that are about to go up or down.
 pub const WAVERING_REPORTED: usize = 8;
+
+/// Maximum number of services whose primary is in it. With the longest names they take some 5 KiB.
+pub const CLAIMS_REPORTED: usize = 32;
+/// Maximum number of servers in [`Passing`], which then takes 4 KiB.
+const PASSING_MAX: usize = 16_384;
+
+/// Whether the last check or connect test of each server has passed, in the order of the configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passing {
+    /// Identifies the list of servers. Host names can make it differ within one version of the configuration.
+    servers: u64,
+    /// A hexadecimal digit for every four servers; the first one has the lowest bit.
+    bits: String,
+}
+
+impl Passing {
+    /// `None` if there are too many servers.
+    pub(crate) fn new(servers: u64, passes: impl Iterator<Item = bool>) -> Option<Self> {
+        let passes: Vec<bool> = passes.collect();
+        let digit = |four: &[bool]| {
+            char::from_digit(four.iter().rev().fold(0, |sum, bit| sum * 2 + u32::from(*bit)), 16)
+        };
+        (passes.len() <= PASSING_MAX)
+            .then(|| Self { servers, bits: passes.chunks(4).filter_map(digit).collect() })
+    }
+
+    /// FNV-1a, which is the same in every version of this program.
+    pub(crate) fn digest(servers: impl Iterator<Item = String>) -> u64 {
+        let bytes = servers.flat_map(|server| server.into_bytes().into_iter().chain([0]));
+        bytes
+            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    }
+
+    /// `None` if this is about another list of servers.
+    pub(crate) fn has(&self, servers: u64, position: usize) -> Option<bool> {
+        let digit = char::from(*self.bits.as_bytes().get(position / 4)?).to_digit(16)?;
+        (self.servers == servers).then_some(digit >> (position % 4) & 1 == 1)
+    }
+}
 
 /// The health check results that a node reports to the others. Every checked server that is not listed is up
 /// from there.
@@ -28,6 +68,12 @@ pub struct HealthReport {
     /// is of a version that does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wavering: Option<Vec<(String, String)>>,
+    /// The last result for all servers, also those without a health check. `None`: not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passing: Option<Passing>,
+    /// The server that has the clients, for services that may have one primary; at most [`CLAIMS_REPORTED`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub primaries: BTreeMap<String, Claim>,
 }
 
 impl HealthReport {
@@ -56,6 +102,17 @@ impl HealthReport {
             (false, false) => (!self.cut).then_some(true),
         }
     }
+
+    /// The state of a checked server from there, if the report also says whether the last check agrees with it.
+    pub(crate) fn heard(&self, service: &str, server: &str) -> Heard {
+        let is_it = |(of, name): &(String, String)| of == service && name == server;
+        match (self.says(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
+            (_, Some(true)) => Heard::Wavering,
+            (Some(true), Some(false)) => Heard::Up,
+            (Some(false), Some(false)) => Heard::Down,
+            (None, _) | (_, None) => Heard::Nothing,
+        }
+    }
 }
 
 /// The state of a server according to its health checks.
@@ -65,9 +122,9 @@ pub enum CheckState {
     /// No check has finished yet.
     #[default]
     Unknown,
-    /// The server gets connections.
+    /// The server serves clients of the service; it may be full.
     Up,
-    /// The server gets no connections as long as another one is up.
+    /// The server is down, starts, or has another role.
     Down,
 }
 
@@ -232,6 +289,24 @@ mod tests {
         assert_eq!(report.says("web", "s2"), None, "not known yet there");
         assert_eq!(report.says("web", "s3"), Some(true));
         assert_eq!(report.says("dns", "s1"), Some(false));
+    }
+
+    #[test]
+    fn a_node_that_does_not_report_its_doubts_is_not_relied_on() {
+        let all = |text| {
+            let report: HealthReport = serde_json::from_str(text).unwrap();
+            ["s1", "s2", "s3"].map(|server| report.heard("web", server))
+        };
+        assert_eq!(all(r#"{"down":{"web":["s1"]},"cut":false}"#), [Heard::Nothing; 3]);
+        let heard = all(r#"{"down":{"web":["s1"]},"wavering":[["web","s2"]]}"#);
+        assert_eq!(heard, [Heard::Down, Heard::Wavering, Heard::Up]);
+    }
+
+    #[test]
+    fn the_last_results_of_thousands_of_servers_are_reported_for_the_same_list_only() {
+        let passing = Passing::new(7, (0..2_001).map(|n| n % 3 == 0)).unwrap();
+        assert!((0..2_001).all(|n| passing.has(7, n) == Some(n % 3 == 0)));
+        assert_eq!((passing.has(8, 0), passing.has(7, 2_004)), (None, None));
     }
 
     #[test]

@@ -351,8 +351,7 @@ pub struct ServiceFacts {
     pub servers_usable: usize,
     /// Number of servers that the operator has drained.
     pub servers_drained: usize,
-    /// Servers that are down by their health checks, are blacklisted because they failed, or cannot be
-    /// reached for lack of a source address.
+    /// Servers that are down, start, or are blacklisted.
     pub servers_failed: Vec<String>,
     /// Direct server return, if the service uses it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -372,6 +371,9 @@ pub struct ServiceFacts {
     /// Addresses in `listen` that are neither virtual nor on an interface of this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<IpAddr>,
+    /// Of a service that may have one primary: the server that has its clients, or had them last, followed by second primaries.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub primaries: Vec<String>,
     /// Problems of its servers; at most [`TROUBLES_SHOWN`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Trouble>,
@@ -403,6 +405,9 @@ pub struct Trouble {
     /// service refuses.
     #[serde(default)]
     pub spare: bool,
+    /// The problem counts although the service has enough usable servers: a dead replica, or a full server.
+    #[serde(default)]
+    pub failed: bool,
     /// All servers on that machine have this problem.
     #[serde(default)]
     pub whole_host: bool,

@@ -16,6 +16,7 @@ use cygnet_ha::events::Event;
 use cygnet_ha::state::Standing;
 use cygnet_ha::vip::driver::{Kept, Moved};
 use cygnet_ha::vip::{LeftView, VipView};
+use cygnet_traffic::health::Health;
 use serde::{Deserialize, Serialize};
 
 use cygnet_config::Problem;
@@ -187,6 +188,12 @@ pub struct ServerView {
     /// The results of its health checks; `None`: it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckView>,
+    /// Its state, from all that this node knows. `None`: the node is of a version that does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// The server is a backup that is not needed now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub backup: bool,
     /// Set if the server has no health checks, and accepts no connection from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
@@ -218,11 +225,23 @@ impl Silence {
 }
 
 impl ServerView {
+    /// Its state; for a node of an older version, what its other fields come to.
+    #[must_use]
+    pub fn health(&self) -> Health {
+        let is_down = self.silence.is_some()
+            || self.source_problem.is_some()
+            || self.check.as_ref().is_some_and(CheckView::is_down);
+        self.health.unwrap_or(match self.admin {
+            Admin::Drain => Health::Drained,
+            Admin::Ready if is_down => Health::Down,
+            Admin::Ready => Health::Up,
+        })
+    }
+
     /// Whether the server can get new clients.
     #[must_use]
     pub fn is_usable(&self) -> bool {
-        let down = self.silence.is_some() || self.check.as_ref().is_some_and(CheckView::is_down);
-        self.admin == Admin::Ready && self.blacklisted_ms.is_none() && self.source_problem.is_none() && !down
+        self.health().is_usable() && self.blacklisted_ms.is_none()
     }
 }
 

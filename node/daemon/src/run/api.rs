@@ -160,7 +160,10 @@ impl NodeApi for Api {
             let view = |server: &ServerStats| ServerView {
                 host: hosts.get(server.name.as_str()).map(|host| host.name.clone()),
                 check: facts::check_view(&self.0, &others, &service.name, &server.name),
-                silence: running.reached.silence(&service.name, &server.name),
+                silence: self.0.health.silence(&service.name, &server.name),
+                health: Some(self.0.health.decision(&service.name, &server.name).health),
+                backup: self.0.health.decision(&service.name, &server.name).cause
+                    == cygnet_traffic::health::Cause::Backup,
                 machine: drained.get(&(&*service.name, &*server.name)).copied().map(machines::view),
                 ..server_view(service, server)
             };
@@ -458,6 +461,8 @@ fn server_view(service: &ServiceStats, server: &ServerStats) -> ServerView {
         to_client: server.to_client,
         check: None,
         silence: None,
+        health: None,
+        backup: false,
         machine: None,
     }
 }

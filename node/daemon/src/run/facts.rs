@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use cygnet_config::all_servers;
-use cygnet_config::model::Way;
+use cygnet_config::model::{Role, Way};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
 pub(crate) use cygnet_ha::time::milliseconds as millis;
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
+use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
 use super::event_history;
@@ -24,8 +24,8 @@ use crate::control::health::{CheckView, Elsewhere, ServerCheck};
 use crate::control::learnt::Learnt;
 use crate::control::status::ability::{Inabilities, Unable, vips_of};
 use crate::control::status::{
-    CHECKS_SHOWN, ConfigFacts, DirectFacts, Facts, MOVES_REPORTED, MemberFacts, NO_ADDRESS, NodeReport,
-    QuorumFacts, ServiceFacts, SoftFacts, TROUBLES_SHOWN, Trouble, age,
+    CHECKS_SHOWN, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NO_ADDRESS, NodeReport, QuorumFacts,
+    ServiceFacts, SoftFacts, TROUBLES_SHOWN, Trouble, age,
 };
 
 /// The most services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
@@ -76,7 +76,7 @@ pub(crate) fn report(node: &Node) -> NodeReport {
     });
     let holds = traffic_sync::holds(roles.values());
     let stats = node.stats();
-    let inabilities = stats.as_ref().map(|stats| reach::unable(node, &running, stats));
+    let inabilities = stats.as_ref().map(|_| reach::unable(node, &running));
     let services = match (&stats, &inabilities) {
         (Some(stats), Some(inabilities)) => own_services(node, &running, stats, inabilities),
         _ => Vec::new(),
@@ -167,39 +167,47 @@ fn own_services(
 ) -> Vec<ServiceFacts> {
     let facts = |service: &ServiceStats| ServiceFacts {
         unable: inabilities.get(&service.name).map(|inability| inability.why.clone()),
-        ..service_facts(service, running, node.direct.facts(&service.name))
+        ..service_facts(node, service, running)
     };
     stats.services.iter().map(facts).collect()
 }
 
 fn services(node: &Node, running: &Running) -> Vec<ServiceFacts> {
     let Some(stats) = node.stats() else { return Vec::new() };
-    let mut services = own_services(node, running, &stats, &reach::unable(node, running, &stats));
+    let mut services = own_services(node, running, &stats, &reach::unable(node, running));
     let others = others(node);
     for (service, stats) in services.iter_mut().zip(&stats.services) {
         let configured = running.cluster.services.iter().find(|known| known.name == service.name);
         if let Some(configured) = configured {
             service.vips = vips_of(&running.cluster, configured);
             let enough = configured.min_usable.and_then(|enough| usize::try_from(enough).ok());
-            service.servers_enough = enough.unwrap_or(service.servers);
+            service.servers_enough = enough.unwrap_or(service.servers_enough);
         }
-        if node.health.is_busy() {
-            let servers = configured.into_iter().flat_map(all_servers).map(|server| server.name.as_str());
-            let bad = servers.filter_map(|server| {
-                let check = check_view(node, &others, &service.name, server)?;
-                (check.is_down() || check.is_down_elsewhere())
-                    .then(|| ServerCheck { server: server.to_owned(), check })
+        let has_role = configured.is_some_and(|configured| configured.role() != Role::Any);
+        for server in &stats.servers {
+            let decision = node.health.decision(&service.name, &server.name);
+            let check = check_view(node, &others, &service.name, &server.name);
+            if service.troubles.len() < TROUBLES_SHOWN {
+                service.troubles.extend(trouble(
+                    node,
+                    (&service.name, has_role),
+                    server,
+                    decision,
+                    check.as_ref(),
+                ));
+            }
+            let failing = check.filter(|check| {
+                decision.health != Health::OtherRole && (check.is_down() || check.is_down_elsewhere())
             });
-            service.checks = bad.take(CHECKS_SHOWN).collect();
+            if let Some(check) = failing.filter(|_| service.checks.len() < CHECKS_SHOWN) {
+                service.checks.push(ServerCheck { server: server.name.clone(), check });
+            }
         }
+        service.primaries = node.health.primaries(&service.name);
         let missing = running.address_check.missing.iter().filter(|(name, _)| *name == service.name);
         service.missing = missing.map(|(_, address)| *address).collect();
         service.certificates = node.certificates.of(&service.name);
         service.spoilt = node.certificates.spoilt(&service.name).filter(|_| service.unable.is_none());
-        let troubles = stats.servers.iter().filter_map(|server| {
-            trouble(running, &service.name, server, check_view(node, &others, &service.name, &server.name))
-        });
-        service.troubles = troubles.take(TROUBLES_SHOWN).collect();
     }
     mark_whole_hosts(&mut services, &stats);
     services
@@ -210,38 +218,58 @@ fn host(server: &ServerStats) -> String {
     server.address.parse().map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string())
 }
 
-/// What is wrong with a server; `None` if nothing is, or if it is drained.
+/// What is wrong with a server; `None` if nothing is, or if it is drained. A second primary is a problem of its service.
 fn trouble(
-    running: &Running,
-    service: &str,
+    node: &Node,
+    (service, has_role): (&str, bool),
     server: &ServerStats,
-    check: Option<CheckView>,
+    decision: Decision,
+    check: Option<&CheckView>,
 ) -> Option<Trouble> {
-    let silence = running.reached.silence(service, &server.name);
-    let down = check.as_ref().filter(|check| check.is_down());
-    let (here, what, remedy) = match (down, silence, &server.source_missing, server.blacklisted_ms) {
-        _ if server.drained => return None,
-        (_, _, Some(problem), _) if problem.ends_with(NO_ADDRESS) => (
+    let at_server = || "look at the server".to_owned();
+    let reason = || check.and_then(|check| check.reason.as_deref()).unwrap_or_default();
+    let (here, what, remedy) = match (decision.health, decision.cause) {
+        (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
+        (_, Cause::NoRoute) => {
+            let problem = server.source_missing.as_ref()?;
+            let remedy = match problem.ends_with(NO_ADDRESS) {
+                true => "look at the name in DNS, and at `cygnet events`",
+                false => "look at the addresses and routes of this node",
+            };
+            (true, format!("out of reach: {problem}"), remedy.to_owned())
+        }
+        (_, Cause::Blacklist) => (
             true,
-            format!("out of reach: {problem}"),
-            "look at the name in DNS, and at `cygnet events`".into(),
+            format!("left alone after a failed connection, for {} more", age(server.blacklisted_ms?)),
+            at_server(),
         ),
-        (_, _, Some(problem), _) => {
-            (true, format!("out of reach: {problem}"), "look at the addresses and routes of this node".into())
-        }
-        (Some(check), ..) => (true, check.describe(), check.remedy()),
-        (_, Some(silence), ..) => (true, silence.describe(), "look at the server".to_owned()),
-        (.., Some(left)) => {
-            let what = format!("left alone after a failed connection, for {} more", age(left));
-            (true, what, "look at the server".to_owned())
-        }
-        _ => {
-            let check = check.as_ref().filter(|check| check.is_down_elsewhere())?;
+        (Health::Full, _) => (
+            true,
+            format!("full: {}", reason()),
+            "raise its limit of connections, or lower those of its clients".to_owned(),
+        ),
+        (Health::Starting, _) => (true, format!("starting: {}", reason()), "wait for it".to_owned()),
+        (Health::Down, _) => match check {
+            Some(check) if check.is_down() => (true, check.describe(), check.remedy()),
+            Some(_) => (true, format!("in an unknown role: {}", reason()), "cygnet events".to_owned()),
+            None => (true, node.health.silence(service, &server.name)?.describe(), at_server()),
+        },
+        (Health::Up | Health::Unchecked, _) => {
+            let check = check.filter(|check| check.is_down_elsewhere() && decision.health == Health::Up)?;
             (false, check.describe(), check.remedy())
         }
     };
-    let (name, spare) = (server.name.clone(), !server.regular);
-    Some(Trouble { server: name, host: host(server), what, remedy, here, spare, whole_host: false })
+    let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
+    Some(Trouble {
+        server: server.name.clone(),
+        host: host(server),
+        what,
+        remedy,
+        here,
+        spare: !server.regular,
+        failed,
+        whole_host: false,
+    })
 }
 
 /// Marks the troubles of hosts on which no server is usable.
@@ -308,13 +336,19 @@ pub(crate) fn check_view(
     Some(view)
 }
 
-fn service_facts(service: &ServiceStats, running: &Running, direct: Option<DirectFacts>) -> ServiceFacts {
-    let regular = || service.servers.iter().filter(|server| server.regular);
-    let failed = |server: &&ServerStats| {
-        let silent = || running.reached.silence(&service.name, &server.name).is_some();
-        server.source_missing.is_some() || server.blacklisted_ms.is_some() || server.down || silent()
+fn service_facts(node: &Node, service: &ServiceStats, running: &Running) -> ServiceFacts {
+    let direct = node.direct.facts(&service.name);
+    let states: Vec<_> = service
+        .servers
+        .iter()
+        .map(|server| (server, node.health.decision(&service.name, &server.name).health))
+        .collect();
+    let regular = || states.iter().filter(|(server, _)| server.regular);
+    let failed = |(server, health): &&(&ServerStats, Health)| {
+        matches!(health, Health::Down | Health::Starting) || server.blacklisted_ms.is_some()
     };
-    let usable = |server: &&ServerStats| !failed(server) && !server.drained;
+    let usable =
+        |(server, health): &&(&ServerStats, Health)| health.is_usable() && server.blacklisted_ms.is_none();
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
     let mut listen_problems = running.listen_problems_of(&service.name);
     listen_problems.extend(direct.as_ref().and_then(|direct| direct.problem.clone()));
@@ -333,11 +367,14 @@ fn service_facts(service: &ServiceStats, running: &Running, direct: Option<Direc
         unlogged: service.unlogged,
         servers: regular().count(),
         servers_usable,
-        servers_drained: regular().filter(|server| server.drained).count(),
-        servers_failed: service.servers.iter().filter(failed).map(|server| server.name.clone()).collect(),
+        servers_drained: regular().filter(|(server, _)| server.drained).count(),
+        servers_failed: states.iter().filter(failed).map(|(server, _)| server.name.clone()).collect(),
         direct,
         unable: None,
-        servers_enough: regular().count(),
+        servers_enough: regular()
+            .filter(|(_, health)| !matches!(health, Health::OtherRole | Health::SecondPrimary))
+            .count(),
+        primaries: Vec::new(),
         vips: Vec::new(),
         missing: Vec::new(),
         troubles: Vec::new(),

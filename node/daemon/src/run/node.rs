@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use super::caught_up::CaughtUp;
 use super::certificates::Certificates;
-use super::checks::Health;
+use super::checks::Monitor;
 use super::direct::DirectState;
 use super::forward::ForwardState;
 use super::hooks::HooksState;
@@ -45,8 +45,8 @@ pub(crate) struct Node {
     pub(crate) running: watch::Receiver<Arc<Running>>,
     /// Whether the operator has drained this node.
     pub(crate) maintenance: Maintenance,
-    /// The results of this node's health checks.
-    pub(crate) health: Health,
+    /// The state of each server.
+    pub(crate) health: Monitor,
     /// The services' certificates, as of the last check.
     pub(crate) certificates: Certificates,
     /// The certificates that the cluster stores with their keys.

@@ -347,6 +347,7 @@ impl Reconciler {
             },
         );
         self.lingering = plan.keep_listeners(&workers.plan(), |at| self.node.forward.leads(at));
+        self.node.health.configure(&plan, &self.running.cluster, workers.now());
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
         let before = &self.running.listen_problems;

@@ -10,7 +10,6 @@ use cygnet_ha::vip::VipSettings;
 use cygnet_traffic::plan::{Fault, ListenAt, Plan, Start};
 
 use super::keys;
-use super::reach::Reached;
 use super::replica::Replicated;
 
 pub(super) mod address_check;
@@ -46,8 +45,6 @@ pub(crate) struct Running {
     pub(crate) faults: Vec<Fault>,
     /// Whether its addresses are where clients look for them.
     pub(crate) address_check: Arc<AddressCheck>,
-    /// The results of the tests of its servers. They are kept from version to version.
-    pub(crate) reached: Arc<Reached>,
     /// A worker that hangs.
     pub(crate) hangs: Option<usize>,
     /// Whether this node may hold addresses.

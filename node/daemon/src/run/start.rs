@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::caught_up::CaughtUp;
 use super::certificates::Certificates;
-use super::checks::Health;
+use super::checks::Monitor;
 use super::descriptors;
 use super::direct;
 use super::forward::ForwardState;
@@ -56,7 +56,7 @@ pub(super) async fn node(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
-    let Inheritance { sockets, peers, held, down, level } = inheritance;
+    let Inheritance { sockets, peers, held, servers, level } = inheritance;
     let (caught_up, forward) = (CaughtUp::new(held.is_some()), ForwardState::new(held.is_some()));
     let security = identity::security(config)?;
     let parts = (replica, answerer(config, running.clone(), &kept), security.clone());
@@ -85,7 +85,7 @@ pub(super) async fn node(
     // After the log, which creates the directory.
     let maintenance = Maintenance::open(&config.state_dir);
     let config = Arc::clone(config);
-    let (started, health) = (Instant::now(), Health::new(&config.name, down));
+    let (started, health) = (Instant::now(), Monitor::new(&config, servers));
     let (certificates, direct) = (Certificates::default(), direct::DirectState::default());
     let upgrade = Arc::new(upgrades);
     Ok(Node {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::vip::Role;
-use cygnet_traffic::plan::{ServerPlan, ServicePlan, Standing};
+use cygnet_traffic::plan::{ServerPlan, ServicePlan};
 use tokio::time::sleep;
 
 use super::facts;
@@ -40,11 +40,8 @@ pub(super) fn told(traffic: &Traffic, holds: bool) -> Learnt {
     let (mut servers, mut clients) = (LEFT_ALONE_REPORTED, CLIENTS_REPORTED);
     for service in &plan.services {
         if holds {
-            let left = |(at, server): (usize, &ServerPlan)| match service.standing(at, now) {
-                Standing::Blacklisted(until) => {
-                    Some((server.name.to_string(), facts::millis(until.since(now))))
-                }
-                _ => None,
+            let left = |(at, server): (usize, &ServerPlan)| {
+                Some((server.name.to_string(), facts::millis(service.blacklisted_until(at, now)?.since(now))))
             };
             let alone: BTreeMap<_, _> =
                 service.regular().iter().enumerate().filter_map(left).take(servers).collect();
@@ -122,10 +119,10 @@ async fn follow_the_holder(node: &Node, traffic: &Traffic) {
 /// Blacklists the servers that cannot be reached from here either, and returns them.
 async fn leave_alone(node: &Node, traffic: &Traffic, told: &BTreeMap<Key, u64>) -> Vec<Key> {
     let is_used = |key: &Key| {
-        let standing = of_server(traffic, key, |service, server| {
-            server.state.standing(traffic.workers.now(), service.settings.blacklist)
+        let until = of_server(traffic, key, |service, server| {
+            server.state.blacklisted_until(service.settings.blacklist)
         });
-        standing.is_some_and(|standing| !standing.is_left_alone())
+        until.is_some_and(|until| until.is_none_or(|until| until <= traffic.workers.now()))
     };
     let running = Arc::clone(&node.running.borrow());
     let targets =

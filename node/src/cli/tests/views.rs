@@ -46,6 +46,7 @@ fn large(served: &Served) {
         remedy: "look at the server".into(),
         here: true,
         spare: false,
+        failed: false,
         whole_host: true,
     };
     let services = (0..50).map(|at| {
@@ -242,6 +243,7 @@ fn a_server_that_fails_its_checks_is_shown_with_the_reason_and_what_others_see()
             remedy: check.remedy(),
             here: true,
             spare: false,
+            failed: false,
             whole_host: true,
         }];
     }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::access::{self, Permits};
-use crate::plan::{Admin, Lease, ServicePlan};
+use crate::plan::{Admin, Admission, Lease, ServicePlan};
 
 /// The client that needs a server.
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ pub struct NoServer {
     pub full: usize,
     /// Being drained.
     pub drained: usize,
-    /// Down by their health checks, while another one passes, or while the service refuses clients then.
+    /// Not admitted: down, in another role, or a backup that is not needed.
     pub down: usize,
     /// Blacklisted (a reason not to try them only with Pen's rules).
     pub blacklisted: usize,
@@ -131,7 +131,7 @@ impl fmt::Display for NoServer {
         let mut parts = Vec::new();
         let counted = [
             (self.tried, "failed"),
-            (self.down, "down by their health checks"),
+            (self.down, "excluded by health checks"),
             (self.full, "at their limit"),
             (self.drained, "drained"),
             (self.blacklisted, "blacklisted"),
@@ -171,7 +171,11 @@ impl NoServer {
                 }
                 (_, Admin::Drain | Admin::Away) => why.drained += 1,
                 _ if !client.may_pass(server.acl.as_ref()) => why.not_permitted += 1,
-                _ if server.state.is_down() => why.down += 1,
+                _ if server.state.is_suspect()
+                    || matches!(server.state.admission(), Admission::Pending | Admission::Closed) =>
+                {
+                    why.down += 1;
+                }
                 _ if server.settings.max > 0 && server.state.connections() >= server.settings.max => {
                     why.full += 1;
                 }

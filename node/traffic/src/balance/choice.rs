@@ -9,7 +9,7 @@ use super::attempt::{Client, NoServer, Pick, Tried};
 use super::{pen, select};
 use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
-use crate::plan::{Admin, Lease, Queue, Role, ServicePlan, Sticky};
+use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
 
 /// Which servers one connection has tried, and which is next. All calls must pass the same service. Allocates
 /// only when a server beyond the first 64 is tried.
@@ -17,6 +17,14 @@ use crate::plan::{Admin, Lease, Queue, Role, ServicePlan, Sticky};
 pub struct Choice {
     client: Client,
     tried: Tried,
+    /// The servers among them that are not retried: they failed otherwise than by refusing the connect.
+    given_up: Tried,
+    /// The server that was tried first.
+    first: Option<usize>,
+    /// When the client first had no server left to try.
+    retrying_since: Option<Time>,
+    /// The client cannot wait in the queue, and may only get the emergency server.
+    overflows: bool,
     /// For Pen's rules.
     progress: pen::Progress,
     attempts: u32,
@@ -55,7 +63,17 @@ impl Choice {
             client.rate_limited = !service.state.rates().admit(peer.ip(), rate, now);
             client.permitted = !client.rate_limited;
         }
-        Self { client, tried: Tried::default(), progress: pen::Progress::Begin, attempts: 0, ticket: None }
+        Self {
+            client,
+            tried: Tried::default(),
+            given_up: Tried::default(),
+            first: None,
+            retrying_since: None,
+            overflows: false,
+            progress: pen::Progress::Begin,
+            attempts: 0,
+            ticket: None,
+        }
     }
 
     /// The next server to connect to. Called again when the connect to the last one has failed.
@@ -75,6 +93,9 @@ impl Choice {
         }
         let mut picked = match service.settings.algorithm {
             Algorithm::Pen(rules) => self.next_by_pen(service, rules, clients, now, unix),
+            _ if self.overflows => {
+                select::overflow(service, &self.client, &self.tried, now).ok_or_else(NoServer::default)
+            }
             _ => self.next_by_algorithm(service, clients, now, unix),
         };
         match &mut picked {
@@ -84,8 +105,45 @@ impl Choice {
         }
         let pick = picked?;
         self.tried.add(pick.server);
+        self.first.get_or_insert(pick.server);
         self.attempts = self.attempts.saturating_add(1);
         Ok(pick)
+    }
+
+    /// Excludes a server from retries.
+    pub fn give_up(&mut self, server: usize) {
+        self.given_up.add(server);
+    }
+
+    /// Prepares another round after [`Choice::next`] has found no server. False if the time for retries is over, or if there is no
+    /// server to wait for: one that has refused this client and is not known to be down, or one whose health check is pending.
+    pub fn retry(&mut self, service: &ServicePlan, now: Time) -> bool {
+        let settings = &service.settings;
+        if !self.client.permitted
+            || self.overflows
+            || settings.stubborn
+            || matches!(settings.algorithm, Algorithm::Pen(_))
+        {
+            return false;
+        }
+        let may_return = |(position, server): (usize, &ServerPlan)| {
+            let has_refused = self.tried.has(position) && server.state.admission() == Admission::Open;
+            server.admin == Admin::Ready
+                && !self.given_up.has(position)
+                && (has_refused || service.standing(position, now) == Standing::Pending)
+        };
+        let since = *self.retrying_since.get_or_insert(now);
+        let retries =
+            now.since(since) < settings.connect_retry && service.regular().iter().enumerate().any(may_return);
+        if retries {
+            self.tried.clone_from(&self.given_up);
+        }
+        retries
+    }
+
+    /// Limits the further choice to the emergency server, because the client cannot wait in the queue.
+    pub fn overflow(&mut self) {
+        self.overflows = true;
     }
 
     /// Whether other clients wait for a place, and this one has not waited yet. One with a server that has more
@@ -93,6 +151,7 @@ impl Choice {
     fn comes_after_others(&self, service: &ServicePlan) -> bool {
         service.settings.queue > 0
             && self.ticket.is_none()
+            && !self.overflows
             && self.client.permitted
             && service.state.queue().waiting() > 0
             && !self.client.remembered.is_some_and(|own| {
@@ -118,7 +177,8 @@ impl Choice {
         let own = self.client.remembered.and_then(|own| before.servers.get(own));
         self.client.remembered = own.and_then(|own| service.position(own.id));
         self.client.permitted = !self.client.rate_limited && self.client.may_pass(service.clients.as_ref());
-        self.tried = Tried::default();
+        self.first = self.first.and_then(|first| service.position(before.servers.get(first)?.id));
+        (self.tried, self.given_up) = Default::default();
     }
 
     /// In Pen an attempt already binds the client to the server, whether it succeeds or not.
@@ -181,7 +241,7 @@ impl Choice {
         {
             clients.remember(service.id, self.client.name, id, unix, sticky.refresh);
         }
-        Connected { returned, failed_over: self.attempts > 1 }
+        Connected { returned, failed_over: self.attempts > 1 && self.first != Some(server) }
     }
 
     /// Blacklists a server that refused, did not answer in time, or cannot be reached. True if it was not

@@ -7,16 +7,15 @@
 //! 3. one of the servers that are ready, in good standing, permit the client, and are below their `max`, by
 //!    the algorithm;
 //! 4. the emergency server;
-//! 5. if none is left: the same among the blacklisted ones. A server that failed a moment ago is better than
-//!    a refusal;
-//! 6. if every server fails its health check: the same among all of them, unless the service refuses clients
-//!    then (`when_none`). As long as one passes, full or not, those that fail get no clients: they may have
-//!    failed the check on purpose.
+//! 5. if none is left: the same among the blacklisted ones, and those that are admitted as a last resort. A server
+//!    that failed a moment ago is better than a refusal.
 //!
-//! Where all of them are full, clients may wait (`queue`), and then nobody gets a place before them.
+//! [`Pool`](crate::health::Pool) decides which servers are admitted. Where all of them are at their `max`, clients may wait
+//! (`queue`): then they are served in order, and get the emergency server only when the queue is full or their time is over.
 //!
-//! A server that was tried for this connection is not tried again for it. A `stubborn` service tries one
-//! server. Pen's rules differ, and are kept apart (`pen.rs`). Where the kernel forwards, it has a table instead (`places.rs`).
+//! A client tries each server once. If that leaves it without one, it retries those that refused, for `connect_retry`. A `stubborn`
+//! service tries one server. Pen's rules differ, and are kept apart (`pen.rs`). Where the kernel forwards, it has a table instead
+//! (`places.rs`).
 
 mod attempt;
 mod choice;

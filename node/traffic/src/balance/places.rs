@@ -8,22 +8,12 @@ use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 
 use crate::hash::{hash_of_place, score};
-use crate::plan::{Admin, Role, ServerPlan, ServicePlan, Standing};
+use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 
 /// The positions of the servers of one address family that get its new clients at `now`; empty: clients are
-/// refused. The order is that of the proxy. `is_silent`: a server accepts no connections, although no health
-/// check says so.
+/// refused. The order is that of the proxy.
 #[must_use]
-pub fn serving(
-    service: &ServicePlan,
-    is_ipv4: bool,
-    now: Time,
-    is_silent: &dyn Fn(&ServerPlan) -> bool,
-) -> Vec<usize> {
-    let standing = |position: usize| match service.standing(position, now) {
-        Standing::Good | Standing::OnTrial if is_silent(&service.servers[position]) => Standing::Down,
-        standing => standing,
-    };
+pub fn serving(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
     let ready = |position: &usize| {
         let server = &service.servers[*position];
         let is_of_family = server.address.inet().is_some_and(|address| address.is_ipv4() == is_ipv4);
@@ -31,19 +21,11 @@ pub fn serving(
     };
     let regular: Vec<usize> = (0..service.regular).filter(ready).collect();
     let emergency: Vec<usize> = service.emergency.into_iter().filter(ready).collect();
-    let is_in = |round: fn(Standing) -> bool| move |position: &&usize| round(standing(**position));
-    let rounds: [fn(Standing) -> bool; 3] = [
-        |standing| !standing.is_left_alone(),
-        |standing| matches!(standing, Standing::Blacklisted(_)),
-        |standing| standing == Standing::Down,
-    ];
-    for (round, fits) in rounds.into_iter().enumerate() {
-        // Servers without health checks are tried whatever is known of them.
-        if round == 2 && service.check.is_some() && !service.may_try_down(Role::Regular) {
-            break;
-        }
+    let rounds: [fn(Standing) -> bool; 2] = [|standing| !standing.is_left_alone(), Standing::is_last_resort];
+    for fits in rounds {
         for group in [&regular, &emergency] {
-            let found: Vec<usize> = group.iter().filter(is_in(fits)).copied().collect();
+            let found: Vec<usize> =
+                group.iter().copied().filter(|position| fits(service.standing(*position, now))).collect();
             if !found.is_empty() {
                 return first(service, found);
             }
@@ -77,12 +59,12 @@ pub fn places(servers: &[&ServerPlan], count: usize) -> Vec<usize> {
 mod tests {
     use std::net::SocketAddr;
 
-    use cygnet_config::model::{Check, CheckKind, ClusterConfig, Server, Service, Talk, WhenNone};
+    use cygnet_config::model::{ClusterConfig, Server, Service};
     use proptest::prelude::*;
 
     use super::*;
     use crate::clients::ClientTable;
-    use crate::plan::{Plan, Registry, Start};
+    use crate::plan::{Admission, Plan, Registry, Start};
 
     const PLACES: usize = 2039;
     const NOW: Time = Time(1_000);
@@ -107,35 +89,25 @@ mod tests {
     #[test]
     fn who_serves_is_as_with_the_proxy() {
         let emergency = Some(Server::new("e", SocketAddr::from(([10, 0, 0, 9], 80))));
-        let checked = Some(Check::new(CheckKind::Tcp(Talk::default())));
-        let plan = plan_of(Service { emergency, check: checked, ..service(&[1, 1, 1]) }, "s0");
+        let plan = plan_of(Service { emergency, ..service(&[1, 1, 1]) }, "s0");
         let db = &plan.services[0];
-        let nobody = |_: &ServerPlan| false;
-        assert_eq!(serving(db, true, NOW, &nobody), [1, 2], "a drained server gets nobody");
-        assert_eq!(serving(db, true, NOW, &|server| &*server.name == "s1"), [2], "nor does a silent one");
-        db.servers[1].state.set_down(true);
-        db.servers[2].state.blacklist(NOW, db.settings.blacklist);
-        assert_eq!(serving(db, true, NOW, &nobody), [3], "the emergency server");
-        db.servers[3].state.set_down(true);
-        assert_eq!(serving(db, true, NOW, &nobody), [2], "a blacklisted one is better than one that is down");
-        db.servers.iter().for_each(|server| server.state.set_down(true));
-        assert_eq!(serving(db, true, NOW, &nobody), [1, 2], "all are down: the checks may be wrong");
-    }
-
-    #[test]
-    fn without_a_server_that_passes_clients_are_refused_where_the_service_says_so() {
-        let checked = Some(Check::new(CheckKind::Tcp(Talk::default())));
-        let plan = plan_of(Service { check: checked, when_none: WhenNone::Refuse, ..service(&[1]) }, "");
-        plan.services[0].servers[0].state.set_down(true);
-        assert_eq!(serving(&plan.services[0], true, NOW, &|_| false), [0; 0]);
+        assert_eq!(serving(db, true, NOW), [1, 2], "a drained server gets no clients");
+        db.servers[1].state.set_admission(Admission::Closed);
+        db.servers[2].state.set_admission(Admission::LastResort);
+        assert_eq!(serving(db, true, NOW), [3], "the emergency server");
+        db.servers[3].state.set_admission(Admission::Closed);
+        assert_eq!(serving(db, true, NOW), [2]);
+        db.servers[2].state.set_admission(Admission::Pending);
+        assert_eq!(serving(db, true, NOW), [0; 0]);
     }
 
     #[test]
     fn with_priorities_the_first_ones_serve() {
         let plan = plan_of(Service { algorithm: Algorithm::Priority, ..service(&[1, 1, 1, 1]) }, "");
         let db = &plan.services[0];
-        assert_eq!(serving(db, true, NOW, &|_| false), [0, 1]);
-        assert_eq!(serving(db, true, NOW, &|server| server.settings.priority == 0), [2, 3]);
+        assert_eq!(serving(db, true, NOW), [0, 1]);
+        db.servers[..2].iter().for_each(|server| server.state.set_admission(Admission::Closed));
+        assert_eq!(serving(db, true, NOW), [2, 3]);
     }
 
     proptest! {

@@ -5,7 +5,7 @@ use cygnet_ha::time::Time;
 
 use super::attempt::{Client, NoServer, Pick, Tried};
 use crate::hash::{draw, hash_of_client, score};
-use crate::plan::{Admin, Role, ServerPlan, ServicePlan, Standing};
+use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 
 /// Chooses a server for one attempt and reserves a connection. See the module above for the order.
 pub(super) fn pick(
@@ -17,7 +17,7 @@ pub(super) fn pick(
     let inputs = Inputs { service, client, now };
     let none = |stubborn| NoServer::explain(service, client, tried, stubborn);
     if !client.permitted {
-        return inputs.abuse_server(service.abuse, tried).ok_or_else(|| none(false));
+        return inputs.special(service.abuse, tried).ok_or_else(|| none(false));
     }
     let is_there =
         |server: &usize| service.regular().get(*server).is_some_and(|own| own.admin != Admin::Away);
@@ -29,14 +29,21 @@ pub(super) fn pick(
     if service.settings.stubborn && (own.is_some() || !tried.is_empty()) {
         return Err(none(true));
     }
-    inputs
-        .regular_or_emergency(tried, Round::Ordinary)
-        .or_else(|| inputs.regular_or_emergency(tried, Round::Blacklisted))
-        .or_else(|| {
-            let may = service.may_try_down(Role::Regular);
-            may.then(|| inputs.regular_or_emergency(tried, Round::Down))?
-        })
+    if let Some(pick) = inputs.by_algorithm(tried, Round::Ordinary) {
+        return Ok(pick);
+    }
+    // With a queue, a client waits for a regular server before it gets the emergency server (`overflow`).
+    let waits = service.settings.queue > 0 && service.emergency.is_some() && none(false).is_full();
+    let emergency = |round| inputs.take_special(service.emergency.filter(|_| !waits), tried, round);
+    emergency(Round::Ordinary)
+        .or_else(|| inputs.by_algorithm(tried, Round::LastResort))
+        .or_else(|| emergency(Round::LastResort))
         .ok_or_else(|| none(false))
+}
+
+/// Chooses the emergency server for a client that cannot wait in the queue, or not any longer.
+pub(super) fn overflow(service: &ServicePlan, client: &Client, tried: &Tried, now: Time) -> Option<Pick> {
+    Inputs { service, client, now }.special(service.emergency, tried)
 }
 
 /// Which servers are candidates.
@@ -44,19 +51,16 @@ pub(super) fn pick(
 enum Round {
     /// Those in good standing, and those whose blacklisting is over.
     Ordinary,
-    /// Blacklisted ones whose health checks do not fail.
-    Blacklisted,
-    /// Those whose health checks fail.
-    Down,
+    LastResort,
 }
 
 impl Round {
     /// The round in which a server of this standing is a candidate.
-    fn of(standing: Standing) -> Self {
+    fn of(standing: Standing) -> Option<Self> {
         match standing {
-            Standing::Good | Standing::OnTrial => Self::Ordinary,
-            Standing::Blacklisted(_) => Self::Blacklisted,
-            Standing::Down => Self::Down,
+            Standing::Good | Standing::OnTrial => Some(Self::Ordinary),
+            Standing::Blacklisted(_) | Standing::LastResort => Some(Self::LastResort),
+            Standing::Pending | Standing::Closed => None,
         }
     }
 }
@@ -69,10 +73,6 @@ struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    fn regular_or_emergency(&self, tried: &Tried, round: Round) -> Option<Pick> {
-        self.by_algorithm(tried, round).or_else(|| self.take_special(self.service.emergency, tried, round))
-    }
-
     fn by_algorithm(&self, tried: &Tried, round: Round) -> Option<Pick> {
         match self.service.settings.algorithm {
             Algorithm::LeastConnections => self.best(tried, round, |one, other| self.is_less(one, other)),
@@ -96,7 +96,7 @@ impl Inputs<'_> {
         let server = self.server(position);
         server.admin == Admin::Ready
             && !tried.has(position)
-            && Round::of(self.standing(server)) == round
+            && Round::of(self.standing(server)) == Some(round)
             && self.client.may_pass(server.acl.as_ref())
     }
 
@@ -111,8 +111,8 @@ impl Inputs<'_> {
         let last_resort = round != Round::Ordinary;
         let (may, is_trial) = match self.standing(server) {
             Standing::Good => (true, false),
-            Standing::Down => (round == Round::Down, false),
-            Standing::Blacklisted(_) => (last_resort, false),
+            Standing::Pending | Standing::Closed => (false, false),
+            Standing::Blacklisted(_) | Standing::LastResort => (last_resort, false),
             Standing::OnTrial => (true, !last_resort),
         };
         if !may {
@@ -133,14 +133,10 @@ impl Inputs<'_> {
         )
     }
 
-    /// The abuse server, if it can serve.
-    fn abuse_server(&self, position: Option<usize>, tried: &Tried) -> Option<Pick> {
+    /// The abuse or emergency server, if it can serve.
+    fn special(&self, position: Option<usize>, tried: &Tried) -> Option<Pick> {
         self.take_special(position, tried, Round::Ordinary)
-            .or_else(|| self.take_special(position, tried, Round::Blacklisted))
-            .or_else(|| {
-                let may = self.service.may_try_down(Role::Abuse);
-                may.then(|| self.take_special(position, tried, Round::Down))?
-            })
+            .or_else(|| self.take_special(position, tried, Round::LastResort))
     }
 
     fn take_special(&self, position: Option<usize>, tried: &Tried, round: Round) -> Option<Pick> {

@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Check, Endpoint};
+use cygnet_config::model::{Check, Endpoint, Role};
 use cygnet_ha::time::Time;
 
 use super::verdict::{Flip, Outcome, State, Verdict};
@@ -21,6 +21,8 @@ const FIRST_WITHIN: Duration = Duration::from_millis(500);
 /// A server that has just failed is asked again after this time at the latest, while this node hears no other one: then it may be this
 /// node that is cut off, and its clients wait for another one to take over.
 const ALONE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval of extra checks while clients wait for a suspect server.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Each interval is shortened at random by up to a tenth, so that checks do not synchronize, and the
 /// detection time keeps its bound.
 const JITTER_PART: u64 = 10;
@@ -42,6 +44,17 @@ pub struct Ticket {
     pub service: Arc<str>,
     pub server: Arc<str>,
     serial: u64,
+    /// The check is an extra one: its failure does not count towards `fall`.
+    is_extra: bool,
+}
+
+/// What the failed connect of a client says about a server that its checks find up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Doubt {
+    /// It takes `rise` checks that pass to end the blacklisting.
+    Blacklisted,
+    /// Clients wait for one check to pass, so extra checks are made.
+    Suspect,
 }
 
 /// The health of a server, for status and metrics.
@@ -86,6 +99,10 @@ struct Target {
     due: Option<Time>,
     /// When the latest check began.
     began: Time,
+    /// When the next regular check is due, while an extra one comes before it.
+    regular_due: Option<Time>,
+    /// Since when there is a [`Doubt`], and how many checks in a row have passed that began after that.
+    doubted: Option<(Time, u32)>,
     passed: u64,
     failed: u64,
     not_asked: u64,
@@ -105,32 +122,43 @@ pub struct Checks {
     alone: bool,
     /// When all servers that rested were last given their usual interval back.
     rest_ended: Option<Time>,
-    /// Servers that start as down, because the process before this one had found them down.
-    down: BTreeSet<(String, String)>,
+    /// The servers that were not up for the process before this one; `None`: there was none, or its states have been taken over.
+    inherited: Option<HashMap<Key, Option<State>>>,
 }
 
 impl Checks {
     /// `seed` has to differ between nodes, so that they do not check at the same moments.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        let (targets, due, down) = (HashMap::new(), BTreeSet::new(), BTreeSet::new());
-        Self { targets, due, in_flight: 0, serial: 0, random: seed, alone: false, rest_ended: None, down }
+        let (targets, due) = (HashMap::new(), BTreeSet::new());
+        Self {
+            targets,
+            due,
+            in_flight: 0,
+            serial: 0,
+            random: seed,
+            alone: false,
+            rest_ended: None,
+            inherited: None,
+        }
     }
 
-    /// Lets these servers (service and name) be down until their checks say otherwise.
+    /// Continues the checks of the process before this one: these servers (service and name) start in the given state, all others up.
+    /// `None` is the state of a server that is down or in another role: older versions do not distinguish these.
     #[must_use]
-    pub fn with_down(self, down: Vec<(String, String)>) -> Self {
-        Self { down: down.into_iter().collect(), ..self }
+    pub fn inheriting(self, not_up: impl IntoIterator<Item = (String, String, Option<State>)>) -> Self {
+        let states = not_up.into_iter().map(|(service, server, state)| (key_of(&service, &server), state));
+        Self { inherited: Some(states.collect()), ..self }
     }
 
-    /// Replaces the servers to be checked. The state of a server is kept as long as its address stays the
-    /// same.
+    /// Replaces the servers to be checked. The state of a server is kept as long as its address and the
+    /// wanted role stay the same.
     pub fn configure(&mut self, now: Time, wanted: impl IntoIterator<Item = Wanted>) {
         let mut before = std::mem::take(&mut self.targets);
         for Wanted { service, server, address, check } in wanted {
             let key = (service, server);
             let target = match before.remove(&key) {
-                Some(mut old) if old.address == address => {
+                Some(mut old) if old.address == address && old.check.role() == check.role() => {
                     if old.check != check {
                         self.hasten(&key, &mut old, now, check.interval);
                     }
@@ -147,6 +175,8 @@ impl Checks {
         for (key, old) in before {
             self.forget(&key, Some(&old));
         }
+        // A node applies an empty plan before its first configuration.
+        self.inherited.take_if(|_| !self.targets.is_empty());
     }
 
     /// A check in progress counts until its result arrives.
@@ -160,9 +190,13 @@ impl Checks {
         self.serial += 1;
         let due = now + self.part_of(FIRST_WITHIN.min(check.interval));
         self.due.insert((due, key.clone()));
-        let verdict = match self.down.remove(&(key.0.to_string(), key.1.to_string())) {
-            true => Verdict::down(now, "the process before this one has found it so"),
-            false => Verdict::default(),
+        let vague = if check.role() == Role::Any { State::Down } else { State::OtherRole };
+        let inherited = |states: &HashMap<Key, Option<State>>| {
+            states.get(key).map_or(State::Up, |state| state.unwrap_or(vague))
+        };
+        let verdict = match self.inherited.as_ref().map(inherited) {
+            None | Some(State::Unknown) => Verdict::default(),
+            Some(state) => Verdict::assumed(now, state),
         };
         Target {
             address,
@@ -172,6 +206,8 @@ impl Checks {
             heard: Heard::Nothing,
             due: Some(due),
             began: now,
+            regular_due: None,
+            doubted: None,
             passed: 0,
             failed: 0,
             not_asked: 0,
@@ -204,6 +240,35 @@ impl Checks {
         }
     }
 
+    /// Notes the doubt that clients have raised about a server, if any, and returns whether checks since then have cleared it.
+    pub fn weigh(&mut self, now: Time, key: &(Arc<str>, Arc<str>), doubt: Option<Doubt>) -> bool {
+        let Some(target) = self.targets.get_mut(key) else { return false };
+        let Some(doubt) = doubt else {
+            target.doubted = None;
+            return false;
+        };
+        let (_, passes) = *target.doubted.get_or_insert((now, 0));
+        if passes >= if doubt == Doubt::Suspect { 1 } else { target.check.rise } {
+            target.doubted = None;
+            return true;
+        }
+        let soon = target.began + RECHECK_INTERVAL;
+        if let Some(due) = target.due.filter(|due| doubt == Doubt::Suspect && *due > soon) {
+            (target.regular_due, target.due) = (Some(due), Some(soon));
+            self.due.remove(&(due, key.clone()));
+            self.due.insert((soon, key.clone()));
+        }
+        false
+    }
+
+    /// Whether a server's next result may change a decision although its state stays the same.
+    #[must_use]
+    pub fn is_watched(&self, key: &(Arc<str>, Arc<str>)) -> bool {
+        self.targets
+            .get(key)
+            .is_some_and(|target| target.doubted.is_some() || target.check.role() != Role::Any)
+    }
+
     /// The checks that are due, as many as the limit allows.
     pub fn start(&mut self, now: Time) -> Vec<Ticket> {
         let mut tickets = Vec::new();
@@ -212,7 +277,8 @@ impl Checks {
             let Some(target) = self.targets.get_mut(&key) else { continue };
             (target.due, target.began) = (None, now);
             self.in_flight += 1;
-            tickets.push(Ticket { service: key.0, server: key.1, serial: target.serial });
+            let is_extra = target.regular_due.is_some_and(|due| due > now);
+            tickets.push(Ticket { service: key.0, server: key.1, serial: target.serial, is_extra });
         }
         tickets
     }
@@ -233,22 +299,33 @@ impl Checks {
         if target.serial != ticket.serial || target.due.is_some() {
             return None;
         }
+        if let Some((since, passes)) = &mut target.doubted {
+            let counts =
+                target.began >= *since && (outcome.has_passed() || matches!(outcome, Outcome::Full(_)));
+            *passes = if counts { passes.saturating_add(1) } else { 0 };
+        }
+        if let Some(due) = target.regular_due.take()
+            && ticket.is_extra
+            && matches!(outcome, Outcome::Failed(_) | Outcome::NotAsked(_))
+        {
+            target.due = Some(due);
+            self.due.insert((due, key));
+            return None;
+        }
         match &outcome {
             Outcome::Passed(took) | Outcome::MultiPrimary(took) => {
                 (target.passed, target.took) = (target.passed + 1, Some(*took));
             }
-            Outcome::Failed(_)
-            | Outcome::NotReady(_)
-            | Outcome::OtherRole(_)
-            | Outcome::Full(_)
-            | Outcome::Starting(_) => target.failed += 1,
+            Outcome::OtherRole(_) | Outcome::Full(_) => target.passed += 1,
+            Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Starting(_) => target.failed += 1,
             Outcome::NotAsked(_) => target.not_asked += 1,
         }
         let rules = (target.check.rise, target.check.fall);
         let was_resting = target.rests();
-        let is_first_failure = target.verdict.state() == State::Up && matches!(outcome, Outcome::Failed(_));
-        let flip = target.verdict.take(now, rules, outcome);
-        target.flips += u64::from(flip.as_ref().is_some_and(|flip| !flip.first));
+        let is_first_failure = !target.verdict.state().has_failed() && matches!(outcome, Outcome::Failed(_));
+        let flip = target.verdict.take((target.began, now), rules, outcome);
+        let counts = |flip: &Flip| flip.from != State::Unknown && !(flip.from.serves() && flip.to.serves());
+        target.flips += u64::from(flip.as_ref().is_some_and(counts));
         let usual = target.check.interval;
         let interval = match target.verdict.is_uncertain() {
             true if self.alone => target.check.fast_interval.unwrap_or(usual).min(ALONE_INTERVAL),
@@ -273,11 +350,18 @@ impl Checks {
         self.targets.get(&key_of(service, server)).map(|target| target.verdict.state())
     }
 
+    /// The verdict on a server, by service and name; `None` if it is not checked.
+    #[must_use]
+    pub fn verdict(&self, key: &(Arc<str>, Arc<str>)) -> Option<&Verdict> {
+        self.targets.get(key).map(|target| &target.verdict)
+    }
+
     /// The figures of a server; `None` if it is not checked.
     #[must_use]
     pub fn figures(&self, service: &str, server: &str, now: Time) -> Option<Figures> {
         let target = self.targets.get(&key_of(service, server))?;
-        let (passed_row, failed_row) = target.verdict.rows();
+        let row = target.verdict.row();
+        let (passed_row, failed_row) = if row.found.has_failed() { (0, row.count) } else { (row.count, 0) };
         Some(Figures {
             state: target.verdict.state(),
             lasted: now.since(target.verdict.since()),

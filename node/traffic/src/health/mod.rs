@@ -1,22 +1,23 @@
-//! Active health checks: this node itself checks whether the servers of a service work.
+//! The health of servers: active checks, and the one state that follows from them and from all else that is known.
 //!
 //! ```text
-//! configuration -> Checks::configure
-//! time          -> Checks::start   -> tickets -> probe::probe -> Outcome -> Checks::result -> Flip -> the plan's servers
+//! Checks::start -> probe::probe -> Outcome -> Checks::result -> Verdict --+
+//!           blacklist, routes, DNS, drains, reports of other nodes -------+-> Pool::decide -> Decision for each server
 //! ```
 //!
-//! [`Checks`] is a state machine without sockets and clock; [`probe`] makes one check. A server that is down
-//! gets no new connections (`ServerState::set_down`), as if it were blacklisted, until it is up again.
-//! Nothing here runs on a worker.
+//! [`Checks`] and [`Pool`] are state machines without sockets and clock; [`probe`] makes one check. Nothing here runs on a worker:
+//! workers read one atomic for each server, its [`Admission`](crate::plan::Admission).
 
 mod checks;
 mod event_limit;
 mod password;
+mod pool;
 pub mod probe;
 mod protocol;
 mod verdict;
 
-pub use checks::{Checks, Figures, Heard, PROBES_AT_ONCE, Ticket, Wanted};
+pub use checks::{Checks, Doubt, Figures, Heard, PROBES_AT_ONCE, Ticket, Wanted};
 pub use event_limit::{EVENTS_AT_ONCE, EventLimit, WINDOW};
 pub use password::{PASSWORD_BYTES_MAX, Password};
-pub use verdict::{Flip, Outcome, State, Verdict};
+pub use pool::{Cause, Claim, Decision, Health, Link, Member, Peers, Pool, Rules};
+pub use verdict::{Flip, Outcome, Row, State, Verdict};

@@ -1,21 +1,19 @@
-//! The state of one server, derived from its checks.
+//! What the checks of one server come to.
 //!
-//! ```text
-//!            the first one passes                `fall` in a row fail
-//!   +---------+ -----------------> +----+ -----------------------------> +------+
-//!   | Unknown |                    | Up |                                | Down |
-//!   +---------+                    +----+ <----------------------------- +------+
-//!        |  the first one fails             `rise` in a row pass            ^
-//!        +------------------------------------------------------------------+
-//! ```
+//! | the checks find | checks in a row that change the state |
+//! |---|---|
+//! | anything, at the first check | 1: a node that has just started must not send clients to a dead server |
+//! | a failure | `fall` |
+//! | that the server itself reports trouble or another role | 1 |
+//! | a healthy server that was down, starting or in another role | `rise` |
 //!
-//! The first check decides alone: a node that has just started must not send clients to a dead server for
-//! `fall` intervals. A server that says itself that it is not ready is down at once, too.
+//! A full server does not reveal its role, so the last known one holds.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
+use serde::{Deserialize, Serialize};
 
 /// The outcome of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,31 +36,69 @@ pub enum Outcome {
     NotAsked(String),
 }
 
-/// The state of a server.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+impl Outcome {
+    /// Whether the server has passed.
+    #[must_use]
+    pub fn has_passed(&self) -> bool {
+        matches!(self, Self::Passed(_) | Self::MultiPrimary(_))
+    }
+}
+
+/// The state of a server by its checks alone.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// No check has ended yet: the server is treated as one that is not checked.
+    /// No check has ended yet.
     #[default]
     Unknown,
-    /// It gets connections.
     Up,
-    /// It gets none, as long as there is another.
+    Full,
+    OtherRole,
+    Starting,
     Down,
+}
+
+impl State {
+    /// Whether the server serves clients of this service.
+    #[must_use]
+    pub fn serves(self) -> bool {
+        matches!(self, Self::Up | Self::Full)
+    }
+
+    /// Whether the server serves no client at all.
+    #[must_use]
+    pub fn has_failed(self) -> bool {
+        matches!(self, Self::Starting | Self::Down)
+    }
+
+    /// Up and full count as the same: a busy server alternates between them.
+    fn is_like(self, other: Self) -> bool {
+        self == other || (self.serves() && other.serves())
+    }
 }
 
 /// A change of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flip {
-    /// Up from now on; otherwise down.
-    pub up: bool,
-    /// Whether this is the first verdict on this server.
-    pub first: bool,
-    /// If it is down, the reason of the last check. Empty otherwise.
+    pub from: State,
+    pub to: State,
+    /// The reason of the last check; empty if it passed.
     pub reason: String,
-    /// How many checks in a row had this outcome, and how many were needed.
-    pub row: (u32, u32),
+    /// How many checks in a row had this outcome.
+    pub row: u32,
     /// How long the state before had lasted.
     pub lasted: Duration,
+}
+
+/// The latest checks in a row that found the same.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Row {
+    pub found: State,
+    pub count: u32,
+    /// When the first of them ended.
+    pub first: Time,
+    /// When the last of them began.
+    pub last: Time,
 }
 
 /// The state, and the checks that led to it.
@@ -70,17 +106,22 @@ pub struct Flip {
 pub struct Verdict {
     state: State,
     since: Time,
-    /// Checks in a row; at most one of the two is not 0.
-    passed: u32,
-    failed: u32,
+    row: Row,
     reason: Option<Arc<str>>,
+    /// A check has passed since the server last failed or had another role.
+    has_role: bool,
+    is_multi_primary: bool,
+    /// This node could not make the last check.
+    is_unable: bool,
 }
 
 impl Verdict {
-    /// Starts as down.
+    /// Starts in a state that was found before, as by the process before an upgrade.
     #[must_use]
-    pub fn down(now: Time, reason: &str) -> Self {
-        Self { state: State::Down, since: now, reason: Some(Arc::from(reason)), ..Self::default() }
+    pub fn assumed(now: Time, state: State) -> Self {
+        let reason = (state != State::Up).then(|| Arc::from("found before the upgrade"));
+        let row = Row { found: state, count: 0, first: now, last: now };
+        Self { state, since: now, row, reason, has_role: state.serves(), ..Self::default() }
     }
 
     #[must_use]
@@ -94,79 +135,100 @@ impl Verdict {
         self.since
     }
 
-    /// Checks in a row that have passed, and that have failed: one of the two is 0.
     #[must_use]
-    pub fn rows(&self) -> (u32, u32) {
-        (self.passed, self.failed)
+    pub fn row(&self) -> Row {
+        self.row
     }
 
-    /// Why the last failed check did fail, as long as that matters.
+    /// The reason of the last check that did not pass, as long as that matters.
     #[must_use]
     pub fn reason(&self) -> Option<&Arc<str>> {
         self.reason.as_ref()
     }
 
-    /// Whether the last check contradicts the state.
+    /// Whether the server serves, and is known to have the role that the check wants.
     #[must_use]
-    pub fn is_uncertain(&self) -> bool {
-        match self.state {
-            State::Unknown => true,
-            State::Up => self.failed > 0,
-            State::Down => self.passed > 0,
-        }
+    pub fn has_role(&self) -> bool {
+        self.has_role && self.state.serves()
     }
 
-    /// Records the outcome of a check.
-    pub fn take(&mut self, now: Time, (rise, fall): (u32, u32), outcome: Outcome) -> Option<Flip> {
-        let fall = if matches!(outcome, Outcome::NotReady(_) | Outcome::OtherRole(_) | Outcome::Starting(_)) {
-            1
-        } else {
-            fall
-        };
-        match outcome {
-            Outcome::NotAsked(_) => return None,
-            Outcome::Passed(_) | Outcome::MultiPrimary(_) => {
-                (self.passed, self.failed) = (self.passed.saturating_add(1), 0);
-                if self.state != State::Down {
-                    self.reason = None;
-                }
-            }
-            Outcome::Failed(reason)
-            | Outcome::NotReady(reason)
-            | Outcome::OtherRole(reason)
-            | Outcome::Full(reason)
-            | Outcome::Starting(reason) => {
-                (self.passed, self.failed) = (0, self.failed.saturating_add(1));
-                // Usually the same reason again.
-                if self.reason.as_deref() != Some(&reason) {
-                    self.reason = Some(Arc::from(reason));
-                }
-            }
+    /// Whether the server was one of several writers by design when it last passed.
+    #[must_use]
+    pub fn is_multi_primary(&self) -> bool {
+        self.is_multi_primary
+    }
+
+    /// Whether the first verdict is still to be expected.
+    #[must_use]
+    pub fn is_awaited(&self) -> bool {
+        self.state == State::Unknown && !self.is_unable
+    }
+
+    /// Whether the last check contradicts the state, or there was none.
+    #[must_use]
+    pub fn is_uncertain(&self) -> bool {
+        self.state == State::Unknown || !self.row.found.is_like(self.state)
+    }
+
+    /// Records the outcome of a check that ran from `began` to `now`.
+    pub fn take(
+        &mut self,
+        (began, now): (Time, Time),
+        (rise, fall): (u32, u32),
+        outcome: Outcome,
+    ) -> Option<Flip> {
+        self.is_unable = matches!(outcome, Outcome::NotAsked(_));
+        if outcome.has_passed() {
+            (self.has_role, self.is_multi_primary) = (true, matches!(outcome, Outcome::MultiPrimary(_)));
         }
-        let up = match self.state {
-            State::Unknown => self.passed > 0,
-            State::Up if self.failed >= fall => false,
-            State::Down if self.passed >= rise => true,
-            State::Up | State::Down => return None,
+        let recovery = if self.state.has_failed() { rise } else { 1 };
+        let (found, needed, reason) = match outcome {
+            Outcome::NotAsked(reason) => {
+                if self.state == State::Unknown {
+                    self.reason = Some(Arc::from(format!("this node cannot check it: {reason}")));
+                }
+                return None;
+            }
+            Outcome::Full(_) if self.row.found == State::OtherRole => (State::OtherRole, recovery, None),
+            Outcome::Passed(_) | Outcome::MultiPrimary(_) => (State::Up, rise, None),
+            Outcome::Full(reason) => (State::Full, rise, Some(reason)),
+            Outcome::OtherRole(reason) => (State::OtherRole, recovery, Some(reason)),
+            Outcome::Starting(reason) => (State::Starting, 1, Some(reason)),
+            Outcome::NotReady(reason) => (State::Down, 1, Some(reason)),
+            Outcome::Failed(reason) => (State::Down, fall, Some(reason)),
         };
-        Some(self.flip(now, (rise, fall), up))
+        self.row = match self.row {
+            row if row.found.is_like(found) => {
+                Row { found, count: row.count.saturating_add(1), last: began, ..row }
+            }
+            _ => Row { found, count: 1, first: now, last: began },
+        };
+        let changes = self.state == State::Unknown || self.state.is_like(found) || self.row.count >= needed;
+        match reason {
+            // Usually the same reason again.
+            Some(reason) if self.reason.as_deref() != Some(&reason) => self.reason = Some(Arc::from(reason)),
+            None if changes && found == State::Up => self.reason = None,
+            _ => {}
+        }
+        if changes && !found.serves() {
+            self.has_role = false;
+        }
+        (changes && found != self.state).then(|| self.flip(now))
     }
 
     /// Another node has found the server down. A single check that has failed here confirms that.
     pub fn confirm_down(&mut self, now: Time) -> Option<Flip> {
-        (self.state == State::Up && self.failed > 0).then(|| self.flip(now, (0, self.failed), false))
+        (self.state.serves() && self.row.found == State::Down).then(|| {
+            self.has_role = false;
+            self.flip(now)
+        })
     }
 
-    fn flip(&mut self, now: Time, (rise, fall): (u32, u32), up: bool) -> Flip {
-        let (first, lasted) = (self.state == State::Unknown, now.since(self.since));
-        self.state = if up { State::Up } else { State::Down };
-        self.since = now;
-        let row = if up { (self.passed, rise) } else { (self.failed, fall) };
-        if up {
-            self.reason = None;
-        }
+    fn flip(&mut self, now: Time) -> Flip {
+        let (from, to) = (std::mem::replace(&mut self.state, self.row.found), self.row.found);
+        let lasted = now.since(std::mem::replace(&mut self.since, now));
         let reason = self.reason.as_deref().unwrap_or_default().to_owned();
-        Flip { up, first, reason, row, lasted }
+        Flip { from, to, reason, row: self.row.count, lasted }
     }
 }
 
@@ -174,6 +236,7 @@ impl Verdict {
 mod tests {
     use proptest::prelude::*;
 
+    use super::State::{Down, Full, OtherRole, Starting, Unknown, Up};
     use super::*;
 
     const PASSED: Outcome = Outcome::Passed(Duration::ZERO);
@@ -182,45 +245,74 @@ mod tests {
         Outcome::Failed("HTTP 503 instead of 200-399".into())
     }
 
+    /// The state after each of these outcomes, with `rise = 2` and `fall = 3`.
+    fn states<const N: usize>(verdict: &mut Verdict, outcomes: [Outcome; N]) -> [State; N] {
+        outcomes.map(|outcome| {
+            verdict.take((Time(1), Time(2)), (2, 3), outcome);
+            verdict.state()
+        })
+    }
+
     #[test]
-    fn the_first_check_decides_and_later_ones_need_company() {
+    fn the_first_check_decides_and_later_ones_need_a_row() {
         let mut verdict = Verdict::default();
-        let flip = verdict.take(Time(1), (2, 3), failed()).expect("the first one");
-        assert_eq!((flip.up, flip.first, flip.row), (false, true, (1, 3)));
-        assert_eq!(verdict.take(Time(2), (2, 3), PASSED), None);
-        assert!(verdict.is_uncertain());
-        assert_eq!(verdict.take(Time(3), (2, 3), failed()), None, "a new row");
-        assert_eq!(verdict.take(Time(4), (2, 3), PASSED), None);
-        assert!(verdict.reason().is_some(), "it is still down for that reason");
-        let flip = verdict.take(Time(5), (2, 3), PASSED).expect("two in a row");
-        assert_eq!(
-            (flip.up, flip.first, flip.row, flip.lasted),
-            (true, false, (2, 2), Duration::from_nanos(4))
-        );
+        assert_eq!(states(&mut verdict, [failed(), PASSED, failed(), PASSED]), [Down; 4]);
+        assert!(verdict.is_uncertain() && verdict.reason().is_some(), "it is still down for that reason");
+        assert_eq!(states(&mut verdict, [PASSED]), [Up]);
         assert_eq!(verdict.reason(), None);
-        assert_eq!(verdict.take(Time(6), (2, 3), failed()), None);
-        assert_eq!(verdict.take(Time(7), (2, 3), failed()), None);
-        let flip = verdict.take(Time(8), (2, 3), failed()).expect("three in a row");
-        assert_eq!((flip.up, flip.reason.as_str()), (false, "HTTP 503 instead of 200-399"));
-        assert_eq!((verdict.state(), verdict.since()), (State::Down, Time(8)));
+        assert_eq!(states(&mut verdict, [failed(), failed()]), [Up; 2]);
+        let flip = verdict.take((Time(7), Time(8)), (2, 3), failed()).expect("three in a row");
+        let reason = "HTTP 503 instead of 200-399".to_owned();
+        assert_eq!(flip, Flip { from: Up, to: Down, reason, row: 3, lasted: Duration::from_nanos(6) });
     }
 
     #[test]
-    fn a_server_that_says_that_it_is_not_ready_is_down_at_once() {
-        let mut verdict = Verdict::default();
-        assert!(verdict.take(Time(1), (2, 3), PASSED).is_some_and(|flip| flip.up));
-        let loads = Outcome::NotReady("LOADING".into());
-        let flip = verdict.take(Time(2), (2, 3), loads).expect("it says so itself");
-        assert_eq!((flip.up, flip.row, flip.reason.as_str()), (false, (1, 1), "LOADING"));
-    }
-
-    #[test]
-    fn what_this_node_could_not_ask_says_nothing_of_the_server() {
-        let mut verdict = Verdict::default();
-        for _ in 0..10 {
-            assert_eq!(verdict.take(Time(1), (1, 1), Outcome::NotAsked("no descriptors".into())), None);
+    fn what_a_server_reports_itself_counts_at_once() {
+        let reports = [
+            (Outcome::NotReady("not in the primary component".into()), Down),
+            (Outcome::Starting("LOADING".into()), Starting),
+            (Outcome::OtherRole("it is a replica".into()), OtherRole),
+        ];
+        for (outcome, state) in reports {
+            assert_eq!(
+                states(&mut Verdict::default(), [PASSED, outcome, PASSED, PASSED]),
+                [Up, state, state, Up]
+            );
         }
-        assert_eq!((verdict.state(), verdict.rows()), (State::Unknown, (0, 0)));
+    }
+
+    #[test]
+    fn a_replica_that_dies_is_down_since_its_death() {
+        let (mut verdict, replica) = (Verdict::default(), || Outcome::OtherRole("it is a replica".into()));
+        assert_eq!(states(&mut verdict, [replica(), failed(), failed()]), [OtherRole; 3]);
+        verdict.take((Time(8), Time(9)), (2, 3), failed());
+        assert_eq!((verdict.state(), verdict.since()), (Down, Time(9)));
+        assert_eq!(states(&mut verdict, [replica(), replica()]), [Down, OtherRole]);
+    }
+
+    #[test]
+    fn a_full_server_keeps_its_last_known_role() {
+        let full = || Outcome::Full("too many clients".into());
+        let mut primary = Verdict::default();
+        assert_eq!(states(&mut primary, [PASSED, full(), full(), full()]), [Up, Full, Full, Full]);
+        assert!(primary.has_role() && !primary.is_uncertain());
+        let mut replica = Verdict::default();
+        assert_eq!(
+            states(&mut replica, [Outcome::OtherRole("it is a replica".into()), full(), full()]),
+            [OtherRole; 3]
+        );
+        assert_eq!(states(&mut replica, [PASSED, full()]), [OtherRole, Full], "promoted, and filled at once");
+        assert!(replica.has_role());
+        assert_eq!(states(&mut primary, [failed(), failed(), failed(), full(), full()])[4], Full);
+        assert!(!primary.has_role(), "it may have restarted in another role");
+    }
+
+    #[test]
+    fn a_check_that_this_node_could_not_make_says_nothing_of_the_server() {
+        let mut verdict = Verdict::default();
+        assert!(verdict.is_awaited());
+        assert_eq!(states(&mut verdict, [Outcome::NotAsked("no descriptors".into())]), [Unknown]);
+        assert!(!verdict.is_awaited());
     }
 
     proptest! {
@@ -240,14 +332,14 @@ mod tests {
                 let equal = row.iter().rev().take_while(|last| **last == passes).count();
                 let needed = if passes { rise } else { fall } as usize;
                 let due = up.is_none() || (up != Some(passes) && equal >= needed);
-                let flip = verdict.take(Time(at as u64), (rise, fall), if passes { PASSED } else { failed() });
-                prop_assert_eq!(flip.as_ref().map(|flip| flip.up), due.then_some(passes));
+                let flip = verdict.take((Time(at as u64), Time(at as u64)), (rise, fall), if passes { PASSED } else { failed() });
+                prop_assert_eq!(flip.as_ref().map(|flip| flip.to == Up), due.then_some(passes));
                 if due {
                     up = Some(passes);
                 }
-                prop_assert_eq!(verdict.state() == State::Up, up == Some(true));
-                prop_assert_eq!(verdict.state() == State::Down, up == Some(false));
-                prop_assert!(verdict.state() != State::Down || verdict.reason().is_some());
+                prop_assert_eq!(verdict.state() == Up, up == Some(true));
+                prop_assert_eq!(verdict.state() == Down, up == Some(false));
+                prop_assert!(verdict.state() != Down || verdict.reason().is_some());
             }
         }
     }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use cygnet_config::all_servers;
 use cygnet_config::model::{ClusterConfig, Endpoint, Server, Service, Way};
+use tokio::sync::Notify;
 
 use super::files::{Fault, Files, Refreshed};
 use super::lists::Lists;
@@ -39,6 +40,7 @@ pub struct Registry {
     generation: AtomicU64,
     observer: Option<Arc<dyn Observer>>,
     kept: Mutex<Kept>,
+    failures: Arc<Notify>,
 }
 
 /// Service, name and address. A slot of Pen keeps its state at any address, and has none here.
@@ -69,7 +71,18 @@ impl Registry {
     #[must_use]
     pub fn new(workers: usize) -> Self {
         let shards = workers.max(1);
-        Self { shards, generation: AtomicU64::new(0), observer: None, kept: Mutex::default() }
+        Self {
+            shards,
+            generation: AtomicU64::new(0),
+            observer: None,
+            kept: Mutex::default(),
+            failures: Arc::default(),
+        }
+    }
+
+    /// Completes when a worker has blacklisted a server, suspects one, or has lifted a blacklisting. For one task only.
+    pub async fn standing_changed(&self) {
+        self.failures.notified().await;
     }
 
     /// Adds an observer of the traffic of all plans.
@@ -254,8 +267,10 @@ impl Registry {
         inputs: &Inputs<'_>,
     ) -> ServerPlan {
         let key = key(name, server, service.conduct.numbered_servers);
-        let state =
-            kept.servers.entry(key).or_insert_with(|| ServerState::new(queue, self.shards, !with_service));
+        let state = kept
+            .servers
+            .entry(key)
+            .or_insert_with(|| ServerState::new(queue, &self.failures, self.shards, !with_service));
         let tls = kept.files.of_server(service, server, &mut kept.faults);
         // A server whose TLS is not available counts as one without a source, so that it gets no clients.
         let source = match &tls {

@@ -1,11 +1,12 @@
 //! What changes while traffic runs: counters and the standing of servers, all atomics, shared by the workers
 //! and by the plans.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use cygnet_ha::time::Time;
+use tokio::sync::Notify;
 
 use super::{Histogram, Queue, Return, Spread};
 use crate::clients::Rates;
@@ -41,24 +42,46 @@ pub struct ServerShard {
     pub to_client: Counter,
 }
 
-/// Whether a server may be chosen, by its past failures and its health checks.
+/// Whether a server may get new clients, as decided by [`Pool`](crate::health::Pool).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Admission {
+    #[default]
+    Open,
+    /// Only clients that no open server accepts.
+    LastResort,
+    /// None until a health check has decided. Clients without another server wait for it.
+    Pending,
+    Closed,
+}
+
+impl Admission {
+    const ALL: [Self; 4] = [Self::Open, Self::LastResort, Self::Pending, Self::Closed];
+}
+
+/// Whether a server may be chosen now: its [`Admission`], and the connects that have failed since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// No failure is remembered.
     Good,
-    /// Its health checks fail: it gets no clients until they pass.
-    Down,
-    /// It gets no clients until then.
-    Blacklisted(Time),
     /// The blacklisting is over. The next client tries the server, and the others wait for the result.
     OnTrial,
+    /// A last resort until then.
+    Blacklisted(Time),
+    LastResort,
+    Pending,
+    Closed,
 }
 
 impl Standing {
-    /// Whether the server is chosen only when nothing else is left.
+    /// Whether the ordinary choice skips the server.
     #[must_use]
     pub fn is_left_alone(self) -> bool {
-        matches!(self, Self::Down | Self::Blacklisted(_))
+        !matches!(self, Self::Good | Self::OnTrial)
+    }
+
+    /// Whether the server is chosen when no other accepts the client, and only then.
+    #[must_use]
+    pub fn is_last_resort(self) -> bool {
+        matches!(self, Self::Blacklisted(_) | Self::LastResort)
     }
 }
 
@@ -69,8 +92,12 @@ pub struct ServerState {
     connections: AtomicU32,
     /// When it was last blacklisted: nanoseconds of [`Time`] plus [`STAMP_ZERO`]; 0: it is not.
     stamp: AtomicU64,
-    /// Whether its health checks fail. It is next to the stamp, so that reading both touches one cache line.
-    down: AtomicBool,
+    /// The [`Admission`]. It is next to the stamp, so that reading both touches one cache line.
+    admission: AtomicU8,
+    /// The server has refused a connect, and may restart in another role: a health check has to pass first.
+    suspect: AtomicBool,
+    /// Wakes the task of the health checks when a worker changes `stamp` or `suspect`.
+    changed: Arc<Notify>,
     /// When it came back.
     pub back: Return,
     /// The clients that wait for its service.
@@ -90,12 +117,14 @@ fn nanos(duration: Duration) -> u64 {
 
 impl ServerState {
     /// `late`: its service was there before it.
-    pub(super) fn new(queue: &Arc<Queue>, shards: usize, late: bool) -> Arc<Self> {
+    pub(super) fn new(queue: &Arc<Queue>, changed: &Arc<Notify>, shards: usize, late: bool) -> Arc<Self> {
         Arc::new(Self {
             queue: Arc::clone(queue),
             connections: AtomicU32::new(0),
             stamp: AtomicU64::new(0),
-            down: AtomicBool::new(false),
+            admission: AtomicU8::new(Admission::Open as u8),
+            suspect: AtomicBool::new(false),
+            changed: Arc::clone(changed),
             back: Return::new(late),
             reports: Limiter::default(),
             shards: (0..shards.max(1)).map(|_| ServerShard::default()).collect(),
@@ -126,35 +155,56 @@ impl ServerState {
         below.then(|| Lease { server: Arc::clone(self), counted: false, has_place: false })
     }
 
-    /// Sets the result of the health checks.
-    pub fn set_down(&self, down: bool) {
-        self.down.store(down, Ordering::Relaxed);
+    pub fn set_admission(&self, admission: Admission) {
+        // Workers read this cache line with each choice, so it is not written without need.
+        if self.admission() != admission {
+            self.admission.store(admission as u8, Ordering::Relaxed);
+        }
     }
 
-    /// Whether its health checks fail.
     #[must_use]
-    pub fn is_down(&self) -> bool {
-        self.down.load(Ordering::Relaxed)
+    pub fn admission(&self) -> Admission {
+        Admission::ALL[usize::from(self.admission.load(Ordering::Relaxed)) % Admission::ALL.len()]
+    }
+
+    /// Holds new clients back until [`ServerState::clear_suspicion`].
+    pub fn suspect(&self) {
+        if self.admission() == Admission::Open && !self.suspect.swap(true, Ordering::Relaxed) {
+            self.changed.notify_one();
+        }
+    }
+
+    #[must_use]
+    pub fn is_suspect(&self) -> bool {
+        self.suspect.load(Ordering::Relaxed)
+    }
+
+    pub fn clear_suspicion(&self) {
+        self.suspect.store(false, Ordering::Relaxed);
     }
 
     /// The server's standing at `now`, if a failed server is blacklisted for `rest` (zero: only when the
     /// operator wants it).
     #[must_use]
     pub fn standing(&self, now: Time, rest: Duration) -> Standing {
-        match self.stamp.load(Ordering::Relaxed) {
-            _ if self.is_down() => Standing::Down,
-            0 => Standing::Good,
-            stamp => {
-                let until = Time(stamp.saturating_add(nanos(rest)).saturating_sub(STAMP_ZERO));
-                if until > now {
-                    Standing::Blacklisted(until)
-                } else if rest.is_zero() {
-                    Standing::Good
-                } else {
-                    Standing::OnTrial
-                }
-            }
+        match self.admission() {
+            Admission::Closed => Standing::Closed,
+            Admission::Pending => Standing::Pending,
+            Admission::LastResort => Standing::LastResort,
+            Admission::Open if self.is_suspect() => Standing::Pending,
+            Admission::Open => match self.blacklisted_until(rest) {
+                Some(until) if until > now => Standing::Blacklisted(until),
+                Some(_) if !rest.is_zero() => Standing::OnTrial,
+                _ => Standing::Good,
+            },
         }
+    }
+
+    /// The end of the last blacklisting, which may have passed; `None`: there is none, or it was lifted.
+    #[must_use]
+    pub fn blacklisted_until(&self, rest: Duration) -> Option<Time> {
+        let stamp = self.stamp.load(Ordering::Relaxed);
+        (stamp != 0).then(|| Time(stamp.saturating_add(nanos(rest)).saturating_sub(STAMP_ZERO)))
     }
 
     /// When the last blacklisting began, in nanoseconds of [`Time`]; negative if an operator set its end so
@@ -183,7 +233,11 @@ impl ServerState {
         if rest.is_zero() {
             return false;
         }
-        self.stamp.swap(stamp_of(now, rest, rest), Ordering::Relaxed) == 0
+        let is_new = self.stamp.swap(stamp_of(now, rest, rest), Ordering::Relaxed) == 0;
+        if is_new {
+            self.changed.notify_one();
+        }
+        is_new
     }
 
     /// Blacklists the server for `time` on the operator's behalf, where `rest` is the usual time; zero lifts
@@ -196,7 +250,11 @@ impl ServerState {
     /// Lifts the blacklisting after a successful connect. True if there was one.
     pub fn exonerate(&self) -> bool {
         // Nearly always zero. All workers read this cache line, so it is not written without need.
-        self.stamp.load(Ordering::Relaxed) != 0 && self.stamp.swap(0, Ordering::Relaxed) != 0
+        let lifted = self.stamp.load(Ordering::Relaxed) != 0 && self.stamp.swap(0, Ordering::Relaxed) != 0;
+        if lifted {
+            self.changed.notify_one();
+        }
+        lifted
     }
 
     /// The figures of one worker.
@@ -445,7 +503,7 @@ mod tests {
 
     #[test]
     fn a_blacklisting_ends_with_one_trial_and_a_success_clears_it() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let start = Time(1_000);
         assert_eq!(server.standing(start, SECOND), Standing::Good);
         assert!(server.blacklist(start, SECOND));
@@ -465,10 +523,10 @@ mod tests {
     }
 
     #[test]
-    fn a_server_whose_checks_fail_stays_down_even_if_a_connection_succeeds() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
-        server.set_down(true);
-        assert_eq!(server.standing(Time(5), SECOND), Standing::Down);
+    fn a_closed_server_stays_closed_even_if_a_connection_succeeds() {
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
+        server.set_admission(Admission::Closed);
+        assert_eq!(server.standing(Time(5), SECOND), Standing::Closed);
         server.blacklist(Time(5), SECOND);
         assert!(!server.begin_trial(Time(5) + SECOND, SECOND, SECOND), "no trial");
         assert!(server.exonerate());
@@ -476,13 +534,13 @@ mod tests {
             server.standing(Time(5), Duration::ZERO).is_left_alone(),
             "one connect does not bring it back"
         );
-        server.set_down(false);
+        server.set_admission(Admission::Open);
         assert_eq!(server.standing(Time(5), SECOND), Standing::Good);
     }
 
     #[test]
     fn a_blacklist_time_of_zero_disables_blacklisting() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         assert!(!server.blacklist(Time(5), Duration::ZERO));
         assert!(server.blacklist(Time(5), SECOND));
         assert_eq!(
@@ -494,7 +552,7 @@ mod tests {
 
     #[test]
     fn without_a_blacklist_time_the_operator_still_has_a_server_left_alone() {
-        let (server, start) = (ServerState::new(&Queue::new(1), 1, false), Time(5));
+        let (server, start) = (ServerState::new(&Queue::new(1), &Arc::default(), 1, false), Time(5));
         server.blacklist_for(start, 60 * SECOND, Duration::ZERO);
         let standing = |after| server.standing(start + after, Duration::ZERO);
         assert_eq!(standing(59 * SECOND), Standing::Blacklisted(start + 60 * SECOND));
@@ -503,7 +561,7 @@ mod tests {
 
     #[test]
     fn another_blacklist_time_moves_the_end_of_a_blacklisting_that_runs() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let start = Time(1_000);
         server.blacklist(start, 30 * SECOND);
         assert_eq!(server.standing(start, 10 * SECOND), Standing::Blacklisted(start + 10 * SECOND));
@@ -520,7 +578,7 @@ mod tests {
 
     #[test]
     fn an_admitted_connection_counts_from_the_completed_connect_on() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let (mut first, second) = (server.admit(1).unwrap(), server.admit(1).unwrap());
         assert_eq!(server.connections(), 0);
         first.connected();
@@ -535,7 +593,7 @@ mod tests {
 
     #[test]
     fn a_dropped_lease_no_longer_counts() {
-        let server = ServerState::new(&Queue::new(1), 1, false);
+        let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let first = server.reserve(2).unwrap();
         let second = server.reserve(2).unwrap();
         assert!(server.reserve(2).is_none());
@@ -548,7 +606,7 @@ mod tests {
 
     #[test]
     fn the_limit_holds_when_many_threads_reserve_at_once() {
-        let server = ServerState::new(&Queue::new(4), 4, false);
+        let server = ServerState::new(&Queue::new(4), &Arc::default(), 4, false);
         let most = AtomicU32::new(0);
         std::thread::scope(|scope| {
             for _ in 0..4 {

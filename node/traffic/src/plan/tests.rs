@@ -8,7 +8,13 @@ use crate::clients::ClientTable;
 pub(crate) fn one_service(listen: SocketAddr, servers: &[SocketAddr]) -> ClusterConfig {
     let servers =
         servers.iter().enumerate().map(|(n, address)| Server::new(format!("s{n}"), *address)).collect();
-    let service = Service { listen: vec![listen.into()], idle_timeout: None, servers, ..Service::new("web") };
+    let service = Service {
+        listen: vec![listen.into()],
+        idle_timeout: None,
+        connect_retry: Duration::ZERO,
+        servers,
+        ..Service::new("web")
+    };
     ClusterConfig { services: vec![service], ..ClusterConfig::default() }
 }
 

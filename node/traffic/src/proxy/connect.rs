@@ -2,9 +2,10 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, WhenNone};
+use cygnet_config::model::Endpoint;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::Time;
 use cygnet_netlink::socket::{self, Origin};
@@ -22,11 +23,14 @@ use super::slots::Key;
 use super::worker::Worker;
 use crate::balance::{self, Choice, NoServer, Pick};
 use crate::http::Filter;
-use crate::plan::{ServerPlan, ServicePlan, Start};
+use crate::plan::{Plan, ServerPlan, ServicePlan, Standing, Start};
 use crate::tls::TlsError;
 
 /// The shortest time between two events about the same server.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The pause before a retry. Timeouts are late by up to two ticks, so it lasts 200 to 300 ms.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Why a connect failed.
 pub(super) enum Failure {
@@ -56,6 +60,7 @@ impl Connection {
             let Pick { server: position, lease, .. } = match chosen {
                 Ok(pick) => pick,
                 Err(why) if self.may_wait(&why) => return self.wait(why, key, local),
+                Err(_) if self.pauses(key, local) => return None,
                 Err(why) => return self.refuse(&why, obstacle.as_ref(), key, local),
             };
             self.lease = Some(lease);
@@ -76,6 +81,32 @@ impl Connection {
                 }
             }
             chosen = self.choose(local);
+        }
+    }
+
+    /// Starts the pause before a retry, if there is to be one.
+    fn pauses(&mut self, key: Key, local: &mut Local) -> bool {
+        let retries = self.choice.as_mut().is_some_and(|choice| choice.retry(&self.service, local.now));
+        if retries {
+            self.stage = Stage::Retrying;
+            local.timeouts.set(key.index(), Some(RETRY_PAUSE));
+        }
+        retries
+    }
+
+    /// Ends the pause before a retry.
+    pub(super) fn retry(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.stage = Stage::New;
+        self.connect(key, local)
+    }
+
+    /// Lets a client that has no server yet choose among those of `plan`.
+    pub(super) fn renew(&mut self, plan: &Plan) {
+        let same = plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &self.service.state));
+        let newer = same.filter(|service| !Arc::ptr_eq(service, &self.service));
+        if let (Some(service), Some(choice)) = (newer, &mut self.choice) {
+            choice.renew(&self.service, service);
+            self.service = Arc::clone(service);
         }
     }
 
@@ -170,7 +201,7 @@ impl Connection {
 
     /// Starts to relay: the server is connected, and its handshake is complete.
     pub(super) fn connected(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
-        if self.went_down_meanwhile() {
+        if self.was_closed_meanwhile(local.now) {
             self.drop_server(local);
             return self.connect(key, local);
         }
@@ -209,12 +240,9 @@ impl Connection {
         self.relay(key, local)
     }
 
-    /// Whether health checks have declared the server down since it was chosen, so that it gets no more
-    /// clients.
-    fn went_down_meanwhile(&self) -> bool {
-        let position = self.position as usize;
-        self.service.servers[position].state.is_down()
-            && !self.service.may_try_down(self.service.role(position))
+    /// Whether the server has lost its admission since it was chosen.
+    fn was_closed_meanwhile(&self, now: Time) -> bool {
+        matches!(self.service.standing(self.position as usize, now), Standing::Closed | Standing::Pending)
     }
 
     /// Handles a failed TLS handshake with the server. `reason` is for the operator.
@@ -228,7 +256,7 @@ impl Connection {
         self.connect(key, local)
     }
 
-    /// Records that the server has failed. It is not tried again for this connection.
+    /// Records that the connect has failed.
     pub(super) fn failed(&mut self, failure: &Failure, key: Key, local: &mut Local) {
         self.drop_server(local);
         self.course.has_failed(failure);
@@ -238,11 +266,10 @@ impl Connection {
         let position = self.position as usize;
         let server = &self.service.servers[position];
         server.state.shard(local.worker.index).failed.add(1);
-        let has_ended =
-            matches!(failure, Failure::Server(error) if error.kind() == io::ErrorKind::ConnectionRefused);
-        if has_ended && self.service.settings.when_none == WhenNone::Refuse {
-            // It may start again in another role. So a health check must pass before it gets clients.
-            server.state.set_down(true);
+        if !matches!(failure, Failure::Server(error) if is_refusal(error)) {
+            self.choice.iter_mut().for_each(|choice| choice.give_up(position));
+        } else if self.service.settings.needs_passed_check() {
+            server.state.suspect();
         }
         report_failure(&self.service, position, &local.worker, local.now, failure);
     }
@@ -270,6 +297,11 @@ pub(super) fn no_answer(limit: Duration) -> Failure {
 
 pub(super) fn classify(error: io::Error) -> Failure {
     if is_local(&error) { Failure::Local(error) } else { Failure::Server(error) }
+}
+
+/// Whether nothing listens at the server's address, as during a restart.
+fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
 }
 
 /// Whether the error lies in this node and not in the server.

@@ -42,6 +42,8 @@ pub enum Stage {
     New,
     /// Its servers are full, and it waits for a place.
     Waiting,
+    /// No server has accepted it, and it pauses before the next attempt.
+    Retrying,
     /// The handshake with the client is in progress.
     Handshake,
     /// A connect to the server is in progress.
@@ -171,7 +173,7 @@ impl Connection {
             Stage::New | Stage::Connecting | Stage::ServerHandshake => {
                 ready.any(Ready::ERROR).then_some(Outcome::Aborted)
             }
-            Stage::Waiting => self.waiting_client_is(ready),
+            Stage::Waiting | Stage::Retrying => self.waiting_client_is(ready),
             Stage::Handshake => self.continue_handshake(key, local),
             Stage::Relaying => self.relay(key, local),
             Stage::Lingering => self.linger(key, local),
@@ -187,7 +189,12 @@ impl Connection {
             Stage::Connecting => self.connect_event(key, local),
             Stage::ServerHandshake => self.continue_server_handshake(key, local),
             Stage::Relaying => self.relay(key, local),
-            Stage::New | Stage::Waiting | Stage::Handshake | Stage::Lingering | Stage::Dummy => None,
+            Stage::New
+            | Stage::Waiting
+            | Stage::Retrying
+            | Stage::Handshake
+            | Stage::Lingering
+            | Stage::Dummy => None,
         }
     }
 
@@ -200,6 +207,7 @@ impl Connection {
             }
             Stage::Handshake => Some(Outcome::Aborted),
             Stage::Waiting => self.waited_too_long(key, local),
+            Stage::Retrying => self.retry(key, local),
             Stage::Lingering => self.linger_timeout(key, local),
             // Its server has closed the connection.
             Stage::Relaying if self.had_lease && !self.is_broken => self.half_closed_timeout(key, local),
@@ -214,9 +222,12 @@ impl Connection {
             Stage::Relaying => self.relay(key, local),
             Stage::Lingering => self.linger(key, local),
             Stage::Dummy => self.answer_without_server(key, local),
-            Stage::New | Stage::Waiting | Stage::Handshake | Stage::Connecting | Stage::ServerHandshake => {
-                None
-            }
+            Stage::New
+            | Stage::Waiting
+            | Stage::Retrying
+            | Stage::Handshake
+            | Stage::Connecting
+            | Stage::ServerHandshake => None,
         }
     }
 

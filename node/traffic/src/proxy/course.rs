@@ -130,7 +130,7 @@ fn judge(outcome: Outcome, stage: Stage, waits: bool, proper: End) -> End {
     let phase = match stage {
         Stage::Handshake => Phase::Request,
         Stage::Waiting => Phase::Queue,
-        Stage::New | Stage::Connecting | Stage::ServerHandshake => Phase::Connect,
+        Stage::New | Stage::Retrying | Stage::Connecting | Stage::ServerHandshake => Phase::Connect,
         Stage::Relaying | Stage::Dummy => Phase::Data,
         Stage::Lingering => Phase::Rest,
     };

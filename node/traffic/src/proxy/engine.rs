@@ -187,7 +187,12 @@ impl Engine {
         self.local.timeouts.take_expired(&mut expired);
         for slot in expired.drain(..) {
             if let Some(key) = self.connections.key_at(slot) {
-                self.connection(key, |connection, local| connection.timed_out(key, local));
+                self.connection(key, |connection, local| {
+                    if connection.stage == Stage::Retrying {
+                        connection.renew(&plan);
+                    }
+                    connection.timed_out(key, local)
+                });
             }
         }
         self.expired = expired;

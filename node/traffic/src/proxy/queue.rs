@@ -91,7 +91,7 @@ impl Connection {
         let Some(choice) = &mut self.choice else { return Some(Outcome::Refused) };
         let Some((ticket, since)) = choice.enter(queue, service.settings.queue, now) else {
             why.queue = Some(QueueEnd::Full);
-            return self.refuse(&why, None, key, local);
+            return self.overflow(&why, key, local);
         };
         let left = service.settings.queue_timeout.saturating_sub(now.since(since));
         self.stage = Stage::Waiting;
@@ -134,7 +134,16 @@ impl Connection {
             queue: Some(QueueEnd::TooLong(self.service.settings.queue_timeout)),
             ..NoServer::default()
         };
-        self.refuse(&why, None, key, local)
+        self.overflow(&why, key, local)
+    }
+
+    /// Sends a client that cannot wait to the emergency server, or refuses it.
+    fn overflow(&mut self, why: &NoServer, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.choice.iter_mut().for_each(|choice| choice.overflow());
+        match self.choose(local) {
+            Ok(pick) => self.connect_to(Ok(pick), key, local),
+            Err(_) => self.refuse(why, None, key, local),
+        }
     }
 
     /// Connects a client that waits, if there is a place now. `None`: it goes on waiting.
@@ -201,13 +210,7 @@ impl Engine {
         }
         let keys = self.local.waiting.rooms.iter().flat_map(|room| &room.clients).map(|(_, key)| *key);
         for key in keys.collect::<Vec<_>>() {
-            let Some(connection) = self.connections.get(key) else { continue };
-            let before = Arc::clone(&connection.service);
-            let same = plan.services.iter().find(|service| Arc::ptr_eq(&service.state, &before.state));
-            if let (Some(service), Some(choice)) = (same, &mut connection.choice) {
-                choice.renew(&before, service);
-                connection.service = Arc::clone(service);
-            }
+            self.connections.get(key).into_iter().for_each(|connection| connection.renew(plan));
         }
     }
 }

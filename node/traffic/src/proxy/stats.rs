@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::worker::Worker;
 use crate::ending::By;
-use crate::plan::{Admin, Plan, Role, ServicePlan, Spread, Standing};
+use crate::plan::{Admin, Plan, Role, ServicePlan, Spread};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
@@ -72,10 +72,7 @@ pub struct ServerStats {
     pub drained: bool,
     /// While it returns slowly: the part of its share of new connections that it gets, in percent.
     pub starting: Option<u8>,
-    /// Whether its health checks fail.
-    pub down: bool,
-    /// How long it stays blacklisted, ms; 0: the time is over and the next client tries it. `None`: it is not
-    /// blacklisted.
+    /// How long it stays blacklisted, ms. `None`: it is not, or the time is over.
     pub blacklisted_ms: Option<u64>,
 }
 
@@ -174,13 +171,7 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
         to_client: state.sum(|shard| &shard.to_client),
         drained: server.admin != Admin::Ready,
         starting: starting(service, position, now),
-        down: state.is_down(),
-        blacklisted_ms: match service.standing(position, now) {
-            Standing::Good | Standing::Down => None,
-            Standing::OnTrial => Some(0),
-            // Rounded up, because 0 means that the time is over.
-            Standing::Blacklisted(until) => Some(millis(until, now) + 1),
-        },
+        blacklisted_ms: service.blacklisted_until(position, now).map(|until| millis(until, now) + 1),
     }
 }
 

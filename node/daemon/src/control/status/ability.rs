@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, Place, Server, Service, Vip, Way};
 use cygnet_ha::vip::fitness::{Fitness, LOST_MAX};
+use cygnet_traffic::health::{Cause, Decision, Health};
+use cygnet_traffic::plan::Admission;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of services in a node's report. With their reasons they take some 4 KiB, a quarter of its
@@ -33,27 +35,14 @@ pub(crate) const VIP: &str = "vip ";
 /// The services that a node cannot serve, by name, and the virtual addresses whose health check fails on it, with [`VIP`].
 pub(crate) type Inabilities = BTreeMap<String, Inability>;
 
-/// Whether a server can get new clients.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServerState {
-    /// Yes.
-    Usable,
-    /// No, because the operator has drained it.
-    Drained,
-    /// No: a client's connection has failed, and the server is blacklisted for a while.
-    Blacklisted,
-    /// No: health checks fail, it accepts no connection, or this node cannot connect to it.
-    Down,
-}
-
 /// The inputs of the judgement: functions that return what the node knows at this moment.
 pub(crate) struct Inputs<'s> {
     /// Why a service has no certificate to present, if it needs one.
     pub(crate) certificate_problem: &'s dyn Fn(&Service) -> Option<String>,
     /// The addresses on which a service cannot listen, each with the reason.
     pub(crate) listen_problems: &'s dyn Fn(&Service) -> Vec<String>,
-    /// Whether a server can get new clients.
-    pub(crate) state: &'s dyn Fn(&Service, &Server) -> ServerState,
+    /// The state of a server.
+    pub(crate) state: &'s dyn Fn(&Service, &Server) -> Decision,
     /// Why the program that belongs to a virtual address fails its health check on this node.
     pub(crate) program_problem: &'s dyn Fn(&Vip) -> Option<String>,
     /// The number of a worker that hung_worker. The kernel still gives it its share of the clients.
@@ -90,12 +79,17 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if service.dummy || service.servers.is_empty() {
         return None;
     }
-    let states: Vec<ServerState> =
+    let states: Vec<Decision> =
         service.servers.iter().map(|server| (inputs.state)(service, server)).collect();
-    let has = |state| states.contains(&state);
-    (!has(ServerState::Usable)).then(|| Inability {
+    let serves = |state: &Decision| match state.health {
+        // Readers that fall back to the primary are served.
+        Health::OtherRole => state.admission == Admission::LastResort,
+        health => health.is_usable() && state.admission != Admission::Closed,
+    };
+    let has_failed = |state: &Decision| state.health != Health::Drained;
+    (!states.iter().any(serves)).then(|| Inability {
         why: NO_SERVER.to_owned(),
-        is_here: has(ServerState::Down) && !has(ServerState::Blacklisted),
+        is_here: states.iter().any(has_failed) && !states.iter().any(|state| state.cause == Cause::Blacklist),
     })
 }
 
@@ -163,6 +157,16 @@ mod tests {
 
     use super::*;
 
+    const UP: Decision = Decision {
+        health: Health::Up,
+        cause: Cause::Check,
+        admission: Admission::Open,
+        ends_sessions: false,
+    };
+    const DOWN: Decision = Decision { health: Health::Down, admission: Admission::Closed, ..UP };
+    const DRAINED: Decision = Decision { health: Health::Drained, cause: Cause::Operator, ..UP };
+    const BLACKLISTED: Decision = Decision { health: Health::Down, cause: Cause::Blacklist, ..UP };
+
     const TWO_SITES: &str = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n\
         [[service]]\nname = \"front\"\nlisten = [\"192.0.2.100:443\"]\n\
         [[service.route]]\nnames = [\"shop.example.org\"]\nservice = \"shop\"\n\
@@ -181,7 +185,7 @@ mod tests {
         Inputs {
             certificate_problem: &|_| None,
             listen_problems: &|_| Vec::new(),
-            state: &|_, _| ServerState::Usable,
+            state: &|_, _| UP,
             program_problem: &|_| None,
             hung_worker: None,
         }
@@ -230,23 +234,21 @@ mod tests {
     #[test]
     fn without_a_usable_server_nobody_is_served_and_only_what_is_broken_here_moves_an_address() {
         let all = |state| judged(&Inputs { state: &move |_, _| state, ..well() });
-        for (state, moves) in
-            [(ServerState::Down, 2), (ServerState::Drained, 0), (ServerState::Blacklisted, 0)]
-        {
+        for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0)] {
             let found = all(state);
             assert_eq!((found.len(), found["shop"].why.as_str()), (2, NO_SERVER), "{state:?}");
             assert_eq!(lost(&found).len(), moves, "{state:?}");
         }
-        let rest = |first: ServerState| {
+        let rest = |first: Decision| {
             let state = move |_: &Service, server: &Server| match server.name.as_str() {
                 "s1" => first,
-                _ => ServerState::Down,
+                _ => DOWN,
             };
             judged(&Inputs { state: &state, ..well() })
         };
-        assert!(!rest(ServerState::Usable).contains_key("shop"));
-        assert!(rest(ServerState::Drained)["shop"].is_here, "the other one may be reached from elsewhere");
-        assert!(!rest(ServerState::Blacklisted)["shop"].is_here);
+        assert!(!rest(UP).contains_key("shop"));
+        assert!(rest(DRAINED)["shop"].is_here, "the other one may be reached from elsewhere");
+        assert!(!rest(BLACKLISTED)["shop"].is_here);
     }
 
     #[test]

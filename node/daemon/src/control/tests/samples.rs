@@ -158,6 +158,7 @@ pub(crate) fn facts() -> Facts {
         members: vec![member(1, true), member(2, false)],
         vips: vec![vip()],
         services: vec![ServiceFacts {
+            primaries: Vec::new(),
             name: "web".into(),
             listen: vec!["192.0.2.100:80".parse().unwrap()],
             listen_problems: Vec::new(),
@@ -219,6 +220,8 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         to_client: 50_000,
         check: None,
         silence: None,
+        health: None,
+        backup: false,
         machine: None,
     }
 }

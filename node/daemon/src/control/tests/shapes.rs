@@ -155,6 +155,8 @@ fn the_answers_about_servers_and_clients_keep_their_shape() {
         to_client: 5,
         check: None,
         silence: None,
+        health: None,
+        backup: false,
         machine: None,
     };
     assert_eq!(

@@ -19,7 +19,6 @@ pub(crate) fn service_stats(name: &str) -> ServiceStats {
         to_client: 0,
         drained: false,
         starting: None,
-        down: false,
         blacklisted_ms: None,
     };
     ServiceStats {

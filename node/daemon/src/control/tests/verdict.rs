@@ -253,6 +253,7 @@ fn trouble(server: &str, last: u8) -> Trouble {
         remedy: "look at the server".into(),
         here: true,
         spare: false,
+        failed: false,
         whole_host: true,
     }
 }

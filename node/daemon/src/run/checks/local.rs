@@ -3,16 +3,15 @@
 //! elections see to the rest.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use cygnet_config::model::{Endpoint, LocalCheck, TlsConnect, Vip};
 use cygnet_ha::events::Severity;
-use cygnet_traffic::health::Wanted;
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::plan::{Ready, Start, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
 
-use super::{Checked, Health, Key};
+use super::{Key, Monitor};
 use crate::control::health::CheckView;
 use crate::control::status::ability::VIP;
 
@@ -20,7 +19,7 @@ use crate::control::status::ability::VIP;
 const PROGRAM: &str = "program";
 
 /// Why the program of a virtual address fails its check here; `None`: it passes, or there is none.
-pub(crate) fn problem(health: &Health, vip: &Vip) -> Option<String> {
+pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
     let check = vip.check.as_ref()?;
     let view = health.view(&format!("{VIP}{}", vip.name), PROGRAM).filter(CheckView::is_down)?;
     Some(format!("{} fails its health check: {}", check.address, view.reason.unwrap_or_default()))
@@ -54,25 +53,8 @@ impl Contexts {
     }
 }
 
-pub(super) fn wanted((service, server): &Key, target: &Target) -> Wanted {
-    let (service, server) = (Arc::clone(service), Arc::clone(server));
-    Wanted { service, server, address: target.address.clone(), check: Arc::clone(&target.check) }
-}
-
-pub(super) fn checked(target: Target) -> Checked {
-    Checked {
-        address: target.address.clone(),
-        target: Arc::new(target),
-        state: Weak::new(),
-        regular: true,
-        closes: false,
-        refuses: false,
-        is_local: true,
-    }
-}
-
 /// The event for a program that goes up or down.
-pub(super) fn told(up: bool, address: &Endpoint) -> (Severity, &'static str, String) {
+pub(super) fn event(up: bool, address: &Endpoint) -> (Severity, &'static str, String) {
     match up {
         true => {
             (Severity::Info, "program-up", format!("the program at {address} passes its health check again"))

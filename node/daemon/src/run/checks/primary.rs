@@ -3,16 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cygnet_config::model::{CheckKind, Role, Service};
-use cygnet_ha::events::Severity;
+use cygnet_config::model::{Role, Service};
+use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::names::FirstNames;
+use cygnet_ha::time::Time;
 use cygnet_traffic::health::{EventLimit, Figures, State};
 
-use super::Driver;
+use super::servers::Servers;
 use crate::control::periods::SERVING;
 
 #[derive(Default)]
-pub(super) struct Primaries {
+pub(super) struct History {
     /// Holds the text of each service's last event, for as long as this node serves it.
     recorded: HashMap<Arc<str>, String>,
     limit: EventLimit,
@@ -20,9 +21,9 @@ pub(super) struct Primaries {
 
 /// The role that the check of a service asks for. With `min_usable` it may ask for one in a way that is not known here, as with Patroni.
 fn role(service: &Service) -> Option<Role> {
-    match &service.check.as_ref()?.kind {
-        CheckKind::Known(asked) if asked.role != Role::Any => Some(asked.role),
-        _ => service.min_usable.map(|_| Role::Any),
+    match service.check.as_ref()?.role() {
+        Role::Any => service.min_usable.map(|_| Role::Any),
+        role => Some(role),
     }
 }
 
@@ -31,13 +32,12 @@ fn role(service: &Service) -> Option<Role> {
 fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)> {
     let is_open = |figures: &Figures| match figures.state {
         State::Unknown => true,
-        State::Up => figures.failed_row > 0,
-        State::Down => false,
+        state => state.serves() && figures.failed_row > 0,
     };
     if servers.iter().any(|(_, figures)| is_open(figures)) {
         return None;
     }
-    let up = servers.iter().filter(|(_, figures)| figures.state == State::Up);
+    let up = servers.iter().filter(|(_, figures)| figures.state.serves());
     let up: Vec<&str> = up.map(|(name, _)| *name).collect();
     let what = match (role, &up[..]) {
         (Role::Primary, []) => "no server is the primary".to_owned(),
@@ -53,35 +53,27 @@ fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)>
     Some((what, latest.map(|(name, reason, _)| format!("{name}: {reason}")).unwrap_or_default()))
 }
 
-impl Driver {
+impl History {
     /// The node that has the clients records it: its view is the one that counts.
-    pub(super) fn record_primaries(&mut self) {
-        let Some(traffic) = &self.node.traffic else { return };
-        let (plan, now, is_active) = (traffic.workers.plan(), self.node.health.now(), self.is_active());
-        let mut before = std::mem::take(&mut self.primaries.recorded);
-        self.primaries.limit.close(now);
+    pub(super) fn record(&mut self, events: &EventLog, servers: &Servers, now: Time) {
+        let mut before = std::mem::take(&mut self.recorded);
+        self.limit.close(now);
         for service in
-            plan.services.iter().filter(|service| is_active || !self.behind_vips.contains(&*service.name))
+            servers.services.iter().filter(|service| servers.reports.is_active || !service.is_behind_vip)
         {
-            let Some(role) = role(&service.settings) else { continue };
-            let figures = |name| Some((name, self.node.health.checks().figures(&service.name, name, now)?));
-            let servers: Option<Vec<_>> =
-                service.regular().iter().map(|server| figures(&*server.name)).collect();
-            let mut recorded = before.remove(&service.name).unwrap_or_default();
-            if let Some((what, why)) = servers.and_then(|servers| describe(role, &servers))
+            let plan = &service.plan;
+            let Some(role) = role(&plan.settings) else { continue };
+            let figures = |name| Some((name, servers.checks.figures(&plan.name, name, now)?));
+            let all: Option<Vec<_>> = plan.regular().iter().map(|server| figures(&*server.name)).collect();
+            let mut recorded = before.remove(&plan.name).unwrap_or_default();
+            if let Some((what, why)) = all.and_then(|all| describe(role, &all))
                 && what != recorded
-                && self.primaries.limit.pass(now, true)
+                && self.limit.pass(now, true)
             {
-                self.node.events.record_kind(
-                    Severity::Info,
-                    &format!("service {}", service.name),
-                    SERVING,
-                    &what,
-                    why,
-                );
+                events.record_kind(Severity::Info, &format!("service {}", plan.name), SERVING, &what, why);
                 recorded = what;
             }
-            self.primaries.recorded.insert(Arc::clone(&service.name), recorded);
+            self.recorded.insert(Arc::clone(&plan.name), recorded);
         }
     }
 }

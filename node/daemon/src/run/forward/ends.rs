@@ -38,7 +38,7 @@ pub(super) async fn watch(node: &Node, traffic: &Traffic) {
             // The sender lives as long as the node.
             let _ = tasks.changed().await;
         }
-        let done = block_in_place(|| ends.turn(node, &traffic.workers.plan(), traffic));
+        let done = block_in_place(|| ends.turn(node, &traffic.workers.plan()));
         let error = done.err().map(|error| error.to_string());
         if error != problem {
             if let Some(error) = &error {
@@ -63,7 +63,7 @@ struct Ends {
 }
 
 impl Ends {
-    fn turn(&mut self, node: &Node, plan: &Plan, traffic: &Traffic) -> io::Result<()> {
+    fn turn(&mut self, node: &Node, plan: &Plan) -> io::Result<()> {
         let task = node.forward.task();
         if task.is_empty() {
             if let Some(mut resets) = self.resets.take() {
@@ -75,10 +75,8 @@ impl Ends {
             Some(resets) => resets,
             none => none.insert(Resets::open()?),
         };
-        let running = std::sync::Arc::clone(&node.running.borrow());
-        let is_silent = |service: &str, server: &str| running.reached.silence(service, server).is_some();
-        let serving = rules::who_serves(plan, traffic.workers.now(), &is_silent);
-        let mut dead = rules::dead(plan, &serving, &is_silent);
+        let mut dead =
+            rules::dead(plan, &|service, server| node.health.decision(service, server).ends_sessions);
         dead.extend(rules::left(plan, task.all().map(|(_, name)| name)));
         self.reset.retain(|known| dead.contains(known));
         let held = held(node);
@@ -101,7 +99,11 @@ impl Ends {
             for (server, count) in counts {
                 let what = format!("{count} connections to server {} were reset", server.name);
                 let subject = format!("service {}", server.service);
-                let why = if server.is_away { machines::MOVED } else { "it is down from here" };
+                let why = if server.is_away {
+                    machines::MOVED
+                } else {
+                    "it is down, or has another role (on_down)"
+                };
                 node.events.record(Severity::Info, &subject, what, why);
             }
             let by = |server: &Dead| if server.is_away { By::Operator } else { By::Down };

@@ -86,8 +86,7 @@ impl Rules {
                 (self.interfaces, self.laid) = (interfaces, None);
             }
         }
-        let is_silent = |service: &str, server: &str| running.reached.silence(service, server).is_some();
-        let serving = rules::who_serves(&plan, traffic.workers.now(), &is_silent);
+        let serving = rules::who_serves(&plan, traffic.workers.now());
         let failed = node.forward.problem().is_some();
         let changed = self.laid.as_ref() != Some(&serving);
         if changed && (!failed || is_time) {

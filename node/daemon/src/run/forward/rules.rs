@@ -50,12 +50,10 @@ pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
     plan.services.iter().map(AsRef::as_ref).filter(|service| service.settings.way() == Way::Kernel)
 }
 
-/// Determines who serves. `is_silent`: a server of this service accepts no connections, although no health check
-/// says so.
-pub(super) fn who_serves(plan: &Plan, now: Time, is_silent: &dyn Fn(&str, &str) -> bool) -> Serving {
+/// Determines which servers get new clients.
+pub(super) fn who_serves(plan: &Plan, now: Time) -> Serving {
     let of = |service: &ServicePlan| {
-        let silent = |server: &ServerPlan| is_silent(&service.name, &server.name);
-        let servers = [true, false].map(|is_ipv4| serving(service, is_ipv4, now, &silent));
+        let servers = [true, false].map(|is_ipv4| serving(service, is_ipv4, now));
         (service.name.to_string(), servers)
     };
     Serving { generation: plan.generation, servers: forwarded(plan).map(of).collect() }
@@ -156,16 +154,13 @@ fn access(list: &Acl) -> Access {
     Access { entries: list.entries.iter().filter_map(entry).collect(), otherwise }
 }
 
-/// The servers that cannot serve, and whose clients are to notice. Drained servers keep theirs, unless the operator sends them elsewhere.
-pub(super) fn dead(plan: &Plan, serving: &Serving, is_silent: &dyn Fn(&str, &str) -> bool) -> Vec<Dead> {
+/// The servers whose sessions end: by `ends_sessions` (service and server), or because the operator sends their clients elsewhere.
+pub(super) fn dead(plan: &Plan, ends_sessions: &dyn Fn(&str, &str) -> bool) -> Vec<Dead> {
     let mut dead = Vec::new();
-    for (service, (_, positions)) in forwarded(plan).zip(&serving.servers) {
-        let closes = service.check.as_ref().is_none_or(|check| check.closes);
-        for (position, server) in service.servers.iter().enumerate() {
-            let is_tried = positions.iter().any(|serving| serving.contains(&position));
-            let is_down = || server.state.is_down() || is_silent(&service.name, &server.name);
+    for service in forwarded(plan) {
+        for server in &service.servers {
             let is_away = server.admin == Admin::Away;
-            let ends = is_away || (closes && !is_tried && is_down());
+            let ends = is_away || ends_sessions(&service.name, &server.name);
             if let Some(address) = server.address.inet().filter(|_| ends) {
                 let (service, name) = (service.name.to_string(), server.name.to_string());
                 dead.push(Dead { service, name, address, is_away });

@@ -55,7 +55,7 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
     let (cluster, plan) = plan("");
     let listeners: Vec<String> = plan.listeners().map(|(at, _)| at.to_string()).collect();
     assert_eq!(listeners, ["192.0.2.100:80"]);
-    let serving = who_serves(&plan, Time(1), &|_, _| false);
+    let serving = who_serves(&plan, Time(1));
     let rules = rules(&plan, &cluster, &serving, &BTreeSet::new());
     assert_eq!(rules.len(), 1);
     let db = &rules[0];
@@ -73,21 +73,13 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
 
 #[test]
 fn a_server_that_dies_loses_its_places_and_its_clients_and_a_drained_one_only_its_places() {
-    let alive = |_: &str, _: &str| false;
     let (cluster, drained) = plan("s1");
-    let serving = who_serves(&drained, Time(1), &alive);
-    assert_eq!(dead(&drained, &serving, &alive), []);
+    let serving = who_serves(&drained, Time(1));
+    assert_eq!(dead(&drained, &|_, _| false), []);
     let places = &rules(&drained, &cluster, &serving, &BTreeSet::new())[0].places.v4;
     assert!(places.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
-    let (_, plan) = plan("");
-    plan.services[1].servers[0].state.set_down(true);
-    let serving = who_serves(&plan, Time(1), &alive);
-    let lost = dead(&plan, &serving, &alive);
+    let lost = dead(&plan("").1, &|_, server| server == "s1");
     assert_eq!(lost.iter().map(|server| server.address).collect::<Vec<_>>(), [at("192.0.2.11:5433")]);
-    // With all of them down, the checks may be wrong.
-    plan.services[1].servers[1].state.set_down(true);
-    let serving = who_serves(&plan, Time(1), &alive);
-    assert_eq!(dead(&plan, &serving, &alive), []);
 }
 
 #[test]

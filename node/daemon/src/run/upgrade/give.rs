@@ -275,9 +275,14 @@ impl Give {
             return self.giver.failed(why);
         }
         self.held = held(&self.node);
+        let states = self.node.health.not_up();
+        let down = states
+            .iter()
+            .filter(|(.., state)| !state.serves() && *state != cygnet_traffic::health::State::Unknown);
         let go = Go {
             held: self.held.iter().map(|held| held.name.clone()).collect(),
-            down: self.node.health.down(),
+            down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
+            states: Some(states),
         };
         let said = self.channel.send(&Message::Go(go), &[]).await;
         self.said(said)

@@ -84,6 +84,9 @@ pub struct Go {
     pub held: Vec<String>,
     /// Servers that are down by the checks of this node: service and name.
     pub down: Vec<(String, String)>,
+    /// The servers that are not up, with their states. Older versions know `down` alone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
 }
 
 /// What a descriptor is for.
@@ -298,7 +301,11 @@ mod tests {
             Message::Prepared,
             Message::Refused { why: "no".into() },
             Message::Sockets(names),
-            Message::Go(Go { held: vec!["www".into()], down: vec![("web".into(), "s1".into())] }),
+            Message::Go(Go {
+                held: vec!["www".into()],
+                down: vec![("web".into(), "s1".into())],
+                states: None,
+            }),
             Message::Took,
             Message::Released { connections: 3 },
             Message::Abort { why: "late".into() },

@@ -147,7 +147,16 @@ impl Succession {
             sockets: self.sockets.clone(),
             peers: std::mem::take(&mut self.peers),
             held: Some(self.go.held.iter().cloned().collect()),
-            down: self.go.down.clone(),
+            servers: Some(match &self.go.states {
+                Some(states) => states
+                    .iter()
+                    .cloned()
+                    .map(|(service, server, state)| (service, server, Some(state)))
+                    .collect(),
+                None => {
+                    self.go.down.iter().cloned().map(|(service, server)| (service, server, None)).collect()
+                }
+            }),
             level: Some(self.state.feature_level),
         }
     }
@@ -168,8 +177,8 @@ pub(crate) struct Inheritance {
     pub(crate) peers: Vec<TcpListener>,
     /// The addresses that the old process holds; `None`: there is none.
     pub(crate) held: Option<BTreeSet<String>>,
-    /// Servers that are down.
-    pub(crate) down: Vec<(String, String)>,
+    /// The servers that are not up; `None`: there is no old process.
+    pub(crate) servers: Option<crate::run::checks::Inherited>,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,
 }

@@ -18,9 +18,9 @@ fn slowly(servers: usize, algorithm: Algorithm) -> ClusterConfig {
 /// These servers come back at [`BACK`].
 fn returned(plan: &Plan, servers: &[usize]) {
     let service = &plan.services[0];
-    servers.iter().for_each(|n| service.servers[*n].state.set_down(true));
+    servers.iter().for_each(|n| service.servers[*n].state.set_admission(crate::plan::Admission::Closed));
     service.look_for_returns(Time(5));
-    servers.iter().for_each(|n| service.servers[*n].state.set_down(false));
+    servers.iter().for_each(|n| service.servers[*n].state.set_admission(crate::plan::Admission::Open));
     service.look_for_returns(BACK);
 }
 
@@ -68,7 +68,9 @@ fn servers_that_return_together_share_evenly_and_one_alone_gets_everybody() {
             assert!((900..1_100).contains(&got), "{algorithm:?}: {got}");
         }
         let service = &plan.services[0];
-        [0, 2].into_iter().for_each(|n| service.servers[n].state.set_down(true));
+        [0, 2]
+            .into_iter()
+            .for_each(|n| service.servers[n].state.set_admission(crate::plan::Admission::Closed));
         assert_eq!(shares(&plan, BACK, false), [0, 3_000, 0], "{algorithm:?}");
     }
 }

@@ -3,11 +3,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use cygnet_config::model::{ClusterConfig, Server, WhenNone};
+use cygnet_config::model::ClusterConfig;
 use proptest::prelude::*;
 
 use super::*;
 use crate::clients::ClientTable;
+use crate::plan::Admission;
 use crate::plan::Lease;
 use crate::plan::tests::one_service;
 use crate::plan::{Plan, Registry, Start};
@@ -154,13 +155,13 @@ fn a_server_whose_checks_fail_gets_no_clients_while_another_can_serve() {
     {
         let plan = plan(&config(2, algorithm), &[]);
         let service = &plan.services[0];
-        service.servers[0].state.set_down(true);
+        service.servers[0].state.set_admission(Admission::Closed);
         assert_eq!(shares(service, 20), [0, 20], "{algorithm:?}");
         let own = pick(service, Some(0), &Tried::default(), NOW).unwrap();
         assert_eq!(own.server, 1, "nor those whom it had");
-        service.servers[1].state.set_down(true);
+        service.servers[1].state.set_admission(Admission::LastResort);
         assert!(new_client(service).unwrap().last_resort, "rather one that may be down than none");
-        service.servers[0].state.set_down(false);
+        service.servers[0].state.set_admission(Admission::Open);
         assert_eq!(shares(service, 20), [20, 0]);
     }
 }
@@ -180,7 +181,7 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
         config.services[0].servers[0].max = 1;
         let plan = plan(&config, &[]);
         let service = &plan.services[0];
-        service.servers[2].state.set_down(true);
+        service.servers[2].state.set_admission(Admission::Closed);
         service.servers[1].state.blacklist(NOW, REST);
         let first = new_client(service).unwrap();
         assert_eq!((first.server, first.last_resort), (0, false), "{algorithm:?}");
@@ -190,31 +191,8 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
         tried.add(1);
         for remembered in [None, Some(2)] {
             let why = pick(service, remembered, &tried, NOW).unwrap_err();
-            assert_eq!(why.to_string(), "1 failed, 1 down by their health checks, 1 at their limit");
+            assert_eq!(why.to_string(), "1 failed, 1 excluded by health checks, 1 at their limit");
         }
-    }
-}
-
-#[test]
-fn when_no_health_check_passes_all_are_tried_or_clients_are_refused_as_the_service_has_it() {
-    for (algorithm, refuses) in
-        ALGORITHMS.into_iter().flat_map(|algorithm| [(algorithm, false), (algorithm, true)])
-    {
-        let mut config = config(2, algorithm);
-        config.services[0].when_none = if refuses { WhenNone::Refuse } else { WhenNone::Try };
-        config.services[0].emergency = Some(Server::new("spare", SocketAddr::from(([127, 0, 0, 1], 9))));
-        let plan = plan(&config, &[]);
-        let service = &plan.services[0];
-        service.servers.iter().for_each(|server| server.state.set_down(true));
-        match new_client(service) {
-            Ok(pick) => assert!(!refuses && pick.last_resort && pick.server < 2, "{algorithm:?}"),
-            Err(why) => assert!(refuses && why.down == 2, "{algorithm:?}: {why}"),
-        }
-        service.servers[2].state.set_down(false);
-        assert_eq!(new_client(service).unwrap().server, 2, "the emergency server serves in both cases");
-        let mut tried = Tried::default();
-        tried.add(2);
-        assert!(pick(service, None, &tried, NOW).is_err(), "and it passes, so the others get nobody");
     }
 }
 
@@ -335,7 +313,7 @@ proptest! {
         let servers: Vec<Circumstances> = servers.iter().map(down).collect();
         let algorithm = if least { Algorithm::LeastConnections } else { Algorithm::RoundRobin };
         let mut config = config(servers.len(), algorithm);
-        config.services[0].when_none = if refuses { WhenNone::Refuse } else { WhenNone::Try };
+        let tries_all = !refuses && servers.iter().all(|now| now.down);
         for (server, now) in config.services[0].servers.iter_mut().zip(&servers) {
             (server.weight, server.max) = (now.weight, now.max);
         }
@@ -351,11 +329,10 @@ proptest! {
         for (n, now) in servers.iter().enumerate() {
             leases.extend((0..now.open).filter_map(|_| service.servers[n].state.reserve(0)));
             if now.blacklisted { service.servers[n].state.blacklist(NOW, REST); }
-            service.servers[n].state.set_down(now.down);
+            if now.down { service.servers[n].state.set_admission(if tries_all { Admission::LastResort } else { Admission::Closed }); }
             if now.tried { tried.add(n); }
         }
         let has_room = |now: &Circumstances| now.max == 0 || now.open < now.max;
-        let tries_all = !refuses && servers.iter().all(|now| now.down);
         let fit = |now: &Circumstances| {
             !now.drained && !now.without_source && !now.tried && has_room(now) && (!now.down || tries_all)
         };

@@ -20,8 +20,7 @@ pub enum Heard {
 impl Target {
     /// Whether both nodes are sure of the same.
     pub(super) fn rests(&self) -> bool {
-        let agrees =
-            matches!((self.heard, self.verdict.state()), (Heard::Up, State::Up) | (Heard::Down, State::Down));
+        let agrees = self.heard == if self.verdict.state().serves() { Heard::Up } else { Heard::Down };
         agrees && !self.verdict.is_uncertain()
     }
 }

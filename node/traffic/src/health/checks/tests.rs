@@ -36,7 +36,11 @@ fn a_server_is_asked_soon_and_then_at_most_an_interval_after_the_last_time() {
     let first = turn(&mut checks, &mut now);
     assert!(first.len() == 1 && now.since(Time(5)) <= FIRST_WITHIN);
     assert_eq!(checks.next(), None, "one at a time");
-    assert!(checks.result(now, &first[0], PASSED).is_some_and(|flip| flip.up && flip.first));
+    assert!(
+        checks
+            .result(now, &first[0], PASSED)
+            .is_some_and(|flip| (flip.from, flip.to) == (State::Unknown, State::Up))
+    );
     for _ in 0..100 {
         let before = now;
         let tickets = turn(&mut checks, &mut now);
@@ -84,6 +88,41 @@ fn a_server_that_wavers_is_asked_faster() {
     assert!(gap(&mut checks, PASSED) > 8 * SECOND, "and up again");
     let figures = checks.figures("web", "s1", now).unwrap();
     assert_eq!((figures.passed, figures.failed, figures.flips), (3, 3, 2));
+}
+
+#[test]
+fn extra_checks_find_a_return_soon_and_do_not_shorten_the_way_down() {
+    let (mut checks, mut now) = (Checks::new(7), Time::ZERO);
+    checks.configure(now, [wanted(1, 80, &check(2 * SECOND))]);
+    let first = turn(&mut checks, &mut now);
+    checks.result(now, &first[0], PASSED);
+    let start = now;
+    while checks.state("web", "s1") == Some(State::Up) {
+        assert!(!checks.weigh(now, &key_of("web", "s1"), Some(Doubt::Suspect)));
+        let before = now;
+        let tickets = turn(&mut checks, &mut now);
+        assert!(now.since(before) <= RECHECK_INTERVAL);
+        checks.result(now, &tickets[0], failed());
+    }
+    assert!(now.since(start) >= 3 * Duration::from_millis(1800), "`fall` intervals: {:?}", now.since(start));
+}
+
+#[test]
+fn checks_that_begin_after_a_doubt_clear_it() {
+    for (doubt, needed) in [(Doubt::Suspect, 1), (Doubt::Blacklisted, 2)] {
+        let (mut checks, mut now, key) = (Checks::new(7), Time::ZERO, key_of("web", "s1"));
+        checks.configure(now, [wanted(1, 80, &check(SECOND))]);
+        let earlier = turn(&mut checks, &mut now);
+        now = now + SECOND / 100;
+        checks.weigh(now, &key, Some(doubt));
+        checks.result(now, &earlier[0], PASSED);
+        for _ in 0..needed {
+            assert!(!checks.weigh(now, &key, Some(doubt)), "{doubt:?}");
+            let tickets = turn(&mut checks, &mut now);
+            checks.result(now, &tickets[0], PASSED);
+        }
+        assert!(checks.weigh(now, &key, Some(doubt)), "{doubt:?}");
+    }
 }
 
 #[test]
@@ -183,13 +222,10 @@ proptest! {
 #[test]
 fn a_server_that_the_former_process_found_down_starts_down_and_recovers_by_its_checks() {
     let check = check(SECOND);
-    let mut checks = Checks::new(7).with_down(vec![("web".into(), "s1".into())]);
+    let mut checks = Checks::new(7).inheriting([("web".into(), "s1".into(), None)]);
     let mut now = Time::ZERO;
     checks.configure(now, [wanted(1, 80, &check), wanted(2, 80, &check)]);
-    assert_eq!(
-        (checks.state("web", "s1"), checks.state("web", "s2")),
-        (Some(State::Down), Some(State::Unknown))
-    );
+    assert_eq!((checks.state("web", "s1"), checks.state("web", "s2")), (Some(State::Down), Some(State::Up)));
     let mut rises = 0;
     while checks.state("web", "s1") == Some(State::Down) {
         for ticket in turn(&mut checks, &mut now) {

@@ -220,7 +220,7 @@ async fn a_server_that_refuses_an_idler_is_left_alone_and_the_others_get_it() {
 async fn a_server_whose_health_checks_fail_gets_no_idler() {
     let mut stand = Stand::new(&[holder().await, holder().await]);
     stand.apply();
-    stand.workers.plan().services[0].servers[0].state.set_down(true);
+    stand.workers.plan().services[0].servers[0].state.set_admission(crate::plan::Admission::Closed);
     stand.service().idlers = 4;
     stand.apply();
     until("four", || stand.workers.idlers() == 4).await;

@@ -1,11 +1,12 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicUsize;
 
-use cygnet_config::model::WhenNone;
+use cygnet_config::model::{Check, CheckKind, Talk, WhenNone};
 use socket2::{Domain, Socket, Type};
 
 use super::*;
 use crate::observer::Observer;
+use crate::plan::Admission;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_refuses_is_passed_over_and_left_alone_for_its_time() {
@@ -26,7 +27,7 @@ async fn a_server_that_refuses_is_passed_over_and_left_alone_for_its_time() {
     assert_eq!(stand.stats().failovers, 1);
     assert_eq!(stand.events_with("server s0"), 1);
     backend_at(dead, |stream| tell(stream, "back")).await;
-    until("its time is over", || stand.server_stats(0).blacklisted_ms == Some(0)).await;
+    until("its time is over", || stand.server_stats(0).blacklisted_ms.is_none()).await;
     let answers = [stand.ask().await.unwrap(), stand.ask().await.unwrap()];
     assert!(answers.contains(&"back".to_owned()), "{answers:?}");
     assert_eq!(stand.server_stats(0).blacklisted_ms, None);
@@ -55,6 +56,49 @@ async fn a_drained_server_and_a_new_one_begin_slowly_and_the_first_ones_do_not()
         first += usize::from(stand.ask().await.unwrap() == "s0");
     }
     assert!(first > 15, "{first} of 20, not the third that it would have otherwise");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_without_another_server_waits_for_one_that_restarts() {
+    let restarting = nobody();
+    let mut stand = Stand::new(&[restarting]);
+    stand.service().connect_retry = Duration::from_secs(60);
+    stand.apply();
+    let client = stand.connect().await;
+    until("it has retried", || stand.server_stats(0).failed >= 2).await;
+    backend_at(restarting, |stream| tell(stream, "back")).await;
+    assert_eq!(ask(client).await.unwrap(), "back");
+    assert_eq!((stand.stats().refused, stand.stats().failovers), (0, 0));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn retries_end_with_their_time_and_when_the_server_is_known_to_be_down() {
+    for (retry, admission) in
+        [(Duration::from_millis(300), Admission::Open), (Duration::from_secs(3_600), Admission::LastResort)]
+    {
+        let mut stand = Stand::new(&[nobody()]);
+        stand.service().connect_retry = retry;
+        stand.apply();
+        let client = stand.connect().await;
+        until("it has retried", || stand.server_stats(0).failed >= 2).await;
+        stand.workers.plan().services[0].servers[0].state.set_admission(admission);
+        assert!(ask(client).await.is_err());
+        assert_eq!(stand.stats().refused, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_waits_for_a_pending_check_and_gets_the_server_that_it_admits() {
+    let mut stand = Stand::new(&[named("replica").await, named("primary").await]);
+    stand.service().connect_retry = Duration::from_secs(60);
+    stand.apply();
+    let plan = stand.workers.plan();
+    let servers = &plan.services[0].servers;
+    servers.iter().for_each(|server| server.state.set_admission(Admission::Pending));
+    let client = stand.connect().await;
+    until("it is accepted", || stand.stats().accepted == 1).await;
+    servers[1].state.set_admission(Admission::Open);
+    assert_eq!(ask(client).await.unwrap(), "primary");
 }
 
 /// A server whose queue is full: it neither accepts nor refuses.
@@ -144,6 +188,7 @@ async fn a_server_that_was_away_gets_nobody_before_a_check_where_a_wrong_server_
     let server = nobody();
     let mut stand = Stand::new(&[server]);
     stand.service().when_none = WhenNone::Refuse;
+    stand.service().check = Some(Check::new(CheckKind::Tcp(Talk::default())));
     stand.apply();
     assert_eq!(stand.ask().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     backend_at(server, |stream| tell(stream, "another role")).await;

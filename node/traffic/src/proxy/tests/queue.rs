@@ -32,6 +32,19 @@ impl Stand {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_emergency_server_gets_only_the_clients_that_cannot_wait() {
+    let mut stand = full(1, 1).await;
+    stand.service().emergency = Some(Server::new("sorry", named("sorry").await));
+    stand.apply();
+    let mut served = stand.connect().await;
+    served.read_u8().await.unwrap();
+    let mut waiting = stand.waiting().await;
+    assert_eq!(stand.ask().await.unwrap(), "sorry");
+    drop(served);
+    assert_eq!(waiting.read_u8().await.unwrap(), b'x');
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_are_served_in_the_order_in_which_they_came() {
     let stand = full(1, 10).await;
     stand.apply();
@@ -135,7 +148,7 @@ async fn a_client_whose_own_server_is_down_waits_at_rest_for_another_one() {
     second.read_u8().await.unwrap();
     let (service, other) = (stand.clients.name("web"), stand.clients.name("s1"));
     let own = usize::from(stand.clients.lookup(service, LOOPBACK).unwrap().server == other);
-    stand.workers.plan().services[0].servers[own].state.set_down(true);
+    stand.workers.plan().services[0].servers[own].state.set_admission(crate::plan::Admission::Closed);
     drop(first);
     until("it has room", || stand.server_stats(own).connections == 0).await;
     let mut waits = stand.waiting().await;

@@ -271,7 +271,7 @@ fn a_client_whose_server_is_left_gets_another_one_with_its_next_datagram_and_no_
     stand.ask(&one, b"first", &servers[0]);
     let kept = stand.ask(&other, b"second", &servers[1]);
     let left = Arc::clone(&stand.service().servers[0].state);
-    left.set_down(true);
+    left.set_admission(crate::plan::Admission::Closed);
     assert_eq!(stand.udp.close_server(&left, stand.now), 1);
     stand.ask(&one, b"again", &servers[1]);
     assert_eq!(stand.ask(&other, b"again", &servers[1]), kept);

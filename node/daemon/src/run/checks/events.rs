@@ -1,0 +1,85 @@
+//! The events about single servers. Alerts about whole services come from conditions.
+
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::{EventLimit, Flip, Health, State};
+
+use super::servers::Servers;
+use super::{Key, local};
+
+/// Records a change of a check's verdict, unless it is no news.
+pub(super) fn flipped(
+    events: &EventLog,
+    limit: &mut EventLimit,
+    now: Time,
+    servers: &Servers,
+    (key, flip): (&Key, &Flip),
+) {
+    let ((service, server), Flip { from, to, reason, row, lasted }) = (key, flip);
+    let changes_role =
+        (from.serves() && *to == State::OtherRole) || (*from == State::OtherRole && to.serves());
+    let is_news = from.has_failed() != to.has_failed() || changes_role;
+    let Some(target) = servers.targets.get(key).filter(|_| is_news && limit.pass(now, !to.has_failed()))
+    else {
+        return;
+    };
+    let why = match (from, to) {
+        (State::Unknown, _) => format!("{reason}, at the first check"),
+        (_, State::Down) if *row > 1 => format!("{reason}; {row} checks in a row failed"),
+        (State::OtherRole, State::Up) => format!("{row} checks in a row passed"),
+        (_, State::Up) => format!("{row} checks in a row passed, after {lasted:.1?} down"),
+        _ => reason.clone(),
+    };
+    let plan = servers
+        .service(service)
+        .and_then(|service| service.plan.servers.iter().find(|plan| plan.name == *server));
+    let Some(plan) = plan else {
+        let (severity, kind, what) = local::event(to.serves(), &target.address);
+        return events.record_kind(severity, service, kind, what, why);
+    };
+    let (severity, kind, what) = match to {
+        State::Down => (Severity::Warning, "server-down", "is down from here"),
+        State::Starting => (Severity::Warning, "server-down", "is starting, and cannot serve"),
+        _ if from.has_failed() => (Severity::Info, "server-up", "is up again"),
+        State::OtherRole => (Severity::Info, "", "has another role now"),
+        _ => (Severity::Info, "server-up", "has the role of this service now"),
+    };
+    events.record_kind(
+        severity,
+        &format!("service {service}"),
+        kind,
+        format!("server {server} ({}) {what}", plan.address),
+        why,
+    );
+}
+
+/// Records the changes that got no event of their own, when their window is over.
+pub(super) fn suppressed(events: &EventLog, limit: &mut EventLimit, now: Time) {
+    if let Some((downs, ups)) = limit.close(now) {
+        let what = format!("{downs} more times a server went down, and {ups} more times one came up");
+        events.record(
+            Severity::Warning,
+            "node",
+            what,
+            "too many changes for an event each; see `cygnet server list`",
+        );
+    }
+}
+
+/// Records that the sessions of a server were ended.
+pub(super) fn closed(events: &EventLog, (service, server): (&str, &str), count: usize, health: Health) {
+    let why = match health {
+        Health::OtherRole => "it reports another role (on_down)",
+        Health::Down => "it is down, and no other node reaches it (on_down)",
+        Health::Drained => "it is down, or has another role (on_down)",
+        _ => "another server is the primary (on_down)",
+    };
+    if count > 0 {
+        events.record(
+            Severity::Info,
+            &format!("service {service}"),
+            format!("{count} connections to server {server} were closed"),
+            why,
+        );
+    }
+}

@@ -1,0 +1,336 @@
+//! One state for each server of a service. The proxy, the kernel's rules, `status`, metrics and events all read its [`Decision`].
+//!
+//! | state | new clients | sessions, with `on_down = "close"` |
+//! |---|---|---|
+//! | up | yes; a backup only while the tiers before it are out | stay |
+//! | unchecked | yes; with `role` they wait for the check | stay |
+//! | full | as a last resort; the primary keeps them | stay |
+//! | starting | no | stay |
+//! | other role | no | end |
+//! | second primary | no | end |
+//! | down | no | end, if the failure is proven and the clients have somewhere else to go |
+//! | drained | sticky clients only | as its checks say |
+//!
+//! While no server serves, failed ones are a last resort (`when_none = "try"`): the check may be wrong.
+
+mod primary;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use cygnet_config::model::{Algorithm, Primaries, Role, Service, Way, WhenNone};
+use serde::{Deserialize, Serialize};
+
+use super::verdict::{State, Verdict};
+use crate::plan::{self, Admission};
+pub use primary::Claim;
+
+/// Failed checks in a row that prove a failure, also where `fall` is 1.
+const PROOF: u32 = 2;
+
+/// The state of a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Health {
+    #[default]
+    Up,
+    /// No check has ended yet.
+    Unchecked,
+    /// It serves its sessions, and refuses further ones.
+    Full,
+    /// It starts, loads or recovers.
+    Starting,
+    /// It is healthy, but has another role than the service needs.
+    OtherRole,
+    /// It reports to be the primary, while another primary has the clients.
+    SecondPrimary,
+    Down,
+    Drained,
+}
+
+impl Health {
+    pub const ALL: [Self; 8] = [
+        Self::Up,
+        Self::Unchecked,
+        Self::Full,
+        Self::Starting,
+        Self::OtherRole,
+        Self::SecondPrimary,
+        Self::Down,
+        Self::Drained,
+    ];
+
+    /// The word in JSON and in metrics.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Up => "up",
+            Self::Unchecked => "unchecked",
+            Self::Full => "full",
+            Self::Starting => "starting",
+            Self::OtherRole => "other-role",
+            Self::SecondPrimary => "second-primary",
+            Self::Down => "down",
+            Self::Drained => "drained",
+        }
+    }
+
+    /// Whether the server can serve clients of the service, now or as soon as it is needed.
+    #[must_use]
+    pub fn is_usable(self) -> bool {
+        matches!(self, Self::Up | Self::Unchecked | Self::Full)
+    }
+
+    /// Whether something is wrong with the server.
+    #[must_use]
+    pub fn is_trouble(self) -> bool {
+        matches!(self, Self::Full | Self::Starting | Self::SecondPrimary | Self::Down)
+    }
+}
+
+/// The input that has decided a state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Cause {
+    /// The health check or, without one, the connect test.
+    #[default]
+    Check,
+    /// This node has no address, route or TLS context for the server.
+    NoRoute,
+    /// A client's connect has failed.
+    Blacklist,
+    /// The server is a backup, and is not needed.
+    Backup,
+    /// Another server has the clients of the primary.
+    Primary,
+    Operator,
+}
+
+/// The state of a server, and what follows from it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Decision {
+    pub health: Health,
+    pub cause: Cause,
+    /// A drain and the blacklist restrict this further: workers must apply these without delay.
+    pub admission: Admission,
+    pub ends_sessions: bool,
+}
+
+/// The settings of a service that the decisions depend on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Rules {
+    role: Role,
+    has_one_writer: bool,
+    /// Failed servers are a last resort while none serves.
+    tries_failed: bool,
+    has_check: bool,
+    closes: bool,
+    /// The servers are an order of failover, which a full server must not set off.
+    is_ordered: bool,
+}
+
+impl Rules {
+    #[must_use]
+    pub fn of(service: &Service) -> Self {
+        let role = service.role();
+        Self {
+            role,
+            has_one_writer: role == Role::Primary && service.primaries == Primaries::One,
+            tries_failed: service.when_none == WhenNone::Try,
+            has_check: service.check.is_some(),
+            closes: service.check.as_ref().map_or(service.way() == Way::Kernel, |check| check.closes),
+            is_ordered: service.algorithm == Algorithm::Priority,
+        }
+    }
+}
+
+/// All that this node knows of one server.
+#[derive(Clone, Debug)]
+pub struct Member<'a> {
+    pub name: &'a Arc<str>,
+    pub kind: plan::Role,
+    pub tier: u32,
+    pub is_drained: bool,
+    pub has_route: bool,
+    pub is_blacklisted: bool,
+    /// The verdict of its health check or, without one, of the connect test. `None`: it cannot be tested.
+    pub verdict: Option<&'a Verdict>,
+    /// The last connect test was refused, so the host is alive, and may still serve its sessions.
+    pub refuses: bool,
+    /// The last check of another living node has passed.
+    pub passes_elsewhere: bool,
+}
+
+/// Whether other nodes can confirm what this one finds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Link {
+    /// Another node is heard, or there is none.
+    #[default]
+    Whole,
+    /// This process has just started, and has not heard another node yet.
+    Awaited,
+    /// No other node is heard, so this one may be cut off.
+    Lost,
+}
+
+/// What the other nodes contribute to a decision, beside [`Member::passes_elsewhere`].
+#[derive(Clone, Debug, Default)]
+pub struct Peers<'a> {
+    pub link: Link,
+    /// The primaries that they have chosen for this service.
+    pub claims: Vec<&'a Claim>,
+    /// The clients of the service go to another node.
+    pub stands_by: bool,
+}
+
+impl Member<'_> {
+    fn state(&self) -> State {
+        match self.verdict {
+            _ if !self.has_route => State::Down,
+            Some(verdict) => verdict.state(),
+            None if self.is_blacklisted => State::Down,
+            None => State::Up,
+        }
+    }
+
+    /// Whether checks have taken the server out, so that the next tier is needed.
+    fn is_out(&self) -> bool {
+        self.is_drained || self.state().has_failed() || self.state() == State::OtherRole
+    }
+
+    /// Whether the failure lies in the server, and not in one check or in this node's network.
+    fn has_provably_failed(&self, all: &[Self], link: Link) -> bool {
+        let Some(verdict) = self.verdict.filter(|verdict| verdict.state() == State::Down) else {
+            return false;
+        };
+        let row = verdict.row();
+        let has_responded_since = |other: &Self| {
+            other
+                .verdict
+                .map(Verdict::row)
+                .is_some_and(|theirs| theirs.found != State::Down && theirs.last > row.first)
+        };
+        row.found == State::Down
+            && row.count >= PROOF
+            && !self.passes_elsewhere
+            && (link == Link::Whole || all.iter().any(has_responded_since))
+    }
+}
+
+/// The state machine of one service. It remembers which primary has served; all else follows from the inputs.
+#[derive(Debug, Default)]
+pub struct Pool {
+    claim: Option<Claim>,
+}
+
+impl Pool {
+    /// Continues with the primary that an earlier process had chosen.
+    #[must_use]
+    pub fn resuming(claim: Option<Claim>) -> Self {
+        Self { claim }
+    }
+
+    /// The primary that has the clients, or had them last.
+    #[must_use]
+    pub fn claim(&self) -> Option<&Claim> {
+        self.claim.as_ref()
+    }
+
+    /// Returns a decision for each member, in their order. `unix_ms` only dates a new [`Claim`].
+    pub fn decide(
+        &mut self,
+        rules: Rules,
+        members: &[Member<'_>],
+        peers: &Peers<'_>,
+        unix_ms: u64,
+    ) -> Vec<Decision> {
+        let ours = || members.iter().filter(|member| member.kind != plan::Role::Abuse);
+        let regular = ours().filter(|member| member.kind == plan::Role::Regular);
+        let group = Group {
+            rules,
+            tier: regular.filter(|member| !member.is_out()).map(|member| member.tier).min(),
+            has_server: ours().any(|member| member.state().serves() || member.state() == State::Unknown),
+        };
+        let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
+        let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
+        if rules.has_one_writer && !is_multi_primary {
+            primary::restrict(&mut self.claim, members, peers, unix_ms, &mut decisions);
+        } else {
+            self.claim = None;
+        }
+        let is_open = |(member, decision): (&Member<'_>, &Decision)| {
+            member.kind != plan::Role::Abuse
+                && member.state().serves()
+                && decision.admission != Admission::Closed
+        };
+        let has_alternative = !rules.tries_failed || members.iter().zip(&decisions).any(is_open);
+        for (member, decision) in members.iter().zip(&mut decisions) {
+            let has_failed =
+                || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
+            let has_other_role =
+                member.state() == State::OtherRole && decision.admission == Admission::Closed;
+            decision.ends_sessions =
+                rules.closes && (decision.ends_sessions || has_other_role || has_failed());
+            if member.is_drained {
+                (decision.health, decision.cause) = (Health::Drained, Cause::Operator);
+            }
+        }
+        decisions
+    }
+}
+
+/// What the admission of one server depends on beside the server itself.
+struct Group {
+    rules: Rules,
+    /// The first tier with a server that is not out.
+    tier: Option<u32>,
+    /// Whether a server serves, or may turn out to.
+    has_server: bool,
+}
+
+impl Group {
+    fn admit(&self, member: &Member<'_>) -> Decision {
+        let Self { rules, .. } = self;
+        let is_alone = member.kind == plan::Role::Abuse || !self.has_server;
+        let desperate = |may: bool| if may { Admission::LastResort } else { Admission::Closed };
+        // Without a check nothing says that the server is meant to be out.
+        let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone));
+        let needs_role = rules.role != Role::Any;
+        let (health, admission) = match member.state() {
+            State::Up => (Health::Up, Admission::Open),
+            State::Unknown if needs_role && member.verdict.is_some_and(Verdict::is_awaited) => {
+                (Health::Unchecked, Admission::Pending)
+            }
+            // This node cannot make the check, so it will never learn the role.
+            State::Unknown if needs_role => (Health::Down, Admission::Closed),
+            State::Unknown => (Health::Unchecked, Admission::Open),
+            State::Full if needs_role && !member.verdict.is_some_and(Verdict::has_role) => {
+                (Health::Full, Admission::Closed)
+            }
+            State::Full if rules.is_ordered => (Health::Full, Admission::Open),
+            State::Full => (Health::Full, Admission::LastResort),
+            // Readers may use the primary, but writers must never reach a replica.
+            State::OtherRole => {
+                (Health::OtherRole, desperate(rules.role == Role::Replica && rules.tries_failed && is_alone))
+            }
+            State::Starting => (Health::Starting, if_failed),
+            // The worker ends this blacklisting by itself, with the next client.
+            State::Down if member.has_route && member.verdict.is_none() => (Health::Down, Admission::Open),
+            State::Down => (Health::Down, if_failed),
+        };
+        let is_spare = member.kind == plan::Role::Regular && self.tier.is_some_and(|tier| member.tier > tier);
+        let cause = match health {
+            _ if !member.has_route => Cause::NoRoute,
+            Health::Down if member.verdict.is_none() => Cause::Blacklist,
+            Health::Up | Health::Unchecked if member.is_blacklisted => Cause::Blacklist,
+            Health::Up | Health::Unchecked if is_spare => Cause::Backup,
+            _ => Cause::Check,
+        };
+        Decision {
+            health,
+            cause,
+            admission: if is_spare { Admission::Closed } else { admission },
+            ends_sessions: false,
+        }
+    }
+}

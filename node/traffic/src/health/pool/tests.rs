@@ -1,0 +1,284 @@
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use proptest::prelude::*;
+
+use super::*;
+use crate::health::Outcome;
+use crate::plan::Admission::{Closed, LastResort, Open, Pending};
+
+const CHECKED: Rules = Rules {
+    role: Role::Any,
+    has_one_writer: false,
+    tries_failed: true,
+    has_check: true,
+    closes: true,
+    is_ordered: false,
+};
+const PRIMARY: Rules = Rules { role: Role::Primary, has_one_writer: true, tries_failed: false, ..CHECKED };
+
+/// One node's view of a service whose servers are called a, b, c.
+struct Node {
+    rules: Rules,
+    pool: Pool,
+    servers: Vec<Server>,
+    link: Link,
+    stands_by: bool,
+    claims: Vec<Claim>,
+    now: u64,
+    decisions: Vec<Decision>,
+}
+
+#[derive(Default)]
+struct Server {
+    name: Arc<str>,
+    verdict: Verdict,
+    tier: u32,
+    is_drained: bool,
+    is_blacklisted: bool,
+    refuses: bool,
+    passes_elsewhere: bool,
+}
+
+impl Node {
+    fn new(rules: Rules, servers: usize) -> Self {
+        let server = |name: &&str| Server { name: Arc::from(*name), ..Server::default() };
+        let servers = ["a", "b", "c"].iter().take(servers).map(server).collect();
+        let (pool, claims, decisions) = Default::default();
+        let mut node =
+            Self { rules, pool, servers, link: Link::Whole, stands_by: false, claims, now: 0, decisions };
+        node.decide();
+        node
+    }
+
+    /// Runs rounds of checks. A letter for each server: Up, Multi-primary, Replica, Full, Starting, Down, or `-` for no check.
+    fn check(&mut self, rounds: &str) -> &mut Self {
+        for (position, letter) in rounds.split(' ').flat_map(|round| round.chars().enumerate()) {
+            let outcome = match letter {
+                'U' => Outcome::Passed(Duration::ZERO),
+                'M' => Outcome::MultiPrimary(Duration::ZERO),
+                'R' => Outcome::OtherRole("it is a replica".into()),
+                'F' => Outcome::Full("too many clients".into()),
+                'S' => Outcome::Starting("loading".into()),
+                'D' => Outcome::Failed("no response".into()),
+                _ => continue,
+            };
+            self.now += 2;
+            self.servers[position].verdict.take((Time(self.now - 1), Time(self.now)), (2, 3), outcome);
+            self.decide();
+        }
+        self
+    }
+
+    fn decide(&mut self) -> &mut Self {
+        let members = self.servers.iter().map(|server| Member {
+            name: &server.name,
+            kind: plan::Role::Regular,
+            tier: server.tier,
+            is_drained: server.is_drained,
+            has_route: true,
+            is_blacklisted: server.is_blacklisted,
+            verdict: Some(&server.verdict),
+            refuses: server.refuses,
+            passes_elsewhere: server.passes_elsewhere,
+        });
+        let peers =
+            Peers { link: self.link, claims: self.claims.iter().collect(), stands_by: self.stands_by };
+        self.decisions = self.pool.decide(self.rules, &members.collect::<Vec<_>>(), &peers, self.now);
+        self
+    }
+
+    fn hear(&mut self, other: &Self) -> &mut Self {
+        self.claims = other.pool.claim().cloned().into_iter().collect();
+        self.decide()
+    }
+
+    fn admissions(&self) -> Vec<Admission> {
+        self.decisions.iter().map(|decision| decision.admission).collect()
+    }
+
+    fn states(&self) -> Vec<Health> {
+        self.decisions.iter().map(|decision| decision.health).collect()
+    }
+
+    /// The names of the servers whose sessions end.
+    fn ending(&self) -> String {
+        let ending = self.servers.iter().zip(&self.decisions).filter(|(_, decision)| decision.ends_sessions);
+        ending.map(|(server, _)| &*server.name).collect()
+    }
+}
+
+#[test]
+fn failed_servers_are_a_last_resort_only_while_none_serves() {
+    let mut node = Node::new(CHECKED, 2);
+    assert_eq!(node.admissions(), [Open, Open], "unchecked");
+    assert_eq!(node.check("DU").admissions(), [Closed, Open]);
+    assert_eq!(node.check("DD DD DD").admissions(), [LastResort, LastResort]);
+    assert_eq!(node.ending(), "", "the clients have nowhere else to go");
+    node.rules.tries_failed = false;
+    assert_eq!((node.decide().admissions(), node.ending()), (vec![Closed, Closed], "ab".into()));
+}
+
+#[test]
+fn sessions_end_on_strong_evidence_only() {
+    assert_eq!(Node::new(CHECKED, 2).check("DU").ending(), "", "one failed check");
+    assert_eq!(Node::new(CHECKED, 2).check("UU FU FU FU FU").ending(), "", "full");
+    assert_eq!(Node::new(CHECKED, 2).check("UU SU SU SU SU").ending(), "", "starting");
+    let mut node = Node::new(CHECKED, 2);
+    node.servers[0].passes_elsewhere = true;
+    assert_eq!(node.check("UU DU DU DU DU").ending(), "", "another node reaches it");
+    node.servers[0].passes_elsewhere = false;
+    assert_eq!(node.decide().ending(), "a");
+    node.servers[0].refuses = true;
+    assert_eq!(node.decide().ending(), "", "it has only closed its listener");
+}
+
+#[test]
+fn a_node_that_may_be_cut_off_ends_no_session() {
+    let mut node = Node::new(Rules { tries_failed: false, ..CHECKED }, 2);
+    node.link = Link::Lost;
+    assert_eq!(node.check("UU DD DD D-").ending(), "");
+    assert_eq!(node.check("DD DD").ending(), "");
+    assert_eq!(node.check("DU").ending(), "a", "its network works");
+}
+
+#[test]
+fn a_backup_gets_clients_only_when_checks_or_drains_have_taken_out_the_others() {
+    let mut node = Node::new(CHECKED, 3);
+    (node.servers[1].tier, node.servers[2].tier) = (1, 2);
+    assert_eq!(node.decide().admissions(), [Open, Closed, Closed]);
+    node.servers[0].is_blacklisted = true;
+    assert_eq!(node.check("UUU DUU DUU").admissions(), [Open, Closed, Closed]);
+    assert_eq!(node.check("FUU").admissions(), [LastResort, Closed, Closed]);
+    assert_eq!(node.check("DUU DUU DUU").admissions(), [Closed, Open, Closed]);
+    node.servers[1].is_drained = true;
+    assert_eq!(node.decide().admissions()[2], Open);
+    assert_eq!(node.check("UUU UUU").admissions(), [Open, Closed, Closed]);
+    assert_eq!((node.ending().as_str(), node.decisions[2].cause), ("", Cause::Backup));
+}
+
+#[test]
+fn writers_wait_until_the_roles_are_known_and_never_reach_a_replica() {
+    for tries_failed in [false, true] {
+        let mut node = Node::new(Rules { tries_failed, ..PRIMARY }, 2);
+        assert_eq!(node.admissions(), [Pending, Pending]);
+        assert_eq!(node.check("U-").admissions(), [Pending, Pending]);
+        assert_eq!(node.check("-R").admissions(), [Open, Closed]);
+        assert_eq!(node.states(), [Health::Up, Health::OtherRole]);
+        let last = if tries_failed { LastResort } else { Closed };
+        assert_eq!(node.check("DD DD DD").admissions(), [last, Closed]);
+        assert_eq!(node.check("RR RR").admissions(), [Closed, Closed]);
+    }
+}
+
+#[test]
+fn readers_fall_back_to_the_primary_unless_the_service_refuses() {
+    let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
+    assert_eq!((node.check("RD").admissions(), node.ending()), (vec![LastResort, LastResort], String::new()));
+    assert_eq!((node.check("RU RU").admissions(), node.ending()), (vec![Closed, Open], "a".into()));
+}
+
+#[test]
+fn the_primary_that_has_served_keeps_the_clients() {
+    let mut node = Node::new(PRIMARY, 2);
+    assert_eq!(node.check("RU UU UU UU").admissions(), [Closed, Open]);
+    assert_eq!((node.states(), node.ending()), (vec![Health::SecondPrimary, Health::Up], "a".into()));
+    assert_eq!(node.check("UF UF UF UD UU").admissions(), [Closed, Open], "full, and one failed check");
+    node.servers[1].is_drained = true;
+    assert_eq!(node.decide().admissions()[0], Closed, "a drain is no promotion");
+    assert_eq!((node.check("UR").admissions(), node.ending()), (vec![Open, Closed], "b".into()));
+}
+
+#[test]
+fn a_dead_primary_is_succeeded_and_is_a_second_one_when_it_returns() {
+    let mut node = Node::new(PRIMARY, 2);
+    node.check("UR DU DU");
+    assert_eq!(
+        (node.states(), node.ending()),
+        (vec![Health::Up; 2], String::new()),
+        "no alarm during a failover"
+    );
+    assert_eq!((node.check("DU").admissions(), node.ending()), (vec![Closed, Open], "a".into()));
+    assert_eq!(node.check("UU UU").admissions(), [Closed, Open]);
+    assert_eq!(node.states(), [Health::SecondPrimary, Health::Up]);
+}
+
+#[test]
+fn a_primary_that_another_node_reaches_is_not_replaced() {
+    let mut node = Node::new(PRIMARY, 2);
+    node.servers[0].passes_elsewhere = true;
+    assert_eq!(node.check("UR UU UU DU DU DU DU").admissions(), [Closed, Closed]);
+    assert!(node.states().iter().all(|state| !state.is_usable()), "so the address moves to that node");
+}
+
+#[test]
+fn the_end_of_a_split_does_not_change_the_primary() {
+    let mut node = Node::new(PRIMARY, 2);
+    node.check("UR UU UU DD DD DD -U -U");
+    assert_eq!(node.admissions(), [Closed, Pending]);
+    assert_eq!(node.check("UU UU").admissions(), [Open, Closed]);
+}
+
+#[test]
+fn a_node_that_starts_follows_the_primary_of_the_other_node() {
+    let mut holder = Node::new(PRIMARY, 2);
+    holder.check("UR DU DU DU UU UU");
+    for remembered in [None, Some(Claim { server: "a".into(), since_ms: 4 })] {
+        let mut node = Node::new(PRIMARY, 2);
+        (node.pool, node.link) = (Pool::resuming(remembered), Link::Awaited);
+        assert_eq!(node.check("UU").admissions(), [Pending, Pending]);
+        node.link = Link::Lost;
+        assert_eq!(node.decide().admissions(), [Open, Closed], "it cannot know better");
+        assert_eq!(holder.hear(&node).admissions(), [Closed, Open]);
+        assert_eq!(node.hear(&holder).admissions(), [Closed, Open]);
+    }
+}
+
+#[test]
+fn the_choice_of_a_standby_does_not_move_the_clients_of_the_holder() {
+    let (mut holder, mut standby) = (Node::new(PRIMARY, 2), Node::new(PRIMARY, 2));
+    holder.check("UR UU UU");
+    (standby.stands_by, standby.link) = (true, Link::Lost);
+    assert_eq!(standby.check("UR UU DU DU DU DU").admissions(), [Closed, Open]);
+    assert_eq!(holder.hear(&standby).admissions(), [Open, Closed]);
+    assert_eq!(standby.check("UU UU").hear(&holder).admissions(), [Open, Closed]);
+}
+
+#[test]
+fn nodes_of_galera_may_all_be_written_to() {
+    let mut node = Node::new(Rules { is_ordered: true, ..PRIMARY }, 3);
+    assert_eq!(node.check("MMM MMM").admissions(), [Open; 3]);
+    assert_eq!((node.check("FMM").admissions(), node.ending()), (vec![Open; 3], String::new()));
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn there_is_never_more_than_one_writer_and_the_nodes_agree_on_it(
+        steps in prop::collection::vec((0..2usize, "[URFSD-]{3}", any::<[bool; 3]>()), 1..60),
+        tries_failed: bool,
+    ) {
+        let mut nodes = [0, 1].map(|_| Node::new(Rules { tries_failed, ..PRIMARY }, 3));
+        for (which, round, [hears, stands_by, drains]) in steps {
+            let [one, other] = &mut nodes;
+            let (node, peer) = if which == 0 { (one, other) } else { (other, one) };
+            (node.stands_by, node.servers[0].is_drained) = (stands_by, drains);
+            if hears {
+                node.hear(peer);
+            }
+            node.check(&round).decide();
+            let admitted = |decision: &&Decision| matches!(decision.admission, Open | LastResort);
+            prop_assert!(node.decisions.iter().filter(admitted).count() <= 1, "{:?}", node.decisions);
+            prop_assert!(node.decisions.iter().filter(admitted).all(|decision| decision.health != Health::OtherRole));
+            prop_assert!(node.decisions.iter().all(|decision| decision.admission != Open || !decision.ends_sessions));
+        }
+        let [one, other] = &mut nodes;
+        for _ in 0..3 {
+            one.check("UUU").hear(other);
+            other.check("UUU").hear(one);
+        }
+        prop_assert_eq!(one.admissions(), other.admissions());
+        prop_assert!(one.admissions().contains(&Open));
+    }
+}
