@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim bench bench-quick matrix bars crashes integrity busy-code manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim chaos bench bench-quick matrix bars crashes integrity busy-code manual man vagrant-check install deb deb-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -59,6 +59,10 @@ check: deps ## formatting, lints, dependencies, documentation
 sim: deps ## whole clusters under SEEDS=10000 random seeds, from FROM=0; SEED=4711 runs one and shows it (docs/develop/simulator.md)
 	cargo run --locked --quiet --profile $(PROFILE) -p cygnet-ha --features sim --example sim -- \
 		$(if $(SEED),--seed $(SEED),--seeds $(SEEDS) --from $(FROM)) $(ARGS)
+
+chaos: release ## overlapping faults and commands against a real cluster, ten fresh seeds; SEED=4711, or DURATION=2h (docs/develop/chaos.md)
+	CYGNET_BIN=$(or $(CYGNET_BIN),$(abspath $(TARGET))/release/cygnet) $(TARGET)/release/cygnet-lab chaos --keep $(TARGET)/chaos \
+		$(if $(SEED),--seed $(SEED)) $(if $(DURATION),--duration $(DURATION)) $(ARGS)
 
 bench: bench-deps release ## CPU and memory per operation beside HAProxy, nginx and Pen, with bars (docs/develop/benchmarks.md)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet $(TARGET)/release/cygnet-bench run $(ARGS)

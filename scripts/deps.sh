@@ -3,7 +3,7 @@
 #
 #   scripts/deps.sh            what building, the demo and the tests need
 #   scripts/deps.sh run        what a node needs to run (no compiler)
-#   scripts/deps.sh bench      the same, and what the benchmarks need: nginx, wrk, strace
+#   scripts/deps.sh bench      the same, and what the benchmarks need: nginx's stream module, wrk, strace
 #   scripts/deps.sh fast-tls   the same as without a word, and what `--features fast-tls` needs: cmake, clang
 #   scripts/deps.sh page       the same as without a word, and a browser for `make page-check`
 #   scripts/deps.sh examples   the same as without a word, and the servers of `make examples-check`
@@ -58,6 +58,7 @@ want_build() {
     want mosquitto have mosquitto
     want kamailio have kamailio
     want dovecot-imapd have dovecot
+    want nginx-light have nginx
     # A node's own clock, set while it runs.
     want libfaketime test -e "/usr/lib/$(uname -m)-linux-gnu/faketime/libfaketimeMT.so.1"
     want bind9 have named
@@ -72,7 +73,6 @@ want_build() {
 
 want_bench() {
     want_build
-    want nginx-light have nginx
     want libnginx-mod-stream test -e "$STREAM"
     want wrk have wrk
     want strace have strace
@@ -101,7 +101,6 @@ want_examples() {
     want freeradius-utils have radclient
     want rsyslog have rsyslogd
     want xrdp have xrdp
-    want nginx-light have nginx
 }
 
 want_debian() {

@@ -200,7 +200,7 @@ pub fn is_inside() -> bool {
     std::env::var_os(INSIDE).is_some()
 }
 
-trait SpawnHeld {
+pub(crate) trait SpawnHeld {
     fn spawn_held(&mut self) -> Result<Output>;
 }
 

@@ -16,6 +16,7 @@ pub mod addresses;
 pub mod attacker;
 pub mod backend;
 pub mod browser;
+pub mod chaos;
 pub mod clients;
 pub mod clock;
 pub mod command;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::{Args, Parser, Subcommand};
+use cygnet_lab::chaos::{self, ChaosArguments, LabArguments};
 use cygnet_lab::matrix::{self, MatrixArguments, TrialArguments};
 use cygnet_lab::{backend, clients, demo, health, lasting, probe, stand_in};
 
@@ -38,6 +39,11 @@ enum Command {
     /// One fault on one pair.
     #[command(hide = true)]
     Trial(TrialArguments),
+    /// Runs seeded faults and commands against a cluster, and judges its promises from outside.
+    Chaos(ChaosArguments),
+    /// One schedule of `chaos`, inside its lab.
+    #[command(hide = true)]
+    ChaosLab(LabArguments),
     /// Keeps the pair of `up`.
     #[command(hide = true)]
     Keep,
@@ -153,6 +159,8 @@ fn dispatch(command: Command) -> Result<ExitCode> {
         Command::Keep => lasting::keep(),
         Command::Matrix(arguments) => demo::check_tools().and_then(|()| matrix::run(&arguments)),
         Command::Trial(arguments) => matrix::trial(&arguments),
+        Command::Chaos(arguments) => chaos::campaign(&arguments),
+        Command::ChaosLab(arguments) => chaos::lab(&arguments),
         Command::Probe(arguments) => runtime()?.block_on(probe_run(&arguments)),
         Command::Backend { name, listen } => runtime()?.block_on(backend::serve(&name, listen)),
         Command::Health { listen, file } => health::serve(listen, &file),

@@ -1,0 +1,98 @@
+//! Changes of the databases' roles, and a database at its limit of connections.
+
+use anyhow::Result;
+
+use super::{Action, Claim, Lasts, Turn, require};
+use crate::chaos::history::Fact;
+use crate::chaos::topology::{DATABASES, Name, Protocol, REACTION, SERVICES, SLACK, other_database};
+use crate::chaos::world::clients::{Request, Sender};
+use crate::chaos::world::servers::Admin;
+use crate::wait;
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action::new("promote", 5, &[], Lasts::No, promote),
+    Action::new("second-primary", 3, &[], Lasts::Freely, second_primary),
+    Action::new("fail-over", 2, &[], Lasts::Freely, fail_over),
+    Action::new("fill-database", 3, &["primary", "primary", "replica"], Lasts::Freely, fill),
+];
+
+/// A planned change of roles: the primary steps down first.
+fn promote(turn: &Turn<'_>) -> Result<()> {
+    let _databases = claim_both(turn)?;
+    let old = turn.primary();
+    let new = other_database(old);
+    Admin::connect(old)?.follow(new)?;
+    record_primary(turn, new);
+    Admin::connect(new)?.promote()
+}
+
+/// The replica is promoted by mistake, while the primary serves.
+fn second_primary(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let _databases = claim_both(turn)?;
+    let primary = turn.primary();
+    require(serves_soon(turn, primary), "the primary does not serve")?;
+    let second = other_database(primary);
+    let _second = turn.during(Fact::SecondPrimary(second));
+    Admin::connect(second)?.promote()?;
+    turn.hold();
+    Admin::connect(second)?.follow(primary)
+}
+
+/// The primary dies, the replica is promoted, and the old primary returns in its old role.
+fn fail_over(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let _databases = claim_both(turn)?;
+    let (old, servers) = (turn.primary(), &turn.world.servers);
+    let new = other_database(old);
+    let dead = turn.during(Fact::Dead(old));
+    servers.kill(old)?;
+    record_primary(turn, new);
+    Admin::connect(new)?.promote()?;
+    // Until the new primary has served, a node cannot know which of two is the right one.
+    if !serves_soon(turn, new) {
+        return servers.start(old, new);
+    }
+    let _second = turn.during(Fact::SecondPrimary(old));
+    servers.start(old, old)?;
+    drop(dead);
+    turn.hold();
+    Admin::connect(old)?.follow(new)
+}
+
+fn fill(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let machine = turn.target()?;
+    let _process = turn.claim("process", machine)?;
+    let mut admin = Admin::connect(machine)?;
+    let _full = turn.during(Fact::Full(machine));
+    admin.send("CONFIG SET maxclients 1")?;
+    turn.hold();
+    admin.send("CONFIG SET maxclients 1000")
+}
+
+fn claim_both<'a>(turn: &'a Turn<'_>) -> Result<[Claim<'a>; 2]> {
+    Ok([turn.claim("process", DATABASES[0])?, turn.claim("process", DATABASES[1])?])
+}
+
+fn record_primary(turn: &Turn<'_>, machine: Name) {
+    turn.world.history.set(Fact::Primary(machine), true);
+    turn.world.history.set(Fact::Primary(other_database(machine)), false);
+}
+
+/// Waits until `machine` has served new clients of every database service for long enough that the other node knows it.
+fn serves_soon(turn: &Turn<'_>, machine: Name) -> bool {
+    let since = turn.world.history.now();
+    let has_served = wait::until(REACTION, "the primary to serve", || {
+        let requests = turn.world.clients.traffic().requests;
+        let is_proof = |request: &&Request| {
+            request.sender == Sender::New && request.sent > since && request.served_by() == Some(machine)
+        };
+        let mut services = SERVICES.iter().filter(|service| service.protocol == Protocol::Redis);
+        let has_proof =
+            |service: &&_| requests.iter().filter(is_proof).any(|request| request.service == *service);
+        Ok(services.all(has_proof).then_some(()))
+    });
+    std::thread::sleep(SLACK / 2);
+    has_served.is_ok()
+}

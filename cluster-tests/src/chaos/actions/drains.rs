@@ -1,0 +1,72 @@
+//! Drains of machines, of single servers and of nodes.
+
+use anyhow::Result;
+
+use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
+use crate::chaos::history::Fact;
+use crate::chaos::topology::{DNS_REACTION, Name, SITE, address, other_balancer};
+
+const WEB: &[Name] = &["web1", "web2", "web3"];
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action::new("drain", 3, WEB, Lasts::Freely, drain),
+    Action::new("drain-move", 2, WEB, Lasts::Freely, drain_move),
+    Action::new("drain-in-pool", 2, WEB, Lasts::Freely, drain_in_pool),
+    Action::new("drain-node", 2, BALANCER, Lasts::Exclusively, drain_node),
+];
+
+fn drain(turn: &Turn<'_>) -> Result<()> {
+    let machine = turn.target()?;
+    let _drain = turn.claim("drain", machine)?;
+    drain_and_ready(turn, machine, None, &[&address(machine).to_string()], &[])
+}
+
+fn drain_move(turn: &Turn<'_>) -> Result<()> {
+    let machine = turn.target()?;
+    let _drain = turn.claim("drain", machine)?;
+    let _evicting = turn.during(Fact::Evicting(machine));
+    drain_and_ready(turn, machine, None, &[&address(machine).to_string()], &["--move"])
+}
+
+/// Drains a server from DNS by its numbered name, while other machines may leave and join the pool.
+fn drain_in_pool(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let machine = turn.target()?;
+    let _claims = (turn.claim("drain", machine)?, turn.claim("record", machine)?);
+    let timeline = turn.world.history.timeline();
+    let mut recent = timeline.around(timeline.now, timeline.now, DNS_REACTION);
+    require(!recent.any(|span| span.fact == Fact::Unlisted(machine)), "the machine has just left DNS")?;
+    let servers = turn.world.nodes.servers(turn.holder()).unwrap_or_default();
+    let server =
+        servers.iter().find(|server| server.service == SITE.name && server.machine() == Some(machine));
+    let server = server.ok_or_else(|| Skipped("the holder does not list the machine".to_owned()))?;
+    drain_and_ready(turn, machine, Some(SITE.name), &[SITE.name, &server.name], &[])
+}
+
+/// `server` is the way in which both commands name the machine.
+fn drain_and_ready(
+    turn: &Turn<'_>,
+    machine: Name,
+    service: Option<Name>,
+    server: &[&str],
+    options: &[&str],
+) -> Result<()> {
+    let _draining = turn.during(Fact::Draining(machine));
+    let drain = [&["server", "drain"], server, options, &["--yes"]].concat();
+    let drained = turn.command(other_balancer(turn.holder()), &drain)?;
+    let drained = drained.then(|| turn.during(Fact::Drained(machine, service)));
+    turn.hold();
+    drop(drained);
+    // Also after a failure, because a command that timed out may still take effect.
+    turn.insist(|| turn.command(turn.holder(), &[&["server", "ready"], server].concat()))
+}
+
+fn drain_node(turn: &Turn<'_>) -> Result<()> {
+    let node = turn.target()?;
+    let _drain = turn.claim("drain", "a node")?;
+    let _drained = turn.during(Fact::NodeDrained(node));
+    if turn.command(node, &["node", "drain", "--yes"])? {
+        turn.hold();
+    }
+    turn.insist(|| turn.command(node, &["node", "ready"]))
+}

@@ -1,0 +1,89 @@
+//! Commands that change the configuration, the program or the holder. None of them may end a session.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::Result;
+
+use super::{Action, BALANCER, Lasts, Turn};
+use crate::chaos::config;
+use crate::chaos::history::Fact;
+use crate::chaos::topology::{API, REACTION, other_balancer};
+use crate::chaos::world::{World, hooks};
+
+pub(super) const ACTIONS: &[Action] = &[
+    Action::new("apply", 5, config::VARIANTS, Lasts::No, apply),
+    Action::new("apply-typo", 1, BALANCER, Lasts::No, apply_typo),
+    Action::new("rollback", 2, BALANCER, Lasts::No, rollback),
+    Action::new("upgrade", 7, BALANCER, Lasts::No, upgrade),
+    Action::new("switchover", 4, &[], Lasts::No, switchover),
+    Action::new("fail-cloud", 1, &[], Lasts::Freely, fail_cloud),
+];
+
+fn apply(turn: &Turn<'_>) -> Result<()> {
+    let _config = turn.claim("configuration", "the cluster")?;
+    let text = config::text(turn.step.target, turn.world.features);
+    turn.world.nodes.apply(other_balancer(turn.holder()), &text).map(drop)
+}
+
+/// Applies a check that fails on healthy servers. The node must try it, and refuse the file.
+fn apply_typo(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let _config = turn.claim("configuration", "the cluster")?;
+    let World { nodes, history, features, .. } = turn.world;
+    let start = history.now();
+    if !nodes.apply(turn.target()?, &config::text(config::TYPO, *features))?.status.success() {
+        return Ok(());
+    }
+    // A node cannot try the check on a server that fails anyway.
+    let timeline = history.timeline();
+    let was_failing = |machine| {
+        timeline.around(start, timeline.now, REACTION).any(|span| span.fact.fails_checks_of(machine))
+    };
+    if !API.machines.iter().copied().all(was_failing) {
+        turn.wrong_result("a check that every healthy server fails was committed");
+    }
+    let _typo = turn.during(Fact::Misconfigured);
+    // Twice, so that a rollback does not return to the typo.
+    for variant in ["timeouts", "plain"] {
+        turn.insist(|| Ok(nodes.apply(turn.holder(), &config::text(variant, *features))?.status.success()))?;
+    }
+    Ok(())
+}
+
+fn rollback(turn: &Turn<'_>) -> Result<()> {
+    let _config = turn.claim("configuration", "the cluster")?;
+    turn.command(turn.target()?, &["config", "rollback", "--yes"]).map(drop)
+}
+
+fn upgrade(turn: &Turn<'_>) -> Result<()> {
+    let node = turn.target()?;
+    let _process = turn.claim("process", node)?;
+    let _upgrading = turn.during(Fact::Upgrading(node));
+    let program = std::fs::canonicalize(&turn.world.nodes.programs.current)?.display().to_string();
+    for _ in 0..3 {
+        if turn.command(node, &["upgrade", "--binary", &program])? {
+            turn.world.history.set(Fact::Outdated(node), false);
+            break;
+        }
+        // An upgrade is refused while sessions go through a former holder, so their clients leave.
+        let standby = other_balancer(turn.holder());
+        turn.world.clients.close(|session| session.proxy() == Some(standby));
+        sleep(Duration::from_millis(1_500));
+    }
+    Ok(())
+}
+
+fn switchover(turn: &Turn<'_>) -> Result<()> {
+    turn.command(turn.holder(), &["switchover", "--yes"]).map(drop)
+}
+
+/// Moves the address while the address hook fails.
+fn fail_cloud(turn: &Turn<'_>) -> Result<()> {
+    let _cloud = turn.claim("API", "the cloud")?;
+    let _down = turn.during(Fact::CloudDown);
+    hooks::set_cloud_down(true)?;
+    switchover(turn)?;
+    turn.hold();
+    hooks::set_cloud_down(false)
+}

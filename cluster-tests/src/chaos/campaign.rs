@@ -1,0 +1,229 @@
+//! The command `cygnet-lab chaos`: runs seeds in labs of their own, shrinks failures, and prints them.
+
+use std::collections::BTreeSet;
+use std::fmt::Write;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+
+use super::run::{Programs, Report, Violation, run};
+use super::schedule::Schedule;
+use super::shrink::shrink;
+use super::world::lock;
+use super::{actions, promises};
+use crate::enter::{self, Rights, SpawnHeld};
+use crate::peers::cygnet;
+use crate::probe::unix_ms;
+
+/// The options of `cygnet-lab chaos`.
+#[derive(Debug, Args)]
+pub struct ChaosArguments {
+    /// The first seed [default: a fresh one]
+    #[arg(long)]
+    seed: Option<u64>,
+    /// How many seeds to run [default: 1 with --seed, else 10]
+    #[arg(long, conflicts_with = "duration")]
+    seeds: Option<u64>,
+    /// Begin new seeds for this long, for example 2h
+    #[arg(long, value_parser = humantime::parse_duration)]
+    duration: Option<Duration>,
+    /// Rounds of actions for each seed
+    #[arg(long, default_value_t = 6)]
+    rounds: usize,
+    /// Labs that run in parallel
+    #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..))]
+    jobs: u16,
+    /// A mixed pair: lb1 runs this program until its first upgrade
+    #[arg(long, value_name = "PROGRAM")]
+    older: Option<PathBuf>,
+    /// The time for shortening the first failure of each promise; 0 switches that off
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = humantime::parse_duration)]
+    shrink: Duration,
+    /// Keep the logs and schedules of failed runs below this folder
+    #[arg(long, value_name = "FOLDER")]
+    keep: Option<PathBuf>,
+    /// Run the schedule in this file instead of seeds
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["seed", "seeds", "duration"])]
+    replay: Option<PathBuf>,
+    /// Print the schedules without running them
+    #[arg(long)]
+    dry_run: bool,
+    /// List the actions and promises
+    #[arg(long)]
+    list: bool,
+}
+
+/// The options of the hidden command that runs one schedule inside its namespaces.
+#[derive(Debug, Args)]
+pub struct LabArguments {
+    schedule: Schedule,
+    #[arg(long)]
+    older: Option<PathBuf>,
+    #[arg(long)]
+    only: Option<String>,
+    #[arg(long)]
+    keep: Option<PathBuf>,
+}
+
+/// Runs the seeds, and prints each result.
+///
+/// # Errors
+/// If a promise was broken, or a run could not be completed.
+pub fn campaign(arguments: &ChaosArguments) -> Result<()> {
+    if arguments.list {
+        list();
+        return Ok(());
+    }
+    let campaign = Campaign { arguments, shrunk: Mutex::default(), failed: Mutex::default() };
+    if let Some(file) = &arguments.replay {
+        let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+        campaign.test("replay", &text.parse().with_context(|| file.display().to_string())?);
+    } else {
+        campaign.test_seeds();
+    }
+    let failed = lock(&campaign.failed);
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+fn list() {
+    println!("actions:");
+    for action in actions::all() {
+        let targets: Vec<_> = action.targets.iter().copied().collect::<BTreeSet<_>>().into_iter().collect();
+        println!("  {:<18}{}", action.name, targets.join(", "));
+    }
+    println!("promises:");
+    promises::all().for_each(|promise| println!("  {:<18}{}", promise.name, promise.text));
+}
+
+struct Campaign<'a> {
+    arguments: &'a ChaosArguments,
+    /// The promises for which a failure was shrunk already.
+    shrunk: Mutex<BTreeSet<String>>,
+    failed: Mutex<Vec<String>>,
+}
+
+impl Campaign<'_> {
+    fn test_seeds(&self) {
+        let ChaosArguments { seed, seeds, duration, rounds, jobs, .. } = *self.arguments;
+        let first = seed.unwrap_or_else(unix_ms);
+        let count = seeds.unwrap_or(if seed.is_some() { 1 } else { 10 });
+        let (start, next) = (Instant::now(), AtomicU64::new(0));
+        let work = || loop {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if duration.map_or(index >= count, |duration| start.elapsed() >= duration) {
+                break;
+            }
+            let seed = first.wrapping_add(index);
+            self.test(&format!("seed-{seed}"), &Schedule::draw(seed, rounds));
+        };
+        std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    }
+
+    fn test(&self, name: &str, schedule: &Schedule) {
+        if self.arguments.dry_run {
+            return println!("{name}:\n{}", indented(schedule));
+        }
+        let (start, folder) = (Instant::now(), self.arguments.keep.as_ref().map(|keep| keep.join(name)));
+        match self.run_in_lab(schedule, None, folder.as_deref()) {
+            Ok(Report { violations, starved }) if violations.is_empty() => {
+                let (steps, seconds) = (schedule.steps(), start.elapsed().as_secs());
+                return println!(
+                    "{name}: ok ({steps} steps in {seconds} s, {} s without CPU)",
+                    starved.as_secs()
+                );
+            }
+            Ok(Report { violations, .. }) => {
+                for violation in violations {
+                    self.report(name, schedule, &violation, folder.as_deref());
+                }
+            }
+            Err(error) => println!("{name}: ERROR\n{}", indented(format_args!("{error:#}"))),
+        }
+        lock(&self.failed).push(name.to_owned());
+    }
+
+    fn report(&self, name: &str, schedule: &Schedule, violation: &Violation, folder: Option<&Path>) {
+        let Violation { promise, round, evidence } = violation;
+        let mut schedule = schedule.clone();
+        schedule.rounds.truncate(*round);
+        let text = promises::all().find(|known| known.name == promise).map_or("", |known| known.text);
+        let mut report = format!("{name}: BROKEN {promise} in round {round}: {text}\n{}", indented(evidence));
+        let steps = schedule.steps();
+        if !self.arguments.shrink.is_zero() && lock(&self.shrunk).insert(promise.clone()) {
+            println!("{name}: shrinking the {steps} steps that break {promise}");
+            schedule = self.shorten(schedule, promise, folder.map(|folder| folder.join(promise)).as_deref());
+        }
+        let _ =
+            write!(report, "  {} of {steps} steps, for --replay:\n{}", schedule.steps(), indented(&schedule));
+        if let Some(file) = folder.map(|folder| folder.join(format!("{promise}.schedule"))) {
+            let _ = match fs::write(&file, schedule.to_string()) {
+                Ok(()) => writeln!(report, "  saved beside the logs as {}", file.display()),
+                Err(error) => writeln!(report, "  cannot write {}: {error}", file.display()),
+            };
+        }
+        print!("{report}");
+    }
+
+    fn shorten(&self, schedule: Schedule, promise: &str, folder: Option<&Path>) -> Schedule {
+        let start = Instant::now();
+        shrink(schedule, |candidate| {
+            (start.elapsed() < self.arguments.shrink).then(|| {
+                let report = self.run_in_lab(candidate, Some(promise), folder).unwrap_or_default();
+                report.violations.iter().any(|violation| violation.promise == promise)
+            })
+        })
+    }
+
+    fn run_in_lab(&self, schedule: &Schedule, only: Option<&str>, keep: Option<&Path>) -> Result<Report> {
+        let mut command = enter::isolated(Rights::AsWeAre, &["chaos-lab", &schedule.to_string()])?;
+        let options =
+            [("--older", self.arguments.older.as_deref()), ("--only", only.map(Path::new)), ("--keep", keep)];
+        for (option, value) in options {
+            if let Some(value) = value {
+                command.arg(option).arg(value);
+            }
+        }
+        let output = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn_held()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr).trim());
+        Ok(serde_json::from_slice(&output.stdout)?)
+    }
+}
+
+fn indented(text: impl ToString) -> String {
+    text.to_string().lines().map(|line| format!("    {line}\n")).collect()
+}
+
+/// Runs one schedule, and prints its report as JSON.
+///
+/// # Errors
+/// As [`run`], and outside a lab.
+pub fn lab(arguments: &LabArguments) -> Result<()> {
+    ensure!(enter::is_inside(), "this command is started by `cygnet-lab chaos`");
+    enter::follow_standard_input()?;
+    enter::prepare()?;
+    let programs = Programs { current: cygnet::program()?, older: arguments.older.clone() };
+    let outcome = run(&arguments.schedule, &programs, arguments.only.as_deref());
+    if let Some(folder) =
+        arguments.keep.as_ref().filter(|_| !outcome.as_ref().is_ok_and(|report| report.violations.is_empty()))
+    {
+        keep_logs(folder).with_context(|| format!("cannot keep the logs in {}", folder.display()))?;
+    }
+    println!("{}", serde_json::to_string(&outcome?)?);
+    Ok(())
+}
+
+fn keep_logs(folder: &Path) -> Result<()> {
+    fs::create_dir_all(folder)?;
+    for log in fs::read_dir(Path::new(enter::FILES).join("logs"))? {
+        let log = log?;
+        fs::copy(log.path(), folder.join(log.file_name()))?;
+    }
+    Ok(())
+}

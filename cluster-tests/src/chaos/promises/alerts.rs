@@ -1,0 +1,187 @@
+//! Promises about the messages that reach the chat.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::service::{has_outage, has_server, members};
+use super::{Class, Promise, Scene};
+use crate::chaos::history::{At, Fact, Span, Time};
+use crate::chaos::topology::{DNS_REACTION, Name, Protocol, SERVICES, Service};
+use crate::chaos::world::hooks::{self, Event};
+
+pub(super) const ALERTS_FOLLOW: Promise = Promise {
+    name: "alerts-follow",
+    text: "Each outage has given an alert, and each outage that is over an all-clear.",
+    class: Class::Liveness,
+    mixed: false,
+    check: alerts_follow,
+};
+
+pub(super) const ALERTS_ONCE: Promise = Promise {
+    name: "alerts-once",
+    text: "No alert and no all-clear comes twice, or without a cause.",
+    class: Class::Safety,
+    mixed: false,
+    check: alerts_once,
+};
+
+/// A condition that begins so often within [`FLAP_WINDOW`] ends only after [`FLAP_HOLD`] without it (docs/operation.md).
+const FLAPS: usize = 4;
+const FLAP_WINDOW: Duration = Duration::from_secs(120);
+const FLAP_HOLD: Duration = Duration::from_secs(60);
+
+/// A condition that the chat must hear of.
+#[derive(Clone, Copy)]
+enum Condition {
+    NoServer(&'static Service),
+    TwoPrimaries(&'static Service),
+    NodeLost(Name),
+}
+
+impl Condition {
+    fn all(scene: &Scene<'_>) -> Vec<Self> {
+        let databases = SERVICES.into_iter().filter(|service| service.protocol == Protocol::Redis);
+        let nodes = scene.world.nodes.members.iter().map(|node| Self::NodeLost(node));
+        SERVICES
+            .into_iter()
+            .map(Self::NoServer)
+            .chain(databases.map(Self::TwoPrimaries))
+            .chain(nodes)
+            .collect()
+    }
+
+    /// The kind of its alert, and the last word of the alert's subject.
+    fn key(self) -> (&'static str, Name) {
+        match self {
+            Self::NoServer(service) => ("no-server", service.name),
+            Self::TwoPrimaries(service) => ("two-primaries", service.name),
+            Self::NodeLost(node) => ("node-lost", node),
+        }
+    }
+
+    /// Whether it holds now; `None` if both views are right.
+    fn holds(self, scene: &Scene<'_>) -> Option<bool> {
+        let timeline = &scene.timeline;
+        let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
+        let is_hidden = timeline.facts().any(|fact| matches!(fact, Fact::Unreachable(..)));
+        match self {
+            Self::NoServer(service) if has_outage(scene, service) => Some(true),
+            _ if scene.is_partitioned() => None,
+            Self::NoServer(service) => has_server(scene, service).then_some(false),
+            Self::TwoPrimaries(_) if has_two_primaries && is_hidden => None,
+            Self::TwoPrimaries(_) => Some(has_two_primaries),
+            Self::NodeLost(node) => Some(timeline.is(Fact::NodeDown(node))),
+        }
+    }
+
+    /// The number of faults that can explain an alert between `from` and `until`.
+    fn causes(self, scene: &Scene<'_>, from: Time, until: Time) -> usize {
+        scene
+            .timeline
+            .around(from, until, DNS_REACTION)
+            .filter(|span| self.is_caused_by(scene, span, from))
+            .count()
+    }
+
+    fn is_caused_by(self, scene: &Scene<'_>, span: &Span, since: Time) -> bool {
+        // A node may see the new role of one database before that of the other.
+        let is_promotion = matches!(span.fact, Fact::Primary(_)) && span.from + DNS_REACTION >= since;
+        match self {
+            Self::NoServer(service) => {
+                let takes =
+                    |machine| span.fact.fails_checks_of(machine) || span.fact == Fact::Draining(machine);
+                members(scene, service).into_iter().any(takes)
+                    || is_promotion && service.protocol == Protocol::Redis
+            }
+            Self::TwoPrimaries(_) => is_promotion || matches!(span.fact, Fact::SecondPrimary(_)),
+            Self::NodeLost(node) => {
+                span.fact == Fact::NodeDown(node)
+                    || matches!(span.fact, Fact::Cut(..) | Fact::Split | Fact::Starved)
+            }
+        }
+    }
+
+    /// Its messages. A hook runs at least once for an event, so repetitions of one event count once.
+    fn messages<'a>(self, scene: &Scene<'_>, chat: &'a [Event]) -> Vec<Message<'a>> {
+        let ((kind, name), mut seen) = (self.key(), BTreeSet::new());
+        let is_ours = |event: &&Event| {
+            event.kind.trim_end_matches("-cleared") == kind && event.subject.rsplit(' ').next() == Some(name)
+        };
+        let events = chat.iter().filter(is_ours).filter(|event| seen.insert(&event.id));
+        let time = |event: &Event| scene.world.history.time_of(event.unix_ms);
+        events
+            .map(|event| Message { is_alert: event.kind == kind, time: time(event), text: &event.text })
+            .collect()
+    }
+}
+
+struct Message<'a> {
+    /// False for an all-clear.
+    is_alert: bool,
+    time: Time,
+    text: &'a str,
+}
+
+impl std::fmt::Display for Message<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} at {}", self.text, At(self.time))
+    }
+}
+
+fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
+    let chat = hooks::chat()?;
+    for condition in Condition::all(scene) {
+        let Some(holds) = condition.holds(scene) else { continue };
+        let (messages, (kind, name)) = (condition.messages(scene, &chat), condition.key());
+        let last = messages.last();
+        if !holds
+            && is_flapping(&messages)
+            && condition.causes(scene, scene.timeline.now.saturating_sub(FLAP_HOLD), scene.timeline.now) > 0
+        {
+            continue;
+        }
+        ensure!(
+            holds == last.is_some_and(|message| message.is_alert),
+            "{kind} {} for {name}, but the chat's last message about that is {}",
+            if holds { "holds" } else { "does not hold" },
+            last.map_or("missing".to_owned(), ToString::to_string)
+        );
+    }
+    Ok(())
+}
+
+fn is_flapping(messages: &[Message<'_>]) -> bool {
+    let alerts: Vec<_> = messages.iter().filter(|message| message.is_alert).collect();
+    alerts.last_chunk::<FLAPS>().is_some_and(|[first, .., last]| last.time <= first.time + FLAP_WINDOW)
+}
+
+fn alerts_once(scene: &Scene<'_>) -> Result<()> {
+    let (chat, timeline) = (hooks::chat()?, &scene.timeline);
+    for condition in Condition::all(scene) {
+        let causes = |from, until| condition.causes(scene, from, until);
+        // Nodes that are out of contact each report what they see.
+        let was_separated = |one: Time, other: Time| {
+            let mut spans = timeline.around(one.min(other), one.max(other), DNS_REACTION);
+            spans.any(|span| span.fact.separates_nodes() || matches!(span.fact, Fact::Outdated(_)))
+        };
+        let messages = condition.messages(scene, &chat);
+        let alerts: Vec<_> = messages.iter().filter(|message| message.is_alert).collect();
+        for alert in alerts.iter().filter(|alert| alert.time >= scene.traffic.since) {
+            ensure!(causes(alert.time, alert.time) > 0, "{alert} has no cause");
+        }
+        for (first, second) in alerts.iter().zip(alerts.iter().skip(1)) {
+            let is_excused = first.time < scene.traffic.since || was_separated(first.time, second.time);
+            ensure!(
+                is_excused || causes(first.time, second.time) > 1,
+                "one outage gave {first} and {second}"
+            );
+        }
+        for (first, second) in messages.iter().zip(messages.iter().skip(1)) {
+            let is_excused = was_separated(first.time, second.time);
+            ensure!(is_excused || first.is_alert != second.is_alert, "{first} was followed by {second}");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,131 @@
+//! Promises about the choice of a server.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, bail, ensure};
+
+use super::{Class, Promise, Scene};
+use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::topology::{API, DNS_REACTION, Name, REACTION, SLACK};
+use crate::chaos::world::clients::{Request, Sender};
+
+pub(super) const DRAIN: Promise = Promise {
+    name: "drain",
+    text: "A drained machine got no new client.",
+    class: Class::Safety,
+    mixed: true,
+    check: drain,
+};
+
+pub(super) const STICKY: Promise = Promise {
+    name: "sticky",
+    text: "A sticky client kept its machine.",
+    class: Class::Safety,
+    mixed: true,
+    check: sticky,
+};
+
+pub(super) const BACKUP: Promise = Promise {
+    name: "backup",
+    text: "A backup server got clients only while all other servers were out.",
+    class: Class::Safety,
+    mixed: true,
+    check: backup,
+};
+
+/// The requests of new clients with the machines that served them.
+fn new_clients<'a>(scene: &'a Scene<'_>) -> impl Iterator<Item = (&'a Request, Name)> {
+    let requests = scene.traffic.requests.iter().filter(|request| request.sender == Sender::New);
+    requests.filter_map(|request| Some((request, request.served_by()?)))
+}
+
+/// Whether `fact` can keep a change in the log from reaching a node.
+fn delays_replication(fact: Fact) -> bool {
+    fact.separates_nodes() || matches!(fact, Fact::Upgrading(_))
+}
+
+/// The time by which both nodes know of a change that was committed at `committed`.
+fn known_by(timeline: &Timeline, committed: Time) -> Time {
+    // Spans are in the order of their start, so one pass follows a chain of faults.
+    let faults = timeline.spans.iter().filter(|span| delays_replication(span.fact));
+    faults.fold(committed + SLACK, |known, fault| match fault.from <= known {
+        true => known.max(fault.until.saturating_add(REACTION)),
+        false => known,
+    })
+}
+
+fn drain(scene: &Scene<'_>) -> Result<()> {
+    for span in &scene.timeline.spans {
+        let Fact::Drained(drained, only) = span.fact else { continue };
+        let known = known_by(&scene.timeline, span.from);
+        for (request, machine) in new_clients(scene) {
+            let applies = machine == drained && only.is_none_or(|service| service == request.service.name);
+            ensure!(
+                !applies || request.sent < known || request.finished > span.until,
+                "{machine} was drained at {}, and got a new client of {} at {}",
+                At(span.from),
+                request.service.name,
+                At(request.sent)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// A sticky client's stay at one machine.
+struct Stay {
+    machine: Name,
+    first: Time,
+    last: Time,
+}
+
+fn sticky(scene: &Scene<'_>) -> Result<()> {
+    let mut stays = BTreeMap::new();
+    for request in &scene.traffic.requests {
+        let (Sender::Sticky(client), Some(machine)) = (request.sender, request.served_by()) else { continue };
+        let new = || Stay { machine, first: request.sent, last: request.sent };
+        let stay = stays.entry(client).or_insert_with(new);
+        if stay.machine != machine {
+            ensure!(
+                may_move(&scene.timeline, stay, request.finished),
+                "{client} was at {} from {} to {}, and went to {machine} at {}",
+                stay.machine,
+                At(stay.first),
+                At(stay.last),
+                At(request.sent)
+            );
+            *stay = new();
+        }
+        stay.last = request.sent;
+    }
+    Ok(())
+}
+
+fn may_move(timeline: &Timeline, stay: &Stay, time: Time) -> bool {
+    let machine = stay.machine;
+    let is_out = |span: &Span| span.fact.fails_checks_of(machine) || span.fact == Fact::Evicting(machine);
+    // Without a name server or a log, the nodes follow DNS late.
+    let stale = timeline.around(stay.last, time, DNS_REACTION);
+    let stale = stale.filter(|span| span.fact == Fact::NameServerDown || delays_replication(span.fact));
+    let resolved = stale.map(|span| span.from).fold(stay.last, Time::min);
+    // The other node may never learn of a choice that was made while the two were out of contact.
+    let is_unshared =
+        timeline.around(stay.first, stay.first + SLACK, REACTION).any(|span| delays_replication(span.fact));
+    is_unshared
+        || timeline.around(stay.last, time, REACTION).any(is_out)
+        || timeline.around(resolved, time, DNS_REACTION).any(|span| span.fact == Fact::Unlisted(machine))
+}
+
+fn backup(scene: &Scene<'_>) -> Result<()> {
+    for (request, machine) in new_clients(scene).filter(|(request, _)| *request.service == API) {
+        let was_out = |regular: &&Name| {
+            let mut spans = scene.timeline.around(request.sent, request.finished, REACTION);
+            spans.any(|span| span.fact.fails_checks_of(regular) || span.fact == Fact::Draining(regular))
+        };
+        let working = API.machines.iter().find(|regular| !was_out(regular));
+        if let Some(working) = working.filter(|_| Some(machine) == API.backup) {
+            bail!("{machine} got a client of {} at {}, while {working} worked", API.name, At(request.sent));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,109 @@
+//! The promises. Each is a function that returns its evidence as an error.
+//!
+//! A promise takes the truth from clients, servers, kernels and the history. It reads a node's own view only to judge that view.
+
+mod addresses;
+mod alerts;
+mod balancing;
+mod connections;
+mod service;
+mod sessions;
+mod verdict;
+mod writes;
+
+use anyhow::{Result, ensure};
+
+use super::history::{Fact, Timeline};
+use super::topology::Name;
+use super::world::clients::Traffic;
+use super::world::{World, lock};
+use crate::pair::BALANCERS;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Class {
+    /// It holds for everything that has happened so far.
+    Safety,
+    /// It holds for the present state, once the cluster has converged.
+    Liveness,
+}
+
+pub(super) struct Promise {
+    pub name: Name,
+    pub text: &'static str,
+    pub class: Class,
+    /// Whether it is judged while a node runs the older program of a mixed pair.
+    pub mixed: bool,
+    pub check: fn(&Scene<'_>) -> Result<()>,
+}
+
+/// The promises in the order in which they are judged: the cheap and fundamental ones first.
+pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
+    [
+        &addresses::ONE_HOLDER,
+        &service::SERVED,
+        &addresses::ADDRESS_HOOK,
+        &addresses::LOCAL_HOOK,
+        &verdict::VERDICT,
+        &alerts::ALERTS_FOLLOW,
+        &alerts::ALERTS_ONCE,
+        &writes::ONE_PRIMARY,
+        &writes::NO_REPLICA,
+        &sessions::SURVIVE,
+        &sessions::RESPOND,
+        &balancing::DRAIN,
+        &balancing::STICKY,
+        &balancing::BACKUP,
+        &connections::LISTED,
+        &COMMANDS,
+    ]
+    .into_iter()
+}
+
+const COMMANDS: Promise = Promise {
+    name: "commands",
+    text: "Commands succeed and fail as the manual says.",
+    class: Class::Safety,
+    mixed: true,
+    check: |scene| {
+        let wrong = lock(&scene.world.wrong_results);
+        ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
+        Ok(())
+    },
+};
+
+/// Whether the promise is judged in every run, because it tells when the cluster has recovered from a round.
+pub(super) fn is_basic(promise: &Promise) -> bool {
+    [addresses::ONE_HOLDER.name, service::SERVED.name].contains(&promise.name)
+}
+
+/// The condition for the first round: the preferred node serves, and both nodes report no problem.
+pub(super) fn cluster_is_up(scene: &Scene<'_>) -> Result<()> {
+    ensure!(scene.world.holder() == Some(BALANCERS[0]), "the preferred node does not hold the address");
+    [addresses::ONE_HOLDER, service::SERVED, verdict::VERDICT]
+        .iter()
+        .try_for_each(|promise| (promise.check)(scene))
+}
+
+/// The input of a promise: the records up to now, and the running world.
+pub(super) struct Scene<'a> {
+    pub world: &'a World,
+    pub traffic: Traffic,
+    pub timeline: Timeline,
+}
+
+impl<'a> Scene<'a> {
+    pub(super) fn of(world: &'a World) -> Self {
+        // In this order, the timeline has every fact that can explain the traffic.
+        Self { world, traffic: world.clients.traffic(), timeline: world.history.timeline() }
+    }
+
+    /// The balancers whose program runs.
+    fn running(&self) -> impl Iterator<Item = Name> {
+        BALANCERS.into_iter().filter(|node| !self.timeline.is(Fact::NodeDown(node)))
+    }
+
+    /// Whether a link is broken now, so that the nodes may rightly disagree.
+    fn is_partitioned(&self) -> bool {
+        self.timeline.facts().any(|fact| matches!(fact, Fact::Cut(..) | Fact::Split))
+    }
+}

@@ -1,0 +1,158 @@
+//! Promises about long sessions, and the model of which fault is entitled to end which session.
+
+use anyhow::{Result, ensure};
+
+use super::{Class, Promise, Scene};
+use crate::chaos::history::{At, Fact, Span, Time, Timeline};
+use crate::chaos::topology::{Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer};
+use crate::chaos::world::clients::{Session, State};
+use crate::pair::BACK;
+
+pub(super) const SURVIVE: Promise = Promise {
+    name: "sessions-survive",
+    text: "No session was ended without an action that was entitled to end it.",
+    class: Class::Safety,
+    mixed: true,
+    check: survive,
+};
+
+pub(super) const RESPOND: Promise = Promise {
+    name: "sessions-respond",
+    text: "A session that no action was entitled to end still works.",
+    class: Class::Liveness,
+    mixed: true,
+    check: respond,
+};
+
+fn survive(scene: &Scene<'_>) -> Result<()> {
+    let timeline = &scene.timeline;
+    let lost = scene.traffic.sessions.iter().filter_map(|session| match &session.state {
+        State::Broken(at, error) if !may_end(timeline, session, *at) => Some((session, *at, error.as_str())),
+        State::TimedOut(at) if !may_hang(timeline, session, *at) => Some((session, *at, "timeout")),
+        _ => None,
+    });
+    let lost: Vec<_> =
+        lost.map(|(session, at, error)| format!("{session} ended at {}: {error}", At(at))).collect();
+    ensure!(lost.is_empty(), "{} sessions were lost:\n{}", lost.len(), lost[..lost.len().min(5)].join("\n"));
+    Ok(())
+}
+
+fn respond(scene: &Scene<'_>) -> Result<()> {
+    let timeline = &scene.timeline;
+    for session in scene.traffic.sessions.iter().filter(|session| session.state == State::Open) {
+        let is_fine = works(timeline, session) || may_hang(timeline, session, timeline.now);
+        ensure!(is_fine, "{session} has had no response since {}", At(session.worked));
+    }
+    Ok(())
+}
+
+/// Whether the session is open and had a response just now.
+pub(super) fn works(timeline: &Timeline, session: &Session) -> bool {
+    session.state == State::Open && session.worked + SLACK > timeline.now
+}
+
+/// Whether the session may be without a response at `time`.
+fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
+    let delays = |span: &Span| {
+        let is_in_the_way = match span.fact {
+            Fact::Frozen(machine) | Fact::Unreachable(_, machine) => machine == session.machine,
+            fact => fact.separates_nodes(),
+        };
+        // TCP doubles its timeout, so the next retransmission may be as far away as the fault was long.
+        is_in_the_way && span.until.saturating_add(span.until - span.from) >= time
+    };
+    may_end(timeline, session, time) || timeline.around(session.worked, time, SLACK).any(delays)
+}
+
+/// Whether an action was entitled to end the session, which worked last at `session.worked` and failed by `time`.
+fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
+    let spans: Vec<&Span> = timeline.around(session.worked, time, REACTION).collect();
+    let by_path = match session.proxy() {
+        Some(node) => breaks_proxy(&spans, session, node),
+        None => breaks_forwarding(&spans, session),
+    };
+    by_path || lost_server(&spans, session, time)
+}
+
+/// Whether the session's server died, or gave strong evidence that the session should end.
+fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
+    let Session { service, machine, .. } = *session;
+    let was_primary = |span: &&Span| {
+        span.fact == Fact::Primary(machine) && span.from <= session.opened + SLACK && span.until > time
+    };
+    let has_other_role = service.protocol == Protocol::Redis && !spans.iter().any(was_primary);
+    // With one node out of contact, the other one's checks are all the evidence that there is.
+    let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
+    has_other_role
+        || spans.iter().any(|span| match span.fact {
+            Fact::Dead(name) | Fact::Evicting(name) => name == machine,
+            Fact::Frozen(name) => {
+                name == machine && service.closes && span.until - span.from >= SHORTEST_OUTAGE
+            }
+            // The older program of a mixed pair acts on its own checks.
+            Fact::Unreachable(node, name) if name == machine && service.closes => {
+                is_alone || spans.iter().any(|other| other.fact == Fact::Outdated(node))
+            }
+            Fact::Misconfigured => service.closes && service.protocol == Protocol::Http,
+            fact => fact == Fact::Starved,
+        })
+}
+
+/// A proxied session lives in one node. While another node has the address, it also needs the contact between the two.
+fn breaks_proxy(spans: &[&Span], session: &Session, node: &'static str) -> bool {
+    let has = |fact| spans.iter().any(|span| span.fact == fact);
+    let was_separated = spans.iter().any(|span| span.fact.separates_nodes());
+    has(Fact::NodeDown(node))
+        || has(Fact::Cut(node, BACK)) && session.service.closes
+        || has(Fact::Holds(other_balancer(node))) && was_separated
+}
+
+/// A forwarded session outlives one fault of a node or link, if both nodes knew the session before.
+fn breaks_forwarding(spans: &[&Span], session: &Session) -> bool {
+    let faults: Vec<_> = spans.iter().filter(|span| span.fact.separates_nodes()).collect();
+    let is_unknown = faults.iter().any(|fault| session.opened + SLACK >= fault.from);
+    is_unknown || faults.len() > 1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::topology::{INSIDE, SERVICES};
+    use crate::pair::{FRONT, back_address};
+
+    /// Whether `faults` may end a session of `service` that was opened at 10 s, worked at 50 s and failed at 51 s.
+    fn is_entitled(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
+        let service = SERVICES.into_iter().find(|known| known.name == service).unwrap();
+        let peer = (if service.kernel { INSIDE.address } else { back_address("lb1") }, 1).into();
+        let (opened, worked, expires) = (Time::from_secs(10), Time::from_secs(50), Time::MAX);
+        let machine = service.machines[0];
+        let session =
+            Session { service, client: peer, machine, peer, opened, worked, state: State::Open, expires };
+        let usual = [(Fact::Primary("db1"), 0, 99), (Fact::Holds("lb1"), 0, 99)];
+        may_end(&Timeline::of(&[&usual, faults].concat()), &session, Time::from_secs(51))
+    }
+
+    #[test]
+    fn only_strong_evidence_against_its_own_server_ends_a_session() {
+        assert!(is_entitled("cache", &[(Fact::Dead("db1"), 50, 52)]));
+        assert!(is_entitled("api", &[(Fact::Frozen("web1"), 48, 52)]));
+        assert!(!is_entitled("site", &[(Fact::Frozen("web1"), 48, 52)]), "its on_down is keep");
+        assert!(!is_entitled("cache", &[(Fact::Dead("db1"), 20, 30)]), "that was long ago");
+        for weak in [Fact::Dead("db2"), Fact::Full("db1"), Fact::Slow("db1"), Fact::Unreachable("lb1", "db1")]
+        {
+            assert!(!is_entitled("cache", &[(weak, 45, 55)]), "{weak:?}");
+        }
+    }
+
+    #[test]
+    fn a_proxied_session_needs_its_node_and_a_forwarded_one_either_node() {
+        let (first, second) = ((Fact::NodeDown("lb1"), 50, 55), (Fact::NodeDown("lb2"), 50, 55));
+        let moved = (Fact::Holds("lb2"), 50, 55);
+        assert!(is_entitled("api", &[first]));
+        assert!(!is_entitled("api", &[second]));
+        assert!(!is_entitled("api", &[moved, (Fact::Upgrading("lb1"), 50, 52)]));
+        assert!(is_entitled("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
+        assert!(!is_entitled("shop", &[first, moved]));
+        assert!(is_entitled("shop", &[first, second]));
+    }
+}

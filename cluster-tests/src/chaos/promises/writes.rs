@@ -1,0 +1,88 @@
+//! Promises about the writes that the databases acknowledged.
+
+use anyhow::{Result, bail};
+
+use super::{Class, Promise, Scene};
+use crate::chaos::history::{At, Fact, Time, Timeline};
+use crate::chaos::topology::{Name, Protocol, REACTION};
+use crate::chaos::world::clients::{Request, Sender};
+
+pub(super) const ONE_PRIMARY: Promise = Promise {
+    name: "one-primary",
+    text: "No write was acknowledged by a second primary.",
+    class: Class::Safety,
+    mixed: true,
+    check: |scene| no_stray_write(scene, "second primary", true),
+};
+
+pub(super) const NO_REPLICA: Promise = Promise {
+    name: "no-replica-write",
+    text: "No write was acknowledged by a replica.",
+    class: Class::Safety,
+    mixed: true,
+    check: |scene| no_stray_write(scene, "replica", false),
+};
+
+fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Result<()> {
+    let timeline = &scene.timeline;
+    let is_stray = |request: &&Request| {
+        let Some(machine) = request.served_by() else { return false };
+        let mut spans = timeline.around(request.sent, request.finished, Time::ZERO);
+        let was_second = spans.any(|span| span.fact == Fact::SecondPrimary(machine));
+        // The older program of a mixed pair keeps sessions out of its successor's reach.
+        let is_outdated = matches!(request.sender, Sender::Session(opened) if timeline.was_mixed(opened));
+        was_second == by_second_primary && !is_outdated && !may_write_to(timeline, machine, request)
+    };
+    let writes = scene.traffic.requests.iter().filter(|request| request.service.protocol == Protocol::Redis);
+    let strays: Vec<_> = writes.filter(is_stray).collect();
+    let (Some(first), Some(last)) = (strays.first(), strays.last()) else { return Ok(()) };
+    let sender = match first.sender {
+        Sender::Session(opened) => format!("a session that was opened at {}", At(opened)),
+        _ => "a new client".to_owned(),
+    };
+    bail!(
+        "{} writes went to a {role} from {} to {}; the first went to {} through {}, from {sender}",
+        strays.len(),
+        At(first.sent),
+        At(last.sent),
+        first.served_by().unwrap_or_default(),
+        first.service.name
+    )
+}
+
+/// Whether `machine` was the primary, or had been so recently that the nodes could not know better.
+fn may_write_to(timeline: &Timeline, machine: Name, request: &Request) -> bool {
+    // A node that could not check the machine learns of its new role only after the repair.
+    let blind = timeline.around(request.sent, request.finished, REACTION).filter(|span| {
+        span.fact.separates_nodes() || span.fact.fails_checks_of(machine) && span.fact != Fact::Dead(machine)
+    });
+    let since = blind.map(|span| span.from).fold(request.sent, Time::min);
+    timeline.around(since, request.finished, REACTION).any(|span| span.fact == Fact::Primary(machine))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::chaos::topology::SERVICES;
+
+    #[test]
+    fn a_former_primary_may_get_writes_only_until_a_node_can_know() {
+        let write = |second| {
+            let sent = Time::from_secs(second);
+            Request {
+                service: SERVICES[0],
+                sender: Sender::New,
+                sent,
+                finished: sent,
+                outcome: Err(String::new()),
+            }
+        };
+        let demoted = (Fact::Primary("db1"), 0, 20);
+        assert!(may_write_to(&Timeline::of(&[demoted]), "db1", &write(21)));
+        assert!(!may_write_to(&Timeline::of(&[demoted]), "db1", &write(30)));
+        assert!(!may_write_to(&Timeline::of(&[demoted]), "db2", &write(10)));
+        let hidden = Timeline::of(&[demoted, (Fact::Unreachable("lb1", "db1"), 19, 29)]);
+        assert!(may_write_to(&hidden, "db1", &write(30)));
+        assert!(!may_write_to(&hidden, "db1", &write(40)));
+    }
+}

@@ -1,0 +1,208 @@
+//! The actions of a run with their times: drawn from a seed, printed, and parsed again.
+//!
+//! ```text
+//! cluster witness
+//! 0ms upgrade holder
+//! 1200ms split for 3500ms
+//! 1900ms kill-server web2 until judged
+//! judge
+//! ```
+//! A step includes the repair of its fault, so every subset of a schedule is a valid schedule.
+
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::actions::{self, Action, Lasts};
+use super::topology::Name;
+use crate::random::Random;
+
+/// The steps of a round begin within this time, so most of them overlap.
+const ROUND_MS: u64 = 4_000;
+const STEPS_MAX: u64 = 5;
+/// Some faults end before a node can notice them, and others after it has reacted.
+const FAULT_MS: [u64; 6] = [300, 800, 1_500, 2_500, 4_000, 6_000];
+
+/// When a step repairs its fault.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Repair {
+    /// The action leaves nothing to repair.
+    Never,
+    After(Duration),
+    /// After the promises were judged, when the next round begins.
+    Judged,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Step {
+    /// The delay from the start of the round.
+    pub delay: Duration,
+    pub action: &'static Action,
+    /// Empty if the action has no targets.
+    pub target: Name,
+    pub repair: Repair,
+}
+
+/// Rounds of overlapping steps. Each round is followed by a quiet period and a judgement.
+#[derive(Clone, Debug)]
+pub struct Schedule {
+    pub(super) witness: bool,
+    pub(super) rounds: Vec<Vec<Step>>,
+}
+
+impl Schedule {
+    /// The schedule of a seed. Odd seeds have a witness.
+    #[must_use]
+    pub fn draw(seed: u64, rounds: usize) -> Self {
+        let (mut random, witness) = (Random::new(seed), seed % 2 == 1);
+        Self { witness, rounds: (0..rounds).map(|_| draw_round(&mut random, witness)).collect() }
+    }
+
+    pub(super) fn steps(&self) -> usize {
+        self.rounds.iter().map(Vec::len).sum()
+    }
+
+    /// The schedule with only those steps whose index passes `keep`, and without empty rounds.
+    pub(super) fn filtered(&self, keep: impl Fn(usize) -> bool) -> Self {
+        let (mut rounds, mut indices) = (self.rounds.clone(), 0..);
+        for round in &mut rounds {
+            round.retain(|_| indices.next().is_some_and(&keep));
+        }
+        rounds.retain(|round| !round.is_empty());
+        Self { witness: self.witness, rounds }
+    }
+}
+
+fn draw_round(random: &mut Random, witness: bool) -> Vec<Step> {
+    let actions: Vec<_> =
+        actions::all().flat_map(|action| std::iter::repeat_n(action, action.weight)).collect();
+    let mut steps: Vec<Step> = Vec::new();
+    for _ in 0..2 + random.below(STEPS_MAX - 1) {
+        let action = random.one_of(&actions);
+        let targets: Vec<Name> =
+            action.targets.iter().copied().filter(|target| witness || *target != "witness").collect();
+        let target = if targets.is_empty() { "" } else { random.one_of(&targets) };
+        let is_degraded =
+            steps.iter().any(|step| step.action.lasts == Lasts::Exclusively && step.repair == Repair::Judged);
+        let repair = match action.lasts {
+            Lasts::No => Repair::Never,
+            Lasts::Freely if random.below(2) == 0 => Repair::Judged,
+            Lasts::Exclusively if !is_degraded && random.below(3) == 0 => Repair::Judged,
+            _ => Repair::After(Duration::from_millis(random.one_of(&FAULT_MS))),
+        };
+        let delay = Duration::from_millis(100 * random.below(ROUND_MS / 100));
+        steps.push(Step { delay, action, target, repair });
+    }
+    steps.sort_by_key(|step| step.delay);
+    steps
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}ms {}", self.delay.as_millis(), self.action.name)?;
+        if !self.target.is_empty() {
+            write!(f, " {}", self.target)?;
+        }
+        match self.repair {
+            Repair::Never => Ok(()),
+            Repair::After(time) => write!(f, " for {}ms", time.as_millis()),
+            Repair::Judged => write!(f, " until judged"),
+        }
+    }
+}
+
+impl FromStr for Step {
+    type Err = anyhow::Error;
+
+    fn from_str(line: &str) -> Result<Self> {
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (repair, words) = match &words[..] {
+            [words @ .., "for", time] => (Repair::After(humantime::parse_duration(time)?), words),
+            [words @ .., "until", "judged"] => (Repair::Judged, words),
+            words => (Repair::Never, words),
+        };
+        let [delay, name, target @ ..] = words else { bail!("expected a delay and an action") };
+        let action = actions::all().find(|action| action.name == *name);
+        let action = action.context("unknown action; `cygnet-lab chaos --list` shows all")?;
+        let target = match (target, action.targets) {
+            ([], []) => Some(""),
+            ([target], known) => known.iter().copied().find(|known| known == target),
+            _ => None,
+        };
+        let target = target.with_context(|| format!("the targets of {name} are {:?}", action.targets))?;
+        match action.lasts {
+            Lasts::No => ensure!(repair == Repair::Never, "{name} takes no duration"),
+            Lasts::Briefly => ensure!(matches!(repair, Repair::After(_)), "{name} needs `for TIME`"),
+            _ => ensure!(repair != Repair::Never, "{name} needs `for TIME` or `until judged`"),
+        }
+        Ok(Self { delay: humantime::parse_duration(delay)?, action, target, repair })
+    }
+}
+
+impl fmt::Display for Schedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "cluster {}", if self.witness { "witness" } else { "pair" })?;
+        for round in &self.rounds {
+            round.iter().try_for_each(|step| writeln!(f, "{step}"))?;
+            writeln!(f, "judge")?;
+        }
+        Ok(())
+    }
+}
+
+impl FromStr for Schedule {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let (mut schedule, mut round) = (Self { witness: false, rounds: Vec::new() }, Vec::new());
+        for (number, line) in (1..).zip(text.lines()) {
+            match line.trim() {
+                "" => {}
+                "cluster pair" => schedule.witness = false,
+                "cluster witness" => schedule.witness = true,
+                "judge" => schedule.rounds.push(std::mem::take(&mut round)),
+                step => round.push(step.parse().with_context(|| format!("line {number}: {step}"))?),
+            }
+        }
+        ensure!(round.is_empty(), "the last line must be `judge`");
+        Ok(schedule)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_has_one_schedule_and_its_text_parses_back() {
+        for seed in 0..200 {
+            let text = Schedule::draw(seed, 6).to_string();
+            assert_eq!(text, Schedule::draw(seed, 6).to_string());
+            assert_eq!(text, text.parse::<Schedule>().unwrap().to_string());
+            assert!(text.starts_with(&Schedule::draw(seed, 2).to_string()), "more rounds only append");
+        }
+    }
+
+    #[test]
+    fn every_action_is_drawn() {
+        let text: String = (0..100).map(|seed| Schedule::draw(seed, 6).to_string()).collect();
+        for action in actions::all() {
+            assert!(text.split_whitespace().any(|word| word == action.name), "{}", action.name);
+        }
+    }
+
+    #[test]
+    fn a_bad_step_is_refused_with_its_line() {
+        for (step, cause) in [
+            ("0ms dance", "unknown action"),
+            ("0ms kill-server web9 for 1s", "the targets of"),
+            ("0ms kill-server web1", "needs `for TIME`"),
+            ("0ms promote for 1s", "takes no duration"),
+        ] {
+            let error = format!("{:#}", format!("judge\n{step}\njudge").parse::<Schedule>().unwrap_err());
+            assert!(error.starts_with("line 2") && error.contains(cause), "{error}");
+        }
+    }
+}

@@ -1,0 +1,52 @@
+//! Shortens a failing schedule by running parts of it (delta debugging).
+
+use super::schedule::Schedule;
+
+/// Removes steps while `fails` holds for the rest. `fails` returns `None` when the time for shrinking is over.
+pub(super) fn shrink(mut schedule: Schedule, mut fails: impl FnMut(&Schedule) -> Option<bool>) -> Schedule {
+    // Most failures come from the last round alone, so the first chunk is everything before it.
+    let earlier = schedule.steps() - schedule.rounds.last().map_or(0, Vec::len);
+    let last_round = schedule.filtered(|index| index >= earlier);
+    if earlier > 0 && fails(&last_round) == Some(true) {
+        schedule = last_round;
+    }
+    let mut chunk = schedule.steps();
+    while chunk > 1 {
+        chunk = chunk.div_ceil(2);
+        let mut start = 0;
+        while start < schedule.steps() {
+            let rest = schedule.filtered(|index| !(start..start + chunk).contains(&index));
+            if rest.steps() == 0 {
+                break;
+            }
+            match fails(&rest) {
+                Some(true) => schedule = rest,
+                Some(false) => start += chunk,
+                None => return schedule,
+            }
+        }
+    }
+    schedule
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: &str = "0ms rollback holder\n1ms upgrade holder\n2ms switchover\njudge\n\
+                        0ms split for 1s\njudge\n0ms switchover\n1ms promote\n2ms apply order\njudge";
+
+    #[test]
+    fn only_the_steps_that_cause_the_failure_remain() {
+        let short = shrink(LONG.parse().unwrap(), |schedule| {
+            let text = schedule.to_string();
+            Some(text.contains("upgrade") && text.contains("promote"))
+        });
+        assert_eq!(short.to_string(), "cluster pair\n1ms upgrade holder\njudge\n1ms promote\njudge\n");
+    }
+
+    #[test]
+    fn without_time_the_schedule_stays_whole() {
+        assert_eq!(shrink(LONG.parse().unwrap(), |_| None).steps(), 7);
+    }
+}

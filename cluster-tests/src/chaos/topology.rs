@@ -1,0 +1,132 @@
+//! The machines and services of the test, and the timers from which the promises derive their tolerances.
+//!
+//! ```text
+//!                     ┌── lb1 ──┐               ┌── db1, db2 (Redis)
+//!   client ── front ──┤         ├──── back ─────┼── web1 to web4 (nginx)
+//!       192.0.2.0/24  └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND)
+//! ```
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use crate::pair::{BACK, BALANCERS, FRONT, VIP};
+
+/// The name of a node, machine, interface or service.
+pub(super) type Name = &'static str;
+
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(super) const FALL: u32 = 3;
+pub(super) const ADVERT_INTERVAL: Duration = Duration::from_millis(300);
+/// Scheduling delays on a loaded machine.
+pub(super) const SLACK: Duration = Duration::from_secs(2);
+/// The shortest outage that can fail [`FALL`] checks in a row.
+pub(super) const SHORTEST_OUTAGE: Duration = CHECK_INTERVAL.saturating_mul(FALL - 1);
+/// The time in which a node reacts to a change of a server: the standby's interval, then [`FALL`] checks.
+pub(super) const REACTION: Duration = CHECK_INTERVAL.saturating_mul(3 + FALL).saturating_add(SLACK);
+/// The time in which a node follows a change in DNS: it caches a response for at least 5 s.
+pub(super) const DNS_REACTION: Duration = Duration::from_secs(5).saturating_add(REACTION);
+
+pub(super) const NAME_SERVER: Name = "ns";
+pub(super) const DATABASES: [Name; 2] = ["db1", "db2"];
+pub(super) const WEB_SERVERS: [Name; 4] = ["web1", "web2", "web3", "web4"];
+/// The backup server of [`API`]. It is in DNS only while it replaces another machine.
+pub(super) const SPARE: Name = "web4";
+/// The host name with the addresses of the web servers.
+pub(super) const POOL: &str = "pool";
+
+/// A virtual address.
+pub(super) struct Vip {
+    pub name: Name,
+    pub address: IpAddr,
+    pub interface: Name,
+}
+
+/// The address that clients connect to.
+pub(super) const PUBLIC: Vip = Vip { name: "www", address: VIP, interface: FRONT };
+/// The source address of the connections that the kernel forwards.
+pub(super) const INSIDE: Vip =
+    Vip { name: "inside", address: IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100)), interface: BACK };
+pub(super) const VIPS: [Vip; 2] = [PUBLIC, INSIDE];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Protocol {
+    /// Clients write, so they must reach the primary.
+    Redis,
+    Http,
+}
+
+/// A service at the public address.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Service {
+    pub name: Name,
+    pub port: u16,
+    pub protocol: Protocol,
+    /// `forward = "kernel"`.
+    pub kernel: bool,
+    /// `on_down = "close"`.
+    pub closes: bool,
+    /// The servers come from [`POOL`], and clients are sticky.
+    pub pooled: bool,
+    pub machines: &'static [Name],
+    pub backup: Option<Name>,
+}
+
+const CACHE: Service = Service {
+    name: "cache",
+    port: 6379,
+    protocol: Protocol::Redis,
+    kernel: false,
+    closes: true,
+    pooled: false,
+    machines: &DATABASES,
+    backup: None,
+};
+const STORE: Service = Service { name: "store", kernel: true, port: 6380, ..CACHE };
+const SHOP: Service =
+    Service { name: "shop", port: 81, protocol: Protocol::Http, machines: &["web1", "web2"], ..STORE };
+pub(super) const API: Service = Service { name: "api", port: 82, kernel: false, backup: Some(SPARE), ..SHOP };
+pub(super) const SITE: Service = Service {
+    name: "site",
+    port: 80,
+    kernel: false,
+    closes: false,
+    pooled: true,
+    machines: &WEB_SERVERS,
+    ..SHOP
+};
+pub(super) const SERVICES: [&Service; 5] = [&CACHE, &STORE, &SHOP, &API, &SITE];
+
+impl Service {
+    /// The port of its servers.
+    pub(super) fn server_port(&self) -> u16 {
+        match self.protocol {
+            Protocol::Redis => REDIS_PORT,
+            Protocol::Http => self.port,
+        }
+    }
+}
+
+pub(super) const REDIS_PORT: u16 = 6379;
+
+/// The machines that run servers.
+pub(super) fn machines() -> impl Iterator<Item = Name> {
+    DATABASES.into_iter().chain(WEB_SERVERS)
+}
+
+/// The address of a machine or of the name server.
+pub(super) fn address(machine: Name) -> IpAddr {
+    let host = (21..).zip(machines()).find_map(|(host, name)| (name == machine).then_some(host));
+    IpAddr::V4(Ipv4Addr::new(10, 1, 0, host.unwrap_or(53)))
+}
+
+pub(super) fn machine_at(ip: IpAddr) -> Option<Name> {
+    machines().find(|machine| address(machine) == ip)
+}
+
+pub(super) fn other_balancer(node: Name) -> Name {
+    BALANCERS[usize::from(node == BALANCERS[0])]
+}
+
+pub(super) fn other_database(machine: Name) -> Name {
+    DATABASES[usize::from(machine == DATABASES[0])]
+}

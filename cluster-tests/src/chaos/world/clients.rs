@@ -1,0 +1,293 @@
+//! The clients, and the record of what they saw: new clients with one request, sticky clients, and long sessions.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::runtime::Runtime;
+use tokio::time::{sleep, timeout};
+
+use super::lock;
+use crate::chaos::history::{At, History, Time};
+use crate::chaos::topology::{Name, PUBLIC, Protocol, SERVICES, SITE, Service, machine_at};
+use crate::inside;
+use crate::pair::{BALANCERS, CLIENT, back_address};
+
+/// The pause between the new clients of a service.
+const ARRIVAL: Duration = Duration::from_millis(250);
+/// The pause between the requests of a session or of a sticky client.
+const THINK_TIME: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// A session waits this long for a response, so it outlasts every fault.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(90);
+/// The pause between the new sessions of a service.
+const SESSION_ARRIVAL: Duration = Duration::from_secs(4);
+/// Sessions last for these times in turn, so that young and old ones exist at every moment.
+const LIFETIMES_S: [u64; 4] = [70, 30, 12, 6];
+const STICKY_CLIENTS: u8 = 6;
+/// Every other connection has a new address, counted from here.
+const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 129, 0, 0);
+
+/// A server's response.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::chaos) struct Response {
+    pub machine: Name,
+    /// The source of the connection as the server sees it.
+    pub peer: SocketAddr,
+    /// False if a database rejected the write.
+    pub is_success: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::chaos) enum Sender {
+    /// A client that has never connected before.
+    New,
+    /// A client that connects again and again from this address.
+    Sticky(Ipv4Addr),
+    /// A session that was opened at this time.
+    Session(Time),
+}
+
+#[derive(Clone, Debug)]
+pub(in crate::chaos) struct Request {
+    pub service: &'static Service,
+    pub sender: Sender,
+    pub sent: Time,
+    pub finished: Time,
+    pub outcome: Result<Response, String>,
+}
+
+impl Request {
+    /// The machine that served the request.
+    pub(in crate::chaos) fn served_by(&self) -> Option<Name> {
+        self.outcome.as_ref().ok().filter(|response| response.is_success).map(|response| response.machine)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::chaos) enum State {
+    Open,
+    /// The client has closed it.
+    Closed,
+    /// It was reset or closed from the other side.
+    Broken(Time, String),
+    TimedOut(Time),
+}
+
+/// A long connection that has had at least one response.
+#[derive(Clone, Debug)]
+pub(in crate::chaos) struct Session {
+    pub service: &'static Service,
+    pub client: SocketAddr,
+    pub machine: Name,
+    pub peer: SocketAddr,
+    pub opened: Time,
+    /// When the last request that got a response was sent.
+    pub worked: Time,
+    pub state: State,
+    /// The client closes it instead of sending a request after this time.
+    pub expires: Time,
+}
+
+impl Session {
+    /// The node whose proxy carries the session; none if the kernel forwards it.
+    pub(in crate::chaos) fn proxy(&self) -> Option<Name> {
+        BALANCERS.into_iter().find(|node| back_address(node) == self.peer.ip())
+    }
+}
+
+impl std::fmt::Display for Session {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { service, client, machine, .. } = self;
+        let (path, opened) = (self.proxy().unwrap_or("the kernel"), At(self.opened));
+        write!(f, "the {} session of {client} to {machine} through {path} (opened at {opened})", service.name)
+    }
+}
+
+/// Everything that the clients saw. Requests are in the order of their completion.
+#[derive(Clone, Debug, Default)]
+pub(in crate::chaos) struct Traffic {
+    /// The end of the start-up.
+    pub since: Time,
+    pub requests: Vec<Request>,
+    pub sessions: Vec<Session>,
+}
+
+pub(in crate::chaos) struct Clients {
+    runtime: Runtime,
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    history: Arc<History>,
+    traffic: Mutex<Traffic>,
+    next_address: AtomicU32,
+}
+
+impl Clients {
+    /// Starts the new clients of all services.
+    pub(super) fn start(history: Arc<History>) -> Result<Self> {
+        let shared =
+            Shared { history, traffic: Mutex::default(), next_address: FIRST_CLIENT.to_bits().into() };
+        let clients = Self { runtime: inside::runtime(CLIENT)?, shared: Arc::new(shared) };
+        for service in SERVICES {
+            let shared = Arc::clone(&clients.shared);
+            clients.runtime.spawn(async move {
+                loop {
+                    tokio::spawn(Arc::clone(&shared).request(service, Sender::New));
+                    sleep(ARRIVAL).await;
+                }
+            });
+        }
+        Ok(clients)
+    }
+
+    /// Discards the requests of the start-up, and starts the sticky clients and the sessions.
+    pub(super) fn begin(&self) {
+        *lock(&self.shared.traffic) = Traffic { since: self.shared.history.now(), ..Traffic::default() };
+        for host in 1..=STICKY_CLIENTS {
+            let (shared, sender) =
+                (Arc::clone(&self.shared), Sender::Sticky(Ipv4Addr::new(10, 128, 0, host)));
+            self.runtime.spawn(async move {
+                loop {
+                    Arc::clone(&shared).request(&SITE, sender).await;
+                    sleep(THINK_TIME).await;
+                }
+            });
+        }
+        for service in SERVICES {
+            let shared = Arc::clone(&self.shared);
+            self.runtime.spawn(async move {
+                for (number, seconds) in LIFETIMES_S.into_iter().cycle().enumerate() {
+                    tokio::spawn(Arc::clone(&shared).session(service, Duration::from_secs(seconds)));
+                    if number + 1 >= LIFETIMES_S.len() {
+                        sleep(SESSION_ARRIVAL).await;
+                    }
+                }
+            });
+        }
+        std::thread::sleep(THINK_TIME);
+    }
+
+    pub(in crate::chaos) fn traffic(&self) -> Traffic {
+        lock(&self.shared.traffic).clone()
+    }
+
+    /// Makes the clients close these sessions instead of sending their next request.
+    pub(in crate::chaos) fn close(&self, which: impl Fn(&Session) -> bool) {
+        for session in lock(&self.shared.traffic).sessions.iter_mut().filter(|session| which(session)) {
+            session.expires = Time::ZERO;
+        }
+    }
+}
+
+impl Shared {
+    fn new_address(&self) -> Ipv4Addr {
+        Ipv4Addr::from_bits(self.next_address.fetch_add(1, Ordering::Relaxed))
+    }
+
+    fn record(&self, service: &'static Service, sender: Sender, sent: Time, outcome: Result<Response>) {
+        let (finished, outcome) = (self.history.now(), outcome.map_err(|error| format!("{error:#}")));
+        lock(&self.traffic).requests.push(Request { service, sender, sent, finished, outcome });
+    }
+
+    async fn request(self: Arc<Self>, service: &'static Service, sender: Sender) {
+        let address = if let Sender::Sticky(address) = sender { address } else { self.new_address() };
+        let sent = self.history.now();
+        let outcome = Connection::open(service, address).await.map(|(_, response)| response);
+        self.record(service, sender, sent, outcome);
+    }
+
+    async fn session(self: Arc<Self>, service: &'static Service, lifetime: Duration) {
+        let opened = self.history.now();
+        let Ok((mut connection, first)) = Connection::open(service, self.new_address()).await else { return };
+        let (client, Response { machine, peer, .. }) = (connection.client, first);
+        let (worked, state, expires) = (opened, State::Open, opened + lifetime);
+        let index = {
+            let sessions = &mut lock(&self.traffic).sessions;
+            sessions.push(Session { service, client, machine, peer, opened, worked, state, expires });
+            sessions.len() - 1
+        };
+        let end = loop {
+            sleep(THINK_TIME).await;
+            let sent = self.history.now();
+            if sent > lock(&self.traffic).sessions[index].expires {
+                break State::Closed;
+            }
+            match timeout(SESSION_TIMEOUT, connection.exchange()).await {
+                Ok(Ok(response)) => self.record(service, Sender::Session(opened), sent, Ok(response)),
+                Ok(Err(error)) => break State::Broken(self.history.now(), format!("{error:#}")),
+                Err(_) => break State::TimedOut(self.history.now()),
+            }
+            lock(&self.traffic).sessions[index].worked = sent;
+        };
+        let session = &mut lock(&self.traffic).sessions[index];
+        if end != State::Closed {
+            self.history.log(format_args!("{session}: {end:?}"));
+        }
+        session.state = end;
+    }
+}
+
+struct Connection {
+    stream: BufReader<TcpStream>,
+    client: SocketAddr,
+    protocol: Protocol,
+}
+
+impl Connection {
+    /// Connects, and sends the first request.
+    async fn open(service: &Service, from: Ipv4Addr) -> Result<(Self, Response)> {
+        let open = async {
+            let socket = TcpSocket::new_v4()?;
+            socket.bind((from, 0).into())?;
+            let stream = socket.connect((PUBLIC.address, service.port).into()).await?;
+            let client = stream.local_addr()?;
+            let mut connection = Self { stream: BufReader::new(stream), client, protocol: service.protocol };
+            let response = connection.exchange().await?;
+            Ok((connection, response))
+        };
+        timeout(REQUEST_TIMEOUT, open).await.context("timeout")?
+    }
+
+    async fn exchange(&mut self) -> Result<Response> {
+        match self.protocol {
+            Protocol::Redis => {
+                self.stream.write_all(b"INCR writes\r\nCLIENT INFO\r\n").await?;
+                let result = self.line().await?;
+                let _length = self.line().await.with_context(|| result.trim().to_owned())?;
+                let info = self.line().await?;
+                let _end = self.line().await?;
+                parse_response(&info, result.starts_with(':'))
+            }
+            Protocol::Http => {
+                self.stream.write_all(b"GET / HTTP/1.1\r\nHost: lab\r\n\r\n").await?;
+                let status = self.line().await?;
+                ensure!(status.starts_with("HTTP/1.1 200"), "{}", status.trim());
+                while self.line().await? != "\r\n" {}
+                parse_response(&self.line().await?, true)
+            }
+        }
+    }
+
+    async fn line(&mut self) -> Result<String> {
+        let mut line = String::new();
+        if self.stream.read_line(&mut line).await? == 0 {
+            bail!("closed by the peer");
+        }
+        Ok(line)
+    }
+}
+
+/// Parses the two ends of the connection as the server reports them.
+fn parse_response(line: &str, is_success: bool) -> Result<Response> {
+    let field = |key: &str| line.split_whitespace().find_map(|word| word.strip_prefix(key)?.parse().ok());
+    let ends: Option<(SocketAddr, SocketAddr)> = field("addr=").zip(field("laddr="));
+    let response =
+        ends.and_then(|(peer, own)| Some(Response { machine: machine_at(own.ip())?, peer, is_success }));
+    response.with_context(|| format!("unexpected response {line:?}"))
+}

@@ -1,0 +1,126 @@
+//! Everything that runs in the lab. Each part locks itself, because the steps of a round run in parallel.
+
+pub(super) mod clients;
+pub(super) mod hooks;
+pub(super) mod network;
+pub(super) mod nodes;
+pub(super) mod servers;
+mod starvation;
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use self::clients::Clients;
+use self::network::Network;
+use self::nodes::Nodes;
+use self::servers::Servers;
+use self::starvation::Starvation;
+use super::config::{self, Features};
+use super::history::{Fact, History};
+use super::run::Programs;
+use super::topology::{DATABASES, NAME_SERVER, Name, POOL, PUBLIC, SPARE, VIPS, WEB_SERVERS, address};
+use crate::enter;
+use crate::nameserver::NameServer;
+use crate::pair::BALANCERS;
+
+/// The interval at which the kernels are queried for the virtual addresses.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) struct World {
+    /// The first field, so that the clients stop before the rest does.
+    pub clients: Clients,
+    pub history: Arc<History>,
+    pub network: Network,
+    pub nodes: Nodes,
+    pub servers: Servers,
+    pub name_server: Mutex<NameServer>,
+    pub features: Features,
+    /// The resources that running steps have reserved.
+    pub claims: Mutex<BTreeSet<(Name, Name)>>,
+    /// The promises about single commands that actions found broken.
+    pub wrong_results: Mutex<Vec<String>>,
+    is_over: AtomicBool,
+}
+
+impl World {
+    /// Builds the lab, starts everything, and applies the configuration.
+    pub(super) fn start(witness: bool, programs: &Programs) -> Result<Self> {
+        let history = Arc::new(History::new()?);
+        let network = Network::build(witness)?;
+        let servers = Servers::start_all()?;
+        history.set(Fact::Primary(DATABASES[0]), true);
+        history.set(Fact::Unlisted(SPARE), true);
+        history.set(Fact::Outdated(BALANCERS[0]), programs.older.is_some());
+        let name_server = NameServer::start(NAME_SERVER, &address(NAME_SERVER).to_string(), &zone(&history))?;
+        hooks::install()?;
+        let features = nodes::features(programs.older.as_ref().unwrap_or(&programs.current))?;
+        let nodes = Nodes::start_all(witness, programs, Arc::clone(&history))?;
+        // Two versions, so that the first rollback has one to return to.
+        for variant in ["timeouts", "plain"] {
+            nodes.apply_until_committed(&config::text(variant, features))?;
+        }
+        Ok(Self {
+            clients: Clients::start(Arc::clone(&history))?,
+            name_server: Mutex::new(name_server),
+            claims: Mutex::default(),
+            wrong_results: Mutex::default(),
+            is_over: AtomicBool::new(false),
+            history,
+            network,
+            nodes,
+            servers,
+            features,
+        })
+    }
+
+    /// Ends the start-up: only what happens from now on is judged.
+    pub(super) fn begin(&self) -> Result<()> {
+        hooks::reset(self.holder().context("no node holds the address")?)?;
+        self.clients.begin();
+        Ok(())
+    }
+
+    /// The first node that has the public address.
+    pub(super) fn holder(&self) -> Option<Name> {
+        BALANCERS.into_iter().find(|node| self.network.has(node, PUBLIC.address))
+    }
+
+    /// Records the holders, and the times in which the lab got no CPU, until [`World::finish`].
+    pub(super) fn watch(&self) {
+        let mut starvation = Starvation::new(&self.history);
+        while !self.is_over.load(Ordering::Relaxed) {
+            for node in BALANCERS {
+                self.history
+                    .set(Fact::Holds(node), VIPS.iter().any(|vip| self.network.has(node, vip.address)));
+            }
+            starvation.poll(&self.history);
+            std::thread::sleep(SAMPLE_INTERVAL);
+        }
+    }
+
+    pub(super) fn finish(&self) {
+        self.is_over.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The records of the web servers that are listed now.
+pub(super) fn zone(history: &History) -> String {
+    let timeline = history.timeline();
+    let listed = WEB_SERVERS.into_iter().filter(|machine| !timeline.is(Fact::Unlisted(machine)));
+    listed.map(|machine| format!("{POOL} A {}\n", address(machine))).collect()
+}
+
+/// Locks `mutex`, also after a panic: that is reported when its thread is joined.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A path in the lab's own file system.
+pub(super) fn file(name: &str) -> PathBuf {
+    Path::new(enter::FILES).join(name)
+}

@@ -1,0 +1,184 @@
+//! The Cygnet nodes: their processes and their commands.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context, Result};
+use serde_json::Value;
+
+use super::{file, lock};
+use crate::chaos::config::{self, Features};
+use crate::chaos::history::{Fact, History};
+use crate::chaos::run::Programs;
+use crate::chaos::topology::{INSIDE, Name};
+use crate::command::{self, Signal};
+use crate::pair::{BALANCERS, WITNESS};
+use crate::peers::cygnet::{self, Cygnet, LIMIT, NodeSettings};
+use crate::process::{Process, in_node};
+use crate::wait;
+
+pub(in crate::chaos) struct Nodes {
+    pub members: Vec<Name>,
+    pub programs: Programs,
+    history: Arc<History>,
+    /// The first process of each node. After an upgrade the node runs in another one.
+    processes: Mutex<BTreeMap<Name, Process>>,
+}
+
+impl Nodes {
+    pub(super) fn start_all(witness: bool, programs: &Programs, history: Arc<History>) -> Result<Self> {
+        let members = BALANCERS.into_iter().chain(witness.then_some(WITNESS)).collect();
+        let nodes = Self { members, programs: programs.clone(), history, processes: Mutex::default() };
+        nodes.members.iter().try_for_each(|node| nodes.start(node))?;
+        Ok(nodes)
+    }
+
+    /// Starts a node, and waits for its API.
+    pub(in crate::chaos) fn start(&self, node: Name) -> Result<()> {
+        let mut settings = NodeSettings::new(node, &self.members);
+        if node != WITNESS {
+            settings.more = format!("[vip.{}]\ninterface = \"{}\"\n", INSIDE.name, INSIDE.interface);
+        }
+        let mut command = in_node(node, self.program(node));
+        command.args(["run", "--config", &Cygnet::write_files(&settings)?]);
+        lock(&self.processes).insert(node, Process::start(node, command)?);
+        wait::until(LIMIT, &format!("{node} to start"), || Ok(self.status(node).ok().map(drop)))
+    }
+
+    fn program(&self, node: Name) -> &Path {
+        let older = self.programs.older.as_ref();
+        older.filter(|_| self.history.timeline().is(Fact::Outdated(node))).unwrap_or(&self.programs.current)
+    }
+
+    /// Sends `signal` to all processes on the node.
+    pub(in crate::chaos) fn signal_all(&self, node: Name, signal: Signal) -> Result<()> {
+        send(signal, &pids(node)?);
+        Ok(())
+    }
+
+    /// Kills the program, with the old processes of upgrades. Its guards clean up and end by themselves.
+    pub(in crate::chaos) fn kill(&self, node: Name) -> Result<()> {
+        send(Signal::Kill, &daemons(node)?);
+        self.wait_for_exit(node)
+    }
+
+    /// Stops the program as a service manager does: the signal goes to the newest process.
+    pub(in crate::chaos) fn stop(&self, node: Name) -> Result<()> {
+        send(Signal::Term, daemons(node)?.iter().max().copied().as_slice());
+        self.wait_for_exit(node)
+    }
+
+    pub(in crate::chaos) fn wait_for_exit(&self, node: Name) -> Result<()> {
+        wait::until(LIMIT, &format!("the processes of {node} to end"), || {
+            Ok(pids(node)?.is_empty().then_some(()))
+        })
+    }
+
+    /// Runs a command against a node, and writes its result to the journal. A refusal is a valid result.
+    pub(in crate::chaos) fn command(&self, node: Name, args: &[&str]) -> Result<Output> {
+        let output = self.cli(node, args).output()?;
+        let text =
+            String::from_utf8_lossy(if output.status.success() { &output.stdout } else { &output.stderr });
+        let text = text.lines().collect::<Vec<_>>().join(" | ");
+        self.history.log(format_args!("{node}# cygnet {}: {}: {text:.400}", args.join(" "), output.status));
+        Ok(output)
+    }
+
+    /// The command line of `cygnet` for a node. It runs outside the node, so it outlives a power failure.
+    pub(in crate::chaos) fn cli(&self, node: Name, args: &[&str]) -> Command {
+        let mut command = Command::new(self.program(node));
+        command.arg("--api").arg(cygnet::api(node)).args(args).stdin(Stdio::null());
+        command
+    }
+
+    pub(in crate::chaos) fn apply(&self, node: Name, text: &str) -> Result<Output> {
+        self.command(node, &["config", "apply", &cluster_file(text)?.display().to_string(), "--yes"])
+    }
+
+    pub(super) fn apply_until_committed(&self, text: &str) -> Result<()> {
+        let mut refusal = String::new();
+        let outcome = wait::until(LIMIT, "the configuration to be committed", || {
+            let output = self.apply(BALANCERS[0], text)?;
+            refusal = String::from_utf8_lossy(&output.stderr).into_owned();
+            Ok(output.status.success().then_some(()))
+        });
+        outcome.context(refusal)
+    }
+
+    pub(in crate::chaos) fn status(&self, node: Name) -> Result<Value> {
+        cygnet::get(node, "/v1/status").with_context(|| format!("no status from {node}"))
+    }
+
+    /// The servers of all services as a node lists them.
+    pub(in crate::chaos) fn servers(&self, node: Name) -> Result<Vec<ListedServer>> {
+        let mut list = cygnet::get(node, "/v1/servers").with_context(|| format!("no servers from {node}"))?;
+        Ok(serde_json::from_value(list["servers"].take())?)
+    }
+
+    /// Writes the state of the nodes beside the logs, as far as they respond.
+    pub(in crate::chaos) fn save_status(&self, label: &str) {
+        for node in BALANCERS {
+            let responses =
+                ["/v1/status", "/v1/servers", "/v1/hooks"].map(|path| cygnet::get(node, path).ok());
+            let json = serde_json::to_string_pretty(&responses).unwrap_or_default();
+            let _ = fs::write(file(&format!("logs/{label}.{node}.json")), json);
+        }
+    }
+}
+
+#[derive(Debug, serde::Deserialize)]
+pub(in crate::chaos) struct ListedServer {
+    pub service: String,
+    pub name: String,
+    address: String,
+}
+
+impl ListedServer {
+    pub(in crate::chaos) fn machine(&self) -> Option<Name> {
+        crate::chaos::topology::machine_at(self.address.parse::<std::net::SocketAddr>().ok()?.ip())
+    }
+}
+
+/// Finds out which of the newer keys `program` accepts.
+pub(super) fn features(program: &Path) -> Result<Features> {
+    let accepts = |features| -> Result<bool> {
+        let mut check = Command::new(program);
+        check.args(["config", "check"]).arg(cluster_file(&config::text("plain", features))?);
+        Ok(check.output().with_context(|| format!("cannot run {}", program.display()))?.status.success())
+    };
+    Ok(Features {
+        backup: accepts(Features { backup: true, ..Features::default() })?,
+        local_hooks: accepts(Features { local_hooks: true, ..Features::default() })?,
+    })
+}
+
+/// Writes a file of its own for each command, because commands overlap.
+fn cluster_file(text: &str) -> Result<PathBuf> {
+    static NUMBER: AtomicU32 = AtomicU32::new(0);
+    let path = file(&format!("cluster-{}.toml", NUMBER.fetch_add(1, Ordering::Relaxed)));
+    fs::write(&path, text)?;
+    Ok(path)
+}
+
+/// The processes in the node's network namespace.
+fn pids(node: Name) -> Result<Vec<u32>> {
+    command::run("ip", &["netns", "pids", node])?.lines().map(|pid| Ok(pid.parse()?)).collect()
+}
+
+/// The processes of `cygnet run` on the node.
+fn daemons(node: Name) -> Result<Vec<u32>> {
+    let is_daemon = |pid: &u32| {
+        let line = fs::read_to_string(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        line.split('\0').nth(1) == Some("run")
+    };
+    Ok(pids(node)?.into_iter().filter(is_daemon).collect())
+}
+
+fn send(signal: Signal, pids: &[u32]) {
+    // A hook or an old process may have ended since it was listed. The others get the signal all the same.
+    let _ = command::signal(signal, pids);
+}

@@ -1,0 +1,125 @@
+//! The real servers: Redis with a replica, and nginx.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::net::SocketAddr;
+use std::os::unix::net::UnixStream;
+use std::process::Command;
+use std::sync::Mutex;
+
+use anyhow::{Context, Result, ensure};
+
+use super::{file, lock};
+use crate::chaos::topology::{DATABASES, Name, Protocol, REDIS_PORT, SERVICES, address, machines};
+use crate::command::{self, Signal};
+use crate::peers::cygnet::LIMIT;
+use crate::process::{Process, in_node};
+use crate::wait;
+
+pub(in crate::chaos) struct Servers(Mutex<BTreeMap<Name, Process>>);
+
+impl Servers {
+    pub(super) fn start_all() -> Result<Self> {
+        let servers = Self(Mutex::default());
+        machines().try_for_each(|machine| servers.start(machine, DATABASES[0]))?;
+        Ok(servers)
+    }
+
+    /// Starts the server of a machine, and waits until it listens. A database other than `primary` starts as its replica.
+    pub(in crate::chaos) fn start(&self, machine: Name, primary: Name) -> Result<()> {
+        fs::create_dir_all(file(machine))?;
+        let command = if DATABASES.contains(&machine) { redis(machine, primary) } else { nginx(machine)? };
+        lock(&self.0).insert(machine, Process::start(machine, command)?);
+        wait::until(LIMIT, &format!("the server on {machine} to listen"), || {
+            Ok((!sockets(machine, "listening")?.is_empty()).then_some(()))
+        })
+    }
+
+    pub(in crate::chaos) fn kill(&self, machine: Name) -> Result<()> {
+        let process = lock(&self.0).remove(machine);
+        process.context("no such server")?.kill()
+    }
+
+    pub(in crate::chaos) fn signal(&self, machine: Name, signal: Signal) -> Result<()> {
+        lock(&self.0).get(machine).context("no such server")?.signal(signal)
+    }
+}
+
+/// The peers of the machine's established connections, according to its kernel.
+pub(in crate::chaos) fn peers(machine: Name) -> Result<BTreeSet<SocketAddr>> {
+    let sockets = sockets(machine, "established")?;
+    sockets.lines().map(|line| Ok(line.split_whitespace().nth(3).context("no peer")?.parse()?)).collect()
+}
+
+fn sockets(machine: Name, state: &str) -> Result<String> {
+    command::run("nsenter", &[&format!("--net=/run/netns/{machine}"), "ss", "-Htn4", "state", state])
+}
+
+fn redis(machine: Name, primary: Name) -> Command {
+    let mut command = in_node(machine, "redis-server");
+    command.args(["--bind", &address(machine).to_string(), "--protected-mode", "no", "--save", ""]);
+    command.arg("--dir").arg(file(machine)).arg("--unixsocket").arg(file(machine).join("socket"));
+    // A replica accepts writes, so that only the balancer keeps them away from it.
+    command.args(["--replica-read-only", "no", "--repl-diskless-sync-delay", "0"]);
+    if machine != primary {
+        command.args(["--replicaof", &address(primary).to_string(), &REDIS_PORT.to_string()]);
+    }
+    command
+}
+
+fn nginx(machine: Name) -> Result<Command> {
+    let services = SERVICES.iter().filter(|service| service.protocol == Protocol::Http);
+    let listen: String = services.map(|service| format!("listen {};", service.port)).collect();
+    let modules = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary: String = modules.iter().map(|module| format!("{module}_temp_path .;")).collect();
+    // The body has the two addresses in the format of Redis's CLIENT INFO.
+    let text = format!(
+        "daemon off; master_process off; user root; pid pid; events {{ }}
+         http {{
+             access_log off; keepalive_timeout 1h; keepalive_requests 1000000; {temporary}
+             server {{
+                 {listen}
+                 location ~ ^/(ready)?$ {{
+                     return 200 'addr=$remote_addr:$remote_port laddr=$server_addr:$server_port\\n';
+                 }}
+                 location / {{ return 404; }}
+             }}
+         }}"
+    );
+    fs::write(file(machine).join("nginx.conf"), text)?;
+    let mut command = in_node(machine, "nginx");
+    command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(file(machine));
+    Ok(command)
+}
+
+/// An administrator's connection to a database. It keeps working while the database is full.
+pub(in crate::chaos) struct Admin(BufReader<UnixStream>);
+
+impl Admin {
+    pub(in crate::chaos) fn connect(machine: Name) -> Result<Self> {
+        let path = file(machine).join("socket");
+        let socket = wait::until(LIMIT, "the socket of Redis", || Ok(UnixStream::connect(&path).ok()))?;
+        socket.set_read_timeout(Some(LIMIT))?;
+        Ok(Self(BufReader::new(socket)))
+    }
+
+    /// Sends a command whose response is `OK`, and repeats it while the database loads its data.
+    pub(in crate::chaos) fn send(&mut self, command: &str) -> Result<()> {
+        wait::until(LIMIT, command, || {
+            self.0.get_mut().write_all(format!("{command}\r\n").as_bytes())?;
+            let mut response = String::new();
+            self.0.read_line(&mut response)?;
+            ensure!(response.starts_with("+OK") || response.starts_with("-LOADING"), "{command}: {response}");
+            Ok(response.starts_with("+OK").then_some(()))
+        })
+    }
+
+    pub(in crate::chaos) fn promote(&mut self) -> Result<()> {
+        self.send("REPLICAOF NO ONE")
+    }
+
+    pub(in crate::chaos) fn follow(&mut self, primary: Name) -> Result<()> {
+        self.send(&format!("REPLICAOF {} {REDIS_PORT}", address(primary)))
+    }
+}
