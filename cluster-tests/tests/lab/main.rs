@@ -4,6 +4,7 @@
 mod agreement;
 mod attack;
 mod certificates;
+mod chaos;
 mod config;
 mod crashes;
 mod day;

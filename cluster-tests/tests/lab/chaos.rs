@@ -1,0 +1,40 @@
+//! A few short seeds of `make chaos`, and schedules that once broke a promise (docs/develop/chaos.md).
+
+use anyhow::{Result, ensure};
+use cygnet_lab::chaos::{self, Programs, Schedule};
+use cygnet_lab::enter;
+use cygnet_lab::peers::cygnet;
+
+fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
+    enter::patient(|| {
+        let programs = Programs { current: cygnet::program()?, older: None };
+        let violations = chaos::run(schedule, &programs, None)?.violations;
+        ensure!(violations.is_empty(), "{schedule}{violations:#?}");
+        Ok(())
+    })
+}
+
+#[test]
+fn a_seed_with_a_pair() -> Result<()> {
+    keeps_its_promises(&Schedule::draw(2, 2))
+}
+
+#[test]
+fn a_seed_with_a_witness() -> Result<()> {
+    keeps_its_promises(&Schedule::draw(3, 2))
+}
+
+#[test]
+fn a_second_primary_gets_no_write_through_either_node() -> Result<()> {
+    keeps_its_promises(&"0s second-primary until judged\n3s switchover\njudge".parse()?)
+}
+
+#[test]
+fn the_address_hook_returns_to_the_holder_after_a_split() -> Result<()> {
+    keeps_its_promises(&"0s split for 2500ms\njudge".parse()?)
+}
+
+#[test]
+fn sessions_from_before_an_upgrade_are_listed_and_follow_the_roles() -> Result<()> {
+    keeps_its_promises(&"0s upgrade holder\n3s promote\njudge".parse()?)
+}
