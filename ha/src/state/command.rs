@@ -29,7 +29,7 @@ use super::servers::Admin;
 /// 9: several addresses of a member, and other ones than it has joined with ([`ADDRESSES_LEVEL`]).
 /// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
-/// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]).
+/// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
 pub const FEATURE_LEVEL: u32 = 12;
 
 /// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
@@ -46,6 +46,9 @@ pub const NAMES_LEVEL: u32 = 10;
 
 /// From this level on a machine can be drained in all services at once.
 pub const MACHINES_LEVEL: u32 = 11;
+
+/// From this level on a host name may have more than [`names::PLACES_MAX`] addresses.
+pub const LARGE_POOLS_LEVEL: u32 = 12;
 
 /// The longest cluster configuration, bytes. Thousands of servers fit into a tenth of it; an entry has to travel
 /// within one raft message.
@@ -520,7 +523,7 @@ impl Kind {
     pub fn level(&self) -> u32 {
         match self {
             Self::SetMachine(_) => MACHINES_LEVEL,
-            Self::SetNames(_) => NAMES_LEVEL,
+            Self::SetNames(set) => set.level(),
             Self::PutConfig(put) if !put.names.is_empty() => NAMES_LEVEL,
             Self::SetAddresses(_) => ADDRESSES_LEVEL,
             Self::MoreClients(_) => 8,

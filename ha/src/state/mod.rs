@@ -27,15 +27,15 @@ pub use chronicle::{Chronicle, Remembered, WireEvent};
 pub use clients::{CLIENTS_MAX, ClientFact, Clients};
 pub use command::{
     ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientRoom, Command,
-    CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind, MACHINES_LEVEL,
-    MemberAddresses, MemberId, NAMES_LEVEL, Origin, PutCertificate, PutConfig, READS_LEVEL,
-    RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
+    CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind,
+    LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId, NAMES_LEVEL, Origin, PutCertificate,
+    PutConfig, READS_LEVEL, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
 pub use keys::{SealedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
-pub use names::{Names, Place, Places, SetNames};
+pub use names::{Names, Place, Places, SetNames, Slot};
 pub use servers::{Admin, Servers};
 pub use snapshot::SnapshotError;
 
@@ -349,6 +349,7 @@ impl State {
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
             _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
+            _ if self.names.level() == LARGE_POOLS_LEVEL => LARGE_POOLS_LEVEL,
             _ if !self.machines.is_empty() => MACHINES_LEVEL,
             _ if self.has_names() => NAMES_LEVEL,
             _ if self.members.iter().any(|member| !member.more.is_empty()) => ADDRESSES_LEVEL,

@@ -1,24 +1,29 @@
 //! The addresses of host names that servers have in the configuration, as the nodes agreed on them. One node looks names up and
 //! proposes what is new; all others take it from here, so that each has the same servers.
 //!
-//! An address of a name has a number, and keeps it as long as the name has the address. A new address gets the number of one
-//! that has gone: a server that is called by the number keeps its clients then.
+//! Each machine of a name has a number, from which its server is named: see [`Places::renewed`].
+//!
+//! `former` and `target` of [`WirePlace`] are hints for the next renewal and for display. No entry is applied differently because of
+//! them, so a version that drops them has the same servers, and they need no feature level.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use prost::Message;
 
-use super::command::{CommandError, within};
+use super::command::{CommandError, LARGE_POOLS_LEVEL, NAMES_LEVEL, within};
 
 /// How many host names one configuration may have.
 pub const NAMES_MAX: usize = 1024;
 
-/// The most addresses of one name.
+/// The most addresses of one name at [`NAMES_LEVEL`].
 pub const PLACES_MAX: usize = 128;
 
-/// How many answers one entry may have. With all their addresses they are some 80 KiB.
+/// The most addresses of one name from [`LARGE_POOLS_LEVEL`] on.
+pub const LARGE_POOL_MAX: usize = 1024;
+
+/// How many names one entry may have.
 pub const BATCH_NAMES_MAX: usize = 32;
 
 /// The longest host name, bytes.
@@ -29,7 +34,7 @@ pub const HOST_MAX: usize = 255;
 pub const NAMES_KEPT: usize = 2 * NAMES_MAX;
 
 /// An address of a name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The priority of the SRV record: the lowest comes first.
     pub priority: u16,
@@ -39,19 +44,50 @@ pub struct Place {
     pub port: u16,
     /// Its weight.
     pub weight: u16,
+    /// The host name in the SRV record.
+    pub target: Option<Arc<str>>,
 }
 
 impl From<IpAddr> for Place {
     fn from(address: IpAddr) -> Self {
-        Self { address, port: 0, priority: 0, weight: 0 }
+        Self { address, port: 0, priority: 0, weight: 0, target: None }
+    }
+}
+
+/// The state of one number of a name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Slot {
+    /// The machine is in the response.
+    Present(Place),
+    /// The machine has left the response, and gets this number again when it returns.
+    Absent(Place),
+    /// No machine is known.
+    Empty,
+}
+
+impl Slot {
+    fn present(&self) -> Option<&Place> {
+        match self {
+            Self::Present(place) => Some(place),
+            Self::Absent(_) | Self::Empty => None,
+        }
+    }
+
+    /// The machine that has the number, or had it last.
+    #[must_use]
+    pub fn owner(&self) -> Option<&Place> {
+        match self {
+            Self::Present(place) | Self::Absent(place) => Some(place),
+            Self::Empty => None,
+        }
     }
 }
 
 /// What a name leads to. Cheap to share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Places {
-    /// By number, from 0; `None`: nobody has this number now.
-    pub numbered: Arc<[Option<Place>]>,
+    /// By number, from 0.
+    pub numbered: Arc<[Slot]>,
     /// The number of the address that counts where one is wanted.
     pub first: usize,
 }
@@ -59,39 +95,93 @@ pub struct Places {
 impl Places {
     /// The address that counts where one is wanted.
     #[must_use]
-    pub fn first(&self) -> Option<Place> {
-        self.numbered.get(self.first).copied().flatten()
+    pub fn first(&self) -> Option<&Place> {
+        self.numbered.get(self.first)?.present()
     }
 
-    /// All addresses, with their numbers.
-    pub fn iter(&self) -> impl Iterator<Item = (usize, Place)> {
-        self.numbered.iter().enumerate().filter_map(|(number, place)| Some((number, (*place)?)))
+    /// The addresses in the last response, with their numbers.
+    pub fn iter(&self) -> impl Iterator<Item = (usize, &Place)> {
+        self.numbered.iter().enumerate().filter_map(|(number, slot)| Some((number, slot.present()?)))
     }
 
-    /// The same name after a new answer: what stays keeps its number, and what is new takes the free ones, the lowest first.
+    /// The same name after a new response.
+    ///
+    /// A known address keeps its number, whatever else has changed in its record, also after an absence. A new address takes the number
+    /// of its SRV target, or else the lowest free one, but never a reserved one: a drain is kept by the number.
     #[must_use]
-    pub fn renewed(&self, answer: &BTreeSet<Place>) -> Self {
-        let stays = |place: &Place| answer.contains(place);
-        let mut numbered: Vec<Option<Place>> =
-            self.numbered.iter().map(|place| place.filter(stays)).collect();
-        let known: BTreeSet<Place> = numbered.iter().copied().flatten().collect();
-        let mut free = 0;
-        for place in answer.difference(&known) {
-            while numbered.get(free).is_some_and(Option::is_some) {
-                free += 1;
-            }
-            match numbered.get_mut(free) {
-                Some(number) => *number = Some(*place),
-                None => numbered.push(Some(*place)),
+    pub fn renewed(&self, response: &[Place], is_reserved: impl Fn(usize) -> bool) -> Self {
+        let mut renewal = Renewal {
+            numbered: self
+                .numbered
+                .iter()
+                .map(|slot| slot.owner().cloned().map_or(Slot::Empty, Slot::Absent))
+                .collect(),
+            unnumbered: response.iter().collect(),
+        };
+        renewal.match_by(|place| Some(place.clone()), |_| true);
+        renewal.match_by(|place| Some((place.address, place.port)), |_| true);
+        // Of several instances on one machine, one that is in service changes its port before one that has left returns.
+        renewal.match_by(|place| Some(place.address), |number| self.numbered[number].present().is_some());
+        renewal.match_by(|place| Some(place.address), |_| true);
+        renewal.match_by(|place| place.target.clone(), |number| !is_reserved(number));
+        let mut renewed = Self { numbered: renewal.fill(is_reserved).into(), first: self.first };
+        if renewed.first().map(|place| place.address) != self.first().map(|place| place.address)
+            || self.first().is_none()
+        {
+            let lowest = renewed.iter().next().map_or(0, |(number, _)| number);
+            renewed.first = lowest;
+        }
+        renewed
+    }
+
+    fn level(&self) -> u32 {
+        level(self.numbered.len())
+    }
+}
+
+/// The feature level that a name with so many numbers needs.
+fn level(numbers: usize) -> u32 {
+    if numbers > PLACES_MAX { LARGE_POOLS_LEVEL } else { NAMES_LEVEL }
+}
+
+/// A response while its records get their numbers.
+struct Renewal<'r> {
+    numbered: Vec<Slot>,
+    unnumbered: Vec<&'r Place>,
+}
+
+impl Renewal<'_> {
+    /// Gives records the eligible numbers whose last owner has the same key.
+    fn match_by<K: Ord>(&mut self, key: impl Fn(&Place) -> Option<K>, is_eligible: impl Fn(usize) -> bool) {
+        let mut free: BTreeMap<K, Vec<usize>> = BTreeMap::new();
+        for (number, slot) in self.numbered.iter().enumerate().rev() {
+            if let Slot::Absent(owner) = slot
+                && is_eligible(number)
+                && let Some(key) = key(owner)
+            {
+                free.entry(key).or_default().push(number);
             }
         }
-        while numbered.last() == Some(&None) {
-            numbered.pop();
+        self.unnumbered.retain(|place| {
+            let Some(number) = key(place).and_then(|key| free.get_mut(&key)?.pop()) else { return true };
+            self.numbered[number] = Slot::Present((*place).clone());
+            false
+        });
+    }
+
+    /// Gives the remaining records the lowest numbers that are free and not reserved.
+    fn fill(mut self, is_reserved: impl Fn(usize) -> bool) -> Vec<Slot> {
+        let mut number = 0;
+        for place in self.unnumbered {
+            while self.numbered.get(number).and_then(Slot::present).is_some() || is_reserved(number) {
+                number += 1;
+            }
+            if self.numbered.len() <= number {
+                self.numbered.resize(number + 1, Slot::Empty);
+            }
+            self.numbered[number] = Slot::Present(place.clone());
         }
-        let stays = numbered.get(self.first).copied().flatten().is_some_and(|now| Some(now) == self.first());
-        let lowest = || numbered.iter().position(Option::is_some).unwrap_or(0);
-        let first = if stays { self.first } else { lowest() };
-        Self { numbered: numbered.into(), first }
+        self.numbered
     }
 }
 
@@ -112,7 +202,7 @@ pub struct NameAnswer {
 /// An address of a name on the wire.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct WirePlace {
-    /// 4 or 16 bytes; none: nobody has this number.
+    /// 4 or 16 bytes; none: no machine has this number now.
     #[prost(bytes = "vec", tag = "1")]
     pub address: Vec<u8>,
     /// The port; 0: that of the configuration.
@@ -124,6 +214,58 @@ pub struct WirePlace {
     /// Its weight.
     #[prost(uint32, tag = "4")]
     pub weight: u32,
+    /// Without `address`: the address that had this number last, to which the other fields belong.
+    #[prost(bytes = "vec", tag = "5")]
+    pub former: Vec<u8>,
+    /// The host name in the SRV record.
+    #[prost(string, tag = "6")]
+    pub target: String,
+}
+
+impl WirePlace {
+    fn new(slot: &Slot) -> Self {
+        let Some(Place { address, port, priority, weight, target }) = slot.owner() else {
+            return Self::default();
+        };
+        let octets = match address {
+            IpAddr::V4(address) => address.octets().to_vec(),
+            IpAddr::V6(address) => address.octets().to_vec(),
+        };
+        let (address, former) =
+            if slot.present().is_some() { (octets, Vec::new()) } else { (Vec::new(), octets) };
+        Self {
+            address,
+            port: u32::from(*port),
+            priority: u32::from(*priority),
+            weight: u32::from(*weight),
+            former,
+            target: target.as_deref().unwrap_or_default().to_owned(),
+        }
+    }
+
+    /// `None`: it is malformed. A malformed hint is only dropped, for an older version does not see it.
+    fn slot(&self) -> Option<Slot> {
+        if self.address.is_empty() {
+            return Some(self.place(&self.former).map_or(Slot::Empty, Slot::Absent));
+        }
+        self.place(&self.address).map(Slot::Present)
+    }
+
+    fn place(&self, octets: &[u8]) -> Option<Place> {
+        let address = match octets.len() {
+            4 => Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?).into(),
+            _ => Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?).into(),
+        };
+        let small = |number: u32| u16::try_from(number).ok();
+        let target = (1..=HOST_MAX).contains(&self.target.len()).then(|| Arc::from(self.target.as_str()));
+        Some(Place {
+            address,
+            port: small(self.port)?,
+            priority: small(self.priority)?,
+            weight: small(self.weight)?,
+            target,
+        })
+    }
 }
 
 /// What was found for several names.
@@ -146,11 +288,15 @@ impl SetNames {
         Self { answers: answers.into_iter().map(|(name, places)| NameAnswer::new(name, places)).collect() }
     }
 
+    pub(super) fn level(&self) -> u32 {
+        level(self.answers.iter().map(|answer| answer.places.len()).max().unwrap_or(0))
+    }
+
     pub(super) fn check(&self) -> Result<(), CommandError> {
         within("the batch of names", self.answers.len(), BATCH_NAMES_MAX)?;
         for answer in &self.answers {
             within("a host name", answer.name.len(), HOST_MAX)?;
-            within("the list of a name's addresses", answer.places.len(), PLACES_MAX)?;
+            within("the list of a name's addresses", answer.places.len(), LARGE_POOL_MAX)?;
         }
         Ok(())
     }
@@ -158,35 +304,13 @@ impl SetNames {
 
 impl NameAnswer {
     fn new(name: &str, places: &Places) -> Self {
-        let wire = |place: &Option<Place>| match place {
-            None => WirePlace::default(),
-            Some(Place { address, port, priority, weight }) => WirePlace {
-                address: match address {
-                    IpAddr::V4(address) => address.octets().to_vec(),
-                    IpAddr::V6(address) => address.octets().to_vec(),
-                },
-                port: u32::from(*port),
-                priority: u32::from(*priority),
-                weight: u32::from(*weight),
-            },
-        };
         let first = u32::try_from(places.first).unwrap_or(u32::MAX);
-        Self { name: name.to_owned(), places: places.numbered.iter().map(wire).collect(), first }
+        Self { name: name.to_owned(), places: places.numbered.iter().map(WirePlace::new).collect(), first }
     }
 
     /// `None`: it makes no sense, on every node alike.
     fn places(&self) -> Option<Places> {
-        let place = |wire: &WirePlace| {
-            let address = match wire.address.len() {
-                0 => return Some(None),
-                4 => Ipv4Addr::from(<[u8; 4]>::try_from(wire.address.as_slice()).ok()?).into(),
-                _ => Ipv6Addr::from(<[u8; 16]>::try_from(wire.address.as_slice()).ok()?).into(),
-            };
-            let small = |number: u32| u16::try_from(number).ok();
-            let (port, priority) = (small(wire.port)?, small(wire.priority)?);
-            Some(Some(Place { address, port, priority, weight: small(wire.weight)? }))
-        };
-        let numbered: Arc<[_]> = self.places.iter().map(place).collect::<Option<Vec<_>>>()?.into();
+        let numbered = self.places.iter().map(WirePlace::slot).collect::<Option<_>>()?;
         let places = Places { numbered, first: usize::try_from(self.first).ok()? };
         places.first().is_some().then_some(places)
     }
@@ -203,6 +327,11 @@ impl Names {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
+    }
+
+    /// The feature level that its largest name needs.
+    pub(super) fn level(&self) -> u32 {
+        self.known.values().map(Places::level).max().unwrap_or(NAMES_LEVEL)
     }
 
     /// What a name leads to.

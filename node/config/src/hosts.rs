@@ -1,8 +1,11 @@
 //! Host names of servers, as administrators write them.
 
+use super::CLUSTER_FILE;
+use super::cross::all_servers;
 use super::keys::{self, DNS};
+use super::locate::locate;
 use super::model::{ClusterConfig, Dns, HostName, Resolve, Server};
-use super::problem::{Fault, Report};
+use super::problem::{Fault, Problem, Report};
 use super::resolved::host_names;
 use super::section::Section;
 use super::values::{host_text, quoted};
@@ -52,6 +55,31 @@ fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> 
         return Err(Fault::new(what, "write \"_SERVICE._tcp.example.org\", or a host name with its port"));
     }
     Ok(HostName { name, port })
+}
+
+/// Host names that are IPv4 addresses with a typo, such as `10.0.0.1l`. Only new files are checked for them: a stored one must still run.
+#[must_use]
+pub fn mistyped_addresses(cluster: &ClusterConfig, text: &str, file: &str) -> Vec<Problem> {
+    let servers =
+        cluster.services.iter().flat_map(|service| all_servers(service).map(move |server| (service, server)));
+    let problems = servers.filter_map(|(service, server)| {
+        let host = server.address.named().filter(|host| resembles_address(&host.name))?;
+        let key = format!("service[{}].server[{}].address", service.name, server.name);
+        let what = format!("{} is neither an address nor a host name", quoted(&host.name));
+        let mut problem =
+            Problem::new(CLUSTER_FILE, key, what, "correct the address: four numbers from 0 to 255");
+        locate(&mut problem, CLUSTER_FILE, file, text);
+        Some(problem)
+    });
+    problems.collect()
+}
+
+/// Numbers, and then a label that is no top-level domain: it is a single letter, or it has a digit.
+fn resembles_address(name: &str) -> bool {
+    let Some((numbers, last)) = name.rsplit_once('.') else { return false };
+    let is_domain =
+        last.starts_with("xn--") || (last.len() > 1 && !last.contains(|c: char| c.is_ascii_digit()));
+    numbers.contains('.') && numbers.chars().all(|c| c == '.' || c.is_ascii_digit()) && !is_domain
 }
 
 /// `[dns]`.
@@ -104,7 +132,34 @@ pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Repo
 }
 
 /// Whether each address of its name is a server.
-pub(super) fn is_several(server: &Server) -> bool {
+#[must_use]
+pub fn is_several(server: &Server) -> bool {
     let is_service = || server.address.named().is_some_and(|host| host.port.is_none());
     server.resolve == Resolve::All || is_service()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse_cluster;
+
+    fn problems(address: &str) -> Vec<Problem> {
+        let text = format!(
+            "[[service]]\nname = \"web\"\nlisten = [\"10.0.0.1:80\"]\nserver = [{{ name = \"a\", address = \"{address}\" }}]\n"
+        );
+        mistyped_addresses(&parse_cluster(&text, "c").expect("a stored file still runs"), &text, "c")
+    }
+
+    #[test]
+    fn an_address_with_a_typo_is_no_host_name() {
+        for typo in ["10.0.0.1l:8080", "10.0.0.l:80", "10.0.0.1O:80", "10.0.0.l1:80", "10.0.0x1:80"] {
+            let found = problems(typo);
+            assert!(matches!(&found[..], [problem] if problem.line == 4), "{typo}: {found:?}");
+        }
+        for name in
+            ["10.0.0.1.nip.io:80", "db1:5432", "163.com:80", "1.2.3.internal:80", "app.k8s:80", "1.app2:80"]
+        {
+            assert!(problems(name).is_empty(), "{name}");
+        }
+    }
 }

@@ -54,6 +54,7 @@ pub use cross::all_servers;
 pub use encoding::text_of;
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
+pub use hosts::{is_several, mistyped_addresses};
 pub use keys::manual;
 pub use locate::{FileKind, file_kind, locate};
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
@@ -63,7 +64,7 @@ pub use pair::{
 pub use print::to_toml;
 pub use problem::slips;
 pub use problem::{PROBLEMS_MAX, Problem};
-pub use resolved::{PlacesOf, host_names, resolved};
+pub use resolved::{PlacesOf, host_names, numbered_name, resolved};
 pub use section::shortened;
 pub use secure::{ALPN_BYTES_MAX, ALPN_MAX, WORDS_BYTES_MAX};
 pub use values::name_problem;

@@ -29,7 +29,7 @@ pub use conduct::Conduct;
 pub use direct::{Direct, Place};
 pub use forward::{Forward, Way};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, Occasion};
-pub use host::{Dns, HostName, Resolve};
+pub use host::{AddressFamily, Dns, HostName, Resolve};
 pub use http::{Forwarded, Http, Redirect};
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source, Whom};

@@ -1,7 +1,7 @@
 //! A configuration with the addresses of its host names in it: the one place where they enter. What runs on a node is made from
 //! this, and knows addresses alone.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use cygnet_ha::state::{Place, Places};
@@ -25,8 +25,8 @@ pub fn resolved(config: &ClusterConfig, places: &PlacesOf<'_>) -> ClusterConfig 
             servers.into_iter().flat_map(|server| servers_of(server, is_ranked, places)).collect();
         service.servers.truncate(SERVERS_MAX);
         for spare in service.emergency.iter_mut().chain(&mut service.abuse) {
-            if let Some((host, place)) = first(spare, places) {
-                *spare = at(spare, &host, place);
+            if let Some(found) = single(spare, places) {
+                *spare = found;
             }
         }
     }
@@ -44,42 +44,51 @@ fn has_names(service: &Service) -> bool {
     all_servers(service).any(|server| server.address.named().is_some())
 }
 
-fn first(server: &Server, places: &PlacesOf<'_>) -> Option<(HostName, Place)> {
+/// The name of the server with this number, from 0, among those that one entry of the file stands for.
+#[must_use]
+pub fn numbered_name(entry: &str, number: usize) -> String {
+    format!("{entry}-{}", number + 1)
+}
+
+/// The server at the one address that counts for its name.
+fn single(server: &Server, places: &PlacesOf<'_>) -> Option<Server> {
     let host = server.address.named()?;
-    Some((host.clone(), places(&host.name)?.first()?))
+    let places = places(&host.name)?;
+    let shares_host = places.numbered.len() > 1;
+    Some(Server { shares_host, ..at(server, host, places.first()?) })
 }
 
 /// The server at one of the addresses of its name.
-fn at(server: &Server, host: &HostName, place: Place) -> Server {
+fn at(server: &Server, host: &HostName, place: &Place) -> Server {
     let port = host.port.unwrap_or(place.port);
     let address = Endpoint::Inet(SocketAddr::new(place.address, port));
-    Server { address, host: Some(host.clone()), ..server.clone() }
+    let target = place.target.as_deref().map(str::to_owned);
+    Server { address, host: Some(host.clone()), target, shares_host: true, ..server.clone() }
 }
 
-/// `is_ranked`: the service looks at priorities. Where it does not, only the records of the first one count: the others are for
-/// the time when none of these answers.
+/// `is_ranked`: the service's algorithm goes by priorities. Otherwise each later priority of SRV records is a tier of backup servers
+/// (RFC 2782).
 fn servers_of(server: Server, is_ranked: bool, places: &PlacesOf<'_>) -> Vec<Server> {
     if !is_several(&server) {
-        let found = first(&server, places).map(|(host, place)| at(&server, &host, place));
-        return vec![found.unwrap_or(server)];
+        return vec![single(&server, places).unwrap_or(server)];
     }
-    let Some((host, places)) =
-        server.address.named().and_then(|host| Some((host.clone(), places(&host.name)?)))
+    let Some((host, places)) = server.address.named().and_then(|host| Some((host, places(&host.name)?)))
     else {
         return vec![server];
     };
-    let first = places.iter().map(|(_, place)| place.priority).min();
-    let counts = |place: &Place| is_ranked || Some(place.priority) == first;
+    let priorities: BTreeSet<u16> = places.iter().map(|(_, place)| place.priority).collect();
+    let tiers: BTreeMap<u16, u32> = priorities.into_iter().zip(0..).collect();
     let heaviest = places.iter().map(|(_, place)| place.weight).max().unwrap_or(0);
-    let one = |(number, place): (usize, Place)| {
-        let mut one = Server { name: format!("{}-{}", server.name, number + 1), ..at(&server, &host, place) };
+    let one = |(number, place): (usize, &Place)| {
+        let mut one = Server { name: numbered_name(&server.name, number), ..at(&server, host, place) };
         if host.port.is_none() {
             one.weight = weight(place.weight, heaviest);
             one.priority = i32::from(place.priority);
+            one.tier += if is_ranked { 0 } else { tiers[&place.priority] };
         }
         one
     };
-    places.iter().filter(|(_, place)| counts(place)).map(one).collect()
+    places.iter().map(one).collect()
 }
 
 /// SRV records have weights up to 65535, which count beside those of the others.
@@ -104,14 +113,17 @@ mod tests {
     }
 
     fn place(address: &str, port: u16, priority: u16, weight: u16) -> Place {
-        Place { priority, address: address.parse().unwrap(), port, weight }
+        Place { priority, address: address.parse().unwrap(), port, weight, target: None }
     }
 
-    fn shown(config: &ClusterConfig, answer: &[Place]) -> Vec<String> {
-        let places = Places::default().renewed(&answer.iter().copied().collect());
-        let resolved = resolved(config, &|_| (!answer.is_empty()).then(|| places.clone()));
+    fn servers(config: &ClusterConfig, response: &[Place]) -> Vec<Server> {
+        let places = Places::default().renewed(response, |_| false);
+        resolved(config, &|_| (!response.is_empty()).then(|| places.clone())).services.remove(0).servers
+    }
+
+    fn shown(config: &ClusterConfig, response: &[Place]) -> Vec<String> {
         let server = |server: &Server| format!("{} {} {}", server.name, server.address, server.weight);
-        resolved.services[0].servers.iter().map(server).collect()
+        servers(config, response).iter().map(server).collect()
     }
 
     fn plain(address: &str) -> Place {
@@ -138,8 +150,17 @@ mod tests {
             place("10.0.0.9", 5003, 2, 0),
         ];
         let mut config = config("address = \"_pg._tcp.example.org\"");
-        assert_eq!(shown(&config, &records), ["pg-1 10.0.0.7:5001 256", "pg-2 10.0.0.8:5002 128"]);
+        assert_eq!(
+            shown(&config, &records),
+            ["pg-1 10.0.0.7:5001 256", "pg-2 10.0.0.8:5002 128", "pg-3 10.0.0.9:5003 1"]
+        );
+        let tiers = |config: &ClusterConfig| {
+            servers(config, &records).iter().map(|server| server.tier).collect::<Vec<_>>()
+        };
+        assert_eq!(tiers(&config), [0, 0, 1]);
+        config.services[0].servers[0].tier = 1;
+        assert_eq!(tiers(&config), [1, 1, 2], "the entry is a backup itself");
         config.services[0].algorithm = Algorithm::Priority;
-        assert_eq!(shown(&config, &records).len(), 3, "spares are for those who know priorities");
+        assert_eq!(tiers(&config), [1, 1, 1], "the algorithm goes by the priorities");
     }
 }

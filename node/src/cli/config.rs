@@ -182,6 +182,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 nodes.push((read, node));
             }),
             FileKind::Cluster => cygnet_config::parse_cluster(&read.text, &read.file).map(|cluster| {
+                problems.extend(cygnet_config::mistyped_addresses(&cluster, &read.text, &read.file));
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());

@@ -186,7 +186,7 @@ fn table(servers: &[&ServerView]) -> Table {
         ("SERVICE", &|server| Cell::from(&server.service)),
         ("SERVER", &|server| Cell::from(&server.name)),
         ("ADDRESS", &|server| Cell::from(&server.address)),
-        ("+HOST NAME", &|server| Cell::from(or_dash(server.host.as_ref()))),
+        ("+HOST NAME", &|server| Cell::from(or_dash(server.target.as_ref().or(server.host.as_ref())))),
         ("STATE", &|server| state(server)),
         ("+>WEIGHT", &|server| Cell::from(server.weight)),
         (">CONNECTIONS", &|server| Cell::from(server.connections)),
@@ -277,7 +277,6 @@ fn set(
     session: &mut Session<'_>,
 ) -> Outcome {
     let Servers { servers } = session.client.get("/v1/servers")?;
-    let server = known_server(&servers, service, &args.server)?;
     let word = if admin == Admin::Drain { "drain" } else { "ready" };
     let change = SetServer {
         service: service.to_owned(),
@@ -286,6 +285,15 @@ fn set(
         author: session.author.to_owned(),
     };
     let name = format!("server {} of service {service}", args.server);
+    let server = match known_server(&servers, service, &args.server) {
+        // Only the node knows the drains of machines that have left DNS.
+        Err(_) if admin == Admin::Ready && !args.dry_run => {
+            let done: SetServer = session.client.post("/v1/servers", &change)?;
+            session.screen.answer(&done, &format!("{name} is set to {word}"))?;
+            return Ok(Exit::Ok);
+        }
+        known => known?,
+    };
     // Where the whole machine is drained, what was said of this server alone is not known here.
     let changes = server.admin != admin || server.machine.is_some();
     let query =
@@ -302,7 +310,7 @@ fn set(
         return finish(&change, format!("{name} would be set to {word} (dry run)"), session)
             .map(|()| Exit::Differs);
     }
-    let others = servers.iter().filter(|other| other.service == service && other.name != args.server);
+    let others = servers.iter().filter(|other| other.service == service && other.name != server.name);
     if admin == Admin::Drain && !others.clone().any(ServerView::is_usable) {
         let question = format!("{name} is its last usable one: new clients will be turned away. Drain it?");
         session.confirm(args.yes, &question)?;

@@ -77,6 +77,7 @@ const PURE: &[&str] = &[
     "node/daemon/src/run/forward/ledger",
     "node/daemon/src/run/hooks/core",
     "node/daemon/src/run/hooks/message.rs",
+    "node/daemon/src/run/names/failover.rs",
     "node/daemon/src/run/names/judge.rs",
     "node/daemon/src/run/names/schedule.rs",
     "node/daemon/src/run/upgrade/giver.rs",

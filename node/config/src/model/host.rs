@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// A host name that a server has instead of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -38,10 +39,41 @@ impl fmt::Display for HostName {
 }
 
 /// How host names are looked up.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dns {
-    /// Who is asked; none: those of the system.
+    /// The name servers, in order; none: those of the system.
     pub nameservers: Vec<SocketAddr>,
+    /// The address family of servers.
+    pub family: AddressFamily,
+    /// The longest time between two look-ups of a name.
+    pub max_ttl: Duration,
+}
+
+impl Dns {
+    /// The shortest time between two look-ups of a name, whatever its time to live.
+    pub const TTL_MIN: Duration = Duration::from_secs(5);
+    /// The longest. Resolvers cache a response as long as they may, so this costs them little.
+    pub const TTL_MAX: Duration = Duration::from_secs(300);
+}
+
+impl Default for Dns {
+    fn default() -> Self {
+        Self { nameservers: Vec::new(), family: AddressFamily::default(), max_ttl: Self::TTL_MAX }
+    }
+}
+
+/// Which addresses of a host name are used.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum AddressFamily {
+    /// IPv4, unless the name has no such address or only its IPv6 addresses have a route.
+    #[default]
+    PreferIpv4,
+    /// The reverse.
+    PreferIpv6,
+    /// IPv4 only.
+    Ipv4,
+    /// IPv6 only.
+    Ipv6,
 }
 
 /// How many servers the addresses of a host name are.

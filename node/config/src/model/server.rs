@@ -68,6 +68,10 @@ pub struct Server {
     pub address: Endpoint,
     /// The host name that the address belongs to, once it was found ([`resolved`](crate::resolved)).
     pub host: Option<HostName>,
+    /// The host name in its SRV record.
+    pub target: Option<String>,
+    /// Whether `host` stands for several machines, so that another address is another machine.
+    pub shares_host: bool,
     /// How many servers the addresses of its host name are.
     pub resolve: Resolve,
     /// Share of connections, 1..=256 (0 only with Pen's rules: none). Default 1.
@@ -99,6 +103,8 @@ impl Server {
             name: name.into(),
             address: address.into(),
             host: None,
+            target: None,
+            shares_host: false,
             resolve: Resolve::First,
             weight: 1,
             priority: 0,

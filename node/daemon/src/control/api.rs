@@ -80,6 +80,9 @@ pub trait NodeApi: Send + Sync + 'static {
     /// The servers of all services, in the order of the configuration.
     fn servers(&self) -> impl Future<Output = Answer<Vec<ServerView>>> + Send;
 
+    /// Whether a drain is stored under this name, also for a server that has left DNS or the file.
+    fn is_drained(&self, service: &str, server: &str) -> bool;
+
     /// Commits the operator's setting for a server. The router has checked that the server exists.
     fn set_server(&self, change: SetServer) -> impl Future<Output = Answer<()>> + Send;
 

@@ -189,7 +189,7 @@ fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> 
     let wanted: Option<IpAddr> = name.parse().ok().map(|address: IpAddr| address.to_canonical());
     for server in servers {
         let Some(address) = machine_of(server) else { continue };
-        let is_named = server.name == name || server.host.as_deref() == Some(name);
+        let is_named = server.name == name || server.host.as_deref() == Some(name) || server.is_target(name);
         if wanted.map_or(is_named, |wanted| wanted == address) {
             found.entry(address).or_default().push(&server.service);
         }

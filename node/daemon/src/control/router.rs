@@ -181,7 +181,14 @@ async fn servers<A: NodeApi>(State(api): State<Arc<A>>, which: Params<WhichServi
 async fn set_server<A: NodeApi>(State(api): State<Arc<A>>, request: Body<SetServer>) -> Response {
     command(request, async |change: SetServer| {
         let servers = api.servers().await?;
-        let server = known_server(&servers, &change.service, &change.server)?;
+        let server = match known_server(&servers, &change.service, &change.server) {
+            // The drain of a machine that has left DNS can be lifted.
+            Err(_) if change.admin == Admin::Ready && api.is_drained(&change.service, &change.server) => {
+                return api.set_server(change.clone()).await.map(|()| change);
+            }
+            known => known?,
+        };
+        let change = SetServer { server: server.name.clone(), ..change };
         if let (Admin::Ready, Some(drain)) = (change.admin, &server.machine) {
             let error = format!("its whole machine is {}", drain.describe());
             let remedy = format!("cygnet server ready {}", drain.machine);
@@ -244,7 +251,10 @@ fn known_service(servers: &[ServerView], service: &str) -> Answer<()> {
 pub fn known_server<'s>(servers: &'s [ServerView], service: &str, name: &str) -> Answer<&'s ServerView> {
     known_service(servers, service)?;
     let of_service = || servers.iter().filter(|server| server.service == service);
-    of_service().find(|server| server.name == name).ok_or_else(|| {
+    // The target of an SRV record will do, unless several records have it.
+    let targeted: Vec<_> = of_service().filter(|server| server.is_target(name)).collect();
+    let by_target = || targeted.first().copied().filter(|_| targeted.len() == 1);
+    of_service().find(|server| server.name == name).or_else(by_target).ok_or_else(|| {
         let names: Vec<&str> = of_service().map(|server| server.name.as_str()).collect();
         let error = format!("service {service} has no server {}", shortened(name));
         ApiError::new(ErrorCode::NotFound, error, format!("it has: {}", names.join(", ")))

@@ -155,6 +155,9 @@ pub struct ServerView {
     /// The host name that the address belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    /// The host name in its SRV record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub target: Option<String>,
     /// Its share of connections, relative to the other servers.
     pub weight: u16,
     /// Maximum number of concurrent connections; 0: no limit.
@@ -236,6 +239,12 @@ impl ServerView {
             Admin::Ready if is_down => Health::Down,
             Admin::Ready => Health::Up,
         })
+    }
+
+    /// Whether its SRV record has this host name, however it is spelt.
+    #[must_use]
+    pub fn is_target(&self, name: &str) -> bool {
+        self.target.as_ref().is_some_and(|target| target.eq_ignore_ascii_case(name.trim_end_matches('.')))
     }
 
     /// Whether the server can get new clients.

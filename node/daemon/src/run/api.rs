@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{HostName, NodeConfig, Server};
+use cygnet_config::model::{NodeConfig, Server};
 use cygnet_config::{all_servers, host_names, parse_cluster};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::ProposeError;
@@ -155,10 +155,13 @@ impl NodeApi for Api {
         let drained = machines::wishes(&running.cluster, &running.made_from.machines);
         let of_service = |service: &ServiceStats| {
             let configured = running.cluster.services.iter().find(|known| known.name == service.name);
-            let hosts: HashMap<&str, &HostName> =
+            let hosts: HashMap<&str, &Server> =
                 configured.into_iter().flat_map(all_servers).filter_map(host_of).collect();
             let view = |server: &ServerStats| ServerView {
-                host: hosts.get(server.name.as_str()).map(|host| host.name.clone()),
+                host: hosts
+                    .get(server.name.as_str())
+                    .and_then(|named| Some(named.host.as_ref()?.name.clone())),
+                target: hosts.get(server.name.as_str()).and_then(|named| named.target.clone()),
                 check: facts::check_view(&self.0, &others, &service.name, &server.name),
                 silence: self.0.health.silence(&service.name, &server.name),
                 health: Some(self.0.health.decision(&service.name, &server.name).health),
@@ -170,6 +173,10 @@ impl NodeApi for Api {
             service.servers.iter().map(view).collect::<Vec<_>>()
         };
         Ok(stats.services.iter().flat_map(of_service).collect())
+    }
+
+    fn is_drained(&self, service: &str, server: &str) -> bool {
+        self.0.replicated.borrow().servers.get(service, server) == LogAdmin::Drain
     }
 
     async fn set_server(&self, change: SetServer) -> Result<(), ApiError> {
@@ -436,8 +443,8 @@ impl Page {
     }
 }
 
-fn host_of(server: &Server) -> Option<(&str, &HostName)> {
-    Some((server.name.as_str(), server.host.as_ref()?))
+fn host_of(server: &Server) -> Option<(&str, &Server)> {
+    server.host.is_some().then_some((server.name.as_str(), server))
 }
 
 fn server_view(service: &ServiceStats, server: &ServerStats) -> ServerView {
@@ -446,6 +453,7 @@ fn server_view(service: &ServiceStats, server: &ServerStats) -> ServerView {
         name: server.name.clone(),
         address: server.address.clone(),
         host: None,
+        target: None,
         weight: server.weight,
         max: server.max,
         admin: if server.drained { Admin::Drain } else { Admin::Ready },

@@ -45,9 +45,10 @@ pub(super) fn wishes<'a>(
     let left: Vec<&DrainedMachine> =
         machines.iter().filter(|(address, _)| !has_any(*address)).map(|(_, wish)| wish).collect();
     let wish = servers.iter().filter_map(|(service, server)| {
-        // A machine with a host name may come back at another address, and is drained still.
+        // A machine with a host name of its own may come back at another address, and is drained still.
         let is_it = |wish: &&&DrainedMachine| {
-            server.host.as_ref().is_some_and(|host| [&host.name, &server.name].contains(&&wish.name))
+            let own_host = server.host.as_ref().filter(|_| !server.shares_host);
+            own_host.is_some_and(|host| [&host.name, &server.name].contains(&&wish.name))
         };
         let wish = machines.get(server.address.inet()?.ip()).or_else(|| left.iter().find(is_it).copied())?;
         Some(((service.name.as_str(), server.name.as_str()), wish))

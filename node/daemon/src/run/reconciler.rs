@@ -14,7 +14,6 @@ use std::time::Duration;
 use cygnet_config::model::{Acl, Endpoint, Service, Source, Way};
 use cygnet_config::{host_names, resolved, unused_sections};
 use cygnet_ha::events::Severity;
-use cygnet_ha::state::Places;
 use cygnet_ha::vip::VipSettings;
 use cygnet_ha::vip::driver::{Cluster, VipHandle};
 use cygnet_netlink::memory;
@@ -64,7 +63,7 @@ pub(crate) struct Reconciler {
     /// is still to be released.
     untidy: u32,
     /// The addresses of host names that this node had found itself.
-    found: Arc<BTreeMap<String, Places>>,
+    found: Arc<BTreeMap<String, super::names::Pending>>,
     /// The nodes that were last passed to the elections.
     neighbours: Option<Cluster>,
     /// Addresses that are listened on until the kernel forwards them.

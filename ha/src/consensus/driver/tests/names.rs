@@ -1,6 +1,5 @@
 //! Host names of servers, between nodes of which one does not know them.
 
-use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
@@ -26,7 +25,7 @@ async fn a_configuration_with_host_names_waits_until_all_nodes_know_them() {
         one.handle().status().quorum && one.handle().older_than(NAMES_LEVEL).is_empty()
     })
     .await;
-    let places = Places::default().renewed(&BTreeSet::from([Place::from(IpAddr::V4(Ipv4Addr::LOCALHOST))]));
+    let places = Places::default().renewed(&[Place::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
     one.handle().set_names(SetNames::new([("db1.example.org", &places)])).await.unwrap();
     one.handle().put_config(named()).await.unwrap();
     two.stop().await;

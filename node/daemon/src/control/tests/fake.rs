@@ -254,6 +254,14 @@ impl NodeApi for FakeNode {
         self.world().elsewhere.clone()
     }
 
+    fn is_drained(&self, service: &str, server: &str) -> bool {
+        let world = self.world();
+        world
+            .servers
+            .iter()
+            .any(|known| known.service == service && known.name == server && known.admin == Admin::Drain)
+    }
+
     async fn set_server(&self, change: SetServer) -> Result<(), ApiError> {
         let mut world = self.world();
         world.refuse()?;

@@ -205,6 +205,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
         name: name.into(),
         address: format!("10.1.0.{last}:8080").parse().unwrap(),
         host: None,
+        target: None,
         weight: 1,
         max: 0,
         admin: Admin::Ready,

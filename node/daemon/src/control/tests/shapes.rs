@@ -140,6 +140,7 @@ fn the_answers_about_servers_and_clients_keep_their_shape() {
         name: "s1".into(),
         address: "[2001:db8::1]:80".parse().unwrap(),
         host: None,
+        target: None,
         weight: 1,
         max: 0,
         admin: Admin::Drain,

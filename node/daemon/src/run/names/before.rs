@@ -2,24 +2,25 @@
 //! missing for a moment.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
-use cygnet_config::{CLUSTER_FILE, Problem, all_servers, host_names, locate, parse_cluster};
+use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate, mistyped_addresses, parse_cluster};
 use cygnet_ha::state::Places;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
 
-use super::ask::Failure;
-use super::judge::judge;
-use super::{asker, known, lock, ports, propose};
+use super::{accept, known, lock, propose, resolver, uses};
 use crate::control::types::{ApiError, ErrorCode};
 use crate::run::api::refused;
 use crate::run::node::Node;
 use crate::run::running::{FILE, told};
 
-/// How long the administrator waits for a resolver that does not answer.
-const PATIENCE: Duration = Duration::from_millis(2500);
+/// How long the operator waits for the last name server.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long, at most, for those before it.
+const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Looks up the names that nobody knows yet. One that does not exist is an objection; one for which nobody answers is not: its server
 /// is down until somebody does.
@@ -38,58 +39,50 @@ pub(crate) async fn objection(node: &Node, text: &str) -> Result<Option<String>,
         let remedy = "update all nodes first, and have each connected once; or write the servers' addresses";
         return Err(ApiError::new(ErrorCode::Refused, what, remedy));
     }
-    let problems = look_up(node, &config).await;
-    let problems = problems.into_iter().map(|(name, reason)| problem(&config, &name, &reason, text));
-    let problems: Vec<Problem> = problems.collect();
+    let mut problems = mistyped_addresses(&config, text, FILE);
+    if problems.is_empty() {
+        problems = look_up(node, &config, text).await;
+    }
     Ok((!problems.is_empty()).then(|| told(&problems)))
 }
 
-/// The names that lead nowhere, with the reasons.
-async fn look_up(node: &Node, config: &ClusterConfig) -> BTreeMap<String, String> {
-    let agreed = node.replicated.borrow().names.clone();
-    let names = host_names(config).into_iter().map(|host| host.name.clone());
-    let new: Vec<String> = names.filter(|name| node.names.places(name, &agreed).is_none()).collect();
-    let mut problems = BTreeMap::new();
+/// Returns the names that lead nowhere, and keeps the addresses of the others for [`agree_on_found`].
+async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem> {
+    let state = Arc::clone(&node.replicated.borrow());
+    let mut new = uses::by_name(config);
+    new.retain(|name, _| node.names.places(name, &state.names).is_none());
     if new.is_empty() {
-        return problems;
+        return Vec::new();
     }
-    let Ok(asker) = asker(node, config).await.map(std::sync::Arc::new) else { return problems };
-    let (mut lookups, known) = (JoinSet::new(), known(node, config).await);
-    for name in new {
-        let asker = std::sync::Arc::clone(&asker);
-        lookups.spawn(async move { (asker.ask(&name, PATIENCE).await, name) });
+    let (resolver, known) = (Arc::new(resolver(node, config).await), known(node, config).await);
+    let timeout = resolver.failover_time().min(FAILOVER_TIME_MAX) + TIMEOUT;
+    let mut lookups = JoinSet::new();
+    for name in new.keys() {
+        let (resolver, name) = (Arc::clone(&resolver), (*name).to_owned());
+        lookups
+            .spawn(async move { (name.clone(), resolver.resolve(&name, &Places::default(), timeout).await) });
     }
-    let mut all = BTreeMap::new();
-    while let Some(ended) = lookups.join_next().await {
-        let Ok((found, name)) = ended else { continue };
-        let found = match found {
-            Ok(found) => {
-                judge(&found.places, found.is_own, &ports(config, &name), &known).map(|()| found.places)
-            }
-            Err(Failure::Unknown(reason)) => Err(reason),
-            Err(Failure::Unanswered(_)) => continue,
+    let (mut all, mut problems) = (BTreeMap::new(), Vec::new());
+    for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
+        let uses = &new[name.as_str()];
+        let places = match found {
+            Ok(found) => accept(node, &found, &Places::default(), uses, &known),
+            Err(failure) if failure.is_temporary() => continue,
+            Err(failure) => Err(failure.reason()),
         };
-        match found {
+        match places {
             Ok(places) => drop(all.insert(name, places)),
-            Err(reason) => drop(problems.insert(name, reason)),
+            Err(reason) => {
+                let what = format!("{name} leads to no server: {reason}");
+                let remedy = "correct the name here, or in DNS first; or write the address";
+                let mut problem = Problem::new(CLUSTER_FILE, uses.key(), what, remedy);
+                locate(&mut problem, CLUSTER_FILE, FILE, text);
+                problems.push(problem);
+            }
         }
     }
     *lock(&node.names.found) = all;
     problems
-}
-
-fn problem(config: &ClusterConfig, name: &str, reason: &str, text: &str) -> Problem {
-    let all =
-        config.services.iter().flat_map(|service| all_servers(service).map(move |server| (service, server)));
-    let mut named = all.filter(|(_, server)| server.address.named().is_some_and(|host| host.name == name));
-    let key = named.next().map_or_else(String::new, |(service, server)| {
-        format!("service[{}].server[{}].address", service.name, server.name)
-    });
-    let what = format!("{name} leads to no server: {reason}");
-    let remedy = "correct the name here, or in DNS first; or write the address";
-    let mut problem = Problem::new(CLUSTER_FILE, key, what, remedy);
-    locate(&mut problem, CLUSTER_FILE, FILE, text);
-    problem
 }
 
 /// Has the nodes agree on the addresses that [`objection`] has found for the names of this configuration.
@@ -101,7 +94,6 @@ pub(crate) async fn agree_on_found(node: &Node, config: &ClusterConfig) -> Resul
     let agreed = node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name).is_none();
     let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));
-    let places = wanted
-        .filter_map(|host| Some((host.name.clone(), Places::default().renewed(found.get(&host.name)?))));
+    let places = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
     propose(node, &places.collect()).await.map_err(refused)
 }

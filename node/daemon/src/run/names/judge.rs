@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use cygnet_ha::state::Place;
-use cygnet_ha::state::names::PLACES_MAX;
 
 /// What is known of this node's addresses when an answer comes.
 #[derive(Clone, Debug, Default)]
@@ -19,17 +18,9 @@ pub(super) struct Known {
 ///
 /// # Errors
 /// Why it cannot be used.
-pub(super) fn judge(
-    places: &BTreeSet<Place>,
-    is_own: bool,
-    ports: &[u16],
-    known: &Known,
-) -> Result<(), String> {
+pub(super) fn judge(places: &[Place], is_own: bool, ports: &[u16], known: &Known) -> Result<(), String> {
     if places.is_empty() {
         return Err("it has no addresses".to_owned());
-    }
-    if places.len() > PLACES_MAX {
-        return Err(format!("it has {} addresses, and {PLACES_MAX} is the limit", places.len()));
     }
     for place in places {
         let address = place.address.to_canonical();
@@ -75,7 +66,7 @@ mod tests {
             virtual_addresses: ["10.0.0.100".parse().unwrap()].into(),
             listeners: ["10.0.0.1:80".parse().unwrap()].into(),
         };
-        let places =
+        let places: Vec<Place> =
             addresses.iter().map(|address| Place::from(address.parse::<IpAddr>().unwrap())).collect();
         judge(&places, is_own, &[80], &known)
     }
@@ -105,13 +96,5 @@ mod tests {
     fn the_nodes_own_file_may_name_the_loopback_but_not_debians_name_of_the_host() {
         assert_eq!(judged(&["127.0.0.1"], true), Ok(()));
         assert!(judged(&["127.0.1.1"], true).is_err());
-    }
-
-    #[test]
-    fn a_thousand_addresses_are_no_answer() {
-        let many: Vec<String> = (0..1000).map(|n| format!("10.1.{}.{}", n / 250, n % 250 + 1)).collect();
-        let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        assert_eq!(judged(&many, false), Err("it has 1000 addresses, and 128 is the limit".to_owned()));
-        assert_eq!(judged(&many[..128], false), Ok(()));
     }
 }

@@ -4,23 +4,24 @@
 //! Nothing waits for a look-up: the reconciler puts the addresses that are known into the configuration
 //! ([`cygnet_config::resolved`]).
 
-mod ask;
 mod before;
+mod failover;
 mod judge;
+mod resolver;
 mod schedule;
+mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::host_names;
-use cygnet_config::model::{ClusterConfig, Endpoint};
+use cygnet_config::model::{ClusterConfig, Dns, Endpoint};
 use cygnet_ha::consensus::Status;
 use cygnet_ha::events::Severity;
 use cygnet_ha::names::FirstNames;
-use cygnet_ha::state::names::BATCH_NAMES_MAX;
-use cygnet_ha::state::{Names, Place, Places, SetNames};
+use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX, PLACES_MAX};
+use cygnet_ha::state::{Admin, LARGE_POOLS_LEVEL, Names, Places, SetNames};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
@@ -28,27 +29,47 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use super::facts;
 use super::node::Node;
 use super::sources::{NetworkView, source_towards, virtual_addresses};
 use crate::control::status::NameFacts;
-use ask::{Asker, Failure, Found};
 pub(super) use before::{agree_on_found, objection};
+use failover::Failover;
 use judge::{Known, judge};
+use resolver::{Failure, Found, Resolver};
 use schedule::{News, Schedule};
+use uses::Uses;
 
 /// How many names are looked up at once.
 const AT_ONCE: usize = 32;
-/// How often a node looks whether it is its turn, while there are names.
+/// The timeout of a look-up with all its queries: two rounds of three name servers, at the C library's defaults.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a node checks whether it is its turn and which servers are down, while there are names.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// How long reading this node's addresses may take.
 const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
 
+/// Addresses that this node has found, and the log does not have yet.
+#[derive(Clone, Debug)]
+pub(super) struct Pending {
+    places: Places,
+    /// The log's addresses when they were found.
+    base: Option<Places>,
+}
+
+impl Pending {
+    /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
+    fn current(&self, agreed: Option<&Places>) -> Option<&Places> {
+        (self.base.as_ref() == agreed).then_some(&self.places)
+    }
+}
+
 /// What this node found itself, and the log does not have (yet).
 pub(crate) struct NamesState {
     started: Instant,
-    own: watch::Sender<Arc<BTreeMap<String, Places>>>,
+    own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
     /// For a configuration that is about to be applied.
-    found: Mutex<BTreeMap<String, BTreeSet<Place>>>,
+    found: Mutex<BTreeMap<String, Places>>,
     failing: Mutex<Vec<(String, Time, String)>>,
 }
 
@@ -62,16 +83,17 @@ impl Default for NamesState {
 impl NamesState {
     /// What a name leads to. `agreed`: what the log says.
     pub(super) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
-        self.own.borrow().get(name).or_else(|| agreed.get(name)).cloned()
+        let agreed = agreed.get(name);
+        self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
     }
 
     /// What this node found itself, and is not agreed on.
-    pub(super) fn own(&self) -> Arc<BTreeMap<String, Places>> {
+    pub(super) fn own(&self) -> Arc<BTreeMap<String, Pending>> {
         Arc::clone(&self.own.borrow())
     }
 
     /// Tells of names that lead elsewhere, without an entry in the log.
-    pub(super) fn changes(&self) -> watch::Receiver<Arc<BTreeMap<String, Places>>> {
+    pub(super) fn changes(&self) -> watch::Receiver<Arc<BTreeMap<String, Pending>>> {
         self.own.subscribe()
     }
 
@@ -117,7 +139,10 @@ struct Driver {
     node: Arc<Node>,
     schedule: Schedule,
     lookups: JoinSet<(String, Result<Found, Failure>)>,
+    failovers: BTreeMap<String, Failover>,
     is_asker: bool,
+    /// The settings with which the names were looked up.
+    dns: Dns,
 }
 
 /// Looks names up as long as the node runs.
@@ -127,13 +152,13 @@ pub(super) async fn watch(node: Arc<Node>) {
         node: Arc::clone(&node),
         schedule: Schedule::default(),
         lookups: JoinSet::new(),
+        failovers: BTreeMap::new(),
         is_asker: false,
+        dns: Dns::default(),
     };
     loop {
         let configured = Arc::clone(&running.borrow_and_update().configured);
-        let names: BTreeSet<String> =
-            host_names(&configured).into_iter().map(|host| host.name.clone()).collect();
-        let has_names = !names.is_empty();
+        let names = uses::by_name(&configured);
         driver.take_turn(&names, &configured).await;
         tokio::select! {
             changed = running.changed() => {
@@ -147,23 +172,24 @@ pub(super) async fn watch(node: Arc<Node>) {
                 while let Some(ended) = driver.lookups.try_join_next() {
                     all.extend(ended);
                 }
-                driver.take(all, &configured).await;
+                driver.take(all, &names, &configured).await;
             }
-            () = sleep(LOOK_AGAIN), if has_names => {}
+            () = sleep(LOOK_AGAIN), if !names.is_empty() => {}
         }
     }
 }
 
 impl Driver {
     /// Begins the look-ups that are due, if it is this node's turn.
-    async fn take_turn(&mut self, names: &BTreeSet<String>, configured: &ClusterConfig) {
+    async fn take_turn(&mut self, names: &BTreeMap<&str, Uses<'_>>, configured: &ClusterConfig) {
         if names.is_empty() && self.schedule.next().is_none() {
             return;
         }
         let status = self.node.log.status();
         let is_asker = is_asker(&status);
-        if !std::mem::replace(&mut self.is_asker, is_asker) {
-            // Whoever begins asks for all.
+        if !std::mem::replace(&mut self.is_asker, is_asker) || self.dns != configured.dns {
+            // All names are looked up anew.
+            self.dns.clone_from(&configured.dns);
             self.schedule = Schedule::default();
         }
         if status.quorum && !self.node.names.own.borrow().is_empty() {
@@ -173,46 +199,64 @@ impl Driver {
             lock(&self.node.names.failing).clear();
             return;
         }
-        self.schedule.want(names);
-        lock(&self.node.names.failing).retain(|(name, ..)| names.contains(name));
+        self.schedule.want(&names.keys().copied().collect());
+        self.failovers.retain(|name, _| names.contains_key(name.as_str()));
+        lock(&self.node.names.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
+        for (name, uses) in names {
+            if uses.servers(&self.places(name)).any(|(service, server)| self.is_down(service, &server)) {
+                self.schedule.hurry(name);
+            }
+        }
         let due = self.schedule.due(self.node.names.now(), AT_ONCE.saturating_sub(self.lookups.len()));
         if due.is_empty() {
             return;
         }
-        let asker = asker(&self.node, configured).await.map(Arc::new);
+        let resolver = Arc::new(resolver(&self.node, configured).await);
         for name in due {
-            let asker = asker.clone();
+            let (resolver, before) = (Arc::clone(&resolver), self.places(&name));
             self.lookups.spawn(async move {
-                let found = match asker {
-                    Ok(asker) => asker.ask(&name, ask::PATIENCE).await,
-                    Err(reason) => Err(Failure::Unanswered(reason)),
-                };
+                let found = resolver.resolve(&name, &before, LOOKUP_TIMEOUT).await;
                 (name, found)
             });
         }
     }
 
-    /// Takes answers over.
-    async fn take(&mut self, ended: Vec<(String, Result<Found, Failure>)>, configured: &ClusterConfig) {
-        let (known, now) = (known(&self.node, configured).await, self.node.names.now());
+    fn places(&self, name: &str) -> Places {
         let agreed = Arc::clone(&self.node.replicated.borrow().names);
+        self.node.names.places(name, &agreed).unwrap_or_default()
+    }
+
+    /// Whether a server fails its checks from this node, or, without checks, accepts no connection.
+    fn is_down(&self, service: &str, server: &str) -> bool {
+        self.node.health.is_down(service, server)
+            || self.node.running.borrow().reached.silence(service, server).is_some()
+    }
+
+    /// Applies the results of look-ups.
+    async fn take(
+        &mut self,
+        ended: Vec<(String, Result<Found, Failure>)>,
+        names: &BTreeMap<&str, Uses<'_>>,
+        configured: &ClusterConfig,
+    ) {
+        let (known, now) = (known(&self.node, configured).await, self.node.names.now());
         let (mut renewed, mut news) = (BTreeMap::new(), Vec::new());
         for (name, found) in ended {
-            let found = found.map_err(Failure::reason).and_then(|found| {
-                judge(&found.places, found.is_own, &ports(configured, &name), &known)?;
-                Ok(found)
+            let Some(uses) = names.get(name.as_str()) else { continue };
+            let before = self.places(&name);
+            let mut places = before.clone();
+            let ttl = found.map_err(Failure::reason).and_then(|found| {
+                places = accept(&self.node, &found, &before, uses, &known)?;
+                Ok(found.ttl.min(configured.dns.max_ttl))
             });
-            if let Ok(found) = &found {
-                let before = self.node.names.places(&name, &agreed).unwrap_or_default();
-                let places = before.renewed(&found.places);
-                if places != before {
-                    self.tell_move(&name, &before, &places);
-                    renewed.insert(name.clone(), places);
-                }
+            self.report_change(&name, &before, &places);
+            if places.first() == before.first() {
+                self.fail_over(&name, uses, &mut places);
             }
-            news.extend(
-                self.schedule.take(&name, now, found.map(|found| found.ttl)).map(|news| (name, news)),
-            );
+            if places != before {
+                renewed.insert(name.clone(), places);
+            }
+            news.extend(self.schedule.take(&name, now, ttl).map(|news| (name, news)));
         }
         self.tell(&news);
         if !renewed.is_empty() {
@@ -220,29 +264,72 @@ impl Driver {
         }
     }
 
+    /// Moves the servers that are at one address of a name to the next one. They share it, so all must be down, and up from no other
+    /// node. A drained server stays, or its drain would pass to another machine.
+    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut Places) {
+        let Some(dead) = places.first().map(|place| place.address) else { return };
+        let state = Arc::clone(&self.node.replicated.borrow());
+        let is_drained = |address: IpAddr| state.machines.get(address).is_some();
+        let is_up_elsewhere = |service: &str, server: &str| {
+            let view = facts::check_view(&self.node, &facts::others(&self.node), service, server);
+            view.is_some_and(|view| view.elsewhere.iter().any(|other| other.up))
+        };
+        let is_lost = |(service, server): (&str, &str)| {
+            self.is_down(service, server)
+                && state.servers.get(service, server) == Admin::Ready
+                && !is_up_elsewhere(service, server)
+        };
+        if uses.singles().next().is_none() || is_drained(dead) || !uses.singles().all(is_lost) {
+            return;
+        }
+        let failover = self.failovers.entry(name.to_owned()).or_default();
+        let Some(step) = failover.next(self.node.names.now(), places, is_drained) else { return };
+        places.first = step.to;
+        if let Some(next) = places.first().filter(|_| !step.is_retry) {
+            let what = format!("{name} is down at {dead}; its servers move to {}", next.address);
+            self.node.events.record(
+                Severity::Info,
+                "names",
+                what,
+                "resolve = \"all\" uses all its addresses at once",
+            );
+        }
+    }
+
     /// Has the nodes agree on what is new, and on what this node found while they could not. As long as they cannot, it counts here.
     async fn agree(&self, renewed: BTreeMap<String, Places>) {
-        let own = &self.node.names.own;
-        let mut all = BTreeMap::clone(&own.borrow());
+        let (own, agreed) = (&self.node.names.own, Arc::clone(&self.node.replicated.borrow().names));
+        let current =
+            |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
+        let mut all: BTreeMap<String, Places> = own.borrow().iter().filter_map(current).collect();
         all.extend(renewed);
         let result = if self.node.log.status().quorum { propose(&self.node, &all).await } else { Ok(()) };
         if let Err(error) = &result {
             tracing::debug!(%error, "the addresses of host names were not agreed on");
         }
-        let is_agreed = result.is_ok() && self.node.log.status().quorum;
-        own.send_replace(Arc::new(if is_agreed { BTreeMap::new() } else { all }));
+        if result.is_ok() && self.node.log.status().quorum {
+            all.clear();
+        }
+        let pending = |(name, places): (String, Places)| {
+            let base = agreed.get(&name).cloned();
+            (name, Pending { places, base })
+        };
+        own.send_replace(Arc::new(all.into_iter().map(pending).collect()));
     }
 
-    fn tell_move(&self, name: &str, before: &Places, now: &Places) {
-        let shown = |places: &Places| {
-            let addresses: Vec<String> = places.iter().map(|(_, place)| place.address.to_string()).collect();
-            FirstNames(&addresses).to_string()
+    /// Records an event if the name has other addresses than before. New weights alone are none: some registries change them all the time.
+    fn report_change(&self, name: &str, before: &Places, now: &Places) {
+        let addresses = |places: &Places| -> Vec<String> {
+            let sorted: BTreeSet<IpAddr> = places.iter().map(|(_, place)| place.address).collect();
+            sorted.iter().map(ToString::to_string).collect()
         };
-        let what = match before.first() {
-            Some(_) => format!("{name} is {} now, not {}", shown(now), shown(before)),
-            None => format!("{name} is {}", shown(now)),
+        let (before, now) = (addresses(before), addresses(now));
+        let what = match &before[..] {
+            _ if before == now => return,
+            [] => format!("{name} is {}", FirstNames(&now)),
+            _ => format!("{name} is {} now, not {}", FirstNames(&now), FirstNames(&before)),
         };
-        self.node.events.record(Severity::Info, "names", what, "its servers follow, and keep their clients");
+        self.node.events.record(Severity::Info, "names", what, "its servers follow");
     }
 
     /// Tells of names that cannot be looked up any more, or again.
@@ -269,25 +356,56 @@ impl Driver {
     }
 }
 
-/// Proposes addresses of names.
+/// The addresses of a name after a response.
+///
+/// # Errors
+/// Why the response cannot be used.
+fn accept(
+    node: &Node,
+    found: &Found,
+    before: &Places,
+    uses: &Uses<'_>,
+    known: &Known,
+) -> Result<Places, String> {
+    let count = found.places.len();
+    if count > uses.capacity() {
+        return Err(format!("it has {count} addresses, and {} is the limit", uses.capacity()));
+    }
+    judge(&found.places, found.is_own, &uses.ports(), known)?;
+    let places = uses.renew(before, &found.places, &Arc::clone(&node.replicated.borrow()));
+    let count = places.numbered.len();
+    if count > LARGE_POOL_MAX {
+        return Err(format!(
+            "it has {count} addresses with the drained ones, and {LARGE_POOL_MAX} is the limit"
+        ));
+    }
+    match &node.log.older_than(LARGE_POOLS_LEVEL)[..] {
+        [older, ..] if count > PLACES_MAX => {
+            Err(format!("it has {count} addresses, and {older} may be too old for more than {PLACES_MAX}"))
+        }
+        _ => Ok(places),
+    }
+}
+
+/// Proposes addresses of names, in entries of a bounded size.
 async fn propose(
     node: &Node,
     names: &BTreeMap<String, Places>,
 ) -> Result<(), cygnet_ha::consensus::ProposeError> {
     let all: Vec<(&str, &Places)> = names.iter().map(|(name, places)| (name.as_str(), places)).collect();
-    for some in all.chunks(BATCH_NAMES_MAX) {
+    let largest = names.values().map(|places| places.numbered.len()).max().unwrap_or(0);
+    for some in all.chunks((LARGE_POOL_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX)) {
         node.log.set_names(SetNames::new(some.iter().copied())).await?;
     }
     Ok(())
 }
 
-/// The name servers of the configuration or of the system, asked from an address that stays on this node.
-async fn asker(node: &Node, cluster: &ClusterConfig) -> Result<Asker, String> {
+/// A resolver whose queries start from an address that stays on this node.
+async fn resolver(node: &Node, cluster: &ClusterConfig) -> Resolver {
     let network = network().await;
     let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
-    let known = virtual_addresses(cluster, &on_wire, &network);
-    let source = |server: IpAddr| source_towards(server, &node.config.source, &network, &known).ok();
-    Asker::new(&cluster.dns.nameservers, &source)
+    let (known, wish) = (virtual_addresses(cluster, &on_wire, &network), node.config.source.clone());
+    Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &wish, &network, &known).ok()))
 }
 
 async fn network() -> NetworkView {
@@ -305,14 +423,17 @@ async fn known(node: &Node, configured: &ClusterConfig) -> Known {
     }
 }
 
-/// The ports at which the servers of a name are.
-fn ports(configured: &ClusterConfig, name: &str) -> Vec<u16> {
-    host_names(configured).into_iter().filter(|host| host.name == name).filter_map(|host| host.port).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn addresses_found_without_a_quorum_yield_to_a_log_that_has_changed() {
+        let [old, own, new] = [1, 2, 3]
+            .map(|host| Places::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false));
+        let pending = Pending { places: own.clone(), base: Some(old.clone()) };
+        assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
+    }
 
     #[test]
     fn one_node_asks_and_each_for_itself_when_nothing_can_be_agreed_on() {

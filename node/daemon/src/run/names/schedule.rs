@@ -3,12 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use cygnet_config::model::Dns;
 use cygnet_ha::time::Time;
 
-/// The shortest time between two look-ups of a name, whatever its time to live.
-pub(super) const ASK_MIN: Duration = Duration::from_secs(5);
-/// The longest. Resolvers keep an answer as long as they may, so this costs them little.
-pub(super) const ASK_MAX: Duration = Duration::from_secs(300);
 /// A failure is told when it has come so often in a row: one lost datagram is no news.
 const TOLD_AFTER: u32 = 2;
 
@@ -21,6 +18,8 @@ pub(super) struct Schedule {
 #[derive(Debug, Default)]
 struct Entry {
     due: Time,
+    /// When the last look-up ended.
+    last: Time,
     asked: bool,
     failing: Option<Failing>,
 }
@@ -46,12 +45,19 @@ pub(super) enum News {
 
 impl Schedule {
     /// These names are to be looked up from now on, new ones at once.
-    pub(super) fn want(&mut self, names: &BTreeSet<String>) {
-        self.names.retain(|name, _| names.contains(name));
-        for name in names {
+    pub(super) fn want(&mut self, names: &BTreeSet<&str>) {
+        self.names.retain(|name, _| names.contains(name.as_str()));
+        for &name in names {
             if !self.names.contains_key(name) {
-                self.names.insert(name.clone(), Entry::default());
+                self.names.insert(name.to_owned(), Entry::default());
             }
+        }
+    }
+
+    /// A server of this name is down, and may have moved: the next look-up comes as early as the rate limit allows.
+    pub(super) fn hurry(&mut self, name: &str) {
+        if let Some(entry) = self.names.get_mut(name) {
+            entry.due = entry.due.min(entry.last + Dns::TTL_MIN);
         }
     }
 
@@ -73,15 +79,15 @@ impl Schedule {
     /// How a look-up has ended: the time to live of its answer, or why there is none that could be used.
     pub(super) fn take(&mut self, name: &str, now: Time, result: Result<Duration, String>) -> Option<News> {
         let entry = self.names.get_mut(name)?;
-        entry.asked = false;
+        (entry.asked, entry.last) = (false, now);
         match result {
             Ok(ttl) => {
-                entry.due = now + ttl.clamp(ASK_MIN, ASK_MAX);
+                entry.due = now + ttl.clamp(Dns::TTL_MIN, Dns::TTL_MAX);
                 let failed = entry.failing.take()?;
                 (failed.times >= TOLD_AFTER).then_some(News::Recovers)
             }
             Err(reason) => {
-                entry.due = now + ASK_MIN;
+                entry.due = now + Dns::TTL_MIN;
                 let failing =
                     entry.failing.get_or_insert(Failing { since: now, reason: String::new(), times: 0 });
                 failing.reason = reason;
@@ -110,7 +116,7 @@ mod tests {
 
     fn schedule(names: &[&str]) -> Schedule {
         let mut schedule = Schedule::default();
-        schedule.want(&names.iter().map(|name| (*name).to_owned()).collect());
+        schedule.want(&names.iter().copied().collect());
         schedule
     }
 
@@ -126,6 +132,14 @@ mod tests {
     }
 
     #[test]
+    fn a_server_that_is_down_overrides_the_time_to_live_but_not_the_rate_limit() {
+        let mut schedule = schedule(&["a"]);
+        schedule.take("a", at(10), Ok(Dns::TTL_MAX));
+        schedule.hurry("a");
+        assert_eq!(schedule.next(), Some(at(15)));
+    }
+
+    #[test]
     fn a_failure_is_told_once_and_so_is_its_end() {
         let mut schedule = schedule(&["a"]);
         let told: Vec<_> = (0..5).map(|round| schedule.take("a", at(round), Err("late".into()))).collect();
@@ -134,9 +148,13 @@ mod tests {
             schedule.failing().map(|(name, failing)| (name, failing.since)).collect::<Vec<_>>(),
             [("a", at(0))]
         );
-        assert_eq!(schedule.take("a", at(9), Ok(ASK_MIN)), Some(News::Recovers));
+        assert_eq!(schedule.take("a", at(9), Ok(Dns::TTL_MIN)), Some(News::Recovers));
         assert_eq!(schedule.take("a", at(10), Err("late".into())), None);
-        assert_eq!(schedule.take("a", at(11), Ok(ASK_MIN)), None, "one failure was no news, nor is its end");
+        assert_eq!(
+            schedule.take("a", at(11), Ok(Dns::TTL_MIN)),
+            None,
+            "one failure was no news, nor is its end"
+        );
         assert_eq!(schedule.failing().count(), 0);
     }
 
@@ -144,9 +162,9 @@ mod tests {
     fn a_new_name_is_asked_at_once_and_one_that_has_gone_no_more() {
         let mut schedule = schedule(&["a", "b"]);
         schedule.due(at(0), 9);
-        schedule.take("a", at(0), Ok(ASK_MAX));
-        schedule.want(&["a".to_owned(), "c".to_owned()].into());
+        schedule.take("a", at(0), Ok(Dns::TTL_MAX));
+        schedule.want(&["a", "c"].into());
         assert_eq!(schedule.due(at(1), 9), ["c"]);
-        assert_eq!(schedule.take("b", at(1), Ok(ASK_MIN)), None);
+        assert_eq!(schedule.take("b", at(1), Ok(Dns::TTL_MIN)), None);
     }
 }

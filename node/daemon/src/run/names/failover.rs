@@ -1,0 +1,85 @@
+//! Moves a server that is down to the next address of its host name.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::state::Places;
+use cygnet_ha::time::Time;
+
+/// The time between two moves once all addresses were tried: each move is an entry in the log.
+const RETRY_AFTER: Duration = Duration::from_secs(30);
+/// After so long without a move, the next one belongs to a new outage.
+const OUTAGE_ENDS_AFTER: Duration = Duration::from_secs(120);
+
+/// The moves of one name.
+#[derive(Debug, Default)]
+pub(super) struct Failover {
+    /// In this outage.
+    moves: usize,
+    last: Time,
+}
+
+/// A step to another address.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Move {
+    /// The number of that address.
+    pub(super) to: usize,
+    /// All addresses were tried before in this outage.
+    pub(super) is_retry: bool,
+}
+
+impl Failover {
+    /// The next step while the address in use is down; `None`: there is no other address, or it is too early.
+    pub(super) fn next(
+        &mut self,
+        now: Time,
+        places: &Places,
+        is_drained: impl Fn(IpAddr) -> bool,
+    ) -> Option<Move> {
+        if now.since(self.last) >= OUTAGE_ENDS_AFTER {
+            self.moves = 0;
+        }
+        let is_retry = self.moves >= places.iter().count();
+        if is_retry && now.since(self.last) < RETRY_AFTER {
+            return None;
+        }
+        let others =
+            places.iter().filter(|(number, place)| *number != places.first && !is_drained(place.address));
+        let to = others.map(|(number, _)| number).min_by_key(|number| *number < places.first)?;
+        (self.moves, self.last) = (self.moves.saturating_add(1), now);
+        Some(Move { to, is_retry })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cygnet_ha::state::Place;
+
+    use super::*;
+
+    fn places(count: u8) -> Places {
+        let response: Vec<Place> = (0..count).map(|host| IpAddr::from([10, 0, 0, host]).into()).collect();
+        Places::default().renewed(&response, |_| false)
+    }
+
+    #[test]
+    fn all_addresses_are_tried_in_turn_and_then_more_slowly() {
+        let (mut failover, mut places) = (Failover::default(), places(3));
+        let moves = [0, 5, 10, 15, 40, 45, 200].map(|seconds| {
+            let step = failover.next(Time::ZERO + Duration::from_secs(seconds), &places, |_| false)?;
+            places.first = step.to;
+            Some((step.to, step.is_retry))
+        });
+        let (first, retry) = (|to| Some((to, false)), |to| Some((to, true)));
+        assert_eq!(moves, [first(1), first(2), first(0), None, retry(1), None, first(2)]);
+    }
+
+    #[test]
+    fn a_drained_machine_is_no_way_out() {
+        let next = |count| {
+            Failover::default()
+                .next(Time::ZERO, &places(count), |address| address == IpAddr::from([10, 0, 0, 1]))
+        };
+        assert_eq!([next(1), next(2), next(3)], [None, None, Some(Move { to: 2, is_retry: false })]);
+    }
+}
