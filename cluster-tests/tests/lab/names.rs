@@ -128,7 +128,7 @@ fn the_other_node_goes_on(all: &mut CygnetPair, dns: &mut NameServer) -> Result<
 fn a_name_with_many_addresses_and_srv_records_are_as_many_servers() -> Result<()> {
     enter::patient(|| {
         // More than fits into a datagram: the answer comes over TCP.
-        let many: String = (1..=100).map(|last| format!("many A 10.1.9.{last}\n")).collect();
+        let many: String = (1..=180).map(|last| format!("many A 10.1.9.{last}\n")).collect();
         let records =
             "_web._tcp SRV 1 10 8080 one\n_web._tcp SRV 1 20 8080 two\n_web._tcp SRV 2 0 9999 one\n";
         let all = CygnetPair::start(&ClusterSettings::default())?;
@@ -141,7 +141,7 @@ fn a_name_with_many_addresses_and_srv_records_are_as_many_servers() -> Result<()
         all.node("lb1")?.wait_status(LIMIT, "the names", |status| status.config.running == 2)?;
         for node in BALANCERS {
             until(FOLLOWS, &format!("all servers on {node}"), || {
-                Ok((servers(&all, node)?.len() == 102).then_some(()))
+                Ok((servers(&all, node)?.len() == 183).then_some(()))
             })
             .with_context(|| format!("{:?}", servers(&all, node)))?;
             let servers = servers(&all, node)?;
@@ -150,10 +150,75 @@ fn a_name_with_many_addresses_and_srv_records_are_as_many_servers() -> Result<()
                 "{servers:?}"
             );
             ensure!(
-                servers.contains_key("backend2-1") && servers.contains_key("backend2-100"),
+                servers.contains_key("backend2-1") && servers.contains_key("backend2-180"),
                 "{servers:?}"
             );
         }
         Ok(())
+    })
+}
+
+/// The usual service with one entry, `app`. `keys` are those of the service.
+fn with_entry(keys: &str, address: &str) -> String {
+    let usual = ClusterSettings::default().text();
+    let head = usual.split("[[service.server]]").next().unwrap_or_default();
+    format!(
+        "{head}{keys}\n[[service.server]]\nname = \"app\"\naddress = \"{address}\"\n[dns]\nnameservers = [\"{DNS}\"]\n"
+    )
+}
+
+/// SRV records with this weight for the machines `10.1.0.N`, which are called `mN`.
+fn pool(weight: u16, machines: &[u8]) -> String {
+    machines.iter().map(|n| format!("_web._tcp SRV 0 {weight} 8080 m{n}\nm{n} A 10.1.0.{n}\n")).collect()
+}
+
+fn drained(all: &CygnetPair, node: &str) -> Result<Vec<String>> {
+    let shown = all.node(node)?.get("/v1/servers")?;
+    let drained =
+        shown["servers"].as_array().into_iter().flatten().filter(|server| server["admin"] == "drain");
+    Ok(drained.map(|server| server["address"].as_str().unwrap_or_default().to_owned()).collect())
+}
+
+#[test]
+fn a_machine_keeps_its_clients_and_its_drain_while_the_records_change() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut dns = NameServer::start(WITNESS, DNS, &pool(50, &[11, 12, 13, 14]))?;
+        let lb1 = all.node("lb1")?;
+        lb1.apply(&with_entry("sticky = \"30m\"", "_web._tcp.lab.test"))?;
+        moves(&all, &BALANCERS, "app-4", "10.1.0.14:8080")?;
+        lb1.json(&["server", "drain", "web", "m13.lab.test", "--yes"])?;
+        lb1.json(&["server", "drain", "m14.lab.test", "--yes"])?;
+        let before = crowd()?;
+
+        dns.tell(&pool(33, &[10, 11, 12]))?;
+        moves(&all, &BALANCERS, "app-5", "10.1.0.10:8080")?;
+        ensure!(crowd()?.list == before.list, "clients have moved");
+        for node in BALANCERS {
+            ensure!(drained(&all, node)?.is_empty(), "a drain has passed to another machine");
+        }
+
+        dns.tell(&pool(25, &[11, 12, 13, 14]))?;
+        moves(&all, &BALANCERS, "app-3", "10.1.0.13:8080")?;
+        for node in BALANCERS {
+            ensure!(drained(&all, node)? == ["10.1.0.13:8080", "10.1.0.14:8080"], "a drain was lost");
+        }
+
+        dns.tell(&pool(25, &[10, 11, 12]))?;
+        moves(&all, &BALANCERS, "app-5", "10.1.0.10:8080")?;
+        lb1.json(&["server", "ready", "web", "app-3"]).context("a machine that has left").map(drop)
+    })
+}
+
+#[test]
+fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut dns = NameServer::start(WITNESS, DNS, "app 600 A 10.1.0.3")?;
+        let check = "check = { type = \"tcp\", interval = \"200ms\" }";
+        all.node("lb1")?.apply(&with_entry(check, "app.lab.test:8080"))?;
+        moves(&all, &BALANCERS, "app", "10.1.0.3:8080")?;
+        dns.tell("app 600 A 10.1.0.3\napp 600 A 10.1.0.12")?;
+        moves(&all, &BALANCERS, "app", "10.1.0.12:8080")
     })
 }
