@@ -8,6 +8,7 @@ mod drain;
 mod failures;
 mod hook;
 mod moves;
+mod released;
 mod remote;
 mod replay;
 mod report;

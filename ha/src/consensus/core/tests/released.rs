@@ -8,31 +8,44 @@ use crate::consensus::credentials::{Credentials, IdentityFile};
 use crate::consensus::seal::Sealer;
 use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
-use crate::state::Admin;
+use crate::state::{Admin, MACHINES_LEVEL, State};
 
-fn folder(node: u64) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/released/3b59fad/lb{node}"))
+const RELEASES: [&str; 2] = ["3b59fad", "c129c41"];
+
+fn folder(release: &str, node: u64) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/released/{release}/lb{node}"))
 }
 
 /// The log of a node, opened in a copy.
-fn stored(node: u64) -> Stored {
+fn stored(release: &str, node: u64) -> Stored {
     let copy = tempfile::tempdir().unwrap();
-    fs::copy(folder(node).join(FILE_NAME), copy.path().join(FILE_NAME)).unwrap();
+    fs::copy(folder(release, node).join(FILE_NAME), copy.path().join(FILE_NAME)).unwrap();
     let identity = Identity { cluster: "released".into(), node };
     RedbStore::open(copy.path(), &identity).unwrap().load().unwrap().expect("it has a log")
 }
 
-#[test]
-fn a_pair_of_the_first_release_is_opened_whole_and_goes_on() {
+fn sealer(release: &str) -> Sealer {
+    Sealer::new(&Credentials::load(&folder(release, 1)).unwrap().signer.unwrap(), "released").unwrap()
+}
+
+/// The text of a stored certificate or password.
+fn unsealed(release: &str, state: &State, name: &str) -> String {
+    let (_, kept) = state.certificates().iter().find(|(known, _)| *known == name).expect("it is stored");
+    String::from_utf8(sealer(release).open_certificate(name, &kept.sealed).expect("it still opens")).unwrap()
+}
+
+/// Opens a pair, checks what all releases have stored and that the pair goes on, and returns its state.
+fn opened(release: &str) -> State {
     let mut group = Group::new(2, vec![], 1);
     [1, 2].into_iter().for_each(|id| group.stop(id));
     for id in [1, 2] {
-        group.set_back(id, Some(stored(id)));
+        group.set_back(id, Some(stored(release, id)));
         group.start(id);
     }
     group.run_until(SETTLED, Group::settled).expect("they agree");
     let state = group.core(1).state().clone();
     assert_eq!(state, *group.core(2).state());
+    assert_eq!(State::restore(&state.snapshot()).unwrap(), state);
     let configuration = state.configuration();
     assert_eq!(configuration.history().map(|version| version.version).collect::<Vec<_>>(), [1, 2, 3, 4, 5]);
     assert!(
@@ -43,25 +56,41 @@ fn a_pair_of_the_first_release_is_opened_whole_and_goes_on() {
             .contains("version 3 of a configuration, with a comment and an umlaut: Grüße")
     );
     assert_eq!(configuration.current().unwrap().text, configuration.get(2).unwrap().text, "a rollback");
+    let file = fs::read_to_string(folder(release, 1).with_file_name("cluster.toml")).unwrap();
+    assert_eq!(*configuration.current().unwrap().text, file);
     assert_eq!(state.clients().len(), 41);
     assert_eq!(state.servers().iter().collect::<Vec<_>>(), [("web", "s2", Admin::Drain)]);
     assert_eq!(state.members().voters(), [1, 2]);
     assert!(state.members().tokens().iter().any(|token| token.witness));
     assert!(state.chronicle().after(0).any(|event| event.event.kind == "active"));
-
-    let credentials = Credentials::load(&folder(1)).unwrap();
-    let sealer = Sealer::new(&credentials.signer.unwrap(), "released").unwrap();
-    let (name, kept) = state.certificates().iter().next().expect("a certificate");
-    let pem = sealer.open_certificate(name, &kept.sealed).expect("its key still opens");
-    assert!(name == "shop" && String::from_utf8(pem).unwrap().contains("PRIVATE KEY"));
-    assert!(state.tickets().current().is_some_and(|key| sealer.open(key.number, &key.sealed).is_some()));
+    assert!(unsealed(release, &state, "shop").contains("PRIVATE KEY"));
+    assert!(
+        state.tickets().current().is_some_and(|key| sealer(release).open(key.number, &key.sealed).is_some())
+    );
     group.agree_on("a new configuration");
+    state
 }
 
 #[test]
-fn a_node_of_the_first_release_knows_who_it_is() {
-    for id in [1, 2] {
-        let identity = IdentityFile::load(&folder(id)).unwrap().expect("it is in a cluster");
+fn a_pair_of_the_first_release_is_opened_whole_and_goes_on() {
+    opened("3b59fad");
+}
+
+#[test]
+fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
+    let state = opened("c129c41");
+    let resolved = state.names().get("app.released.example").and_then(|places| places.first());
+    assert_eq!(resolved.map(|place| place.address), Some([10, 77, 0, 50].into()));
+    let drain = state.machines().get([10, 77, 0, 51].into()).expect("a drained machine");
+    assert_eq!((drain.name.as_str(), drain.comment.as_str()), ("db2", "new disk"));
+    assert!(unsealed("c129c41", &state, "chat").contains("Bearer not-a-real-secret"));
+    assert_eq!(state.level(), MACHINES_LEVEL, "a node of that release can still follow");
+}
+
+#[test]
+fn a_node_of_a_release_knows_who_it_is() {
+    for (release, id) in RELEASES.into_iter().flat_map(|release| [(release, 1), (release, 2)]) {
+        let identity = IdentityFile::load(&folder(release, id)).unwrap().expect("it is in a cluster");
         let names: Vec<&str> = identity.members.iter().map(|member| member.name.as_str()).collect();
         assert_eq!(
             (identity.id, identity.name.as_str(), names),
@@ -74,6 +103,6 @@ fn a_node_of_the_first_release_knows_who_it_is() {
         let read = |folder: &Path| -> serde_json::Value {
             serde_json::from_slice(&fs::read(folder.join("identity.json")).unwrap()).unwrap()
         };
-        assert_eq!(read(copy.path()), read(&folder(id)));
+        assert_eq!(read(copy.path()), read(&folder(release, id)));
     }
 }
