@@ -250,7 +250,8 @@ impl Driver {
                 Ok(found.ttl.min(configured.dns.max_ttl))
             });
             self.report_change(&name, &before, &places);
-            if places.first() == before.first() {
+            // Just after a change, a server may still be down by the results of its former address.
+            if places.first() == before.first() && !self.schedule.is_new(&name) {
                 self.fail_over(&name, uses, &mut places);
             }
             if places != before {

@@ -61,6 +61,11 @@ impl Schedule {
         }
     }
 
+    /// Whether no look-up of this name has ended yet.
+    pub(super) fn is_new(&self, name: &str) -> bool {
+        self.names.get(name).is_none_or(|entry| entry.last == Time::ZERO)
+    }
+
     /// The names whose time has come, at most `most`. Each is answered by [`Schedule::take`].
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<String> {
         let due = self.names.iter_mut().filter(|(_, entry)| !entry.asked && entry.due <= now);

@@ -284,7 +284,10 @@ impl Lookup<'_> {
                     response.metadata.response_code.to_string()
                 }
                 Ok(response) if is_lame(&response) => "no recursion".to_owned(),
-                Ok(response) => return Ok((response, server)),
+                Ok(response) => match response.metadata.response_code {
+                    ResponseCode::NoError => return Ok((response, server)),
+                    code => return Err(Failure::NoResponse(format!("{server}: {code}"))),
+                },
                 Err(error) if error.kind() == io::ErrorKind::TimedOut => {
                     self.start.store(position + 1, Ordering::Relaxed);
                     format!("no response within {:?}", conf.timeout)
@@ -298,13 +301,22 @@ impl Lookup<'_> {
     }
 }
 
+/// The errors after which the C library queries the next name server.
 fn is_server_error(response: &Message) -> bool {
-    !matches!(response.metadata.response_code, ResponseCode::NoError | ResponseCode::NXDomain)
+    matches!(
+        response.metadata.response_code,
+        ResponseCode::ServFail | ResponseCode::NotImp | ResponseCode::Refused
+    )
 }
 
 /// An empty response of a server that neither has the zone nor offers recursion.
 fn is_lame(response: &Message) -> bool {
-    response.answers.is_empty() && !response.metadata.authoritative && !response.metadata.recursion_available
+    let Message { metadata, answers, additionals, .. } = response;
+    metadata.response_code == ResponseCode::NoError
+        && answers.is_empty()
+        && additionals.is_empty()
+        && !metadata.authoritative
+        && !metadata.recursion_available
 }
 
 fn sorted(mut places: Vec<Place>) -> Vec<Place> {

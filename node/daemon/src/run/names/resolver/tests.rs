@@ -43,14 +43,12 @@ fn respond(server: Server, request: &Message) -> Message {
             let own: Vec<&str> =
                 lines.filter(|(owner, _)| name(owner) == query.name).map(|(_, data)| data).collect();
             let records = own.iter().map(|text| Record::from_rdata(query.name.clone(), 60, data(text)));
+            let is_wanted =
+                |record: &Record| [query.query_type, RecordType::CNAME].contains(&record.record_type());
             match own[..] {
                 [] => response.metadata.response_code = ResponseCode::NXDomain,
                 ["SERVFAIL"] => response.metadata.response_code = ResponseCode::ServFail,
-                _ => {
-                    response.answers.extend(records.filter(|record| {
-                        [query.query_type, RecordType::CNAME].contains(&record.record_type())
-                    }))
-                }
+                _ => response.answers = records.filter(is_wanted).collect(),
             }
         }
         Server::Code(code) => response.metadata.response_code = code,
@@ -109,6 +107,7 @@ async fn the_second_name_server_counts_only_when_the_first_one_fails() {
         (Server::Code(ResponseCode::ServFail), "10.0.0.2"),
         (Server::Code(ResponseCode::Refused), "10.0.0.2"),
         (Server::Code(ResponseCode::NotImp), "10.0.0.2"),
+        (Server::Code(ResponseCode::FormErr), "try again"),
         (Server::Lame, "10.0.0.2"),
     ] {
         let resolver = resolver("", &[first, Server::Zone("db.test 10.0.0.2")]).await;
