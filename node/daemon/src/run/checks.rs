@@ -107,7 +107,6 @@ impl Monitor {
     }
 
     /// Whether a server is down from this node.
-    #[allow(dead_code, reason = "for the look-up of names")]
     pub(crate) fn is_down(&self, service: &str, server: &str) -> bool {
         self.decision(service, server).health == Health::Down
     }

@@ -21,10 +21,11 @@ use cygnet_ha::consensus::Status;
 use cygnet_ha::events::Severity;
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX, PLACES_MAX};
-use cygnet_ha::state::{Admin, LARGE_POOLS_LEVEL, Names, Places, SetNames};
+use cygnet_ha::state::{LARGE_POOLS_LEVEL, Names, Places, SetNames};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_traffic::health::Health;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -203,7 +204,11 @@ impl Driver {
         self.failovers.retain(|name, _| names.contains_key(name.as_str()));
         lock(&self.node.names.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
         for (name, uses) in names {
-            if uses.servers(&self.places(name)).any(|(service, server)| self.is_down(service, &server)) {
+            // A pool has replicas all the time.
+            let is_down = |(service, server): (&str, String)| self.node.health.is_down(service, &server);
+            if uses.singles().any(|(service, server)| self.is_misplaced(service, server))
+                || uses.numbered(&self.places(name)).any(is_down)
+            {
                 self.schedule.hurry(name);
             }
         }
@@ -226,10 +231,9 @@ impl Driver {
         self.node.names.places(name, &agreed).unwrap_or_default()
     }
 
-    /// Whether a server fails its checks from this node, or, without checks, accepts no connection.
-    fn is_down(&self, service: &str, server: &str) -> bool {
-        self.node.health.is_down(service, server)
-            || self.node.running.borrow().reached.silence(service, server).is_some()
+    /// Whether a server is down from this node, or has another role: the name of a primary follows a promotion.
+    fn is_misplaced(&self, service: &str, server: &str) -> bool {
+        matches!(self.node.health.decision(service, server).health, Health::Down | Health::OtherRole)
     }
 
     /// Applies the results of look-ups.
@@ -265,8 +269,8 @@ impl Driver {
         }
     }
 
-    /// Moves the servers that are at one address of a name to the next one. They share it, so all must be down, and up from no other
-    /// node. A drained server stays, or its drain would pass to another machine.
+    /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of them, and
+    /// be up from no other node. A drained server does not count as down, so its drain never moves.
     fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut Places) {
         let Some(dead) = places.first().map(|place| place.address) else { return };
         let state = Arc::clone(&self.node.replicated.borrow());
@@ -276,18 +280,16 @@ impl Driver {
             view.is_some_and(|view| view.elsewhere.iter().any(|other| other.up))
         };
         let is_lost = |(service, server): (&str, &str)| {
-            self.is_down(service, server)
-                && state.servers.get(service, server) == Admin::Ready
-                && !is_up_elsewhere(service, server)
+            self.is_misplaced(service, server) && !is_up_elsewhere(service, server)
         };
-        if uses.singles().next().is_none() || is_drained(dead) || !uses.singles().all(is_lost) {
+        if uses.singles().next().is_none() || !uses.singles().all(is_lost) {
             return;
         }
         let failover = self.failovers.entry(name.to_owned()).or_default();
         let Some(step) = failover.next(self.node.names.now(), places, is_drained) else { return };
         places.first = step.to;
         if let Some(next) = places.first().filter(|_| !step.is_retry) {
-            let what = format!("{name} is down at {dead}; its servers move to {}", next.address);
+            let what = format!("{name} does not serve at {dead}; its servers move to {}", next.address);
             self.node.events.record(
                 Severity::Info,
                 "names",

@@ -67,12 +67,11 @@ impl Uses<'_> {
         singles.map(|(service, server)| (service.name.as_str(), server.name.as_str()))
     }
 
-    /// All servers that the name has with these addresses: service and name.
-    pub(super) fn servers<'a>(&'a self, places: &'a Places) -> impl Iterator<Item = (&'a str, String)> {
-        let numbered = self.pools().flat_map(move |(service, entry)| {
+    /// The servers of the entries that use all addresses: service and name.
+    pub(super) fn numbered<'a>(&'a self, places: &'a Places) -> impl Iterator<Item = (&'a str, String)> {
+        self.pools().flat_map(move |(service, entry)| {
             places.iter().map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
-        });
-        self.singles().map(|(service, server)| (service, server.to_owned())).chain(numbered)
+        })
     }
 
     /// The entries that are a server at each address.
