@@ -6,6 +6,9 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use rustix::io::Errno;
+use rustix::net::{SendFlags, send};
+
 use crate::sys;
 
 /// Bytes per write. A writable pipe accepts this much at once (`PIPE_BUF`, pipe(7)), and so does the socket
@@ -42,20 +45,31 @@ impl Output {
 
     fn put(&self, text: &[u8]) -> io::Result<()> {
         // No holder of the lock blocks.
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let lost = self.lost.load(Ordering::Relaxed);
-        if lost > 0 && sys::writable_now(file.as_fd())? {
-            writeln!(file, "({lost} lines are missing here: nobody read them in time)")?;
+        let note = || format!("({lost} lines are missing here: nobody read them in time)\n");
+        if lost > 0 && try_write(&file, note().as_bytes())? {
             self.lost.fetch_sub(lost, Ordering::Relaxed);
         }
         for piece in text.chunks(PIECE) {
-            if !sys::writable_now(file.as_fd())? {
+            if !try_write(&file, piece)? {
                 self.lost.fetch_add(1, Ordering::Relaxed);
                 break;
             }
-            file.write_all(piece)?;
         }
         Ok(())
+    }
+}
+
+/// Writes a piece if there is room for it. A socket takes much more than `poll` admits, and that room is what remains
+/// when the log of connections shares it.
+fn try_write(mut file: &File, piece: &[u8]) -> io::Result<bool> {
+    match send(file, piece, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
+        Ok(count) => Ok(count == piece.len()),
+        Err(Errno::AGAIN) => Ok(false),
+        Err(Errno::NOTSOCK) if sys::writable_now(file.as_fd())? => file.write_all(piece).map(|()| true),
+        Err(Errno::NOTSOCK) => Ok(false),
+        Err(error) => Err(error.into()),
     }
 }
 

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 use cygnet_config::model::{ClusterConfig, LogTo};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use rustix::event::{PollFd, PollFlags, poll};
+use rustix::io::ioctl_fionread;
+use rustix::pipe::fcntl_getpipe_size;
 use rustix::time::Timespec;
 
 /// The socket of the syslog daemon.
@@ -84,10 +86,10 @@ impl Medium {
             Self::Stdout(file) => {
                 // Others write there, too, so it may block.
                 let mut asked = [PollFd::new(file, PollFlags::OUT)];
-                if poll(&mut asked, Some(&Timespec::default()))? == 0 {
+                if poll(&mut asked, Some(&Timespec::default()))? == 0 || is_half_full_pipe(file) {
                     return Err(ErrorKind::WouldBlock.into());
                 }
-                file.write(&bytes[..bytes.len().min(PIECE)])
+                file.write(piece(bytes))
             }
             Self::Syslog(socket) => socket.send(&bytes[..line()]).map(|_| line() + 1),
             Self::Network(socket) => socket.send(&bytes[..line()]).map(|_| line() + 1),
@@ -101,6 +103,20 @@ impl Medium {
         let same = |now: Metadata| (now.dev(), now.ino()) == (opened.dev(), opened.ino());
         !fs::metadata(path).is_ok_and(same)
     }
+}
+
+/// As many whole lines as one write takes atomically, so that the node's own messages land between lines. Only a
+/// longer line is split.
+fn piece(bytes: &[u8]) -> &[u8] {
+    let most = &bytes[..bytes.len().min(PIECE)];
+    most.iter().rposition(|byte| *byte == b'\n').map_or(most, |end| &most[..=end])
+}
+
+/// The second half of a pipe is left to the node's own messages, which are dropped if they find no room. A socket
+/// has such a reserve anyway: it stops being writable for `poll` long before it is full.
+fn is_half_full_pipe(file: &File) -> bool {
+    let half = fcntl_getpipe_size(file).map(|size| size as u64 / 2);
+    half.is_ok_and(|half| ioctl_fionread(file).is_ok_and(|queued| queued >= half))
 }
 
 /// A pipe without a reader is an error, and one with a slow one does not block.
@@ -241,6 +257,8 @@ fn try_to_write(path: &PathBuf) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::os::fd::OwnedFd;
+
     use super::*;
 
     fn sink(to: LogTo, lines: &str) -> Sink {
@@ -266,6 +284,27 @@ mod tests {
         fs::rename(&path, &moved).unwrap();
         sink.flush(Instant::now()).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "third\n");
+    }
+
+    #[test]
+    fn the_nodes_messages_arrive_between_whole_lines_although_the_reader_is_slow() {
+        let (pipe, socket) = (io::pipe().unwrap(), std::os::unix::net::UnixStream::pair().unwrap());
+        let ends: [(OwnedFd, OwnedFd); 2] =
+            [(pipe.0.into(), pipe.1.into()), (socket.0.into(), socket.1.into())];
+        for (reader, writer) in ends {
+            let line = "x".repeat(150);
+            let messages = cygnet_netlink::output::Output::new(writer.try_clone().unwrap());
+            let mut sink = sink(LogTo::Stdout, &format!("{line}\n").repeat(3000));
+            sink.medium = Some(Medium::Stdout(writer.into()));
+            for _ in 0..12 {
+                sink.flush(Instant::now()).unwrap();
+                (&messages).write_all(b"alert\n").unwrap();
+            }
+            assert!(!sink.is_empty());
+            drop((sink, messages));
+            let text = io::read_to_string(File::from(reader)).unwrap();
+            assert_eq!(text.lines().filter(|read| *read != line).collect::<Vec<_>>(), ["alert"; 12]);
+        }
     }
 
     #[test]
