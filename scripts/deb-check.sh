@@ -33,6 +33,7 @@ in_debian "$BASE" "$OUT/root" "$OUT" '
     test "$(readlink -f /usr/bin/pen)" = /usr/bin/cygnet
     id cygnet
     test -x /etc/needrestart/restart.d/cygnet.service
+    test -f /etc/logrotate.d/cygnet
     grep -q "^net.ipv4.tcp_tw_reuse = 1" /usr/lib/sysctl.d/50-cygnet.conf
     zgrep -q /usr/share/doc/cygnet/docs/drills.md /usr/share/man/man1/cygnet-drill.1.gz
     systemd-analyze verify --man=no cygnet.service

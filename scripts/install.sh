@@ -52,6 +52,8 @@ sed "s|/usr/bin/pen|$PREFIX/bin/pen|" "$ROOT/packaging/systemd/pen@.service" \
     >"$DESTDIR/usr/lib/systemd/system/pen@.service"
 install -D -m 0644 "$ROOT/packaging/sysctl.conf" "$DESTDIR/usr/lib/sysctl.d/50-cygnet.conf"
 install -D -m 0755 "$ROOT/packaging/needrestart/cygnet.service" "$DESTDIR/etc/needrestart/restart.d/cygnet.service"
+# An existing file may have been edited.
+[ -e "$DESTDIR/etc/logrotate.d/cygnet" ] || install -D -m 0644 "$ROOT/packaging/logrotate/cygnet" "$DESTDIR/etc/logrotate.d/cygnet"
 install -d -m 0755 "$DESTDIR/etc/cygnet"
 # What was built may have come here without them.
 if [ -d "$ROOT/examples" ]; then
