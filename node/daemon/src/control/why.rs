@@ -9,6 +9,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::vip::Role;
 use serde::{Deserialize, Serialize};
 
 use super::status::{Facts, MemberFacts, age};
@@ -89,12 +90,21 @@ pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
     let story = |view: &cygnet_ha::vip::VipView| {
         let subject = format!("vip {}", view.name);
         let of_vip = told.iter().filter(|(about, _)| *about == subject).map(|(_, told)| told.clone());
-        let (last_move, course) = tell(of_vip.collect());
+        let (last_move, course) = tell(of_vip.collect(), holder_of(facts, &view.name));
         let (vip, address, holder) = (view.name.clone(), view.address, view.holder);
         let addresses = view.addresses.clone();
         Story { vip, address, addresses, holder, last_move, course, silent: silent.clone() }
     };
     vips.map(story).collect()
+}
+
+/// The connected member that reports that it holds an address.
+fn holder_of<'f>(facts: &'f Facts, vip: &str) -> Option<&'f str> {
+    let holds = |member: &&MemberFacts| {
+        let role = member.report.as_ref().and_then(|report| report.roles.get(vip));
+        member.connected && role == Some(&Role::Active)
+    };
+    facts.members.iter().find(holds).map(|member| member.name.as_str())
 }
 
 /// The current time by the clock of a member, as far as it is known.
@@ -164,14 +174,29 @@ fn former<'t>(
     (had, gave)
 }
 
-fn tell(told: Vec<ReportedEvent>) -> (Option<Move>, Vec<ReportedEvent>) {
+/// The end of a split: the node that took the address last has given way to `holder`, which never let go of it.
+fn reunion(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> {
+    let taker = &since_taken.first()?.node;
+    let holder = holder.filter(|holder| holder != taker)?;
+    let gave = since_taken.iter().find(|told| told.node == *taker && GIVES.contains(&told.kind.as_str()))?;
+    Some(Move {
+        to: holder.to_owned(),
+        from: Some(taker.clone()),
+        age_ms: gave.age_ms,
+        why: format!("both held the address, and {taker} gave way: {}", gave.why),
+        gap_ms: None,
+        cost: None,
+    })
+}
+
+fn tell(told: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<ReportedEvent>) {
     let Some(at) = told.iter().rposition(|told| told.kind == TAKES) else { return (None, told) };
     let taken = told[at].clone();
     let near = |other: &&ReportedEvent| other.age_ms.abs_diff(taken.age_ms) <= ONE_MOVE_MS;
     let (had, gave) = former(&told, &taken.node);
     let gave = gave.filter(near);
     let cost = told.iter().filter(near).rfind(|told| told.node == taken.node && told.kind == COST);
-    let last_move = Move {
+    let last_move = reunion(&told[at..], holder).unwrap_or_else(|| Move {
         to: taken.node.clone(),
         from: gave.or(had).map(|other| other.node.clone()),
         age_ms: taken.age_ms,
@@ -179,10 +204,10 @@ fn tell(told: Vec<ReportedEvent>) -> (Option<Move>, Vec<ReportedEvent>) {
         // A holder that only notices afterwards that it was replaced did not leave a gap.
         gap_ms: gave.and_then(|gave| gave.age_ms.checked_sub(taken.age_ms)),
         cost: cost.map(|cost| cost.what.clone()),
-    };
-    let belongs = |told: &ReportedEvent| {
-        told.age_ms <= taken.age_ms + BEFORE_MS && told.age_ms + AFTER_MS >= taken.age_ms
-    };
+    });
+    let moved_ms = last_move.age_ms;
+    let belongs =
+        |told: &ReportedEvent| told.age_ms <= taken.age_ms + BEFORE_MS && told.age_ms + AFTER_MS >= moved_ms;
     (Some(last_move), told.into_iter().filter(belongs).collect())
 }
 
@@ -190,7 +215,7 @@ fn tell(told: Vec<ReportedEvent>) -> (Option<Move>, Vec<ReportedEvent>) {
 mod tests {
     use super::*;
 
-    fn last_move(told: &[(&str, u64, &str)]) -> Option<(Option<String>, Option<u64>)> {
+    fn events(told: &[(&str, u64, &str)]) -> Vec<ReportedEvent> {
         let all = told.iter().map(|(node, age_ms, kind)| ReportedEvent {
             node: (*node).to_owned(),
             age_ms: *age_ms,
@@ -199,7 +224,21 @@ mod tests {
             what: String::new(),
             why: String::new(),
         });
-        tell(all.collect()).0.map(|last| (last.from, last.gap_ms))
+        all.collect()
+    }
+
+    fn last_move(told: &[(&str, u64, &str)]) -> Option<(Option<String>, Option<u64>)> {
+        tell(events(told), None).0.map(|last| (last.from, last.gap_ms))
+    }
+
+    #[test]
+    fn after_a_split_the_address_is_with_the_node_that_never_gave_it_up() {
+        let split =
+            events(&[("lb1", 900_000, "active"), ("lb2", 60_000, "active"), ("lb2", 2000, "standby")]);
+        let (last, course) = tell(split, Some("lb1"));
+        let last = last.unwrap();
+        assert_eq!((last.to.as_str(), last.from.as_deref(), last.age_ms), ("lb1", Some("lb2"), 2000));
+        assert_eq!(course.len(), 2);
     }
 
     #[test]
