@@ -76,7 +76,9 @@ pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) ->
 }
 
 fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std::io::Result<()> {
-    let shown = if screen.is_wide() { status.reasons.len() } else { REASONS_SHOWN };
+    // A pipe gets everything, for `grep`.
+    let is_whole = screen.is_wide() || !screen.folds;
+    let shown = if is_whole { status.reasons.len() } else { REASONS_SHOWN };
     verdict(status, shown, screen)?;
     screen.line("")?;
     screen.table(&members(status))?;
@@ -86,7 +88,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     }
     if !status.facts.services.is_empty() {
         screen.line("")?;
-        let most = if screen.is_wide() { usize::MAX } else { SERVICES_MAX };
+        let most = if is_whole { usize::MAX } else { SERVICES_MAX };
         let (table, left_out) = services(status, screen.is_wide(), (most, services_shown));
         screen.table(&table)?;
         if left_out > 0 {

@@ -68,7 +68,7 @@ fn tell_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result
         ("WHAT", &|period| Cell::from(&period.what)),
         ("WHY", &|period| Cell::from(&period.why)),
     ];
-    let older = if screen.is_wide() { 0 } else { periods.len().saturating_sub(SHOWN) };
+    let older = if screen.is_wide() || !screen.folds { 0 } else { periods.len().saturating_sub(SHOWN) };
     screen.table(&Table::of(&periods[older..], &columns))?;
     if older > 0 {
         screen.line(&format!("{older} earlier ones: -o wide"))?;

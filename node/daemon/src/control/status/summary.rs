@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_ha::vip::Role;
 
-use super::ability::Unable;
 use super::verdict::{runs_another, version_behind};
 use super::{Facts, MemberFacts};
 
@@ -28,7 +27,8 @@ pub(super) fn summary(facts: &Facts) -> String {
     });
     let active = list(active.collect());
     let standby = nodes.iter().filter(|node| node.with_role(Role::Active).is_empty());
-    let standby = list(standby.map(|node| format!("{}({})", node.name, node.state)).collect());
+    let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
+    let standby = list(standby.map(|node| format!("{}({})", node.name, node.state(holder))).collect());
     let quorum = &facts.quorum;
     format!(
         "active={active} standby={standby} quorum={}/{} config=v{} {}",
@@ -69,46 +69,58 @@ fn sync(facts: &Facts) -> String {
 struct NodeRoles<'f> {
     name: &'f str,
     roles: BTreeMap<&'f str, Role>,
-    state: String,
+    /// Why it could not take over any address.
+    obstacle: Option<&'static str>,
+    /// The services that it cannot serve, as far as they are reported, and their full number.
+    lost: BTreeSet<&'f str>,
+    lost_count: usize,
 }
 
 impl<'f> NodeRoles<'f> {
     fn of(facts: &'f Facts, member: &'f MemberFacts) -> Self {
         let name = member.name.as_str();
+        let known = |ready: bool, roles: BTreeMap<&'f str, Role>, lost: BTreeSet<&'f str>, more: usize| {
+            let obstacle = (!ready || roles.values().any(|role| *role == Role::Down)).then_some("not ready");
+            Self { name, roles, obstacle, lost_count: lost.len() + more, lost }
+        };
         if member.here {
             let roles = facts.vips.iter().map(|vip| (vip.name.as_str(), vip.role)).collect();
             let lost = facts.services.iter().filter(|service| service.unable.is_some());
-            let lost: Vec<&str> = lost.map(|service| service.name.as_str()).collect();
-            return Self { name, state: state(facts.ready, &roles, &lost, lost.len()), roles };
+            return known(facts.ready, roles, lost.map(|service| service.name.as_str()).collect(), 0);
         }
         // The last report of a disconnected node says nothing about the present.
-        match member.report.as_ref().filter(|_| member.connected) {
-            Some(report) => {
-                let roles = report.roles.iter().map(|(vip, role)| (vip.as_str(), *role)).collect();
-                let lost = report.unable.iter().flat_map(|unable| unable.services.keys());
-                let lost: Vec<&str> = lost.map(String::as_str).collect();
-                let count = report.unable.as_ref().map_or(0, Unable::count);
-                Self { name, state: state(report.ready, &roles, &lost, count), roles }
-            }
-            None => Self {
-                name,
-                roles: BTreeMap::new(),
-                state: if member.connected { "unknown" } else { "unreachable" }.to_owned(),
-            },
-        }
+        let Some(report) = member.report.as_ref().filter(|_| member.connected) else {
+            let obstacle = Some(if member.connected { "unknown" } else { "unreachable" });
+            return Self { name, roles: BTreeMap::new(), obstacle, lost: BTreeSet::new(), lost_count: 0 };
+        };
+        let roles = report.roles.iter().map(|(vip, role)| (vip.as_str(), *role)).collect();
+        let lost = report.unable.iter().flat_map(|unable| unable.services.keys()).map(String::as_str);
+        known(report.ready, roles, lost.collect(), report.unable.as_ref().map_or(0, |unable| unable.more))
     }
 
     fn with_role(&self, role: Role) -> Vec<&'f str> {
         self.roles.iter().filter(|(_, is)| **is == role).map(|(vip, _)| *vip).collect()
     }
-}
 
-/// Describes whether the node could take over an address.
-fn state(ready: bool, roles: &BTreeMap<&str, Role>, lost: &[&str], count: usize) -> String {
-    match lost {
-        _ if !ready || roles.values().any(|role| *role == Role::Down) => "not ready".to_owned(),
-        [] => "ready".to_owned(),
-        [one] if count == 1 => format!("without {one}"),
-        _ => format!("without {count} services"),
+    /// Describes whether the node could take over from `holder`. A service that the holder cannot serve either is no
+    /// fault of the standby.
+    fn state(&self, holder: Option<&Self>) -> String {
+        if let Some(obstacle) = self.obstacle {
+            return obstacle.to_owned();
+        }
+        let is_complete = |node: &Self| node.lost.len() == node.lost_count;
+        let only_here =
+            self.lost.iter().filter(|name| holder.is_none_or(|holder| !holder.lost.contains(*name)));
+        let (names, count) = if is_complete(self) && holder.is_none_or(is_complete) {
+            (only_here.clone().collect(), only_here.count())
+        } else {
+            (Vec::new(), self.lost_count.saturating_sub(holder.map_or(0, |holder| holder.lost_count)))
+        };
+        match (&names[..], count) {
+            (_, 0) => "ready".to_owned(),
+            ([one], _) => format!("without {one}"),
+            (_, 1) => "without 1 service".to_owned(),
+            _ => format!("without {count} services"),
+        }
     }
 }
