@@ -5,6 +5,7 @@ mod agreement;
 mod attack;
 mod certificates;
 mod chaos;
+mod conditions;
 mod config;
 mod crashes;
 mod day;

@@ -74,6 +74,8 @@ const PURE: &[&str] = &[
     "node/traffic/src/tls/session.rs",
     "node/traffic/src/tls/tickets.rs",
     "node/traffic/src/tls/wire.rs",
+    "node/daemon/src/run/conditions/marks.rs",
+    "node/daemon/src/run/conditions/tracker",
     "node/daemon/src/run/forward/ledger",
     "node/daemon/src/run/hooks/core",
     "node/daemon/src/run/hooks/message.rs",

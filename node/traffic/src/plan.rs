@@ -9,6 +9,7 @@
 mod doubts;
 mod files;
 mod histogram;
+mod last_time;
 mod lists;
 mod queue;
 mod registry;
@@ -35,6 +36,7 @@ use crate::tls::{ClientContext, ServerContext};
 pub use doubts::doubts;
 pub use files::{Fault, Ready, Refreshed, check_files, tls_of_check};
 pub use histogram::{BOUNDS, Histogram, Spread};
+pub use last_time::LastTime;
 pub use queue::{Bell, Queue};
 pub use registry::{AdminOf, Registry, SourceOf};
 pub use routes::Routes;

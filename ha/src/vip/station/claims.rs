@@ -81,7 +81,12 @@ impl Station {
             Some(router) => router.subject.clone(),
             None => format!("interface {interface}"),
         };
-        self.node.tell_kind(event.severity(), &subject, event.name(), event.to_string(), "");
+        let severity = match event {
+            // If that lasts, the conditions `no-holder` and `two-holders` raise the alert.
+            WatchEvent::TimedOut { .. } | WatchEvent::SecondHolder { .. } => Severity::Warning,
+            _ => event.severity(),
+        };
+        self.node.tell_kind(severity, &subject, event.name(), event.to_string(), "");
     }
 }
 
@@ -96,7 +101,12 @@ impl Router {
         }
         self.claims.rival_reported = Some(now);
         let what = format!("{rival} claims {} as well", shown(&self.settings().addresses));
-        node.tell(Severity::Alert, &self.subject, what, "answered with an advertisement and an announcement");
+        node.tell(
+            Severity::Warning,
+            &self.subject,
+            what,
+            "answered with an advertisement and an announcement",
+        );
     }
 
     /// Somebody else says by ARP or neighbour advertisement that it has an address that this node holds. It may be the node that

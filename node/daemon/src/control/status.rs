@@ -3,6 +3,7 @@
 pub mod ability;
 mod conditions;
 mod forward;
+mod local;
 mod services;
 mod summary;
 mod verdict;
@@ -29,6 +30,7 @@ use super::types::ProcessBefore;
 pub use conditions::Condition;
 pub use forward::ForwardFacts;
 pub(crate) use forward::{BLOCKED, REACHABLE, UNANSWERED};
+pub use local::{ConditionsReport, REFUSALS_SHOWN_FOR, TrafficFaults};
 pub(super) use services::lost_by_move;
 pub use verdict::renewal;
 pub(super) use vips::has_standby;
@@ -162,6 +164,9 @@ pub struct Facts {
     /// Earlier processes of this node that still have connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub before: Vec<ProcessBefore>,
+    /// Recent refusals of clients, and logs that cannot be written.
+    #[serde(default, skip_serializing_if = "TrafficFaults::is_empty")]
+    pub faults: TrafficFaults,
 }
 
 /// Why a server with a host name gets no clients, after the name.
@@ -281,6 +286,9 @@ pub struct NodeReport {
     /// What it has learnt from its connections.
     #[serde(default, skip_serializing_if = "Learnt::is_empty")]
     pub learnt: Learnt,
+    /// Its part in announcing conditions; `None`: it takes none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<ConditionsReport>,
     /// The newest events about its virtual addresses, oldest first, so that the other nodes know them if it
     /// fails.
     #[serde(default)]
@@ -298,17 +306,18 @@ fn is_zero(digest: &u64) -> bool {
 pub const MOVES_REPORTED: usize = 16;
 
 impl NodeReport {
-    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its servers,
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its conditions, then its servers,
     /// clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
-        let whole = serde_json::to_vec(self).unwrap_or_default();
-        if whole.len() <= REPORT_BYTES_MAX {
+        let fitting =
+            |report: &Self| serde_json::to_vec(report).ok().filter(|it| it.len() <= REPORT_BYTES_MAX);
+        if let Some(whole) = fitting(self) {
             return whole;
         }
-        let short = Self { moves: Vec::new(), ..self.clone() };
-        let bytes = serde_json::to_vec(&short).unwrap_or_default();
-        if bytes.len() <= REPORT_BYTES_MAX {
+        let without_moves = Self { moves: Vec::new(), ..self.clone() };
+        let short = Self { conditions: None, ..without_moves.clone() };
+        if let Some(bytes) = fitting(&without_moves).or_else(|| fitting(&short)) {
             return bytes;
         }
         let ready_reason = "too many virtual addresses for a report of their roles".to_owned();

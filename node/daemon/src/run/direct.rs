@@ -164,7 +164,7 @@ fn next(
     };
     match &now {
         Entry::Fails(problem) if told.as_ref() != Some(problem) => {
-            tell(Severity::Alert, format!("{} is not passed on: {problem}", direct.settings));
+            tell(Severity::Warning, format!("{} is not passed on: {problem}", direct.settings));
         }
         _ => {}
     }

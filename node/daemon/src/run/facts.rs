@@ -13,6 +13,7 @@ use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
+use super::conditions;
 use super::event_history;
 use super::files;
 use super::machines;
@@ -65,6 +66,7 @@ pub(crate) fn facts(node: &Node) -> Facts {
         soft: soft(node, &status),
         forward: node.forward.facts(),
         before: node.upgrade.old.views(),
+        faults: conditions::traffic_faults(node),
     }
 }
 
@@ -110,6 +112,7 @@ pub(crate) fn report(node: &Node) -> NodeReport {
             .traffic
             .as_ref()
             .map_or_else(Learnt::default, |traffic| traffic_sync::told(traffic, holds)),
+        conditions: node.conditions.report(),
         moves: node.events.newest(MOVES_REPORTED, is_move),
         request_level: super::peer::LEVEL,
     }

@@ -13,6 +13,7 @@ mod certificates;
 mod checks;
 mod client_sync;
 mod cluster_file;
+mod conditions;
 mod connections;
 mod descriptors;
 mod direct;
@@ -347,6 +348,7 @@ fn spawn_tasks(node: &Arc<Node>, reconciler: Reconciler) -> JoinSet<()> {
     tasks.spawn(remote::metrics(Arc::clone(node)));
     if let Some(traffic) = &node.traffic {
         tasks.spawn(checks::watch(Arc::clone(node)));
+        tasks.spawn(conditions::announce(Arc::clone(node)));
         tasks.spawn(direct::serve(Arc::clone(node)));
         forward::serve(&mut tasks, node);
         tasks.spawn(files::watch(Arc::clone(node)));
@@ -372,6 +374,7 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
     };
     if settled == Settled::Done {
         node.upgrade.old.set_complete();
+        node.conditions.begin();
         node.forward.begin();
         node.hooks.begin();
         tokio::spawn(cluster_file::look(node, cluster_file, known_after));

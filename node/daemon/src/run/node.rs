@@ -16,6 +16,7 @@ use tokio::sync::watch;
 use super::caught_up::CaughtUp;
 use super::certificates::Certificates;
 use super::checks::Monitor;
+use super::conditions::ConditionsState;
 use super::direct::DirectState;
 use super::forward::ForwardState;
 use super::hooks::HooksState;
@@ -55,6 +56,8 @@ pub(crate) struct Node {
     pub(crate) names: NamesState,
     /// The hooks of this node.
     pub(crate) hooks: HooksState,
+    /// The announcement of conditions.
+    pub(crate) conditions: ConditionsState,
     /// Direct server return on this node.
     pub(crate) direct: DirectState,
     /// The services that the kernel forwards.

@@ -267,7 +267,7 @@ impl Reconciler {
         }
         for (service, server, reason) in lost(self.sources.as_ref().unwrap_or(&Sources::new()), &sources) {
             let what = format!("no connection to {server} can be made: no source address");
-            self.record(Severity::Alert, &format!("service {service}"), what, reason);
+            self.record(Severity::Warning, &format!("service {service}"), what, reason);
         }
         self.running.sources = Arc::new(sources.clone());
         self.sources = Some(sources);
@@ -378,7 +378,7 @@ impl Reconciler {
         let now = &self.running.listen_problems;
         for problem in news(&before, now) {
             let subject = format!("service {}", problem.service);
-            self.record(Severity::Alert, &subject, problem.text.as_str(), "tried again every second");
+            self.record(Severity::Warning, &subject, problem.text.as_str(), "tried again every second");
         }
         for problem in before {
             let fails = now.iter().any(|other| other.address == problem.address);

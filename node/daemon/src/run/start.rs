@@ -24,6 +24,7 @@ use tokio::time::timeout;
 use super::caught_up::CaughtUp;
 use super::certificates::Certificates;
 use super::checks::Monitor;
+use super::conditions::ConditionsState;
 use super::descriptors;
 use super::direct;
 use super::forward::ForwardState;
@@ -103,6 +104,7 @@ pub(super) async fn node(
         kept,
         names: NamesState::default(),
         hooks: HooksState::default(),
+        conditions: ConditionsState::default(),
         direct,
         forward,
         load: LoadState::default(),

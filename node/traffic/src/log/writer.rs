@@ -44,7 +44,11 @@ pub struct Log {
     thread: Arc<OnceLock<Thread>>,
     ends: Arc<AtomicBool>,
     ended: Mutex<Option<Receiver<()>>>,
+    faults: Faults,
 }
+
+/// The destinations that cannot be written, with the error. No worker takes this lock.
+type Faults = Arc<Mutex<Vec<(LogTo, String)>>>;
 
 impl Log {
     /// With a queue for each worker.
@@ -53,7 +57,13 @@ impl Log {
         let thread = Arc::new(OnceLock::new());
         let (queues, outlets) = (0..workers).map(|worker| queue(worker, Arc::clone(&thread))).unzip();
         let (ends, ended) = (Arc::default(), Mutex::default());
-        (Self { outlets: Mutex::new(outlets), thread, ends, ended }, queues)
+        (Self { outlets: Mutex::new(outlets), thread, ends, ended, faults: Faults::default() }, queues)
+    }
+
+    /// The destinations that cannot be written, with the error.
+    #[must_use]
+    pub fn faults(&self) -> Vec<(LogTo, String)> {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Starts the thread, unless it runs.
@@ -67,7 +77,7 @@ impl Log {
         }
         let (done, ended) = sync_channel(1);
         let (given, ends) = (std::mem::take(&mut *outlets), Arc::clone(&self.ends));
-        let writer = Writer::new(around());
+        let writer = Writer::new(around(), Arc::clone(&self.faults));
         let run = move || {
             writer.run(&given, &ends);
             // Nobody may wait for it.
@@ -101,6 +111,7 @@ struct Writer {
     around: Surroundings,
     dates: Dates,
     places: Vec<Place>,
+    faults: Faults,
     /// Services that have sent records since the last look for lost ones, and those that have lost some of which nobody was told yet.
     recent: Vec<Arc<ServicePlan>>,
     /// The name of this machine, as syslog has it.
@@ -108,11 +119,11 @@ struct Writer {
 }
 
 impl Writer {
-    fn new(around: Surroundings) -> Self {
+    fn new(around: Surroundings, faults: Faults) -> Self {
         load_time_zone();
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let host = name.split('.').next().unwrap_or_default().to_owned();
-        Self { around, dates: Dates::default(), places: Vec::new(), recent: Vec::new(), host }
+        Self { around, dates: Dates::default(), places: Vec::new(), faults, recent: Vec::new(), host }
     }
 
     fn run(mut self, outlets: &[Outlet], ends: &AtomicBool) {
@@ -224,11 +235,13 @@ impl Writer {
                 state.log_reported.add(in_events);
                 let what = format!("{in_events} lines of its log are lost");
                 let is_its = |place: &&Place| service.settings.log.as_ref() == Some(&place.sink.to);
-                let why = match self.places.iter().find(is_its).and_then(|place| place.fault.as_ref()) {
-                    Some(fault) => format!("they cannot be written: {fault}"),
-                    None => "they came faster than they could be written".to_owned(),
-                };
-                self.around.events.record(Severity::Warning, &format!("service {}", service.name), what, why);
+                let (severity, why) =
+                    match self.places.iter().find(is_its).and_then(|place| place.fault.as_ref()) {
+                        // The condition `log-unwritable` has raised an alert already.
+                        Some(fault) => (Severity::Info, format!("they cannot be written: {fault}")),
+                        None => (Severity::Warning, "they came faster than they could be written".to_owned()),
+                    };
+                self.around.events.record(severity, &format!("service {}", service.name), what, why);
             }
             if let (Some(to), true) = (&service.settings.log, in_log > 0) {
                 let (place, format, now) = (self.place(to), service.settings.log_format, unix_ms());
@@ -248,21 +261,14 @@ impl Writer {
     fn flush(&mut self) {
         let now = Instant::now();
         for Place { sink, fault } in &mut self.places {
-            let record = |severity, what: String, why: String| {
-                self.around.events.record(severity, "log", what, why);
+            *fault = match sink.flush(now) {
+                Err(error) if fault.is_none() => Some(error.to_string()),
+                Ok(true) if fault.is_some() => None,
+                _ => continue,
             };
-            match sink.flush(now) {
-                Err(error) if fault.is_none() => {
-                    *fault = Some(error.to_string());
-                    let what = format!("no lines can be written to {}", sink.to);
-                    record(Severity::Warning, what, format!("{error}; tried again every second"));
-                }
-                Ok(true) if fault.is_some() => {
-                    *fault = None;
-                    record(Severity::Info, format!("lines are written to {} again", sink.to), String::new());
-                }
-                _ => {}
-            }
+            let mut faults = self.faults.lock().unwrap_or_else(PoisonError::into_inner);
+            faults.retain(|(to, _)| *to != sink.to);
+            faults.extend(fault.clone().map(|error| (sink.to.clone(), error)));
         }
     }
 }

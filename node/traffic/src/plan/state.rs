@@ -385,6 +385,9 @@ pub struct ServiceState {
     current: AtomicUsize,
     /// Limits the events about refused clients.
     pub refusals: Limiter,
+    /// When a client was last refused because of a connection limit, and because of an error on this node.
+    pub refused_full: super::LastTime,
+    pub refused_locally: super::LastTime,
     /// How many lost lines of its log were told of in the log, and as events.
     pub log_told: Counter,
     pub log_reported: Counter,
@@ -404,6 +407,8 @@ impl ServiceState {
             last: AtomicUsize::new(0),
             current: AtomicUsize::new(0),
             refusals: Limiter::default(),
+            refused_full: super::LastTime::default(),
+            refused_locally: super::LastTime::default(),
             log_told: Counter::default(),
             log_reported: Counter::default(),
             log_reports: Limiter::default(),

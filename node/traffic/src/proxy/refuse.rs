@@ -1,10 +1,11 @@
-//! Refusing clients, and reporting it.
+//! Refusing clients, and reporting it. Clients decide how often that happens, so these events are details for
+//! `cygnet events` on this node; alerts come from the conditions behind them.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use cygnet_ha::events::Severity;
+use cygnet_ha::events::{CLIENT_REFUSED, Severity};
 use cygnet_ha::time::Time;
 
 use super::connect::{more, subject};
@@ -103,9 +104,20 @@ pub(super) fn report_refusal(
         // As it should be, and for as long as they go on trying.
         if let Some(held_back) = service.state.refusals.pass(now, UNWELCOME_INTERVAL) {
             let what = format!("refused {}{}", client(peer), more(held_back));
-            worker.events.record(Severity::Info, &subject(service), what, why.to_string());
+            worker.events.record_kind(
+                Severity::Info,
+                &subject(service),
+                CLIENT_REFUSED,
+                what,
+                why.to_string(),
+            );
         }
         return;
+    }
+    if obstacle.is_some() {
+        service.state.refused_locally.set(now);
+    } else if why.is_full() || why.queue.is_some() {
+        service.state.refused_full.set(now);
     }
     if let Some(held_back) = service.state.refusals.pass(now, REPORT_INTERVAL) {
         let what = format!("refused {}{}: no server is left", client(peer), more(held_back));
@@ -113,7 +125,7 @@ pub(super) fn report_refusal(
             Some((error, start)) => format!("{why}: {}", cause(error, start)),
             None => why.to_string(),
         };
-        worker.events.record(Severity::Alert, &subject(service), what, why);
+        worker.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, why);
     }
 }
 
@@ -122,7 +134,7 @@ impl Worker {
     pub(super) fn refused(&self, service: &ServicePlan, peer: SocketAddr, reason: &str, now: Time) {
         if let Some(held_back) = service.state.refusals.pass(now, REPORT_INTERVAL) {
             let what = format!("refused {}{}", client(peer), more(held_back));
-            self.events.record(Severity::Warning, &subject(service), what, reason);
+            self.events.record_kind(Severity::Warning, &subject(service), CLIENT_REFUSED, what, reason);
         }
     }
 
@@ -136,7 +148,7 @@ impl Worker {
     ) {
         if let Some(held_back) = service.state.refusals.pass(now, REPORT_INTERVAL) {
             let what = format!("no TLS with {}{}", client.ip(), more(held_back));
-            self.events.record(Severity::Info, &subject(service), what, reason);
+            self.events.record_kind(Severity::Info, &subject(service), CLIENT_REFUSED, what, reason);
         }
     }
 }

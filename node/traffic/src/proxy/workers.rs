@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use cygnet_config::model::{Endpoint, Transport};
+use cygnet_config::model::{Endpoint, LogTo, Transport};
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::time::Time;
 use cygnet_netlink::limits;
@@ -266,6 +266,12 @@ impl Workers {
         if let Err(error) = self.log.start(around) {
             self.events.record(Severity::Alert, "log", "no thread can be started for it", error.to_string());
         }
+    }
+
+    /// The destinations of logs that cannot be written, with the error.
+    #[must_use]
+    pub fn log_faults(&self) -> Vec<(LogTo, String)> {
+        self.log.faults()
     }
 
     /// The way into the log for connections that the kernel forwards. Only the first caller gets it.

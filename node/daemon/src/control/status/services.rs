@@ -46,7 +46,7 @@ fn inability(why: &str, is_down: bool) -> Kind {
 }
 
 /// `service web`, or `services web, shop and blog and 9 more`.
-fn named<T: AsRef<str>>(names: &[T]) -> String {
+pub(super) fn named<T: AsRef<str>>(names: &[T]) -> String {
     let word = if names.len() == 1 { "service" } else { "services" };
     format!("{word} {}", FirstNames(names))
 }

@@ -8,7 +8,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 
 use super::conditions::{Findings, degraded, note};
-use super::{DRAINED, Facts, MemberFacts, NameFacts, age, forward, services, vips};
+use super::{DRAINED, Facts, MemberFacts, NameFacts, age, forward, local, services, vips};
 
 /// How long a node may take after its start to find the others, ms. They usually connect within a second.
 const CONNECTING_MS: u64 = 3_000;
@@ -30,6 +30,7 @@ pub(super) fn findings(facts: &Facts) -> Findings {
     vips::reasons(facts, &mut found);
     services::reasons(facts, &mut found);
     forward::reasons(facts, &mut found);
+    local::reasons(facts, &mut found);
     found
 }
 

@@ -196,6 +196,7 @@ pub(crate) fn facts() -> Facts {
         },
         forward: None,
         before: Vec::new(),
+        faults: crate::control::status::TrafficFaults::default(),
     }
 }
 

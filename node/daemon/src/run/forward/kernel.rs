@@ -226,7 +226,7 @@ fn look_for_answers(
     unanswered.keep(|name| counters.contains_key(name));
     let before = std::mem::replace(&mut node.forward.known().unanswered, found.clone());
     for name in found.iter().filter(|name| !before.contains(name)) {
-        node.events.record(Severity::Alert, &format!("service {name}"), UNANSWERED, REACHABLE);
+        node.events.record(Severity::Warning, &format!("service {name}"), UNANSWERED, REACHABLE);
     }
 }
 

@@ -230,8 +230,8 @@ async fn a_file_that_was_moved_is_opened_anew_and_a_full_disk_delays_nobody() {
     for _ in 0..20 {
         assert_eq!(stand.ask().await.unwrap(), "here");
     }
-    until("the event", || stand.events_with("no lines can be written to /dev/full; No space left") == 1)
-        .await;
+    let is_full = |(_, error): &(LogTo, String)| error.starts_with("No space left");
+    until("the fault", || stand.workers.log_faults().iter().any(is_full)).await;
     stand.workers.plan().services[0].state.shard(0).unlogged.add(3);
     stand.ask().await.unwrap();
     let lost = "3 lines of its log are lost; they cannot be written: No space left";

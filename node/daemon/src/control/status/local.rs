@@ -1,0 +1,94 @@
+//! Conditions that only the node on which they occur can observe. It reports them, so that the verdict is the same
+//! on all nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cygnet_ha::events::ConditionKind as Kind;
+use serde::{Deserialize, Serialize};
+
+use super::conditions::{Condition, Findings, degraded};
+use super::{Facts, services};
+
+/// A refused client counts as a fault for so long.
+pub const REFUSALS_SHOWN_FOR: Duration = Duration::from_secs(10);
+/// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
+const REPORTED: usize = 4;
+const TEXT_REPORTED: usize = 200;
+
+/// The faults of a node's data path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TrafficFaults {
+    /// Services that have just refused clients because they or their servers are at their `max`.
+    pub full: Vec<String>,
+    /// Services that have just refused clients because the node could not open a connection.
+    pub cannot_connect: Vec<String>,
+    /// The destinations of logs that cannot be written, with the error.
+    pub logs: BTreeMap<String, String>,
+}
+
+impl TrafficFaults {
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The conditions in a node's report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConditionsReport {
+    /// The conditions that the node sees or has announced, in the encoding of its tracker.
+    pub marks: String,
+    /// The first of the conditions that only this node can observe.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub local: Vec<Condition>,
+}
+
+impl ConditionsReport {
+    pub(crate) fn new(facts: &Facts, marks: String) -> Self {
+        let mut found = Findings::default();
+        own(facts, &mut found);
+        let (mut local, _) = found.finish();
+        local.truncate(REPORTED);
+        for Condition { reason, .. } in &mut local {
+            reason.what = reason.what.chars().take(TEXT_REPORTED).collect();
+        }
+        Self { marks, local }
+    }
+}
+
+/// Adds the conditions of this node, and those that the others report.
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
+    own(facts, found);
+    let others = facts.members.iter().filter(|member| !member.here && member.connected);
+    let reports = others.filter_map(|member| member.report.as_ref()?.conditions.as_ref());
+    for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
+        if let Some(kind) = Kind::from_word(kind) {
+            found.add(kind, subject, reason.clone());
+        }
+    }
+}
+
+fn own(facts: &Facts, found: &mut Findings) {
+    let (node, TrafficFaults { full, cannot_connect, logs }) = (&facts.node, &facts.faults);
+    let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
+        let reason = |names: &[String]| {
+            degraded(format!("{}: {node} refuses clients: {why}", services::named(names)), remedy)
+        };
+        if !names.is_empty() {
+            found.add_line(reason(names));
+        }
+        for name in names {
+            found.add_grouped(kind, &services::subject(name), reason(std::slice::from_ref(name)));
+        }
+    };
+    let remedy = "add servers, or raise `max`, `queue` or `queue_timeout`";
+    refusals(Kind::QueueFull, full, "the connection limit is reached", remedy);
+    let remedy = format!("`cygnet events --kind client-refused` on {node} shows the error");
+    refusals(Kind::CannotConnect, cannot_connect, "it cannot open connections to servers", &remedy);
+    for (to, error) in logs {
+        let what = format!("log {to}: {node} cannot write it: {error}");
+        let remedy = "check its permissions, the free space or the receiver; it is retried every second";
+        found.add(Kind::LogUnwritable, &format!("log {to}"), degraded(what, remedy));
+    }
+}

@@ -1,0 +1,322 @@
+//! Decides when this node announces the beginning and the end of a condition, so that the cluster does each once.
+//! Pure: the current conditions, the other nodes' marks and `now` go in, [`Announcement`]s come out.
+//!
+//! | owner | becomes | when | announcement |
+//! |---|---|---|---|
+//! | none | this node | it has seen the condition for [`BEGIN_AFTER`] | `Began` |
+//! | this node | none | no node has seen it for [`END_AFTER`] | `Ended` |
+//! | none | a peer | the peer reports that it owns it | |
+//! | a peer | none | the peer no longer does | |
+//! | a peer | this node | the peer is silent for [`TAKE_OVER_AFTER`] | |
+//! | this node | a peer, or none | the peer reports that it has taken it over | |
+//!
+//! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
+//! that takes a condition over says so until the former owner is back and has let go, so that the end is not
+//! announced twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that do not hear each
+//! other both announce: a duplicate is better than silence.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use cygnet_ha::events::{ConditionKind, Severity};
+use cygnet_ha::time::Time;
+use serde::{Deserialize, Serialize};
+
+use super::marks::{self, Key, Mark, Marks};
+
+/// A condition begins when it has existed for so long: longer than a switchover or a change of the configuration takes,
+/// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
+const BEGIN_AFTER: Duration = Duration::from_secs(3);
+/// A condition ends when no node has seen it for so long.
+const END_AFTER: Duration = Duration::from_secs(3);
+/// A condition that has begun so often ...
+const FLAPS: usize = 4;
+/// ... within this time is flapping ...
+const FLAP_WINDOW: Duration = Duration::from_secs(120);
+/// ... and ends only after so long.
+const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
+/// The conditions of a node that is silent for so long are taken over. An upgrade takes less.
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
+/// After a start, conditions do not count for so long: the node is still connecting to the others.
+const STARTING: Duration = Duration::from_secs(2);
+/// After a start, no condition ends for so long: the first health checks may not have failed yet.
+const WARMING_UP: Duration = Duration::from_secs(10);
+/// Maximum number of announcements in one turn. The rest follows in later turns, so that the queues of hooks keep up.
+const ANNOUNCEMENTS_MAX: usize = 25;
+
+/// The texts of the events about a condition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Description {
+    pub(super) kind: String,
+    pub(super) subject: String,
+    pub(super) what: String,
+    pub(super) remedy: String,
+}
+
+impl Description {
+    pub(super) fn key(&self) -> Key {
+        Key::of(&self.kind, &self.subject)
+    }
+
+    /// `None`: conditions of this kind are not announced.
+    pub(super) fn severity(&self) -> Option<Severity> {
+        ConditionKind::from_word(&self.kind)?.severity()
+    }
+}
+
+/// A condition that this node sees now.
+#[derive(Clone, Debug)]
+pub(super) struct Sighting {
+    pub(super) description: Description,
+    /// How much longer than others it may last before it is announced.
+    pub(super) grace: Duration,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Announcement {
+    Began(Description),
+    Ended(Description),
+}
+
+/// The inputs of a turn.
+pub(super) struct View<'v> {
+    pub(super) sightings: Vec<Sighting>,
+    /// The other balancers by id, with their current marks; `None`: the node is silent.
+    pub(super) peers: &'v BTreeMap<u64, Option<Marks>>,
+    /// This node is cut off from a majority that announces in its place.
+    pub(super) is_isolated: bool,
+    /// Finds a condition that this node has never seen in the shared history.
+    pub(super) history: &'v dyn Fn(Key) -> Option<Description>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Owner {
+    Here,
+    Peer(u64),
+}
+
+/// The part of a condition's state that outlives the process.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    /// `None`: only the mark of its owner is known.
+    description: Option<Description>,
+    /// `None`: it has not begun, or has ended.
+    owner: Option<Owner>,
+    /// The former owner, until that node knows of the take-over.
+    taken_from: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Entry {
+    record: Record,
+    /// The grace of the current sighting; `None`: this node does not see it now.
+    seen: Option<Duration>,
+    /// For how long this node has seen it without an owner.
+    lasted: Duration,
+    /// When any node last saw it.
+    last_seen: Time,
+    /// Its beginnings within [`FLAP_WINDOW`].
+    beginnings: Vec<Time>,
+    is_flapping: bool,
+}
+
+/// The announced conditions of the cluster, as far as one node knows them.
+#[derive(Debug)]
+pub(super) struct Tracker {
+    id: u64,
+    started: Time,
+    turned: Time,
+    entries: BTreeMap<Key, Entry>,
+    /// When each peer last reported its marks.
+    heard: BTreeMap<u64, Time>,
+}
+
+impl Tracker {
+    /// Starts with the records of the previous process.
+    pub(super) fn new(id: u64, records: Vec<(Key, Record)>, now: Time) -> Self {
+        let entry = |(key, record)| (key, Entry { record, last_seen: now, ..Entry::default() });
+        let entries = records.into_iter().map(entry).collect();
+        Self { id, started: now, turned: now, entries, heard: BTreeMap::new() }
+    }
+
+    /// Takes in the current state, and returns the announcements that are due, alerts first.
+    pub(super) fn turn(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
+        let View { sightings, peers, is_isolated, history } = view;
+        let counts = !is_isolated && now.since(self.started) >= STARTING;
+        self.see(sightings, counts, now);
+        self.hear(peers, now);
+        let mut due = Vec::new();
+        for (key, entry) in &mut self.entries {
+            let mark = |(id, marks): (&u64, &Option<Marks>)| {
+                Some((*id, marks.as_ref()?.get(key).copied().unwrap_or_default()))
+            };
+            let marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
+            entry.follow(self.id, &marks, now);
+            entry.record.taken_from.take_if(|former| !peers.contains_key(former));
+            if !counts {
+                continue;
+            }
+            match entry.record.owner {
+                None if entry.is_due(self.id, &marks) => due.push(*key),
+                Some(Owner::Here) if entry.is_over(now) && now.since(self.started) >= WARMING_UP => {
+                    due.push(*key);
+                }
+                Some(Owner::Peer(id)) => {
+                    let heard = self.heard.get(&id).copied().unwrap_or(self.started);
+                    if now.since(heard) >= TAKE_OVER_AFTER {
+                        entry.take_over(id, peers.contains_key(&id), || history(*key), now);
+                    }
+                }
+                _ => {}
+            }
+        }
+        due.sort_by_cached_key(|key| !self.entries[key].is_alert());
+        let due = due.iter().take(ANNOUNCEMENTS_MAX);
+        let announcements = due.filter_map(|key| self.entries.get_mut(key)?.announce(now)).collect();
+        self.entries.retain(|_, entry| entry.is_needed(now));
+        announcements
+    }
+
+    /// Takes in this node's sightings. Their time counts only if `counts`.
+    fn see(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
+        let elapsed = now.since(std::mem::replace(&mut self.turned, now));
+        let mut sightings: BTreeMap<Key, Sighting> =
+            sightings.into_iter().map(|sighting| (sighting.description.key(), sighting)).collect();
+        for key in sightings.keys() {
+            self.entries.entry(*key).or_default();
+        }
+        for (key, entry) in &mut self.entries {
+            let sighting = sightings.remove(key);
+            let was_seen = std::mem::replace(&mut entry.seen, sighting.as_ref().map(|it| it.grace)).is_some();
+            if !counts || entry.record.owner.is_some() || (!was_seen && entry.is_over(now)) {
+                entry.lasted = Duration::ZERO;
+            } else if was_seen && sighting.is_some() {
+                entry.lasted += elapsed;
+            }
+            let Some(Sighting { description, .. }) = sighting else { continue };
+            entry.last_seen = now;
+            // The end repeats the text of the beginning.
+            if entry.record.owner.is_none() || entry.record.description.is_none() {
+                entry.record.description = Some(description);
+            }
+        }
+    }
+
+    /// Notes which peers report, and the conditions that they own.
+    fn hear(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
+        self.heard.retain(|id, _| peers.contains_key(id));
+        for (id, marks) in peers.iter().filter_map(|(id, marks)| Some((id, marks.as_ref()?))) {
+            self.heard.insert(*id, now);
+            for (key, _) in marks.iter().filter(|(_, mark)| mark.owned) {
+                self.entries.entry(*key).or_default();
+            }
+        }
+    }
+
+    /// This node's marks for its report, alerts first.
+    pub(super) fn marks(&self) -> String {
+        let (alerts, others): (Vec<_>, Vec<_>) = self.entries.iter().partition(|(_, entry)| entry.is_alert());
+        marks::encode(alerts.into_iter().chain(others).map(|(key, entry)| (*key, entry.mark())))
+    }
+
+    /// The state to be stored.
+    pub(super) fn records(&self) -> Vec<(Key, Record)> {
+        let open = self.entries.iter().filter(|(_, entry)| entry.is_open());
+        open.map(|(key, entry)| (*key, entry.record.clone())).collect()
+    }
+
+    /// Whether a condition is about to begin or to end, so that the next turn should come soon.
+    pub(super) fn is_changing(&self) -> bool {
+        self.entries.values().any(|entry| entry.seen.is_some() != entry.record.owner.is_some())
+    }
+}
+
+impl Entry {
+    fn mark(&self) -> Mark {
+        let Record { owner, taken_from, .. } = self.record;
+        Mark { seen: self.seen.is_some(), owned: owner == Some(Owner::Here), taken: taken_from.is_some() }
+    }
+
+    /// Adjusts the ownership to the marks of the peers that report now.
+    fn follow(&mut self, here: u64, marks: &BTreeMap<u64, Mark>, now: Time) {
+        let own = self.mark();
+        // Of two owners, one that has taken over stays, and otherwise the one with the lower id.
+        let prevails = |(id, mark): (&u64, &Mark)| match mark.owned {
+            true => (mark.taken, here) > (own.taken, *id),
+            false => mark.taken,
+        };
+        let has_let_go = |id: &u64| marks.get(id).is_some_and(|mark| !mark.owned);
+        let other = marks.iter().find(|(_, mark)| mark.owned).map(|(id, _)| Owner::Peer(*id));
+        match self.record.owner {
+            Some(Owner::Here) if !marks.iter().any(prevails) => {}
+            Some(Owner::Here) => (self.record.owner, self.record.taken_from) = (other, None),
+            Some(Owner::Peer(id)) if other.is_none() && !has_let_go(&id) => {}
+            // The former owner has yet to learn that the condition has ended.
+            None if own.taken => {}
+            _ => self.record.owner = other,
+        }
+        self.record.taken_from.take_if(|former| has_let_go(former));
+        if self.record.owner.is_some() && marks.values().any(|mark| mark.seen) {
+            self.last_seen = now;
+        }
+    }
+
+    /// Takes the condition over from a silent owner. Without a description its end cannot be announced, so it stays
+    /// with that node for as long as it is a member.
+    fn take_over(
+        &mut self,
+        from: u64,
+        is_member: bool,
+        describe: impl Fn() -> Option<Description>,
+        now: Time,
+    ) {
+        self.record.description = self.record.description.take().or_else(describe);
+        if self.record.description.is_some() {
+            (self.record.owner, self.record.taken_from) = (Some(Owner::Here), Some(from));
+            self.last_seen = now;
+        } else if !is_member {
+            self.record.owner = None;
+        }
+    }
+
+    /// Whether it has lasted long enough, and no other node is about to announce it.
+    fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>) -> bool {
+        let defers = marks.iter().any(|(id, mark)| mark.taken || (mark.seen && *id < here));
+        !defers && self.seen.is_some_and(|grace| self.lasted >= BEGIN_AFTER + grace)
+    }
+
+    fn is_over(&self, now: Time) -> bool {
+        now.since(self.last_seen) >= if self.is_flapping { END_FLAPPING_AFTER } else { END_AFTER }
+    }
+
+    /// Begins the condition, or ends it if it has begun.
+    fn announce(&mut self, now: Time) -> Option<Announcement> {
+        let description = self.record.description.clone()?;
+        if self.record.owner.take().is_some() {
+            self.is_flapping = false;
+            return Some(Announcement::Ended(description));
+        }
+        self.record.owner = Some(Owner::Here);
+        self.beginnings.push(now);
+        self.is_flapping = self.beginnings.len() >= FLAPS;
+        Some(Announcement::Began(description))
+    }
+
+    fn is_alert(&self) -> bool {
+        self.record.description.as_ref().and_then(Description::severity) == Some(Severity::Alert)
+    }
+
+    fn is_open(&self) -> bool {
+        self.record.owner.is_some() || self.record.taken_from.is_some()
+    }
+
+    /// Forgets old beginnings, and returns whether anything is left to remember.
+    fn is_needed(&mut self, now: Time) -> bool {
+        self.beginnings.retain(|began| now.since(*began) < FLAP_WINDOW);
+        self.is_open() || !self.is_over(now) || !self.beginnings.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests;

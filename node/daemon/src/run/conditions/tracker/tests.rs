@@ -1,0 +1,225 @@
+use std::collections::BTreeSet;
+
+use proptest::prelude::*;
+
+use super::*;
+
+const TURN: Duration = Duration::from_millis(500);
+
+struct Node {
+    /// `None`: the node is dead.
+    tracker: Option<Tracker>,
+    disk: Vec<(Key, Record)>,
+    report: String,
+    /// The services without a server, as the node sees them.
+    sees: BTreeSet<String>,
+}
+
+/// Two nodes with the ids 0 and 1, whose reports arrive one turn later.
+struct Pair {
+    nodes: [Node; 2],
+    is_split: bool,
+    now: Time,
+    announced: Vec<Announcement>,
+}
+
+fn description(service: &str) -> Description {
+    let (kind, subject) = ("no-server".to_owned(), format!("service {service}"));
+    Description { kind, subject, what: "no usable server".to_owned(), remedy: String::new() }
+}
+
+impl Pair {
+    fn new() -> Self {
+        let node = || Node { tracker: None, disk: Vec::new(), report: String::new(), sees: BTreeSet::new() };
+        let mut pair =
+            Self { nodes: [node(), node()], is_split: false, now: Time::ZERO, announced: Vec::new() };
+        pair.start(0);
+        pair.start(1);
+        pair.run(15);
+        pair
+    }
+
+    fn start(&mut self, id: usize) {
+        let tracker = Tracker::new(id as u64, self.nodes[id].disk.clone(), self.now);
+        self.nodes[id].report = tracker.marks();
+        self.nodes[id].tracker = Some(tracker);
+    }
+
+    fn kill(&mut self, id: usize) {
+        self.nodes[id].tracker = None;
+    }
+
+    fn fail(&mut self, services: &[&str]) {
+        for node in &mut self.nodes {
+            node.sees = services.iter().map(|service| (*service).to_owned()).collect();
+        }
+    }
+
+    fn turn(&mut self) {
+        self.now = self.now + TURN;
+        let reports = self
+            .nodes
+            .each_ref()
+            .map(|node| marks::decode(&node.report).filter(|_| node.tracker.is_some() && !self.is_split));
+        for (id, node) in self.nodes.iter_mut().enumerate() {
+            let Some(tracker) = &mut node.tracker else { continue };
+            let sighting =
+                |service: &String| Sighting { description: description(service), grace: Duration::ZERO };
+            let history = |key| {
+                self.announced.iter().find_map(|announced| match announced {
+                    Announcement::Began(description) if description.key() == key => Some(description.clone()),
+                    _ => None,
+                })
+            };
+            let peers = &BTreeMap::from([(1 - id as u64, reports[1 - id].clone())]);
+            let sightings = node.sees.iter().map(sighting).collect();
+            let new =
+                tracker.turn(View { sightings, peers, is_isolated: false, history: &history }, self.now);
+            self.announced.extend(new);
+            (node.report, node.disk) = (tracker.marks(), tracker.records());
+        }
+    }
+
+    /// Runs for so many seconds, and returns all announcements so far: `+` began, `-` ended.
+    fn run(&mut self, seconds: u32) -> String {
+        (0..2 * seconds).for_each(|_| self.turn());
+        let sign =
+            |announced: &Announcement| if matches!(announced, Announcement::Began(_)) { '+' } else { '-' };
+        self.announced.iter().map(sign).collect()
+    }
+}
+
+#[test]
+fn an_outage_is_announced_once_and_a_blip_not_at_all() {
+    let mut pair = Pair::new();
+    pair.fail(&["web"]);
+    pair.run(2);
+    pair.fail(&[]);
+    assert_eq!(pair.run(10), "");
+    pair.fail(&["web"]);
+    assert_eq!(pair.run(2), "");
+    assert_eq!(pair.run(600), "+");
+    pair.fail(&[]);
+    assert_eq!(pair.run(5), "+-");
+    pair.run(200);
+    assert!(pair.nodes.iter().flat_map(|node| &node.tracker).all(|tracker| tracker.entries.is_empty()));
+}
+
+#[test]
+fn a_condition_that_moves_with_the_address_goes_on() {
+    let mut pair = Pair::new();
+    pair.nodes[1].sees.insert("web".to_owned());
+    assert_eq!(pair.run(5), "+");
+    pair.nodes[0].sees = std::mem::take(&mut pair.nodes[1].sees);
+    assert_eq!(pair.run(60), "+");
+    pair.fail(&[]);
+    assert_eq!(pair.run(60), "+-");
+}
+
+#[test]
+fn the_survivor_announces_the_end_and_the_former_owner_does_not_repeat_it() {
+    let mut pair = Pair::new();
+    pair.fail(&["web"]);
+    pair.run(5);
+    pair.kill(0);
+    assert_eq!(pair.run(60), "+");
+    pair.fail(&[]);
+    assert_eq!(pair.run(5), "+-");
+    pair.start(1);
+    pair.run(20);
+    pair.start(0);
+    assert_eq!(pair.run(60), "+-");
+    assert!(pair.nodes.iter().all(|node| node.disk.is_empty()));
+}
+
+#[test]
+fn a_condition_that_only_a_dead_node_saw_ends_with_the_text_from_the_history() {
+    let mut pair = Pair::new();
+    pair.nodes[0].sees.insert("web".to_owned());
+    pair.run(5);
+    pair.kill(0);
+    pair.run(10);
+    assert_eq!(pair.announced[1..], [Announcement::Ended(description("web"))]);
+}
+
+#[test]
+fn a_single_node_that_restarts_waits_for_its_first_checks() {
+    let mut pair = Pair::new();
+    pair.kill(1);
+    pair.fail(&["web"]);
+    pair.run(5);
+    pair.start(0);
+    pair.fail(&[]);
+    pair.run(8);
+    pair.fail(&["web"]);
+    assert_eq!(pair.run(60), "+");
+}
+
+#[test]
+fn after_a_split_one_owner_remains() {
+    let mut pair = Pair::new();
+    pair.is_split = true;
+    pair.fail(&["web"]);
+    assert_eq!(pair.run(10), "++");
+    pair.is_split = false;
+    pair.run(2);
+    pair.fail(&[]);
+    assert_eq!(pair.run(60), "++-");
+}
+
+#[test]
+fn flapping_is_bounded_and_its_end_is_announced() {
+    for (down, up, expected) in [(2, 1, "+"), (5, 5, "+-+-+-+")] {
+        let mut pair = Pair::new();
+        for _ in 0..200 {
+            pair.fail(&["web"]);
+            pair.run(down);
+            pair.fail(&[]);
+            pair.run(up);
+        }
+        assert_eq!(pair.run(0), expected);
+        assert_eq!(pair.run(61), format!("{expected}-"));
+    }
+}
+
+#[test]
+fn none_of_256_services_is_lost_or_announced_twice() {
+    let names: Vec<String> = (0..256).map(|n| format!("shop{n}")).collect();
+    let mut pair = Pair::new();
+    pair.fail(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    assert_eq!(pair.run(10), "+".repeat(256));
+    pair.kill(0);
+    pair.fail(&[]);
+    assert_eq!(pair.run(15), "+".repeat(256) + &"-".repeat(256));
+}
+
+#[test]
+fn malformed_marks_are_ignored() {
+    assert_eq!((marks::decode("0000000g"), marks::decode("0000000\u{e4}")), (None, None));
+}
+
+proptest! {
+    /// The nodes die, restart and are upgraded in turn, but never both within ten seconds.
+    #[test]
+    fn announcements_alternate_and_end_with_the_truth(steps in prop::collection::vec((0..4u8, 0..2usize, 1..15u32), 0..30)) {
+        let mut pair = Pair::new();
+        let mut is_down = false;
+        for (step, id, seconds) in steps {
+            match step {
+                0 if pair.nodes[1 - id].tracker.is_some() => {
+                    pair.run(10);
+                    pair.kill(id);
+                }
+                1 => pair.start(id),
+                _ => {
+                    is_down = !is_down;
+                    pair.fail(if is_down { &["web"] } else { &[] });
+                }
+            }
+            pair.run(seconds);
+        }
+        let signs = pair.run(90);
+        prop_assert!(!signs.starts_with('-') && !signs.contains("++") && !signs.contains("--"), "{}", signs);
+        prop_assert_eq!(signs.ends_with('+'), is_down);
+    }
+}
