@@ -2,20 +2,42 @@
 groups:
   - name: cygnet
     rules:
+      # Several clusters may have addresses of the same name, and only cygnet_build_info names the cluster.
+      - record: instance:cygnet_cluster:info
+        expr: max by (instance, cluster) (cygnet_build_info)
+      - record: cluster_vip:cygnet_vip_active:sum
+        expr: sum by (cluster, vip) (cygnet_vip_active * on (instance) group_left (cluster) instance:cygnet_cluster:info)
       - alert: CygnetNobodyHoldsTheAddress
-        expr: sum by (vip) (cygnet_vip_active) == 0 or absent(cygnet_vip_active)
+        expr: cluster_vip:cygnet_vip_active:sum == 0 or absent(cygnet_vip_active)
         for: 10s
         labels: { severity: page }
         annotations:
           summary: "No node holds the virtual address {{ $labels.vip }}: clients reach nobody"
           description: "Run `cygnet status` on each node."
       - alert: CygnetTwoHoldTheAddress
-        expr: sum by (vip) (cygnet_vip_active) > 1
+        expr: cluster_vip:cygnet_vip_active:sum > 1
         for: 30s
         labels: { severity: page }
         annotations:
           summary: "{{ $value }} nodes hold the virtual address {{ $labels.vip }}"
           description: "They do not hear each other. Run `cygnet vip` on each node."
+      - alert: CygnetClusterIsSilent
+        expr: max by (cluster) (last_over_time(cygnet_build_info[1h])) unless max by (cluster) (cygnet_build_info)
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "No node of the cluster {{ $labels.cluster }} can be scraped"
+          description: "Check `systemctl status cygnet` on each node."
+      - alert: CygnetCondition
+        expr: >
+          max by (cluster, kind, subject) (
+            cygnet_condition{kind=~"two-primaries|queue-full|cannot-connect|failing-hook"}
+            * on (instance) group_left (cluster) instance:cygnet_cluster:info)
+        for: 30s
+        labels: { severity: page }
+        annotations:
+          summary: "{{ $labels.subject }}: {{ $labels.kind }}"
+          description: "`cygnet status` names the cause and the remedy."
       - alert: CygnetServiceIsDown
         # Only a node that holds an address counts: another one may see less.
         expr: cygnet_verdict == 2 and on (instance) (sum by (instance) (cygnet_vip_active) > 0)
@@ -25,7 +47,9 @@ groups:
           summary: "Clients of {{ $labels.instance }} are not served"
           description: "`cygnet status` there names the service and the remedy."
       - alert: CygnetNotRedundant
-        expr: max(cygnet_verdict) >= 1 or up{job="cygnet"} == 0
+        expr: >
+          max by (cluster) (cygnet_verdict * on (instance) group_left (cluster) instance:cygnet_cluster:info) >= 1
+          or up{job="cygnet"} == 0
         for: 5m
         labels: { severity: ticket }
         annotations:

@@ -44,8 +44,9 @@ async fn metrics<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
 async fn text<A: NodeApi>(api: &A) -> Answer<String> {
     let status = Status::of(api.facts().await?);
     let (servers, courses) = (or_none(api.servers().await)?, or_none(api.courses().await)?);
+    let hooks = or_none(api.hooks().await.map(|list| list.hooks))?;
     let mut registry = Registry::with_prefix("cygnet");
-    registry.register_collector(Box::new(Snapshot { status, servers, courses }));
+    registry.register_collector(Box::new(Snapshot { status, servers, courses, hooks }));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry)
         .map_err(|error| ApiError::new(ErrorCode::Error, format!("cannot write the metrics: {error}"), ""))?;

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use cygnet_ha::events::{ConditionKind, Severity};
 use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::plan::{BOUNDS, Spread};
 use cygnet_traffic::proxy::ServiceCourse;
@@ -12,7 +13,8 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 
-use crate::control::status::{Facts, ForwardFacts, ServiceFacts, SoftFacts, Status, Verdict};
+use crate::control::hooks::HookView;
+use crate::control::status::{Condition, Facts, ForwardFacts, ServiceFacts, SoftFacts, Status, Verdict};
 use crate::control::types::{Admin, ServerView};
 
 /// The data for one response.
@@ -21,17 +23,21 @@ pub(super) struct Snapshot {
     pub(super) status: Status,
     pub(super) servers: Vec<ServerView>,
     pub(super) courses: Vec<ServiceCourse>,
+    pub(super) hooks: Vec<HookView>,
 }
 
 impl Collector for Snapshot {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let (out, facts) = (&mut Out(encoder), &self.status.facts);
         node(out, &self.status)?;
+        conditions(out, &self.status.conditions)?;
         agreement(out, facts)?;
         vips(out, &facts.vips)?;
         services(out, &facts.services)?;
         courses(out, &self.courses)?;
         servers(out, &self.servers)?;
+        names(out, facts)?;
+        hooks(out, &self.hooks)?;
         clients(out, &facts.soft)?;
         facts.forward.as_ref().map_or(Ok(()), |facts| forwarded(out, facts, &self.status.facts))
     }
@@ -49,6 +55,17 @@ fn node(out: &mut Out<'_>, status: &Status) -> fmt::Result {
     out.gauge("verdict", "As `cygnet status` judges the pair: 0 OK, 1 DEGRADED, 2 DOWN", verdict)?;
     out.gauge("uptime_seconds", "For how long this process has been running", facts.uptime_ms / 1000)?;
     out.gauge("ready", "1: this node may hold virtual addresses", u64::from(facts.ready))
+}
+
+fn conditions(out: &mut Out<'_>, conditions: &[Condition]) -> fmt::Result {
+    out.gauges("condition", "1: this is wrong now; absent otherwise", conditions, |condition| {
+        let severity = match ConditionKind::from_word(&condition.kind).and_then(ConditionKind::severity) {
+            Some(Severity::Alert) => "alert",
+            Some(Severity::Warning) => "warning",
+            Some(Severity::Info) | None => "none",
+        };
+        ([("kind", &*condition.kind), ("subject", &*condition.subject), ("severity", severity)], 1_u64)
+    })
 }
 
 fn agreement(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
@@ -164,6 +181,21 @@ fn servers(out: &mut Out<'_>, servers: &[ServerView]) -> fmt::Result {
     each.counter("server_failed", "Attempts that failed", |server| server.failed)?;
     each.counter("server_sent_bytes", "Bytes from clients to it", |server| server.to_server)?;
     each.counter("server_received_bytes", "Bytes from it to clients", |server| server.to_client)
+}
+
+fn names(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
+    out.gauge("names_failing", "Host names of servers that do not resolve", facts.names.len() as u64)?;
+    out.gauges("name_failing_seconds", "For how long a host name has not resolved", &facts.names, |failing| {
+        ([("name", &*failing.name)], failing.for_ms / 1000)
+    })
+}
+
+fn hooks(out: &mut Out<'_>, hooks: &[HookView]) -> fmt::Result {
+    let each = &mut Each { out, items: hooks, labels: |hook| [("hook", &hook.name)] };
+    each.gauge("hook_waiting", "Events for which the hook has yet to run", |hook| hook.waiting as u64)?;
+    each.gauge("hook_failing", "1: its last run on this node has failed", |hook| {
+        u64::from(hook.failed.is_some())
+    })
 }
 
 fn clients(out: &mut Out<'_>, soft: &SoftFacts) -> fmt::Result {

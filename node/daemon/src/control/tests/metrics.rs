@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 
 use super::fake::{FakeNode, Served};
 use crate::control::serve_metrics;
-use crate::control::status::{CertificateFacts, ForwardFacts};
+use crate::control::status::{CertificateFacts, ForwardFacts, NameFacts};
 
 /// A fake node with data for every metric, and its listener for collectors.
 fn listener() -> (Served, SocketAddr) {
@@ -33,6 +33,11 @@ fn listener() -> (Served, SocketAddr) {
             stage: Stage::Good,
         };
         facts.services[0].certificates.push(certificate);
+        facts.names.push(NameFacts {
+            name: "db.example.org".into(),
+            for_ms: 61_000,
+            reason: "SERVFAIL".into(),
+        });
         let node = NodeFigures {
             node: facts.members[0].id,
             connected: true,
@@ -107,6 +112,8 @@ fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
         "cygnet_service_first_byte_seconds_bucket{service=\"web\",le=\"+Inf\"} 102",
         "cygnet_service_first_byte_seconds_sum{service=\"web\"} 0.51",
         "cygnet_verdict 0",
+        "cygnet_condition{kind=\"name-unresolved\",subject=\"name db.example.org\",severity=\"warning\"} 1",
+        "cygnet_name_failing_seconds{name=\"db.example.org\"} 61",
     ] {
         assert!(text.lines().any(|told| told == line), "{line} is not in {text}");
     }
