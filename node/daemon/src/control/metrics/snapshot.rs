@@ -37,7 +37,7 @@ impl Collector for Snapshot {
         courses(out, &self.courses)?;
         servers(out, &self.servers)?;
         names(out, facts)?;
-        hooks(out, &self.hooks)?;
+        hooks(out, &self.hooks, facts)?;
         clients(out, &facts.soft)?;
         facts.forward.as_ref().map_or(Ok(()), |facts| forwarded(out, facts, &self.status.facts))
     }
@@ -190,11 +190,11 @@ fn names(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
     })
 }
 
-fn hooks(out: &mut Out<'_>, hooks: &[HookView]) -> fmt::Result {
+fn hooks(out: &mut Out<'_>, hooks: &[HookView], facts: &Facts) -> fmt::Result {
     let each = &mut Each { out, items: hooks, labels: |hook| [("hook", &hook.name)] };
     each.gauge("hook_waiting", "Events for which the hook has yet to run", |hook| hook.waiting as u64)?;
     each.gauge("hook_failing", "1: its last run on this node has failed", |hook| {
-        u64::from(hook.failed.is_some())
+        u64::from(facts.failing_hooks.iter().any(|failing| failing.name == hook.name))
     })
 }
 

@@ -2,13 +2,14 @@
 
 use std::net::IpAddr;
 
-use cygnet_config::model::CLUSTER_CERTIFICATE;
+use cygnet_config::model::{CLUSTER_CERTIFICATE, HOOK};
 use cygnet_ha::consensus::TicketStatus;
 use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::names::FirstNames;
 
 use super::conditions::{Findings, degraded, note};
 use super::{DRAINED, Facts, MemberFacts, NameFacts, age, forward, local, services, vips};
+use crate::control::hooks::FailingHook;
 
 /// How long a node may take after its start to find the others, ms. They usually connect within a second.
 const CONNECTING_MS: u64 = 3_000;
@@ -25,6 +26,7 @@ pub(super) fn findings(facts: &Facts) -> Findings {
     let mut found = Findings::default();
     node_reasons(facts, &mut found);
     name_reasons(facts, &mut found);
+    hook_reasons(facts, &mut found);
     machine_reasons(facts, &mut found);
     quorum_reasons(facts, &mut found);
     vips::reasons(facts, &mut found);
@@ -94,6 +96,20 @@ fn name_reasons(facts: &Facts, found: &mut Findings) {
     for failing in &facts.names {
         let subject = format!("name {}", failing.name);
         found.add_grouped(Kind::NameUnresolved, &subject, reason(&[&failing.name], failing));
+    }
+}
+
+/// Adds the hooks that fail on any node. In a cloud, clients depend on the one that moves the address.
+fn hook_reasons(facts: &Facts, found: &mut Findings) {
+    let others = facts.members.iter().filter(|member| !member.here && member.connected);
+    let others = others.filter_map(|member| Some((&member.name, &member.report.as_ref()?.failing_hooks)));
+    for (node, hooks) in std::iter::once((&facts.node, &facts.failing_hooks)).chain(others) {
+        for FailingHook { name, reason, for_ms } in hooks {
+            let subject = format!("{HOOK} {name}");
+            let what = format!("{subject}: fails on {node} for {}: {reason}", age(*for_ms));
+            let remedy = format!("repair it, and try `cygnet hook test {name}` on {node}");
+            found.add(Kind::FailingHook, &subject, degraded(what, remedy));
+        }
     }
 }
 

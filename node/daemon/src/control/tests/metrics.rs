@@ -10,6 +10,7 @@ use cygnet_traffic::tls::Stage;
 use tokio::net::TcpListener;
 
 use super::fake::{FakeNode, Served};
+use crate::control::hooks::HookView;
 use crate::control::serve_metrics;
 use crate::control::status::{CertificateFacts, ForwardFacts, NameFacts};
 
@@ -48,6 +49,7 @@ fn listener() -> (Served, SocketAddr) {
         let connections = Figures { own: 7, nodes: vec![node], ..Figures::default() };
         facts.forward = Some(ForwardFacts { connections, ..ForwardFacts::default() });
     }
+    served.node.world().hooks = vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }];
     let address = serve(Arc::clone(&served.node));
     (served, address)
 }
@@ -112,6 +114,7 @@ fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
         "cygnet_service_first_byte_seconds_bucket{service=\"web\",le=\"+Inf\"} 102",
         "cygnet_service_first_byte_seconds_sum{service=\"web\"} 0.51",
         "cygnet_verdict 0",
+        "cygnet_hook_waiting{hook=\"chat\"} 3",
         "cygnet_condition{kind=\"name-unresolved\",subject=\"name db.example.org\",severity=\"warning\"} 1",
         "cygnet_name_failing_seconds{name=\"db.example.org\"} 61",
     ] {

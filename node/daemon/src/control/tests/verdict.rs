@@ -599,3 +599,33 @@ fn a_node_without_its_own_address_does_not_blame_the_others() {
     };
     assert_eq!(remedies("lb1 has not heard from the cluster since it joined", unheard).len(), 1);
 }
+
+#[test]
+fn services_that_share_a_line_have_a_condition_each() {
+    let mut facts = facts();
+    let dead = |name: &str| ServiceFacts {
+        name: name.to_owned(),
+        unable: Some("no usable server".to_owned()),
+        ..facts.services[0].clone()
+    };
+    facts.services = vec![dead("shop"), dead("blog")];
+    let services = ["shop", "blog"].map(|name| (name.to_owned(), "no usable server".to_owned())).into();
+    facts.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+    let status = Status::of(facts);
+    let conditions: Vec<_> = status.conditions.iter().map(|it| (&*it.kind, &*it.subject)).collect();
+    assert_eq!(conditions, [("no-server", "service shop"), ("no-server", "service blog")]);
+    assert_eq!(status.reasons.len(), 1);
+    assert!(status.summary.contains("standby=lb2(ready)"), "the holder lacks them too: {}", status.summary);
+}
+
+#[test]
+fn the_manual_names_each_kind_of_condition_with_its_severity() {
+    let manual = include_str!("../../../../../docs/operation.md");
+    for kind in cygnet_ha::events::ConditionKind::ALL {
+        let word = format!("`{}`", kind.word());
+        let severity = kind.severity().map(|severity| format!("| {severity:?} |").to_lowercase());
+        let is_named =
+            |line: &str| line.contains(&word) && severity.as_ref().is_none_or(|it| line.contains(it));
+        assert!(manual.lines().any(is_named), "{word}");
+    }
+}
