@@ -180,7 +180,18 @@ fn servers(out: &mut Out<'_>, servers: &[ServerView]) -> fmt::Result {
     each.counter("server_connected", "Connections made to it", |server| server.total)?;
     each.counter("server_failed", "Attempts that failed", |server| server.failed)?;
     each.counter("server_sent_bytes", "Bytes from clients to it", |server| server.to_server)?;
-    each.counter("server_received_bytes", "Bytes from it to clients", |server| server.to_client)
+    each.counter("server_received_bytes", "Bytes from it to clients", |server| server.to_client)?;
+    out.gauges(
+        "server_state",
+        "1 for the current state of a server; the others are absent",
+        servers,
+        |server| {
+            (
+                [("service", &*server.service), ("server", &*server.name), ("state", server.health().word())],
+                1_u64,
+            )
+        },
+    )
 }
 
 fn names(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {

@@ -126,12 +126,19 @@ function show(status) {
 // Why a server gets no new clients; [its state, class, rank].
 function state(server) {
   const check = server.check;
+  const because = check?.reason ? `: ${check.reason}` : "";
+  if (server.health === "other-role") return [`in another role${because}`, "", 3];
+  if (server.health === "second-primary") return ["a second primary: it gets no clients", "bad", 0];
+  if (server.health === "full" || server.health === "starting") return [server.health + because, "warning", 1];
   if (check?.state === "down") return [`down: ${check.reason ?? "its checks fail"}`, "bad", 0];
   if (server.source_problem) return [server.source_problem, "bad", 0];
   if (server.silence) return [`accepts no connection: ${server.silence.why}`, "bad", 0];
   if (server.blacklisted_ms) return [`has failed, is tried again in ${age(server.blacklisted_ms)}`, "warning", 1];
   if (server.machine) return [`drained by ${server.machine.author}: ${server.machine.comment}`, "warning", 2];
   if (server.admin !== "ready") return ["drained", "warning", 2];
+  if (server.health === "down") return [`down${because}`, "bad", 0];
+  if (server.backup) return ["backup", "", 3];
+  if (server.health === "unchecked" && check) return ["not checked yet", "", 3];
   return [check?.state === "up" ? "up" : "in use", "", 3];
 }
 

@@ -20,6 +20,7 @@ const SAME_END_S: u64 = 60;
 pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     not_served(facts, found);
     for service in &facts.services {
+        primaries(service, found);
         unknown_addresses(facts, service, found);
         certificates(service, found);
     }
@@ -153,6 +154,18 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     }
 }
 
+/// Several primaries of a service that may have one. Writes that bypass the balancer make their data diverge.
+fn primaries(service: &ServiceFacts, found: &mut Findings) {
+    let [serving, others @ ..] = &service.primaries[..] else { return };
+    if others.is_empty() {
+        return;
+    }
+    let (subject, all) = (subject(&service.name), FirstNames(&service.primaries));
+    let what = format!("{subject}: several primaries ({all}); clients stay with {serving}");
+    let remedy = format!("stop or demote the wrong one; `cygnet why {}` shows their history", service.name);
+    found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+}
+
 /// Addresses in `listen` that no node has. An address of another node is correct there.
 fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
     let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
@@ -234,8 +247,9 @@ fn troubles(facts: &Facts, found: &mut Findings) {
         let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
         // If all servers are up from here, one that is down from another node only matters if all are needed.
         let wants_all = service.servers_enough >= service.servers;
-        let counts =
-            |trouble: &&Trouble| trouble.spare || if trouble.here { lacks } else { lacks || wants_all };
+        let counts = |trouble: &&Trouble| {
+            trouble.spare || trouble.failed || if trouble.here { lacks } else { lacks || wants_all }
+        };
         let lost: Vec<&Trouble> = service.troubles.iter().filter(counts).collect();
         if let [first, more @ ..] = &lost[..] {
             let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };

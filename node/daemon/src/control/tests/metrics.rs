@@ -114,6 +114,7 @@ fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
         "cygnet_service_first_byte_seconds_bucket{service=\"web\",le=\"+Inf\"} 102",
         "cygnet_service_first_byte_seconds_sum{service=\"web\"} 0.51",
         "cygnet_verdict 0",
+        "cygnet_server_state{service=\"web\",server=\"s1\",state=\"up\"} 1",
         "cygnet_hook_waiting{hook=\"chat\"} 3",
         "cygnet_condition{kind=\"name-unresolved\",subject=\"name db.example.org\",severity=\"warning\"} 1",
         "cygnet_name_failing_seconds{name=\"db.example.org\"} 61",

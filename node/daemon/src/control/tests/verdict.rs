@@ -629,3 +629,34 @@ fn the_manual_names_each_kind_of_condition_with_its_severity() {
         assert!(manual.lines().any(is_named), "{word}");
     }
 }
+
+#[test]
+fn a_second_primary_and_a_dead_replica_are_conditions_although_enough_servers_are_usable() {
+    let kinds = |change: &dyn Fn(&mut ServiceFacts)| {
+        let mut facts = facts();
+        (facts.services[0].servers_usable, facts.services[0].servers_enough) = (1, 1);
+        change(&mut facts.services[0]);
+        Status::of(facts).conditions.into_iter().map(|it| (it.kind, it.reason.verdict)).collect::<Vec<_>>()
+    };
+    let degraded = |kind: &str| vec![(kind.to_owned(), Verdict::Degraded)];
+    assert_eq!(kinds(&|service| service.primaries = vec!["s1".into()]), []);
+    assert_eq!(
+        kinds(&|service| service.primaries = vec!["s1".into(), "s2".into()]),
+        degraded("two-primaries")
+    );
+    let dead = |failed| {
+        let (server, host, what) = ("s2".into(), "10.1.0.12".into(), "down".into());
+        vec![Trouble {
+            server,
+            host,
+            what,
+            remedy: String::new(),
+            here: true,
+            spare: false,
+            failed,
+            whole_host: false,
+        }]
+    };
+    assert_eq!(kinds(&|service| service.troubles = dead(false)), []);
+    assert_eq!(kinds(&|service| service.troubles = dead(true)), degraded("server-failed"));
+}
