@@ -22,7 +22,7 @@ fn a_hook_says_when_and_what() {
         ("command = [\"/bin/true\"]", ".events: missing; add `events = [\"active\"]`"),
         (
             "events = []\ncommand = [\"/bin/true\"]",
-            ".events: 0 values, not 1 to 10; write events = [\"active\"]",
+            ".events: 0 values, not 1 to 25; write events = [\"active\"]",
         ),
         (
             "events = [\"activ\"]\ncommand = [\"/bin/true\"]",

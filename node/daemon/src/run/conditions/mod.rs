@@ -8,7 +8,7 @@ use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cygnet_ha::events::{CLEARED, ConditionKind, EventLog, Severity};
 use cygnet_ha::state::Chronicle;
@@ -34,8 +34,12 @@ const FILE: &str = "conditions";
 const CHANGING: Duration = Duration::from_millis(500);
 /// The interval otherwise. A change of a server's health or of the configuration shortens it.
 const AT_REST: Duration = Duration::from_secs(2);
-/// An older report says nothing about a node's present, ms.
-const REPORT_AGE_MAX_MS: u64 = 3_000;
+/// With thousands of servers the intervals grow, so that turns take at most this share of the time at rest ...
+const AT_REST_SHARE: u32 = 100;
+/// ... but not beyond this.
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// An older report says nothing about a node's present, ms. It allows for a node that is overloaded.
+const REPORT_AGE_MAX_MS: u64 = 10_000;
 /// The grace of a lost node: enough for the restart of its process.
 const RESTART: Duration = Duration::from_secs(2);
 /// The grace of a node that was not heard since this one started: the two may be booting together.
@@ -73,8 +77,14 @@ pub(super) async fn announce(node: Arc<Node>) {
     let mut tracker = Tracker::new(node.log.status().id, stored.clone(), now());
     let (mut health, mut running) = (node.health.changes(), node.running.clone());
     loop {
-        if !node.log.status().removed {
-            turn(&node, &mut tracker, now());
+        let (began, judged) = (Instant::now(), Arc::clone(&node));
+        // With thousands of servers this takes too long for the threads that serve the links between the nodes.
+        let status = spawn_blocking(move || Status::of(facts::facts(&judged))).await;
+        let took = began.elapsed();
+        if let Ok(status) = status
+            && !node.log.status().removed
+        {
+            turn(&node, &mut tracker, status, now());
         }
         // After the events: a crash in between repeats an announcement, and loses none.
         let records = tracker.records();
@@ -86,12 +96,12 @@ pub(super) async fn announce(node: Arc<Node>) {
                 tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");
             }
         }
-        sleep(CHANGING).await;
+        sleep(took.clamp(CHANGING, INTERVAL_MAX)).await;
         if !tracker.is_changing() {
             tokio::select! {
                 Ok(()) = health.changed() => {}
                 Ok(()) = running.changed() => {}
-                () = sleep(AT_REST.saturating_sub(CHANGING)) => {}
+                () = sleep((took * AT_REST_SHARE).clamp(AT_REST, INTERVAL_MAX).saturating_sub(CHANGING)) => {}
             }
         }
     }
@@ -102,8 +112,8 @@ fn read(file: &Path) -> Vec<(Key, Record)> {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-fn turn(node: &Node, tracker: &mut Tracker, now: Time) {
-    let Status { conditions, facts, .. } = Status::of(facts::facts(node));
+fn turn(node: &Node, tracker: &mut Tracker, status: Status, now: Time) {
+    let Status { conditions, facts, .. } = status;
     let sighting = |condition: Condition| {
         let grace = grace(node, &facts, &condition);
         let description = describe(condition);

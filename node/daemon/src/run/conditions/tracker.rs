@@ -27,6 +27,8 @@ use super::marks::{self, Key, Mark, Marks};
 /// A condition begins when it has existed for so long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
+/// A node waits so much longer while one with a lower id reports, whose mark may be late.
+const DEFER: Duration = Duration::from_secs(2);
 /// A condition ends when no node has seen it for so long.
 const END_AFTER: Duration = Duration::from_secs(3);
 /// A condition that has begun so often ...
@@ -42,7 +44,7 @@ const STARTING: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for so long: the first health checks may not have failed yet.
 const WARMING_UP: Duration = Duration::from_secs(10);
 /// Maximum number of announcements in one turn. The rest follows in later turns, so that the queues of hooks keep up.
-const ANNOUNCEMENTS_MAX: usize = 25;
+const ANNOUNCEMENTS_MAX: usize = 64;
 
 /// The texts of the events about a condition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -283,7 +285,8 @@ impl Entry {
     /// Whether it has lasted long enough, and no other node is about to announce it.
     fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>) -> bool {
         let defers = marks.iter().any(|(id, mark)| mark.taken || (mark.seen && *id < here));
-        !defers && self.seen.is_some_and(|grace| self.lasted >= BEGIN_AFTER + grace)
+        let wait = if marks.keys().any(|id| *id < here) { BEGIN_AFTER + DEFER } else { BEGIN_AFTER };
+        !defers && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
     }
 
     fn is_over(&self, now: Time) -> bool {

@@ -109,7 +109,7 @@ fn an_outage_is_announced_once_and_a_blip_not_at_all() {
 fn a_condition_that_moves_with_the_address_goes_on() {
     let mut pair = Pair::new();
     pair.nodes[1].sees.insert("web".to_owned());
-    assert_eq!(pair.run(5), "+");
+    assert_eq!(pair.run(7), "+");
     pair.nodes[0].sees = std::mem::take(&mut pair.nodes[1].sees);
     assert_eq!(pair.run(60), "+");
     pair.fail(&[]);
