@@ -82,7 +82,7 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
 fn faults_that_only_the_holder_sees_raise_alerts_and_reach_the_verdict_of_the_standby() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        let (folder, works) = (file("logs"), file("works"));
+        let (folder, works) = (file("access"), file("works"));
         let log = folder.join("tight.log");
         std::fs::create_dir(&folder)?;
         let more = format!(
