@@ -122,3 +122,68 @@ fn an_address_follows_a_program_and_stays_where_it_is_when_it_fails_everywhere()
         })
     })
 }
+
+/// A hook that runs a shell script. `$own` is the number of the node on which it runs.
+fn shell_hook(name: &str, keys: &str, script: &str) -> String {
+    let script = format!(
+        "own=$(ip -o -4 address show dev eth1 | sed -n 's/.* 10\\.1\\.0\\.\\([12]\\)\\/.*/\\1/p')\n{script}"
+    );
+    format!("[[hook]]\nname = {name:?}\n{keys}\ncommand = [\"/bin/sh\", \"-c\", {script:?}]\n")
+}
+
+#[test]
+fn the_holder_runs_the_address_hook_again_after_a_second_holder_whose_run_ends_late() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let (log, go) = (file("hook.log"), file("go"));
+        let script = format!(
+            "until [ $own = 1 -o -e {go} ]; do sleep 0.05; done; echo $CYGNET_EVENT_NODE >> {log}",
+            log = log.display(),
+            go = go.display(),
+        );
+        let more = shell_hook("address", "events = [\"active\"]\nlatest_only = true", &script);
+        all.node("lb1")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
+        let cloud = || std::fs::read_to_string(&log).unwrap_or_default();
+        until(LIMIT, "the first run", || Ok(cloud().ends_with("lb1\n").then_some(())))?;
+        for interface in ["eth0", "eth1"] {
+            all.pair.lab.partition(interface, "lb1", "lb2")?;
+        }
+        until(LIMIT, "the run of the second holder", || {
+            Ok(all.node("lb2")?.get("/v1/hooks")?["hooks"][0]["running_ms"].as_u64())
+        })?;
+        all.pair.lab.heal_partitions()?;
+        all.holder_is("lb1")?;
+        all.redundant()?;
+        std::fs::write(&go, "")?;
+        until(LIMIT, "the correction", || Ok(cloud().ends_with("lb2\nlb1\n").then_some(())))
+            .with_context(cloud)
+    })
+}
+
+#[test]
+fn a_node_that_is_stopped_runs_its_own_hooks_and_their_children_live_on() -> Result<()> {
+    enter::patient(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        let (log, shared, go) = (file("hook.log"), file("shared.log"), file("go"));
+        let line = "echo $CYGNET_EVENT_KIND $CYGNET_EVENT_NODE on $own";
+        let local = format!("[ $own = 2 ] || {line} >> {}", log.display());
+        let late =
+            format!("(until [ -e {} ]; do sleep 0.05; done; {line} >> {}) &", go.display(), shared.display());
+        let more = shell_hook("local", "events = [\"standby\", \"down\"]\nlocal = true", &local)
+            + &shell_hook("shared", "events = [\"down\"]", &late);
+        all.node("lb1")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
+        let hooks = |all: &CygnetPair, node| all.node(node)?.get("/v1/hooks");
+        until(LIMIT, "the hooks on lb2", || Ok(hooks(&all, "lb2")?["hooks"][1].is_object().then_some(())))?;
+        all.node_mut("lb1")?.stop()?;
+        ensure!(
+            std::fs::read_to_string(&log)? == "standby lb1 on 1\ndown lb1 on 1\n",
+            "{:?}",
+            std::fs::read_to_string(&log)
+        );
+        std::fs::write(&go, "")?;
+        let is_alone = || std::fs::read_to_string(&shared).unwrap_or_default() == "down lb1 on 1\n";
+        until(LIMIT, "the child of the command", || Ok(is_alone().then_some(())))?;
+        // Another node takes over after 2 s.
+        holds_for(Duration::from_secs(3), "lb2 does not run it", || Ok(is_alone()))
+    })
+}

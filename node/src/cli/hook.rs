@@ -68,11 +68,15 @@ fn list(session: &mut Session<'_>) -> Outcome {
 fn state(hook: &HookView, node: &str) -> Cell {
     match (hook.running_ms, &hook.failed, hook.waiting) {
         (Some(ms), ..) => Cell::from(format!("running on {node} for {}", age(ms))),
+        (None, Some(_), _) if hook.again_ms.is_none() => {
+            Cell::coloured(format!("has failed on {node}, and is not tried again"), Colour::Bad)
+        }
         (None, Some(_), _) => {
             let again = age(hook.again_ms.unwrap_or_default());
             Cell::coloured(format!("fails on {node}, next attempt in {again}"), Colour::Bad)
         }
         (None, None, 0) => Cell::from("idle"),
+        _ if hook.local => Cell::from("waiting"),
         _ => Cell::from("another node's turn"),
     }
 }

@@ -49,12 +49,16 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     timeout = |v| duration(v, Duration::from_secs(1)..=TIMEOUT_MAX);
 
     /// What has failed is tried again, after 1 s at first and every minute at last, until the event is so old; at most a day.
-    /// Later events wait meanwhile.
+    /// Later events wait meanwhile. A longer `Retry-After` of the server is honoured.
     retry_for = |v| duration(v, Duration::ZERO..=RETRY_FOR_MAX);
 
-    /// An event is left out when a newer one about the same waits already: for commands that need to know only how things are
-    /// now, such as where an address is.
+    /// An event is left out when a newer one about the same subject waits already. With `"active"`, the hook follows the holder
+    /// of the address: it runs there at once, and again whenever another node may have run it since.
     latest_only = boolean;
+
+    /// For commands that act on their own machine: each node runs the hook for its own events, in order, and never for those of
+    /// another node.
+    local = boolean;
 };
 
 words! {

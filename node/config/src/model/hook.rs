@@ -40,6 +40,8 @@ pub struct Hook {
     pub retry_for: Duration,
     /// Events that are outdated by a newer one about the same are left out.
     pub latest_only: bool,
+    /// Each node runs it for its own events, and no node runs it for another.
+    pub local: bool,
 }
 
 /// What a hook can be for: events of one kind, or all that matter so much.
@@ -93,7 +95,15 @@ impl Hook {
             timeout: DEFAULT_HOOK_TIMEOUT,
             retry_for: DEFAULT_RETRY_FOR,
             latest_only: false,
+            local: false,
         }
+    }
+
+    /// Whether its last run about this subject must be that of the node which holds the address.
+    #[must_use]
+    pub fn follows_holder(&self, subject: &str) -> bool {
+        let is_about = self.about.is_empty() || self.about.iter().any(|about| about == subject);
+        self.latest_only && self.events.contains(&Occasion::Active) && is_about
     }
 
     /// Whether it is for this event. What hooks cause themselves is for none: they would go on for ever.

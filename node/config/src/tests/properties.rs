@@ -220,7 +220,7 @@ prop_compose! {
         about in proptest::collection::vec("(vip|service) [a-z]{1,9}", 0..3),
         arguments in proptest::collection::vec("[a-z $'\"ü]{0,9}", 0..3), calls: bool, plain: bool,
         secret in maybe(Just(PasswordPlace::Cluster("chat".to_owned()))), tls in maybe(tls_connect()),
-        timeout in seconds(1..600), retry_for in seconds(0..86_400), latest_only: bool,
+        timeout in seconds(1..600), retry_for in seconds(0..86_400), latest_only: bool, local: bool,
     ) -> Hook {
         let program = format!("/usr/bin/tell {index}");
         let command = if calls { Vec::new() } else { std::iter::once(program).chain(arguments).collect() };
@@ -229,7 +229,7 @@ prop_compose! {
         let header = if secret.is_some() && plain { "X-Key" } else { "Authorization" }.to_owned();
         let tls = tls.filter(|_| calls && !plain);
         let name = format!("h{index}");
-        Hook { name, events, about, command, url, header, secret, tls, timeout, retry_for, latest_only }
+        Hook { name, events, about, command, url, header, secret, tls, timeout, retry_for, latest_only, local }
     }
 }
 

@@ -23,6 +23,31 @@ pub struct HooksReport {
     pub epoch: u64,
     /// By the name of the hook.
     pub hooks: BTreeMap<String, Progress>,
+    /// Its runs of hooks that follow an address; `None`: its program is too old to count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Claims>,
+    /// The node is being stopped, and takes no address any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
+}
+
+/// A node's runs of hooks that follow an address. The holder compares them with what it knew before its own last run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claims {
+    /// The life in which counting began. A crash may lose counts, so they begin anew after one.
+    pub origin: u64,
+    /// By the name of the virtual address.
+    pub vips: BTreeMap<String, Claim>,
+}
+
+/// A node's runs for one virtual address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Grows when a run begins and when it ends.
+    pub steps: u64,
+    /// The node holds the address, or a run is still in progress.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
 }
 
 /// How far a node knows a hook to be done, by the numbers of the agreed events.
@@ -35,6 +60,9 @@ pub struct Progress {
     /// The hook is running there now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
+    /// The hook is done for the node's own events up to this sequence, whether they are agreed on yet or not.
+    #[serde(default)]
+    pub sequence: u64,
     /// Successful runs on that node since its start.
     #[serde(default)]
     pub passed: u64,
@@ -74,15 +102,18 @@ pub struct HookView {
     pub events: Vec<String>,
     /// The program that it runs, or the server that it calls.
     pub runs: String,
+    /// Each node runs it for its own events alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
     /// Events for which it is still to run, on whichever node.
     pub waiting: usize,
     /// For how long it has been running on this node; `None`: it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_ms: Option<u64>,
-    /// Why the last attempt on this node has failed, if it is to be repeated.
+    /// Why the last attempt on this node has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// Time until it is repeated.
+    /// Time until it is repeated; `None`: it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again_ms: Option<u64>,
     /// The newest event about the hook, and the node that tells it.

@@ -323,7 +323,10 @@ impl NodeReport {
         let ready_reason = "too many virtual addresses for a report of their roles".to_owned();
         let learnt = Learnt::default();
         let (roles, certificates) = (BTreeMap::new(), BTreeMap::new());
-        let short = Self { ready_reason, roles, certificates, health: None, learnt, ..short };
+        let mut short = Self { ready_reason, roles, certificates, health: None, learnt, ..short };
+        if let Some(claims) = short.hooks.as_mut().and_then(|hooks| hooks.claims.as_mut()) {
+            claims.vips.clear();
+        }
         serde_json::to_vec(&short).unwrap_or_default()
     }
 

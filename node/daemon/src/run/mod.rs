@@ -2,8 +2,8 @@
 //!
 //! The start: first the log (which knows the last configuration), then the data path, the elections, and the
 //! API. A node only contends for an address when its listeners are open. The stop is the reverse: the
-//! addresses first, so that the standby takes over while connections still run here; then the data path, then
-//! the log.
+//! addresses first, so that the standby takes over while connections still run here; then the hooks for that,
+//! the data path, and the log.
 
 mod api;
 mod args;
@@ -443,8 +443,9 @@ async fn stop(
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
-    node.forward.farewell().await;
+    tokio::join!(node.forward.farewell(), hooks::finish(node));
     tasks.shutdown().await;
+    hooks::close(node, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
     if timeout(API_PATIENCE, &mut *serving).await.is_err() {
@@ -508,6 +509,7 @@ mod tests {
             STOP_PATIENCE,
             RESIGN_PATIENCE,
             forward::FAREWELL,
+            hooks::STOP_TIME_MAX,
             API_PATIENCE,
             STOP_PATIENCE,
             END_PATIENCE,

@@ -9,6 +9,7 @@ mod message;
 mod request;
 mod supervise;
 
+pub(super) use self::core::End;
 pub use supervise::{SuperviseArgs, supervise};
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,21 +21,24 @@ use cygnet_config::CLUSTER_FILE;
 use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, Hook};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::consensus::Status;
+use cygnet_ha::consensus::{MemberStatus, Status};
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::time::{Time, milliseconds};
+use cygnet_ha::vip::{Role, VipView};
 use rustix::fs::{Access, access};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use self::core::{Action, Core, Id, Run, Stored, View};
+use self::core::{
+    Action, Core, Failure, HookState, Peer, Run, Stored, View, role_of, subject_of, subject_of_hook,
+};
 use super::event_history;
-use super::facts;
 use super::maintenance::write;
 use super::node::Node;
 use super::passwords;
 use crate::control::hooks::{FailingHook, HookList, HookNews, HookTested, HookView, HooksReport, TestHook};
+use crate::control::status::NodeReport;
 use crate::control::types::{ApiError, ErrorCode};
 use message::{Message, Origin};
 
@@ -49,10 +53,25 @@ const EVENTS: usize = cygnet_ha::events::EVENTS_KEPT;
 /// The time that a test has, below that of a request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(40);
 
+/// Maximum length of a failure's reason in a report, which has 16 KiB for everything.
+const REASON_BYTES_MAX: usize = 160;
+/// Time limit for the own hooks of a node that stops.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the last report to reach the other nodes. It travels with the next frame, and links are pinged every 200 ms.
+const REPORT_DELAY: Duration = Duration::from_millis(300);
+/// Time limit for the last write of the file.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The longest time that hooks add to a stop.
+#[cfg(test)]
+pub(super) const STOP_TIME_MAX: Duration =
+    FINISH_TIMEOUT.saturating_add(REPORT_DELAY).saturating_add(CLOSE_TIMEOUT);
+
 /// The hooks of this node.
 pub(crate) struct HooksState {
     started: Instant,
     core: Mutex<Option<Core>>,
+    /// Held while the file is written, so that an older state cannot replace a newer one.
+    file: Mutex<()>,
     /// Changes with what the others are to be told, and what is to be stored.
     changed: watch::Sender<u64>,
     begun: watch::Sender<bool>,
@@ -61,21 +80,21 @@ pub(crate) struct HooksState {
 /// What became of an attempt.
 struct Answer {
     /// Why it has failed; `None`: it has not.
-    failed: Option<String>,
+    failed: Option<Failure>,
     /// The end of what came back.
     output: String,
 }
 
 impl Answer {
     fn failed(why: String) -> Self {
-        Self { failed: Some(why), output: String::new() }
+        Self { failed: Some(why.into()), output: String::new() }
     }
 }
 
 impl Default for HooksState {
     fn default() -> Self {
         let (changed, begun) = (watch::Sender::new(0), watch::Sender::new(false));
-        Self { started: Instant::now(), core: Mutex::default(), changed, begun }
+        Self { started: Instant::now(), core: Mutex::default(), file: Mutex::default(), changed, begun }
     }
 }
 
@@ -100,12 +119,17 @@ impl HooksState {
 
     /// For the node's report; `None`: there are no hooks.
     pub(super) fn report(&self) -> Option<HooksReport> {
-        self.core().as_ref().map(Core::report).filter(|report| !report.hooks.is_empty())
+        self.core().as_ref().and_then(Core::report)
     }
 
     /// The hooks whose last run on this node has failed.
     pub(super) fn failing(&self) -> Vec<FailingHook> {
-        self.core().as_ref().map_or_else(Vec::new, |core| core.failing(self.now()))
+        let failing = |(name, state): (&str, HookState<'_>)| {
+            let (lasted, why) = state.failing?;
+            let reason = why[..why.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+            Some(FailingHook { name: name.to_owned(), reason, for_ms: milliseconds(lasted) })
+        };
+        self.core().iter().flat_map(|core| core.states(self.now())).filter_map(failing).collect()
     }
 
     fn tell_changes(&self) {
@@ -115,7 +139,7 @@ impl HooksState {
 }
 
 /// An attempt that has ended.
-type Ended = (String, Id, Result<(), String>);
+type Ended = (Run, Result<(), Failure>);
 
 /// Runs the hooks forever.
 pub(super) async fn watch(node: Arc<Node>) {
@@ -125,13 +149,14 @@ pub(super) async fn watch(node: Arc<Node>) {
     let _ = caught_up.wait_for(|caught_up| *caught_up).await;
     let (mut runs, mut attempts) = (node.running.clone(), JoinSet::<Ended>::new());
     let mut configured: Option<Arc<ClusterConfig>> = None;
-    let mut heard_at = None;
+    let (mut heard_at, mut configured_at) = (None, 0);
     loop {
         let running = Arc::clone(&runs.borrow_and_update());
         let is_new = running.version > 0
             && !configured.as_ref().is_some_and(|known| Arc::ptr_eq(known, &running.configured));
         if is_new {
-            configure(&node, &running.configured).await;
+            configure(&node, &running.configured, configured.as_deref(), configured_at).await;
+            configured_at = node.events.last();
             configured = Some(Arc::clone(&running.configured));
         }
         let has_hooks = !running.configured.hooks.is_empty();
@@ -152,9 +177,9 @@ pub(super) async fn watch(node: Arc<Node>) {
                 }
             }
             Some(ended) = attempts.join_next(), if !attempts.is_empty() => {
-                if let Ok((hook, id, result)) = ended {
+                if let Ok((run, result)) = ended {
                     let now = node.hooks.now();
-                    let told = node.hooks.core().as_mut().and_then(|core| core.ended(&hook, id, result, now));
+                    let told = node.hooks.core().as_mut().and_then(|core| core.ended(&run, result, now));
                     told.into_iter().for_each(|told| carry_out(&node, &mut attempts, told));
                 }
             }
@@ -167,18 +192,60 @@ pub(super) async fn watch(node: Arc<Node>) {
 pub(super) async fn store(node: Arc<Node>) {
     let mut changes = node.hooks.changes();
     while changes.changed().await.is_ok() {
-        let storing = Arc::clone(&node);
-        // The disk may be slow, and no hook waits for it.
-        let stored = tokio::task::spawn_blocking(move || {
-            let stored = storing.hooks.core().as_ref().map(Core::stored);
-            let text = serde_json::to_vec(&stored.unwrap_or_default())?;
-            write(&storing.config.state_dir.join(FILE), &text)
-        });
-        if let Ok(Err(error)) = stored.await {
-            tracing::warn!(%error, "for which events hooks are to run could not be written down");
-        }
+        save(&node).await;
     }
     std::future::pending::<()>().await;
+}
+
+async fn save(node: &Arc<Node>) {
+    let node = Arc::clone(node);
+    // The disk may be slow, and no hook waits for it.
+    let saved = tokio::task::spawn_blocking(move || {
+        let _writing = node.hooks.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(stored) = node.hooks.core().as_ref().map(Core::stored) else { return Ok(()) };
+        write(&node.config.state_dir.join(FILE), &serde_json::to_vec(&stored)?)
+    });
+    if let Ok(Err(error)) = saved.await {
+        tracing::warn!(%error, "the queues of the hooks could not be saved");
+    }
+}
+
+/// Waits until a node that stops has run the hooks for its own events, and has reported that. To be called after the
+/// elections have ended, while [`watch`] still runs.
+pub(super) async fn finish(node: &Node) {
+    let has_hooks = with_view(node, |core, view, now| {
+        core.look(view, now);
+        core.stop(now);
+        core.report().is_some()
+    });
+    if has_hooks != Some(true) {
+        return;
+    }
+    let is_done = || node.hooks.core().as_ref().is_none_or(|core| core.has_finished(node.hooks.now()));
+    let done = async {
+        while !is_done() {
+            sleep(LOOK_EVERY).await;
+        }
+    };
+    if timeout(FINISH_TIMEOUT, done).await.is_err() {
+        let what = format!("stops although its hooks have not finished within {FINISH_TIMEOUT:?}");
+        node.events.record(Severity::Warning, "node", what, "commands that still run are killed");
+    }
+    node.hooks.tell_changes();
+    sleep(REPORT_DELAY).await;
+}
+
+/// Saves the state for the next process. To be called after [`watch`] has ended.
+pub(super) async fn close(node: &Arc<Node>, end: End) {
+    let views = vip_views(node);
+    let standby: Vec<String> =
+        views.iter().filter(|view| view.role == Role::Standby).map(|view| view.name.clone()).collect();
+    with_view(node, |core, view, now| {
+        core.look(view, now);
+        core.close(end, &standby);
+    });
+    // Without the file, the next process repeats what it cannot know to be done.
+    let _ = timeout(CLOSE_TIMEOUT, save(node)).await;
 }
 
 fn read(state_dir: &Path) -> Stored {
@@ -189,7 +256,8 @@ fn read(state_dir: &Path) -> Stored {
         .unwrap_or_default()
 }
 
-async fn configure(node: &Arc<Node>, configured: &ClusterConfig) {
+/// `before` is the configuration until now, and `since` the last own event at the time when that was taken.
+async fn configure(node: &Arc<Node>, configured: &ClusterConfig, before: Option<&ClusterConfig>, since: u64) {
     if node.hooks.core().is_none() {
         if configured.hooks.is_empty() {
             return;
@@ -200,16 +268,20 @@ async fn configure(node: &Arc<Node>, configured: &ClusterConfig) {
         let own = (node.log.status().id, node.events.life());
         *node.hooks.core() = Some(Core::new(own, stored, node.hooks.now()));
     }
-    with_view(node, |core, view, now| core.configure(&configured.hooks, view, now));
+    let known: BTreeSet<String> =
+        before.iter().flat_map(|before| &before.vips).map(|vip| subject_of(&vip.name)).collect();
+    with_view(node, |core, view, now| {
+        let mut early = node.events.after(since);
+        early.retain(|event| role_of(event).is_some() && !known.contains(&event.subject));
+        core.configure(configured, &early, view, now);
+    });
 }
 
 /// Whether there is anything to be done, or to be looked at.
 fn is_busy(node: &Node) -> bool {
     let core = node.hooks.core();
     core.as_ref().is_some_and(|core| {
-        core.seen() < node.events.last()
-            || core.number() < node.log.chronicle().newest()
-            || core.queues().any(|(_, queue)| queue.waiting().len() > 0)
+        core.seen() < node.events.last() || core.number() < node.log.chronicle().newest() || core.is_busy()
     })
 }
 
@@ -227,10 +299,7 @@ fn with_view<T>(node: &Node, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T)
     if status.removed {
         return None;
     }
-    let id = |name: &str| status.members.iter().find(|member| member.name == name).map(|member| member.id);
-    let others = facts::others(node).into_iter();
-    let heard: BTreeMap<u64, HooksReport> =
-        others.filter_map(|(name, _, report)| Some((id(&name)?, report.hooks?))).collect();
+    let (peers, held) = (peers(node, &status), held(node));
     let mut core = node.hooks.core();
     let core = core.as_mut()?;
     // In this order: what is in the history is among the own events then.
@@ -239,7 +308,8 @@ fn with_view<T>(node: &Node, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T)
     let view = View {
         chronicle: &chronicle,
         own: &own,
-        heard: &heard,
+        peers: &peers,
+        held: &held,
         quorum: status.quorum,
         epoch: status.epoch,
         unix_ms: unix_ms(),
@@ -247,36 +317,56 @@ fn with_view<T>(node: &Node, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T)
     Some(work(core, &view, node.hooks.now()))
 }
 
+/// The other nodes that carry traffic, with their last reports.
+fn peers(node: &Node, status: &Status) -> BTreeMap<u64, Peer> {
+    let (version, reports) = (node.running.borrow().version, node.log.reports());
+    let peer = |member: &MemberStatus| {
+        let report = reports.iter().find(|(id, ..)| *id == member.id);
+        let report = report.and_then(|(_, bytes, _)| NodeReport::decode(bytes));
+        let in_sync = report.as_ref().is_some_and(|report| report.config_version == version);
+        (
+            member.id,
+            Peer { connected: member.connected, in_sync, report: report.and_then(|report| report.hooks) },
+        )
+    };
+    status.members.iter().filter(|member| member.id != status.id && !member.witness).map(peer).collect()
+}
+
+fn vip_views(node: &Node) -> Arc<Vec<VipView>> {
+    node.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
+}
+
+/// For [`View::held`].
+fn held(node: &Node) -> BTreeMap<String, bool> {
+    let held = |view: &VipView| (view.name.clone(), !view.rivals.is_empty());
+    vip_views(node).iter().filter(|view| view.role == Role::Active).map(held).collect()
+}
+
 fn carry_out(node: &Arc<Node>, attempts: &mut JoinSet<Ended>, action: Action) {
     match action {
-        Action::Tell { hook, severity, kind, what, why } => {
-            node.events.record_kind(severity, &subject(&hook), kind, what, why);
+        Action::Record { hook, severity, kind, what, why } => {
+            node.events.record_kind(severity, &subject_of_hook(&hook), kind, what, why);
         }
         Action::Run(run) => {
             let node = Arc::clone(node);
             attempts.spawn(async move {
-                let (id, hook) = (run.id(), Arc::clone(&run.hook));
                 let status = node.log.status();
-                let answer = attempt(&node, &hook, &message(&node, &status, &run)).await;
-                (hook.name.clone(), id, answer.failed.map_or(Ok(()), Err))
+                let answer = attempt(&node, &run.hook, &message(&node, &status, &run)).await;
+                (run, answer.failed.map_or(Ok(()), Err))
             });
         }
     }
 }
 
-/// What the events about a hook are about.
-fn subject(hook: &str) -> String {
-    format!("{} {hook}", cygnet_config::model::HOOK)
-}
-
 fn message(node: &Node, status: &Status, run: &Run) -> Message {
     let (of, life, sequence) = run.id();
     let member = status.members.iter().find(|member| member.id == of);
+    let repetition = run.repetition.map(|count| format!(".{count}")).unwrap_or_default();
     let origin = Origin {
         hook: run.hook.name.clone(),
         cluster: node.config.cluster.clone(),
         node: member.map_or_else(|| format!("node {of}"), |member| member.name.clone()),
-        id: format!("{of}-{life:x}-{sequence}"),
+        id: format!("{of}-{life:x}-{sequence}{repetition}"),
         attempt: run.attempt,
     };
     Message::new(origin, &run.event, &node.running.borrow().cluster)
@@ -317,19 +407,20 @@ pub(super) fn list(node: &Node) -> HookList {
     let (status, now) = (node.log.status(), node.hooks.now());
     let configured = Arc::clone(&node.running.borrow().configured);
     let core = node.hooks.core();
-    let queues: BTreeMap<_, _> = core.iter().flat_map(Core::queues).collect();
+    let (states, idle): (BTreeMap<_, _>, _) =
+        (core.iter().flat_map(|core| core.states(now)).collect(), HookState::default());
     let view = |hook: &Hook| {
-        let queue = queues.get(&hook.name);
-        let fails = queue.and_then(|queue| queue.fails(now));
+        let state = states.get(hook.name.as_str()).unwrap_or(&idle);
         HookView {
             name: hook.name.clone(),
             events: hook.events.iter().map(|occasion| occasion.name().to_owned()).collect(),
             runs: runs(hook),
-            waiting: queue.map_or(0, |queue| queue.waiting().len()),
-            running_ms: queue.and_then(|queue| queue.runs_for(now)).map(milliseconds),
-            failed: fails.map(|(why, _)| why.to_owned()),
-            again_ms: fails.map(|(_, again)| milliseconds(again)),
-            last: last(node, &status, &subject(&hook.name)),
+            local: hook.local,
+            waiting: state.waiting,
+            running_ms: state.running_for.map(milliseconds),
+            failed: state.failing.map(|(_, why)| why.to_owned()),
+            again_ms: state.again.map(milliseconds),
+            last: last(node, &status, &subject_of_hook(&hook.name)),
         }
     };
     HookList { node: node.config.name.clone(), hooks: configured.hooks.iter().map(view).collect() }
@@ -368,7 +459,7 @@ pub(super) async fn test(node: &Arc<Node>, wish: TestHook) -> Result<HookTested,
         sequence: 0,
         unix_ms: unix_ms(),
         severity: Severity::Info,
-        subject: hook.about.first().cloned().unwrap_or_else(|| subject(&hook.name)),
+        subject: hook.about.first().cloned().unwrap_or_else(|| subject_of_hook(&hook.name)),
         kind: "test".to_owned(),
         what: "this is a test".to_owned(),
         why: format!("by {}", wish.author),
@@ -382,6 +473,9 @@ pub(super) async fn test(node: &Arc<Node>, wish: TestHook) -> Result<HookTested,
     };
     let (began, message) = (Instant::now(), Message::new(origin, &event, &configured));
     let Answer { failed, output } = attempt(node, &hook, &message).await;
-    let took_ms = milliseconds(began.elapsed());
+    let (took_ms, failed) = (milliseconds(began.elapsed()), failed.map(|failure| failure.why));
+    if let Some(core) = node.hooks.core().as_mut() {
+        core.tested(&hook.name, failed.is_none(), node.hooks.now());
+    }
     Ok(HookTested { node: node.config.name.clone(), hook: hook.name, took_ms, failed, output })
 }

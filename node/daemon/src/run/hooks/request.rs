@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use axum::http::header::{CONTENT_TYPE, HOST, USER_AGENT};
+use axum::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
 use axum::http::{HeaderName, HeaderValue, Request, Uri};
 use cygnet_config::model::{Hook, TlsConnect};
 use cygnet_traffic::health::Password;
@@ -18,7 +18,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-use super::{Answer, message::Message};
+use super::{Answer, Failure, message::Message};
 
 /// The most of an answer that is read.
 const ANSWER_BYTES_MAX: usize = 2048;
@@ -68,15 +68,25 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
     let answer = async {
         let response = sender.send_request(request).await.map_err(broken)?;
         let status = response.status();
+        let retry_after =
+            response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
         // An answer that is too long is one all the same.
         let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
         let body = body.map(Collected::to_bytes).unwrap_or_default();
-        let failed = (!status.is_success()).then(|| format!("{host} answers {status}"));
+        let failed =
+            (!status.is_success()).then(|| Failure { why: format!("{host} answers {status}"), retry_after });
         Ok(Answer { failed, output: String::from_utf8_lossy(&body).trim_end().to_owned() })
     };
     let answer = answer.await;
     connection.abort();
     answer
+}
+
+/// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 section 10.2.3).
+fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
+    let text = value.to_str().ok()?.trim();
+    let until = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until)
 }
 
 /// Connects to the first address of the host that answers.
@@ -179,7 +189,7 @@ mod tests {
             let message = message();
             let server = async { answer(listener.accept().await.unwrap().0, status).await };
             let (heard, answer) = tokio::join!(server, send(&hook, Some(secret.clone()), &message));
-            assert_eq!(answer.failed.as_deref(), failed);
+            assert_eq!(answer.failed.map(|failure| failure.why).as_deref(), failed);
             let heard = heard.to_lowercase();
             assert!(heard.starts_with("post /hooks?to=us http/1.1\r\n"), "{heard}");
             assert!(
@@ -190,7 +200,22 @@ mod tests {
         }
         drop(listener);
         let refused = send(&hook(format!("http://{at}/")), None, &message()).await;
-        assert!(refused.failed.unwrap().contains("Connection refused"));
+        assert!(refused.failed.unwrap().why.contains("Connection refused"));
+    }
+
+    #[tokio::test]
+    async fn retry_after_is_read_as_seconds_or_as_a_date() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (hook, message) = (hook(format!("http://{}/", listener.local_addr().unwrap())), message());
+        let server = async {
+            answer(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
+        };
+        let (_, answer) = tokio::join!(server, send(&hook, None, &message));
+        assert_eq!(answer.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
+        let read =
+            |text| delay(&HeaderValue::from_static(text), SystemTime::UNIX_EPOCH + Duration::from_secs(10));
+        assert_eq!(read("Thu, 01 Jan 1970 00:01:00 GMT"), Some(Duration::from_secs(50)));
+        assert_eq!(["Thu, 01 Jan 1970 00:00:01 GMT", "-1", "soon"].map(read), [None; 3]);
     }
 
     /// A certificate for 127.0.0.1 that nobody else has signed, in a file.
@@ -244,7 +269,7 @@ mod tests {
                 "{:?}",
                 answer.failed
             );
-            if let Some(why) = answer.failed {
+            if let Some(Failure { why, .. }) = answer.failed {
                 assert!(why.contains("the certificate of 127.0.0.1 is refused"), "{why}");
             }
         }

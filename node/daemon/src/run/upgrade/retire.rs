@@ -11,7 +11,7 @@ use super::channel::{Channel, Received};
 use super::message::{Message, Program};
 use super::query;
 use crate::run::node::Node;
-use crate::run::{API_PATIENCE, STOP_PATIENCE, Signals, notify};
+use crate::run::{API_PATIENCE, STOP_PATIENCE, Signals, hooks, notify};
 
 /// How often the new process gets the number of remaining connections.
 const TELL_EVERY: Duration = Duration::from_secs(1);
@@ -41,6 +41,7 @@ pub(crate) async fn retire(
 ) {
     let Retirement { channel, successor, deadline, done } = retirement;
     tasks.shutdown().await;
+    hooks::close(node, hooks::End::Upgrade).await;
     if let Some(vips) = &node.vips
         && timeout(CEDE_PATIENCE, vips.cede()).await.is_err()
     {

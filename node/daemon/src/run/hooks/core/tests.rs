@@ -8,6 +8,9 @@ use cygnet_ha::state::{Command, EventBatch, Kind, Origin, State, WireEvent};
 
 use super::*;
 
+mod following;
+mod own_node;
+
 const TICK: Duration = Duration::from_millis(50);
 /// What another node sends is known after so many ticks.
 const LATE: usize = 2;
@@ -71,7 +74,11 @@ struct World {
 
 fn hook(latest_only: bool) -> Hook {
     let command = vec!["/bin/true".to_owned()];
-    Hook { events: vec![Occasion::Active], command, latest_only, ..Hook::new("cloud") }
+    Hook { events: vec![Occasion::Command], command, latest_only, ..Hook::new("cloud") }
+}
+
+fn config(hooks: &[Hook]) -> ClusterConfig {
+    ClusterConfig { hooks: hooks.to_vec(), ..ClusterConfig::default() }
 }
 
 impl World {
@@ -115,7 +122,7 @@ impl World {
         node.core = Some(Core::new((node.id, node.life), node.disk.clone(), now));
         self.whole_since = now;
         let hooks = self.hooks.clone();
-        self.with_view(at, |core, view| core.configure(&hooks, view, now));
+        self.with_view(at, |core, view| core.configure(&config(&hooks), &[], view, now));
     }
 
     fn kill(&mut self, at: usize) {
@@ -146,12 +153,12 @@ impl World {
         self.is_whole() || self.witness && self.lives(at) && (at == 1 || !self.lives(1))
     }
 
-    /// An address moves to this node, and the node has written down so.
+    /// This node records an event.
     fn happen(&mut self, at: usize) {
         self.events += 1;
         let node = &mut self.nodes[at];
         let (sequence, what) = (node.own.len() as u64 + 1, self.events.to_string());
-        let (subject, kind, why) = ("vip www".to_owned(), "active".to_owned(), String::new());
+        let (subject, kind, why) = ("vip www".to_owned(), "command".to_owned(), String::new());
         let unix_ms = self.now.ms();
         node.own.push(Event { sequence, unix_ms, severity: Severity::Info, subject, kind, what, why });
         self.look(at);
@@ -161,13 +168,21 @@ impl World {
         let (quorum, now) = (self.has_quorum(at), self.now);
         let other = &self.nodes[1 - at];
         let report = other.reports.get(other.reports.len().saturating_sub(LATE)).filter(|_| self.is_whole());
-        let heard = report.map(|report| (other.id, report.clone())).into_iter().collect();
+        let peers =
+            [(other.id, Peer { connected: report.is_some(), in_sync: true, report: report.cloned() })].into();
         let node = &mut self.nodes[at];
         let chronicle = Arc::clone(&node.histories[node.histories.len().saturating_sub(LATE)]);
         let core = node.core.as_mut().unwrap();
         let own: Vec<Event> = node.own.iter().filter(|event| event.sequence > core.seen()).cloned().collect();
-        let view =
-            View { chronicle: &chronicle, own: &own, heard: &heard, quorum, epoch: 1, unix_ms: now.ms() };
+        let view = View {
+            chronicle: &chronicle,
+            own: &own,
+            peers: &peers,
+            held: &BTreeMap::new(),
+            quorum,
+            epoch: 1,
+            unix_ms: now.ms(),
+        };
         let result = work(core, &view);
         node.disk = core.stored();
         result
@@ -202,12 +217,12 @@ impl World {
             for action in actions {
                 match action {
                     Action::Run(run) => self.begin_attempt(at, run),
-                    Action::Tell { kind, .. } => self.told.push((self.nodes[at].id, kind)),
+                    Action::Record { kind, .. } => self.told.push((self.nodes[at].id, kind)),
                 }
             }
             let node = &mut self.nodes[at];
             let core = node.core.as_ref().unwrap();
-            node.reports.push(core.report());
+            node.reports.extend(core.report());
             node.disk = core.stored();
         }
     }
@@ -234,8 +249,8 @@ impl World {
         let attempt =
             self.attempts.iter_mut().find(|one| one.node == node.id && one.ended.is_none()).unwrap();
         (attempt.ended, attempt.passed) = (Some(now), passed);
-        let result = if passed { Ok(()) } else { Err("exit status 1".to_owned()) };
-        node.core.as_mut().unwrap().ended("cloud", run.id(), result, now);
+        let result = if passed { Ok(()) } else { Err("exit status 1".to_owned().into()) };
+        node.core.as_mut().unwrap().ended(&run, result, now);
     }
 
     fn run(&mut self, ticks: u32) {
@@ -409,7 +424,9 @@ fn a_hook_that_fails_is_tried_again_with_growing_pauses_until_the_event_is_too_o
 fn no_node_says_that_a_hook_fails_after_another_one_is_done_with_it() {
     let mut world = World::new(6, false, hook(true));
     let fails = |world: &World| {
-        let of = |node: &Node| !node.core.as_ref().unwrap().failing(world.now).is_empty();
+        let of = |node: &Node| {
+            node.core.as_ref().unwrap().states(world.now).any(|(_, hook)| hook.failing.is_some())
+        };
         world.nodes.iter().map(of).collect::<Vec<_>>()
     };
     world.failures = 100;
@@ -443,14 +460,14 @@ fn a_new_hook_begins_with_what_comes_and_one_that_wants_other_events_too() {
     world.calm_down();
     let mut second = Hook { name: "second".to_owned(), ..hook(false) };
     let now = world.now;
-    for events in [vec![Occasion::Active], vec![Occasion::Active, Occasion::Standby]] {
+    for events in [vec![Occasion::Command], vec![Occasion::Command, Occasion::Standby]] {
         second.events = events;
         let hooks = [hook(false), second.clone()];
         for at in 0..2 {
-            world.with_view(at, |core, view| core.configure(&hooks, view, now));
+            world.with_view(at, |core, view| core.configure(&config(&hooks), &[], view, now));
             let core = world.nodes[at].core.as_ref().unwrap();
             assert!(core.queues["second"].waiting().len() == 0);
-            assert_eq!(core.report().hooks["second"].from, world.log.chronicle().newest());
+            assert_eq!(core.report().unwrap().hooks["second"].from, world.log.chronicle().newest());
         }
     }
 }
