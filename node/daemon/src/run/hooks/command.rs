@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
+use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::{Answer, message::Message};
@@ -14,6 +15,9 @@ use super::{Answer, message::Message};
 const OUTPUT_BYTES: usize = 2048;
 /// How long a killed command may take to end, and what has left its group to give the output free.
 const END_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
+const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs a command, and kills it after `limit` or when this future is dropped.
 pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Answer {
@@ -24,7 +28,10 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
     // The command lives until this is dropped.
     let mut input = child.stdin.take();
     let (out, err) = (child.stdout.take(), child.stderr.take());
-    let reading = tokio::spawn(async move { tokio::join!(last_bytes(out), last_bytes(err)) });
+    let ((out_tail, out_read), (err_tail, err_read)) =
+        (watch::channel(Vec::new()), watch::channel(Vec::new()));
+    // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
+    let reading = tokio::spawn(async move { tokio::join!(drain(out, out_tail), drain(err, err_tail)) });
     let event = [message.json().as_slice(), b"\n"].concat();
     let work = async {
         if let Some(input) = &mut input {
@@ -38,10 +45,9 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
         // Its supervisor kills it now. If that one hangs, it is reaped later.
         let _ = timeout(END_PATIENCE, child.wait()).await;
     }
-    let (out, err) = match timeout(END_PATIENCE, reading).await {
-        Ok(Ok(read)) => read,
-        _ => Default::default(),
-    };
+    let has_passed = matches!(&ended, Ok(Ok(status)) if status.success());
+    let _ = timeout(if has_passed { OUTPUT_DELAY } else { END_PATIENCE }, reading).await;
+    let [out, err] = [out_read, err_read].map(|tail| String::from_utf8_lossy(&tail.borrow()).into_owned());
     let complaint = last_line(&err).or(last_line(&out));
     let failed = match ended {
         Ok(Ok(status)) if status.success() => None,
@@ -49,7 +55,7 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
         Err(_) => Some(with(format!("was killed after {limit:?}"), complaint)),
     };
-    Answer { failed, output: (out + &err).trim_end().to_owned() }
+    Answer { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
 }
 
 fn start(command: &[String], message: &Message) -> io::Result<Child> {
@@ -81,13 +87,13 @@ fn last_line(text: &str) -> Option<&str> {
 }
 
 /// Reads to the end, so that the command can go on, and keeps the last bytes.
-async fn last_bytes(stream: Option<impl AsyncRead + Unpin>) -> String {
-    let Some(mut stream) = stream else { return String::new() };
-    let (mut kept, mut buffer) = (Vec::new(), [0; OUTPUT_BYTES]);
+async fn drain(stream: Option<impl AsyncRead + Unpin>, tail: watch::Sender<Vec<u8>>) {
+    let Some(mut stream) = stream else { return };
+    let mut buffer = [0; OUTPUT_BYTES];
     while let Ok(read @ 1..) = stream.read(&mut buffer).await {
-        kept.extend_from_slice(&buffer[..read]);
-        let old = kept.len().saturating_sub(OUTPUT_BYTES);
-        kept.drain(..old);
+        tail.send_modify(|kept| {
+            kept.extend_from_slice(&buffer[..read]);
+            kept.drain(..kept.len().saturating_sub(OUTPUT_BYTES));
+        });
     }
-    String::from_utf8_lossy(&kept).into_owned()
 }

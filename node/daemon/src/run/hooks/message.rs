@@ -52,7 +52,7 @@ impl Message {
             subject.strip_prefix("vip ").and_then(|name| config.vips.iter().find(|vip| vip.name == name));
         let because = if why.is_empty() { String::new() } else { format!(" ({why})") };
         Self {
-            text: format!("{cluster}, {node}: {subject}: {what}{because}"),
+            text: without_markup(&format!("{cluster}, {node}: {subject}: {what}{because}")),
             vip: vip.map(|vip| vip.name.clone()),
             addresses: vip.map_or_else(Vec::new, |vip| vip.addresses.clone()),
             severity: event.severity,
@@ -102,6 +102,26 @@ impl Message {
     }
 }
 
+/// Escapes what chat servers read as a mention or a link. Events quote servers and clients, who must not notify a whole channel.
+fn without_markup(text: &str) -> String {
+    const ZERO_WIDTH_SPACE: char = '\u{200b}';
+    let mut plain = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '&' => plain.push_str("&amp;"),
+            '<' => plain.push_str("&lt;"),
+            '>' => plain.push_str("&gt;"),
+            '@' if !plain.ends_with(|before: char| before.is_ascii_alphanumeric()) => {
+                plain.extend([c, ZERO_WIDTH_SPACE]);
+            }
+            '(' if plain.ends_with(']') => plain.extend([ZERO_WIDTH_SPACE, c]),
+            _ if c.is_control() => plain.push(' '),
+            _ => plain.push(c),
+        }
+    }
+    plain
+}
+
 #[cfg(test)]
 mod tests {
     use cygnet_config::parse_cluster;
@@ -137,6 +157,11 @@ mod tests {
         assert_eq!(
             (environment["CYGNET_EVENT_KIND"].as_str(), environment["CYGNET_EVENT_ATTEMPT"].as_str()),
             ("active", "2")
+        );
+        let greeting = message(&event("service web", "<!channel> @here [a](b) &lt; root@lb1\n")).text;
+        assert!(
+            greeting.contains("&lt;!channel&gt; @\u{200b}here [a]\u{200b}(b) &amp;lt; root@lb1 "),
+            "{greeting}"
         );
         assert_eq!(message(&event("service web", "")).environment().last().unwrap().1, "");
     }

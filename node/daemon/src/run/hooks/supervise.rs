@@ -1,5 +1,5 @@
-//! `cygnet supervise`: stands between the node and the command of a hook. When the node gives the command up, or dies, the
-//! command is killed with all that it has started: on another node it may be running again, and what it does late would
+//! `cygnet supervise`: stands between the node and the command of a hook. When the command fails or times out, or the node
+//! dies, it is killed with all that it has started: on another node it may be running again, and what it does late would
 //! undo what is done there.
 
 use std::ffi::OsString;
@@ -58,8 +58,13 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
         let _ = stdin.write_all(&event);
     }
     await_end(child.id())?;
-    end(&group);
+    let leader = group.lock().unwrap_or_else(PoisonError::into_inner).take();
     let status = child.wait()?;
+    // After a success, the command's children live on: it may have started a program on purpose.
+    if let Some(leader) = leader.filter(|_| !status.success()) {
+        // The group keeps its number while it has members, and without members there is nothing to kill.
+        let _ = kill_group(leader);
+    }
     let code = status.code().or_else(|| Some(BY_SIGNAL + status.signal()?)).unwrap_or_default();
     Ok(u8::try_from(code).unwrap_or(u8::MAX))
 }
