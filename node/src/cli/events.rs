@@ -188,8 +188,7 @@ fn show<P: Page>(args: &EventsArgs, session: &mut Session<'_>) -> Outcome {
 fn print<P: Page>(item: &P::Item, follow: bool, session: &mut Session<'_>) -> io::Result<()> {
     let screen = &mut session.screen;
     if follow && screen.is_json() {
-        serde_json::to_writer(&mut *screen.out, item)?;
-        return writeln!(screen.out);
+        return writeln!(screen.out, "{}", super::output::printable_json(&serde_json::to_string(item)?));
     }
     let event = P::event(item);
     let word = screen.severity(event.severity);

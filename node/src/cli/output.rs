@@ -91,8 +91,7 @@ impl Screen<'_> {
     }
 
     pub(super) fn json<T: Serialize>(&mut self, body: &T) -> io::Result<()> {
-        serde_json::to_writer_pretty(&mut *self.out, &Reply::new(body))?;
-        writeln!(self.out)
+        writeln!(self.out, "{}", printable_json(&serde_json::to_string_pretty(&Reply::new(body))?))
     }
 
     /// Writes an answer if it is wanted as JSON. Otherwise the caller has to.
@@ -116,8 +115,7 @@ impl Screen<'_> {
             #[serde(flatten)]
             body: &'l T,
         }
-        serde_json::to_writer(&mut *self.out, &Reply::new(Line { kind, body }))?;
-        writeln!(self.out)
+        writeln!(self.out, "{}", printable_json(&serde_json::to_string(&Reply::new(Line { kind, body }))?))
     }
 
     pub(super) fn is_wide(&self) -> bool {
@@ -222,6 +220,13 @@ impl Screen<'_> {
 pub(super) fn printable(text: &str) -> String {
     let escape = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
     if text.contains(char::is_control) { text.chars().map(escape).collect() } else { text.to_owned() }
+}
+
+/// Escapes DEL and the C1 controls, which JSON permits in strings and terminals obey.
+pub(super) fn printable_json(json: &str) -> String {
+    ('\u{7f}'..='\u{9f}')
+        .filter(|c| json.contains(*c))
+        .fold(json.to_owned(), |json, c| json.replace(c, &format!("\\u{:04x}", u32::from(c))))
 }
 
 /// Folds a text into lines of at most `width` characters, unless a single word is longer. A line that is at

@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use super::output::{moment, write_private};
+use super::output::{moment, printable_json, write_private};
 use super::when::now;
 use crate::control::types::{ApiError, ConfigVersion};
 
@@ -72,7 +72,11 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
     report.add("report", Ok(format!("cygnet {}, {time}", env!("CARGO_PKG_VERSION"))));
     for path in ANSWERS {
         let answer: Result<Value, ApiError> = session.client.get(path);
-        let pretty = |value| serde_json::to_string_pretty(&value).map_err(|error| error.to_string());
+        let pretty = |value| {
+            serde_json::to_string_pretty(&value)
+                .map(|json| printable_json(&json))
+                .map_err(|error| error.to_string())
+        };
         report.add(path, answer.map_err(|error| error.error).and_then(pretty));
     }
     let version: Result<ConfigVersion, ApiError> = session.client.get("/v1/config");

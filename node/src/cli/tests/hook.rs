@@ -60,3 +60,13 @@ fn a_test_says_what_became_of_it() {
     let said = "chat on lb1, after 400ms: has failed: exit status 1: no network\n  no network\n";
     assert_eq!((ran.exit, ran.out.as_str()), (Exit::Error, said));
 }
+
+#[test]
+fn json_passes_no_control_character_to_the_terminal() {
+    let served = Served::start();
+    let failed = "a\u{9b}2J\u{7f}\u{1b}ü";
+    served.node.world().hooks = vec![HookView { failed: Some(failed.into()), ..HookView::default() }];
+    let out = run(&served, &["hook", "list", "-o", "json"]).out;
+    assert!(!out.contains(|c: char| c.is_control() && c != '\n'), "{out:?}");
+    assert_eq!(serde_json::from_str::<serde_json::Value>(&out).unwrap()["hooks"][0]["failed"], failed);
+}
