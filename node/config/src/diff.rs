@@ -18,6 +18,7 @@ use super::model::{
     Acl, Check, ClusterConfig, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route, Server, Service,
     TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey, Way,
 };
+use super::secrets::Mask;
 use super::server::unnamed;
 
 /// One object that differs.
@@ -201,20 +202,23 @@ fn compare(changes: &mut Vec<Change>, object: String, before: Option<Fields>, af
     let known = |name: &str| before.iter().flatten().any(|field| field.name == name);
     let all = before.iter().flatten().chain(after.iter().flatten().filter(|field| !known(&field.name)));
     let mut fields = Vec::new();
-    for Field { name, is_secret, .. } in all {
+    for Field { name, mask, .. } in all {
         let (old, new) = (find(&before, name), find(&after, name));
         if kind == ChangeKind::Changed && old == new {
             continue;
         }
-        let is_another = old.is_some() && new.is_some();
-        let show = |value: Option<Value>| match value {
-            None => NONE.to_owned(),
-            Some(_) if *is_secret => "(set)".to_owned(),
-            Some(value) => plain(&value),
+        let show = |value: Option<&Value>| match (value, mask) {
+            (None, _) => NONE.to_owned(),
+            (Some(_), Some(Mask::Whole | Mask::SigningKey | Mask::Url)) => SET.to_owned(),
+            (Some(value), Some(mask)) => plain(&mask.value(0, value)),
+            (Some(value), None) => plain(value),
         };
-        let after =
-            after.as_ref().map(|_| if *is_secret && is_another { "(another)".to_owned() } else { show(new) });
-        fields.push(FieldChange { field: name.clone(), before: before.as_ref().map(|_| show(old)), after });
+        let (shown_old, mut shown_new) = (show(old.as_ref()), show(new.as_ref()));
+        if mask.is_some() && kind == ChangeKind::Changed && shown_old == shown_new {
+            shown_new = if shown_new == SET { ANOTHER.to_owned() } else { format!("{shown_new} {ANOTHER}") };
+        }
+        let (before, after) = (before.as_ref().map(|_| shown_old), after.as_ref().map(|_| shown_new));
+        fields.push(FieldChange { field: name.clone(), before, after });
     }
     if !fields.is_empty() {
         changes.push(Change { object, kind, fields });
@@ -223,6 +227,10 @@ fn compare(changes: &mut Vec<Change>, object: String, before: Option<Fields>, af
 
 /// How a value reads that is not set.
 const NONE: &str = "none";
+/// Stands for a secret.
+const SET: &str = "(set)";
+/// Stands for a secret that has changed.
+const ANOTHER: &str = "(another)";
 
 /// A value as people read it: without quotes.
 fn plain(value: &Value) -> String {
@@ -239,12 +247,12 @@ struct Field {
     name: String,
     /// `None`: it is not set.
     value: Option<Value>,
-    is_secret: bool,
+    mask: Option<Mask>,
 }
 
 impl Field {
     fn new(name: impl Into<String>, value: impl Into<Value>) -> Self {
-        Self { name: name.into(), value: Some(value.into()), is_secret: false }
+        Self { name: name.into(), value: Some(value.into()), mask: None }
     }
 }
 
@@ -267,7 +275,7 @@ fn told<'k, M: 'k>(keys: impl IntoIterator<Item = &'k Key<M>>, prefix: &str, mod
             Told::Given => value.is_some(),
             _ => value != (key.show)(usual),
         };
-        is_told.then(|| Field { name: format!("{prefix}{}", key.name), value, is_secret: key.secret })
+        is_told.then(|| Field { name: format!("{prefix}{}", key.name), value, mask: key.mask })
     };
     keys.into_iter().filter_map(field).collect()
 }
@@ -311,7 +319,7 @@ fn auth_fields(auth: &VipAuth) -> Fields {
         Field::new("auth.time_window", window),
     ];
     if !inline.is_empty() {
-        fields.push(Field { is_secret: true, ..Field::new("auth.secrets", inline.join(" ")) });
+        fields.push(Field { mask: Some(Mask::Whole), ..Field::new("auth.secrets", inline.join(" ")) });
     }
     fields
 }

@@ -35,6 +35,7 @@ pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, usual_vip};
 use super::forward;
 use super::model::{Service, Transport, Way};
 use super::problem::{Fault, Report};
+use super::secrets::Mask;
 use super::section::Section;
 use super::values;
 
@@ -61,8 +62,8 @@ pub(crate) struct Key<M> {
     pub(crate) fits: Fits,
     /// How `config diff` tells of it.
     pub(crate) told: Told,
-    /// Whether its value is never shown.
-    pub(crate) secret: bool,
+    /// The part of its value that may be a secret, and is shown to operators alone.
+    pub(crate) mask: Option<Mask>,
     /// Whether `[defaults]` can have it.
     pub(crate) common: bool,
     /// Whether a virtual address begins another election when it changes.
@@ -121,7 +122,7 @@ impl<M> Key<M> {
         default: None,
         fits: Fits::All,
         told: Told::Set,
-        secret: false,
+        mask: None,
         common: false,
         restarts: false,
     };

@@ -16,6 +16,7 @@ use crate::model::{
     Statuses, Talk,
 };
 use crate::problem::Fault;
+use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
 use crate::values::{choice, duration, host, host_text, integer, text_of};
 
@@ -113,17 +114,18 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// `http`: what is asked for, at most 1024 bytes.
     path,
         read: Some(|check, v| put(&mut http(check)?.path, v, path)), show: |check| request(check)?.path.show(),
-        default: Some("`\"/\"`"), told: Told::Given;
+        default: Some("`\"/\"`"), told: Told::Given, mask: Some(Mask::Query);
 
     /// `http`: the `Host` of the request, with or without a port. The TLS handshake has this name, unless `tls` has one.
     host,
         read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| request(check)?.host.show(),
         default: Some("the server's host name or TLS name, else its address");
 
-    /// `http`: more headers of the request, at most 16, each as `"Name: value"`. They are no place for secrets: the whole
-    /// cluster's configuration can be read by all who may look.
+    /// `http`: more headers of the request, at most 16, each as `"Name: value"`. Their values are shown to operators
+    /// alone, by `config show`.
     headers,
-        read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| request(check)?.headers.show();
+        read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| request(check)?.headers.show(),
+        mask: Some(Mask::HeaderValues);
 
     /// `http`: a text that the first 64 KiB of the body must have, up to 512 bytes.
     contains,
@@ -167,7 +169,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         default: Some("none: any answer will do; the health of the whole server");
 
     /// `tcp`, `tls`, `udp`: what is sent, 1 to 512 bytes, written as `expect` is. `udp` needs it.
-    send, read: Some(|check, v| put(&mut talk(check)?.send, v, bytes)), show: |check| shown(&said(check)?.send);
+    send, read: Some(|check, v| put(&mut talk(check)?.send, v, bytes)), show: |check| shown(&said(check)?.send),
+        mask: Some(Mask::Whole);
 
     /// `http`: the statuses of a server that is well, such as `"200-299,401"`, `204` or `["200-299", 401]`. Otherwise what an
     /// answer must begin with, 1 to 512 bytes as a text, or in hexadecimal digits as `"hex:0a1b"`; none: a connection, or any
@@ -186,7 +189,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
             CheckKind::Tcp(_) | CheckKind::Tls(_) => put(&mut check.steps, v, steps::steps),
             other => Err(foreign(other, "tcp")),
         }),
-        show: |check| steps::shown(&check.steps);
+        show: |check| steps::shown(&check.steps), mask: Some(Mask::Whole);
 
     /// TLS of the check alone, with the keys of `[service.server.tls]`.
     tls, table: Some("[service.check.tls]"), show: |check| table(check.tls.as_ref()), default: Some("see below");

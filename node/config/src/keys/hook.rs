@@ -12,6 +12,7 @@ use super::{Key, Told, Words, keys, put, table};
 use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
 use crate::model::{Hook, Occasion};
 use crate::problem::Fault;
+use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
@@ -29,11 +30,13 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     about = about, default: Some("all");
 
     /// The program, by its absolute path, and its arguments, at most 64. It must be there on each node. No shell reads them.
-    command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), told: Told::Given;
+    /// `config diff` does not show the arguments.
+    command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), told: Told::Given,
+        mask: Some(Mask::Arguments);
 
     /// Or the URL to which the event is sent as JSON, by `POST`: `"https://..."`, or `"http://..."`. `config diff` does not show
     /// it, for many a URL is a secret itself.
-    url = url, told: Told::Given, secret: true;
+    url = url, told: Told::Given, mask: Some(Mask::Url);
 
     /// With `url`: the name of the header that has the secret.
     header = header, told: Told::Set;

@@ -12,6 +12,7 @@ use super::show::{Show, words};
 use super::{Key, Told, keys, put, table, word};
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::problem::Fault;
+use crate::secrets::Mask;
 use crate::values::{boolean, duration, integer, name, server};
 use crate::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 
@@ -68,7 +69,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
         default: Some("`\"close\"`"), told: Told::Given;
 
     /// `carp`: at most 19 bytes, needed to hold; `vrrp2`: at most 8 bytes, sent in plain text as keepalived does.
-    password, show: |vip| vip.password.show(), told: Told::Always, secret: true;
+    password, show: |vip| vip.password.show(), told: Told::Always, mask: Some(Mask::Whole);
 
     /// How advertisements are signed. Without it nothing is signed, and what is signed counts like the rest. Not together with
     /// `password`.
@@ -156,7 +157,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
     file;
 
     /// The secret itself instead, written in the same way.
-    key;
+    key, mask: Some(Mask::SigningKey);
 };
 
 /// A virtual address with the defaults of the file, which has no address yet.
