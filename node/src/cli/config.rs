@@ -181,7 +181,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 files.push(CheckedFile { file: read.file.clone(), summary, notes, could_forward });
                 nodes.push((read, node));
             }),
-            FileKind::Cluster => cygnet_config::parse_cluster(&read.text, &read.file).map(|cluster| {
+            FileKind::Cluster => parse_cluster(&read).map(|cluster| {
                 problems.extend(cygnet_config::mistyped_addresses(&cluster, &read.text, &read.file));
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
@@ -233,6 +233,19 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
+/// Parses a cluster file. One with only comments and white space is valid for a node, but is rather a truncated file.
+fn parse_cluster(ConfigText { text, file }: &ConfigText) -> Result<ClusterConfig, Vec<Problem>> {
+    if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
+        return Err(vec![Problem::new(
+            file,
+            "",
+            "the file has no settings",
+            "is it the right file, and was it saved?",
+        )]);
+    }
+    cygnet_config::parse_cluster(text, file)
+}
+
 /// Interfaces in a node's file that this machine does not have. This is no error: the file may be for another
 /// node, or the interface may be created later.
 fn missing_interfaces(node: &NodeConfig) -> Vec<String> {
@@ -251,6 +264,7 @@ fn bad_countries(node: &NodeConfig) -> Option<String> {
 /// The contradictions between two files, with their line numbers.
 fn check_pair(node: (&ConfigText, &NodeConfig), cluster: (&ConfigText, &ClusterConfig)) -> Vec<Problem> {
     let mut problems = cygnet_config::check_pair(node.1, cluster.1);
+    problems.extend(crate::control::guard::own_files(node.1, cluster.1));
     for problem in &mut problems {
         cygnet_config::locate(problem, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);
         cygnet_config::locate(problem, cygnet_config::CLUSTER_FILE, &cluster.0.file, &cluster.0.text);

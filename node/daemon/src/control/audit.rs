@@ -79,7 +79,7 @@ pub(super) async fn note(State(events): State<EventLog>, request: Request, next:
         return next.run(request).await;
     }
     let caller = request.extensions().get::<ConnectInfo<ConnectedCaller>>();
-    let caller = caller.and_then(|ConnectInfo(ConnectedCaller(caller))| caller.clone());
+    let caller = caller.and_then(|ConnectInfo(connected)| connected.caller.clone());
     let carried = tokio::spawn(async move {
         let response = next.run(request).await;
         if let Some(recorded) = response.extensions().get::<Recorded>() {

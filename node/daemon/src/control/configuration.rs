@@ -3,19 +3,20 @@
 use std::sync::Arc;
 
 use axum::Router;
+use axum::extract::State;
 use axum::extract::connect_info::ConnectInfo;
-use axum::extract::{Extension, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_config::diff::{ChangeSize, diff};
-use cygnet_config::model::{ClusterConfig, Hook};
+use cygnet_config::model::ClusterConfig;
 use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive};
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use serde::Deserialize;
 
 use super::api::NodeApi;
 use super::audit::command;
-use super::roles::ConnectedCaller;
+use super::guard;
+use super::roles::{ConnectedCaller, Role};
 use super::router::{Answer, Body, Params, answer, body, params};
 use super::status::Facts;
 use super::types::{
@@ -45,13 +46,21 @@ struct WhichVersion {
     agreed: bool,
 }
 
-async fn show<A: NodeApi>(State(api): State<Arc<A>>, which: Params<WhichVersion>) -> Response {
+async fn show<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    which: Params<WhichVersion>,
+) -> Response {
     answer(async {
         let WhichVersion { version, agreed } = params(which)?;
         if agreed {
             api.agreed().await?;
         }
-        api.config(version).await
+        let mut shown = api.config(version).await?;
+        if caller.role < Role::Operator {
+            shown.text = cygnet_config::without_secrets(&shown.text);
+        }
+        Ok(shown)
     })
     .await
 }
@@ -123,35 +132,42 @@ fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> C
 
 async fn apply_change<A: NodeApi>(
     State(api): State<Arc<A>>,
-    caller: Option<Extension<ConnectInfo<ConnectedCaller>>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     request: Body<ApplyConfig>,
 ) -> Response {
-    let is_remote = caller.is_some_and(|Extension(ConnectInfo(caller))| caller.is_remote());
-    command(request, async |change: ApplyConfig| {
-        if is_remote {
-            no_new_commands(api.as_ref(), &change).await?;
-        }
-        apply(api.as_ref(), change).await
-    })
-    .await
+    command(request, async |change| apply(api.as_ref(), caller.role, change).await).await
 }
 
-/// Refuses commands of hooks that do not run already. With one, an operator on another machine could do on a node what only
-/// its own operators may, such as giving others access.
-async fn no_new_commands<A: NodeApi>(api: &A, change: &ApplyConfig) -> Answer<()> {
-    let new = check_here(api, &change.text, &change.file)?;
-    let running = cygnet_config::parse_cluster(&api.config(None).await?.text, "").unwrap_or_default();
-    let is_known =
-        |hook: &&Hook| hook.command.is_empty() || running.hooks.iter().any(|old| old.command == hook.command);
-    let Some(hook) = new.hooks.iter().find(|hook| !is_known(hook)) else { return Ok(()) };
-    let error = format!("the command of hook {} can only be set on a node itself", hook.name);
-    Err(ApiError::new(ErrorCode::Forbidden, error, "run `cygnet config apply` on one of the nodes"))
+/// Checks that a caller may replace the running configuration by this text. Every command that changes the configuration
+/// passes here, and commits only if `running` is still the current version.
+fn admit<A: NodeApi>(
+    api: &A,
+    role: Role,
+    running: &ConfigVersion,
+    text: &str,
+    file: &str,
+) -> Answer<ClusterConfig> {
+    let new = check_here(api, text, file)?;
+    if cygnet_config::lacks_secrets(text) {
+        let error = format!("{file} is a reader's copy, in which secrets are hidden");
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            error,
+            "use the original, or `cygnet config show` as an operator",
+        ));
+    }
+    if role < Role::Host {
+        // A text that this program cannot parse grants nothing.
+        let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+        guard::from_afar(&api.node_config(), &running, &new)?;
+    }
+    Ok(new)
 }
 
-async fn apply<A: NodeApi>(api: &A, mut change: ApplyConfig) -> Answer<Applied> {
+async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answer<Applied> {
     time_to_confirm(change.confirm_within_ms)?;
-    let new = check_here(api, &change.text, &change.file)?;
     let running = api.config(None).await?;
+    let new = admit(api, role, &running, &change.text, &change.file)?;
     let version = running.entry.version;
     same_version(change.if_version, version)?;
     let difference = difference(&running, &new, &change.text);
@@ -243,11 +259,15 @@ pub fn nodes(facts: &Facts) -> Vec<NodeApplied> {
     node.collect()
 }
 
-async fn rollback<A: NodeApi>(State(api): State<Arc<A>>, request: Body<RollBack>) -> Response {
-    command(request, async |wish| roll_back(api.as_ref(), wish).await).await
+async fn rollback<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<RollBack>,
+) -> Response {
+    command(request, async |wish| roll_back(api.as_ref(), caller.role, wish).await).await
 }
 
-async fn roll_back<A: NodeApi>(api: &A, wish: RollBack) -> Answer<RolledBack> {
+async fn roll_back<A: NodeApi>(api: &A, role: Role, wish: RollBack) -> Answer<RolledBack> {
     let confirmation = api.facts().await?.config.confirmation;
     let running = api.config(None).await?;
     same_version(wish.if_version, running.entry.version)?;
@@ -264,7 +284,7 @@ async fn roll_back<A: NodeApi>(api: &A, wish: RollBack) -> Answer<RolledBack> {
         ));
     }
     let text = api.config(Some(back_to)).await?.text;
-    let new = check_here(api, &text, &format!("v{back_to}"))?;
+    let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
     let difference = difference(&running, &new, &text);
     if wish.dry_run {
         return Ok(RolledBack { back_to, difference, applied: None });
@@ -283,7 +303,7 @@ async fn roll_back<A: NodeApi>(api: &A, wish: RollBack) -> Answer<RolledBack> {
             confirm_within_ms: wish.confirm_within_ms,
             force: wish.force,
         };
-        apply(api, change).await?
+        apply(api, role, change).await?
     };
     Ok(RolledBack { back_to, difference, applied: Some(applied) })
 }

@@ -7,6 +7,7 @@ mod snapshot;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
@@ -18,17 +19,18 @@ use axum::serve::Listener;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 
 use super::api::NodeApi;
+use super::pool::{Bounded, Pool};
 use super::router::{Answer, answer_with};
-use super::socket::Bounded;
 use super::status::Status;
 use super::types::{ApiError, ErrorCode};
 use snapshot::Snapshot;
 
 /// Maximum number of connections; further ones wait. A collector keeps one or two open.
-const CONNECTIONS_MAX: usize = 8;
+const CONNECTIONS_MAX: usize = 32;
+/// A connection that has been idle this long gives way to one that waits.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// `GET /metrics`.
 pub(super) fn routes<A: NodeApi>() -> Router<Arc<A>> {
@@ -66,7 +68,7 @@ fn or_none<T>(all: Answer<Vec<T>>) -> Answer<Vec<T>> {
 /// # Errors
 /// Those of the server. Errors of single connections do not end it.
 pub async fn serve_metrics<A: NodeApi>(listener: TcpListener, api: Arc<A>) -> io::Result<()> {
-    let collectors = Collectors { listener, room: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let collectors = Collectors { listener, pool: Pool::new(CONNECTIONS_MAX) };
     let router = routes::<A>().fallback(async || (StatusCode::NOT_FOUND, "the metrics are at /metrics\n"));
     axum::serve(collectors, router.with_state(api)).await
 }
@@ -74,7 +76,7 @@ pub async fn serve_metrics<A: NodeApi>(listener: TcpListener, api: Arc<A>) -> io
 /// A listener that accepts at most [`CONNECTIONS_MAX`] connections.
 struct Collectors {
     listener: TcpListener,
-    room: Arc<Semaphore>,
+    pool: Pool,
 }
 
 impl Listener for Collectors {
@@ -82,10 +84,8 @@ impl Listener for Collectors {
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Bounded<TcpStream>, SocketAddr) {
-        // The semaphore is never closed. If it were, the connection would just not be counted.
-        let room = Arc::clone(&self.room).acquire_owned().await.ok();
         let (stream, from) = Listener::accept(&mut self.listener).await;
-        (Bounded::new(stream, room), from)
+        (self.pool.admit(stream, GRACE).await, from)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

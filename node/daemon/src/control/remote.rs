@@ -1,6 +1,7 @@
 //! The API for other machines, over TLS. A client without a certificate that the cluster's authority has
 //! signed for a user gets the alert of the handshake, and nothing else.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -17,18 +18,21 @@ use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslMethod, SslOptions, SslSessionCacheMode, SslVerifyMode, SslVersion};
 use openssl::x509::store::X509StoreBuilder;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_openssl::SslStream;
 
+use super::pool::{Bounded, Pools};
 use super::roles::{Caller, ConnectedCaller, Roles};
-use super::socket::{Bounded, guarded};
+use super::socket::guarded;
 
-/// Maximum number of remote connections; further ones wait. They do not count against the limit for commands
-/// on this machine.
+/// Maximum number of remote connections of operators, and again of readers. They do not count against the
+/// limit for commands on this machine.
 pub const REMOTE_CONNECTIONS_MAX: usize = 32;
-/// Maximum number of handshakes at once. Further clients wait in the kernel's accept queue.
-const HANDSHAKES_MAX: usize = 8;
+/// Maximum number of handshakes at once. A further client ends the oldest one, so that silent connections
+/// lock no operator out: with [`ACCEPT_EVERY`], each handshake has more than half a second.
+const HANDSHAKES_MAX: usize = 128;
 /// Time limit for a handshake: three round trips over a satellite.
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(3);
 /// Pause between two accepted connections: 200 handshakes a second take about a twentieth of a CPU, no matter
@@ -37,10 +41,14 @@ const ACCEPT_EVERY: Duration = Duration::from_millis(5);
 /// Minimum interval between two events about refused clients.
 const REPORT_EVERY: Duration = Duration::from_secs(60);
 
-type Client = (Bounded<SslStream<TcpStream>>, ConnectedCaller);
+type Client = (SslStream<TcpStream>, Caller);
 
 /// The authenticated connections.
-pub(super) struct Authenticated(mpsc::Receiver<Client>);
+pub(super) struct Authenticated {
+    clients: mpsc::Receiver<Client>,
+    roles: Roles,
+    pools: Pools,
+}
 
 /// Serves the API on `listener` to the users in `roles`, until the future is dropped. `credentials` returns
 /// the node's certificate and the authority that signs users. It is called for each connection, because
@@ -57,25 +65,27 @@ pub async fn serve_remote(
 ) -> io::Result<()> {
     let (queue, clients) = mpsc::channel(1);
     tokio::spawn(accept_clients(listener, credentials, queue, events.clone()));
-    let service =
-        guarded(router, Some(roles), events).into_make_service_with_connect_info::<ConnectedCaller>();
-    axum::serve(Authenticated(clients), service).await
+    let service = guarded(router, events).into_make_service_with_connect_info::<ConnectedCaller>();
+    axum::serve(Authenticated { clients, roles, pools: Pools::new(REMOTE_CONNECTIONS_MAX) }, service).await
 }
 
 impl Listener for Authenticated {
     type Io = Bounded<SslStream<TcpStream>>;
     type Addr = ConnectedCaller;
 
-    async fn accept(&mut self) -> Client {
-        match self.0.recv().await {
-            Some(client) => client,
-            // The task that accepts connections has ended, and this one ends next.
-            None => std::future::pending().await,
+    async fn accept(&mut self) -> (Self::Io, ConnectedCaller) {
+        while let Some((stream, caller)) = self.clients.recv().await {
+            let caller = ConnectedCaller::new(Some(caller), Some(&self.roles));
+            if let Some(stream) = self.pools.admit(stream, caller.role).await {
+                return (stream, caller);
+            }
         }
+        // The task that accepts connections has ended, and this one ends next.
+        std::future::pending().await
     }
 
     fn local_addr(&self) -> io::Result<ConnectedCaller> {
-        Ok(ConnectedCaller(None))
+        Ok(ConnectedCaller::UNKNOWN)
     }
 }
 
@@ -92,31 +102,30 @@ async fn accept_clients(
     queue: mpsc::Sender<Client>,
     events: EventLog,
 ) {
-    let (handshakes, places) =
-        (Arc::new(Semaphore::new(HANDSHAKES_MAX)), Arc::new(Semaphore::new(REMOTE_CONNECTIONS_MAX)));
+    let mut handshakes = VecDeque::<JoinHandle<()>>::new();
     let refusals = Arc::new(Refusals { events, reported: Mutex::default() });
     loop {
-        // The semaphores are never closed.
-        let Ok(permit) = Arc::clone(&handshakes).acquire_owned().await else { return };
         let (stream, from) = tokio::select! {
             () = queue.closed() => return,
             accepted = Listener::accept(&mut listener) => accepted,
         };
-        let (context, places) = (context(&credentials()), Arc::clone(&places));
-        let (queue, refusals) = (queue.clone(), Arc::clone(&refusals));
-        tokio::spawn(async move {
+        handshakes.retain(|handshake| !handshake.is_finished());
+        if handshakes.len() == HANDSHAKES_MAX
+            && let Some(oldest) = handshakes.pop_front()
+        {
+            oldest.abort();
+        }
+        let (context, queue, refusals) = (context(&credentials()), queue.clone(), Arc::clone(&refusals));
+        handshakes.push_back(tokio::spawn(async move {
             let result = timeout(HANDSHAKE_TIME_MAX, handshake(context, stream)).await;
             match result.unwrap_or_else(|_| Err("the handshake took too long".to_owned())) {
+                // The receiver is gone when the node stops.
                 Ok((stream, name)) => {
-                    let caller = Caller::Remote { name, from: from.ip() };
-                    let place = places.acquire_owned().await.ok();
-                    // The receiver is gone when the node stops.
-                    let _ = queue.send((Bounded::new(stream, place), ConnectedCaller(Some(caller)))).await;
+                    drop(queue.send((stream, Caller::Remote { name, from: from.ip() })).await);
                 }
                 Err(why) => refusals.refused(from, &why),
             }
-            drop(permit);
-        });
+        }));
         sleep(ACCEPT_EVERY).await;
     }
 }

@@ -4,10 +4,9 @@
 
 use std::fmt;
 use std::net::IpAddr;
-use std::sync::Arc;
 
+use axum::extract::Request;
 use axum::extract::connect_info::{ConnectInfo, Connected};
-use axum::extract::{Request, State};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
@@ -22,8 +21,8 @@ use super::types::{ApiError, ErrorCode};
 /// Requests that change nothing although they have a body.
 const LOOKS: [&str; 2] = ["/v1/config/check", "/v1/config/diff"];
 
-/// The route that grants remote access.
-const ACCESS: &str = "/v1/access";
+/// The routes that give access to others. A machine that joins with a token gets the key of the authority.
+const GIVE_ACCESS: [&str; 2] = ["/v1/access", "/v1/cluster/tokens"];
 
 /// The client of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,6 +41,8 @@ pub enum Caller {
         /// The address that it connects from.
         from: IpAddr,
     },
+    /// A process of this node: a service or a check has the API's socket as its server, and speaks for unknown clients.
+    Node,
 }
 
 impl fmt::Display for Caller {
@@ -49,14 +50,18 @@ impl fmt::Display for Caller {
         match self {
             Self::Local { uid, .. } => write!(out, "user {uid}"),
             Self::Remote { name, from } => write!(out, "certificate {name} from {from}"),
+            Self::Node => out.write_str("the node itself"),
         }
     }
 }
 
 impl Caller {
-    /// Identifies the client. `None`, which gets no access: the kernel does not tell.
-    pub(super) fn of(stream: &UnixStream) -> Option<Self> {
+    /// Identifies the client. `None`, which gets no access: the kernel does not tell. `is_node` gets a process id.
+    pub(super) fn of(stream: &UnixStream, is_node: impl Fn(u32) -> bool) -> Option<Self> {
         let credentials = stream.peer_cred().ok()?;
+        if credentials.pid().and_then(|pid| u32::try_from(pid).ok()).is_some_and(is_node) {
+            return Some(Self::Node);
+        }
         let mut gids = account::peer_groups(stream).unwrap_or_default();
         gids.push(credentials.gid());
         Some(Self::Local { uid: credentials.uid(), gids })
@@ -98,11 +103,11 @@ pub struct Roles {
 
 /// The permissions of one caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Role {
+pub(super) enum Role {
     Nobody,
     Reader,
     Operator,
-    /// An operator on this machine. Only there can others be given access.
+    /// An operator on this machine. Only there can others be given access, and programs be chosen.
     Host,
 }
 
@@ -127,7 +132,7 @@ fn needed(method: &Method, path: &str) -> Role {
     let looks = [Method::GET, Method::HEAD].contains(method) || LOOKS.contains(&path);
     match path {
         _ if looks => Role::Reader,
-        ACCESS => Role::Host,
+        _ if GIVE_ACCESS.contains(&path) => Role::Host,
         _ => Role::Operator,
     }
 }
@@ -145,22 +150,38 @@ impl Connected<IncomingStream<'_, Limited>> for ConnectedCaller {
 
 /// The client of a connection, as axum passes it to requests.
 #[derive(Clone, Debug)]
-pub(super) struct ConnectedCaller(pub(super) Option<Caller>);
+pub(super) struct ConnectedCaller {
+    pub(super) caller: Option<Caller>,
+    pub(super) role: Role,
+}
 
 impl ConnectedCaller {
-    /// Whether the client is on another machine.
-    pub(super) fn is_remote(&self) -> bool {
-        matches!(self.0, Some(Caller::Remote { .. }))
+    /// An unidentified client.
+    pub(super) const UNKNOWN: Self = Self { caller: None, role: Role::Nobody };
+
+    /// Without `roles`, the permissions of the socket have decided already.
+    pub(super) fn new(caller: Option<Caller>, roles: Option<&Roles>) -> Self {
+        let role = match (&caller, roles) {
+            (Some(Caller::Node), _) | (None, Some(_)) => Role::Nobody,
+            (Some(caller), Some(roles)) => roles.role(caller, account::own_user()),
+            (_, None) => Role::Host,
+        };
+        Self { caller, role }
     }
 }
 
 /// Lets a request pass, or refuses it and names the missing permission.
-pub(super) async fn check(State(roles): State<Arc<Roles>>, request: Request, next: Next) -> Response {
-    let caller = request.extensions().get::<ConnectInfo<ConnectedCaller>>();
-    let caller = caller.and_then(|ConnectInfo(ConnectedCaller(caller))| caller.clone());
-    let role = caller.as_ref().map_or(Role::Nobody, |caller| roles.role(caller, account::own_user()));
+pub(super) async fn check(
+    ConnectInfo(ConnectedCaller { caller, role }): ConnectInfo<ConnectedCaller>,
+    request: Request,
+    next: Next,
+) -> Response {
     if role >= needed(request.method(), request.uri().path()) {
         return next.run(request).await;
+    }
+    if caller == Some(Caller::Node) {
+        let error = "the API's socket cannot be the server of a service or a check";
+        return refuse(ApiError::new(ErrorCode::Forbidden, error, "use [remote] in the node file"));
     }
     let who = caller.as_ref().map_or_else(|| "whoever this is".to_owned(), ToString::to_string);
     let (what, list) = match role {
@@ -229,7 +250,7 @@ mod tests {
         assert_eq!(roles.role(&afar("anna"), 0), Role::Operator);
         assert_eq!([roles.role(&afar("eve"), 0), roles.role(&afar("0"), 0)], [Role::Nobody; 2]);
         assert_eq!(roles.role(&caller(7, &[]), 900), Role::Nobody);
-        assert!(needed(&Method::POST, ACCESS) > Role::Operator);
+        assert!(GIVE_ACCESS.iter().all(|path| needed(&Method::POST, path) > Role::Operator));
         assert_eq!(afar("anna").to_string(), "certificate anna from 10.0.0.9");
     }
 
@@ -237,6 +258,13 @@ mod tests {
     fn everybody_may_be_let_in_to_look() {
         let roles = Roles { operators: Vec::new(), readers: vec![Principal::Everybody] };
         assert_eq!(roles.role(&caller(7, &[]), 900), Role::Reader);
+        for roles in [Some(&roles), None] {
+            assert_eq!(
+                ConnectedCaller::new(Some(Caller::Node), roles).role,
+                Role::Nobody,
+                "except for the node itself"
+            );
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::connect_info::ConnectInfo;
 use axum::extract::rejection::{JsonRejection, QueryRejection};
 use axum::extract::{DefaultBodyLimit, Json, Query, State};
 use axum::http::StatusCode;
@@ -19,6 +20,7 @@ use super::api::NodeApi;
 use super::audit::{NotDone, command};
 use super::machines::{MachineFacts, SetMachine};
 use super::periods;
+use super::roles::{self, ConnectedCaller};
 use super::status::Status;
 use super::types::{
     Admin, ApiError, CLIENTS_PAGE_MAX, Clients, ClientsQuery, DRAIN_LISTED_MAX, DrainQuery, Drains, Drill,
@@ -335,8 +337,20 @@ fn without_force(error: ApiError) -> ApiError {
     }
 }
 
-async fn upgrade<A: NodeApi>(State(api): State<Arc<A>>, request: Body<Upgrade>) -> Response {
+async fn upgrade<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<Upgrade>,
+) -> Response {
     command(request, async |wish: Upgrade| {
+        if wish.binary.is_some() && caller.role < roles::Role::Host {
+            let error = "a program can only be named on the node itself";
+            return Err(ApiError::new(
+                ErrorCode::Forbidden,
+                error,
+                "run the command there, or without --binary",
+            ));
+        }
         if wish.binary.as_ref().is_some_and(|path| !path.is_absolute()) {
             let error = "the path of the program must begin with a slash";
             let remedy = "the node has a working directory of its own";

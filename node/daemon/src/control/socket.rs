@@ -1,4 +1,4 @@
-//! The API's Unix socket: its permissions, and limits on the number and duration of connections.
+//! The API's Unix socket: its permissions, and who connects to it.
 
 use std::fs::{self, DirBuilder, File, Permissions};
 use std::future::Future;
@@ -6,29 +6,20 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, PermissionsExt};
 use std::path::Path;
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-use std::time::Duration;
 
 use axum::Router;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::serve::Listener;
 use cygnet_ha::events::EventLog;
 use socket2::{Domain, SockAddr, Socket, Type};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::time::Sleep;
 
+use super::pool::{Bounded, Pools};
 use super::roles::{self, Caller, ConnectedCaller, Roles};
 use super::{audit, page};
 
-/// Maximum number of connections to the API. Further ones wait in the kernel's accept queue.
+/// Maximum number of connections of operators, and again of readers.
 pub const CONNECTIONS_MAX: usize = 64;
-/// Time limit for a connection. Commands send one request and disconnect; without a limit, a few forgotten
-/// connections would lock everybody out. Longer than [`super::REQUEST_TIME_MAX`].
-pub const CONNECTION_TIME_MAX: Duration = Duration::from_secs(120);
 /// Length of the accept queue.
 const BACKLOG: i32 = 64;
 /// Mode of the socket: owner and group may open it, and so change the cluster.
@@ -111,7 +102,8 @@ fn remove_stale(path: &Path) -> io::Result<()> {
 
 /// Serves the API to the users in `roles`, or without roles to everybody who can open the socket, until `end`
 /// is ready and pending requests are answered. The socket's file stays, because another process may listen on
-/// it. Commands that change something are recorded in `events`.
+/// it. Commands that change something are recorded in `events`. `is_node` says whether a process id belongs to this
+/// node, whose own connections are refused.
 ///
 /// # Errors
 /// Those of the server. Errors of single connections do not end it.
@@ -119,28 +111,30 @@ pub async fn serve(
     listener: UnixListener,
     router: Router,
     roles: Option<Roles>,
+    is_node: impl Fn(u32) -> bool + Send + 'static,
     events: EventLog,
     end: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let limited = Limited { listener, room: Arc::new(Semaphore::new(CONNECTIONS_MAX)) };
+    let limited = Limited { listener, roles, is_node: Box::new(is_node), pools: Pools::new(CONNECTIONS_MAX) };
     let router = router.layer(from_fn(page::by_own_name));
-    let service = guarded(router, roles, events).into_make_service_with_connect_info::<ConnectedCaller>();
+    let service = guarded(router, events).into_make_service_with_connect_info::<ConnectedCaller>();
     axum::serve(limited, service).with_graceful_shutdown(end).await
 }
 
 /// Adds access control and the audit log to the API.
-pub(super) fn guarded(router: Router, roles: Option<Roles>, events: EventLog) -> Router {
-    let router = router.layer(from_fn(page::only_look)).layer(from_fn_with_state(events, audit::note));
-    match roles {
-        Some(roles) => router.layer(from_fn_with_state(Arc::new(roles), roles::check)),
-        None => router,
-    }
+pub(super) fn guarded(router: Router, events: EventLog) -> Router {
+    router
+        .layer(from_fn(page::only_look))
+        .layer(from_fn_with_state(events, audit::note))
+        .layer(from_fn(roles::check))
 }
 
-/// A listener that accepts at most [`CONNECTIONS_MAX`] connections.
+/// A listener that identifies its clients, and limits their connections.
 pub(super) struct Limited {
     listener: UnixListener,
-    room: Arc<Semaphore>,
+    roles: Option<Roles>,
+    is_node: Box<dyn Fn(u32) -> bool + Send>,
+    pools: Pools,
 }
 
 impl Listener for Limited {
@@ -148,66 +142,17 @@ impl Listener for Limited {
     type Addr = ConnectedCaller;
 
     async fn accept(&mut self) -> (Bounded<UnixStream>, ConnectedCaller) {
-        // The semaphore is never closed. If it were, the connection would just not be counted.
-        let room = Arc::clone(&self.room).acquire_owned().await.ok();
-        let (stream, _) = Listener::accept(&mut self.listener).await;
-        let peer = ConnectedCaller(Caller::of(&stream));
-        (Bounded::new(stream, room), peer)
+        loop {
+            let (stream, _) = Listener::accept(&mut self.listener).await;
+            let caller = ConnectedCaller::new(Caller::of(&stream, &self.is_node), self.roles.as_ref());
+            if let Some(stream) = self.pools.admit(stream, caller.role).await {
+                return (stream, caller);
+            }
+        }
     }
 
     fn local_addr(&self) -> io::Result<ConnectedCaller> {
-        // The trait demands an address, but nobody uses it.
-        Ok(ConnectedCaller(None))
-    }
-}
-
-/// A connection with a time limit, which frees its place when it is dropped.
-pub(super) struct Bounded<S> {
-    stream: S,
-    end: Pin<Box<Sleep>>,
-    _room: Option<OwnedSemaphorePermit>,
-}
-
-impl<S> Bounded<S> {
-    pub(super) fn new(stream: S, room: Option<OwnedSemaphorePermit>) -> Self {
-        Self { stream, end: Box::pin(tokio::time::sleep(CONNECTION_TIME_MAX)), _room: room }
-    }
-
-    /// Fails once the time limit is reached.
-    fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        match self.end.as_mut().poll(context) {
-            Poll::Ready(()) => Err(io::ErrorKind::TimedOut.into()),
-            Poll::Pending => Ok(()),
-        }
-    }
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for Bounded<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_read(context, buffer)
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for Bounded<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.check(context)?;
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        // The trait demands an address, but nothing uses it.
+        Ok(ConnectedCaller::UNKNOWN)
     }
 }

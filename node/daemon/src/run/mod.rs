@@ -314,13 +314,25 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
     let (open, opened) = oneshot::channel::<()>();
     let api = control::router(Arc::new(api::Api(Arc::clone(node))));
     let roles = node.config.roles.as_ref().map(|roles| roles::resolve(roles, &node.events));
-    let events = node.events.clone();
+    let (events, node) = (node.events.clone(), Arc::clone(node));
     let task = tokio::spawn(async move {
         // Nothing is ever sent; it only ends.
         let _ = opened.await;
-        control::serve(listener, api, roles, events, async move { drop(ended.await) }).await
+        let is_node = move |pid| is_process_of(&node, pid);
+        control::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
     });
     Serving { end, open, task }
+}
+
+/// Whether a process carries traffic for this node: this one, one before an upgrade, or the one that is taking over.
+fn is_process_of(node: &Node, pid: u32) -> bool {
+    let is_successor = || {
+        let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+        arguments.split(|byte| *byte == 0).any(|argument| argument.starts_with(b"--successor"))
+    };
+    pid == std::process::id()
+        || node.upgrade.old.views().iter().any(|process| process.pid == pid)
+        || node.upgrade.is_busy() && is_successor()
 }
 
 /// Starts the tasks of a node. None of them ends by itself.

@@ -29,6 +29,7 @@ use super::keys;
 use super::passwords;
 use super::running::address_check::{self, meant, own_interface};
 use super::running::{FILE, check, told};
+use crate::control::guard;
 
 /// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes
 /// wait 3 s for the answer.
@@ -90,6 +91,11 @@ fn examine(
     let mut problems = check_files(&new, node.countries.as_deref(), &kept);
     problems.extend(passwords::missing(&new, &kept));
     problems.extend(hooks::missing(&new));
+    if change.is_some() {
+        let known = guard::own_files(node, running);
+        problems
+            .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));
+    }
     problems.extend(log::check_files(&new, running));
     problems.extend(not_forwarded(&checked.vips, &checked.cluster, running));
     problems.extend(not_returned(&checked.cluster, running));

@@ -36,6 +36,7 @@ use super::running::{
     news,
 };
 use super::sources::{all_sources, source_towards, virtual_addresses};
+use crate::control::guard;
 use crate::control::status::NO_ADDRESS;
 
 /// How often conditions without a notification are checked.
@@ -214,7 +215,24 @@ impl Reconciler {
     }
 
     /// Makes a version the running one, and returns its virtual addresses.
-    fn take_version(&mut self, version: u64, checked: Checked) -> Vec<VipSettings> {
+    fn take_version(&mut self, version: u64, mut checked: Checked) -> Vec<VipSettings> {
+        for problem in guard::own_files(&self.node.config, &checked.cluster) {
+            self.record(
+                Severity::Warning,
+                "config",
+                format!("{}: {}", problem.key, problem.what),
+                problem.remedy,
+            );
+        }
+        for service in guard::disarm(&self.node.config, &mut checked.cluster) {
+            let why = "its file could be one of the node's state".to_owned();
+            self.record(
+                Severity::Alert,
+                "config",
+                format!("the log of service {service} is not written"),
+                why,
+            );
+        }
         let seals = |service: &Service| service.tls.is_some();
         let wanted = self.node.traffic.is_some() && checked.cluster.services.iter().any(seals);
         self.node.log.want_tickets(wanted);

@@ -27,7 +27,7 @@ fn good_files_are_good() {
     assert_eq!(json["ok"], true);
     let elsewhere = NODE.replace("eth0", "ens18").replace("10.0.0.1", "192.0.2.7");
     let other = served.file("o.toml", &format!("countries = \"{cluster}\"\n{elsewhere}"));
-    let ran = run(&served, &["config", "check", &other, &served.file("e.toml", "")]);
+    let ran = run(&served, &["config", "check", &other, &served.file("e.toml", "[defaults]")]);
     let address = "\n  note: this machine does not have the address 192.0.2.7, which is the node's own\n";
     let countries = format!("\n  note: {cluster} is no country database (");
     assert!(ran.out.contains(address) && ran.out.contains(&countries), "{}", ran.out);
@@ -37,6 +37,8 @@ fn good_files_are_good() {
         ran.out
     );
     assert!(ran.out.ends_with("\n  note: it configures nothing\n"), "{}", ran.out);
+    let ran = run(&served, &["config", "check", &served.file("e.toml", "\n# a comment\n")]);
+    assert!(ran.exit == Exit::Error && ran.err.contains("the file has no settings"), "{}", ran.err);
 }
 
 #[test]

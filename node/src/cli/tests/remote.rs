@@ -83,6 +83,8 @@ fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_comm
         ),
         (&eve, &["server", "drain", "web", "s2", "--yes"][..], "add the name to `operators` in [remote]"),
         (&mallory, &["status"], "certificate mallory from 127.0.0.1 may neither look nor change"),
+        (&anna, &["token", "create"], "on the node itself"),
+        (&anna, &["upgrade", "--binary", "/bin/true", "--dry-run"], "on the node itself"),
         (&anna, &["access", "create", "bob", "--file", "/no/such/file"], "on the node itself"),
     ] {
         let ran = ask(who, command);
@@ -90,6 +92,47 @@ fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_comm
     }
     let again = run(&served, &["access", "create", "anna", "--file", &anna]);
     assert!(again.exit == Exit::Error && again.err.contains("File exists"), "{}", again.err);
+}
+
+#[test]
+fn a_rollback_from_afar_brings_no_command_back_and_a_reader_sees_no_secret() {
+    let served = Served::start();
+    let node = listen(&served);
+    let [anna, eve] = ["anna", "eve"].map(|name| access(&served, name));
+    let plain = served.node.world().versions[0].text.clone();
+    let hook = "[[hook]]\nname = \"mail\"\nevents = [\"alert\"]\ncommand = [\"/bin/true\", \"s3cret\"]\n";
+    let apply = |text: &str, more: &[&str]| {
+        run(&served, &[&["config", "apply", &served.file("c.toml", text), "--yes", "--force"], more].concat())
+    };
+    // The second rollback would end a trial.
+    for more in [&[][..], &["--confirm-within", "1m"]] {
+        let applied = apply(&format!("{plain}{hook}"), &[]);
+        assert!(
+            applied.exit == Exit::Ok && !applied.out.contains("s3cret"),
+            "{}{}",
+            applied.out,
+            applied.err
+        );
+        let [whole, masked] = [&anna, &eve].map(|who| from_afar(&served, node, who, &["config", "show"]).out);
+        assert!(
+            whole.contains("s3cret") && masked.contains("\"/bin/true\", \"(hidden)\""),
+            "{whole}{masked}"
+        );
+        assert!(apply(&masked, &[]).err.contains("a reader's copy"));
+        assert_eq!(apply(&plain, more).exit, Exit::Ok);
+        let ran = from_afar(&served, node, &anna, &["config", "rollback", "--yes"]);
+        assert!(ran.exit == Exit::Refused && ran.err.contains("command of hook mail"), "{}", ran.err);
+    }
+}
+
+#[test]
+fn silent_connections_keep_no_operator_from_its_handshake() {
+    let served = Served::start();
+    let (node, anna) = (listen(&served), access(&served, "anna"));
+    let _silent: Vec<_> = (0..200).map(|_| TcpStream::connect(node).unwrap()).collect();
+    let began = std::time::Instant::now();
+    assert_eq!(from_afar(&served, node, &anna, &["status"]).exit, Exit::Ok);
+    assert!(began.elapsed().as_secs() < 30, "each of them could wait for its timeout");
 }
 
 /// The answer to a client that requests the status with this certificate. The client trusts any server.

@@ -543,7 +543,9 @@ impl Served {
             runtime.block_on(async {
                 let listener = bind(&socket, false).unwrap();
                 listening.send(()).unwrap();
-                serve(listener, router, None, events, async { ended.await.unwrap_or(()) }).await.unwrap();
+                serve(listener, router, None, |_| false, events, async { ended.await.unwrap_or(()) })
+                    .await
+                    .unwrap();
             });
         });
         is_listening.recv().unwrap();

@@ -2,7 +2,7 @@ use std::fs;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::fake::Served;
 use crate::control::{BODY_BYTES_MAX, CONNECTIONS_MAX, bind};
@@ -146,21 +146,13 @@ fn a_request_that_is_too_large_is_refused() {
 }
 
 #[test]
-fn connections_beyond_the_limit_wait_and_are_served_when_there_is_room() {
+fn an_idle_connection_gives_way_to_one_beyond_the_limit() {
     let served = Served::start();
     let mut idle: Vec<UnixStream> =
         (0..CONNECTIONS_MAX).map(|_| UnixStream::connect(served.socket()).unwrap()).collect();
-    let mut waiting = UnixStream::connect(served.socket()).unwrap();
-    waiting.write_all(head("GET", "/v1/status", 0).as_bytes()).unwrap();
-    waiting.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
-    let mut byte = [0];
-    let early = waiting.read(&mut byte).unwrap_err();
-    assert_eq!(early.kind(), io::ErrorKind::WouldBlock, "the last one must wait");
-    idle.pop();
-    let start = Instant::now();
-    waiting.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    assert_eq!(waiting.read(&mut byte).unwrap(), 1);
-    assert!(start.elapsed() < Duration::from_secs(10));
+    assert!(raw(&served, head("GET", "/v1/status", 0).as_bytes()).starts_with("HTTP/1.1 200"));
+    idle[0].set_read_timeout(Some(Duration::from_secs(10))).unwrap();
+    assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest is closed");
 }
 
 #[test]
@@ -172,7 +164,10 @@ fn with_roles_the_socket_is_for_everybody_and_asks_who_it_is() {
         let listener = bind(&path, true).unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o666);
         let (here, _) = tokio::join!(tokio::net::UnixStream::connect(&path), listener.accept());
-        let caller = crate::control::roles::Caller::of(&here.unwrap()).expect("the kernel says");
+        let here = here.unwrap();
+        let caller = crate::control::roles::Caller::of(&here, |_| false).expect("the kernel says");
+        let own = crate::control::roles::Caller::of(&here, |pid| pid == std::process::id());
+        assert_eq!(own, Some(crate::control::roles::Caller::Node));
         let (uid, mut gids) = crate::control::roles::Caller::own();
         gids.sort_unstable();
         assert_eq!(caller.parts(), (uid, gids));
