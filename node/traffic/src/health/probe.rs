@@ -48,7 +48,7 @@ const GREET_PAUSE: Duration = Duration::from_secs(10);
 /// How long a server may take to close the connection after the goodbye, before it is reset.
 const GOODBYE: Duration = Duration::from_secs(1);
 /// The most that is read and discarded after the verdict, bytes.
-const DISCARD_MAX: u64 = 256 * 1024;
+const DISCARD_MAX: usize = 1024 * 1024;
 /// Bytes per read. The heads of answers are usually shorter.
 const READ_BYTES: usize = 2048;
 
@@ -370,7 +370,7 @@ async fn part(mut stream: Stream, goodbye: &[u8]) {
     let parting = async {
         stream.write_all(goodbye).await?;
         stream.shutdown().await?;
-        tokio::io::copy(&mut (&mut stream).take(DISCARD_MAX), &mut tokio::io::sink()).await
+        tokio::io::copy(&mut (&mut stream).take(DISCARD_MAX as u64), &mut tokio::io::sink()).await
     };
     let _ = timeout(GOODBYE, parting).await;
 }

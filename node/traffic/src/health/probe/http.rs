@@ -4,11 +4,11 @@ use cygnet_config::model::{Endpoint, HttpCheck, HttpMethod, PatroniCheck};
 use memchr::memmem;
 use tokio::time::timeout;
 
-use super::{Failure, GOODBYE, READ_BYTES, Stream, Target, part, read, send};
+use super::{DISCARD_MAX, Failure, GOODBYE, READ_BYTES, Stream, Target, part, read, send};
 use crate::health::protocol::{patroni, printable};
 use crate::http::{Answer, AnswerBody};
 
-/// The most of a body that is read, bytes.
+/// The most of a body that is judged, bytes.
 const BODY_MAX: usize = 64 * 1024;
 
 /// A response whose head has been read.
@@ -20,11 +20,11 @@ struct Response {
 }
 
 impl Response {
-    /// Reads the body until `is_enough` holds for it, it ends, or it has `BODY_MAX` bytes.
-    async fn read_body(&mut self, is_enough: impl Fn(&[u8]) -> bool) -> Result<&[u8], Failure> {
+    /// Reads the body until `is_enough` holds for it, it ends, or it has more than `limit` bytes.
+    async fn read_body(&mut self, limit: usize, is_enough: impl Fn(&[u8]) -> bool) -> Result<&[u8], Failure> {
         let body = self.body.as_mut().map_err(|reason| malformed(reason))?;
         let mut buffer = [0; READ_BYTES];
-        while !is_enough(&body.text) && !body.is_over() && body.text.len() <= BODY_MAX {
+        while !is_enough(&body.text) && !body.is_over() && body.text.len() <= limit {
             match read(&mut self.stream, &mut buffer).await? {
                 0 => break,
                 count => body.feed(&buffer[..count]).map_err(malformed)?,
@@ -35,7 +35,7 @@ impl Response {
 
     /// Reads the rest before it closes. Servers take a client that closes earlier for one that has given up, and log it.
     async fn finish(mut self) {
-        let _ = timeout(GOODBYE, self.read_body(|_| false)).await;
+        let _ = timeout(GOODBYE, self.read_body(DISCARD_MAX, |_| false)).await;
         part(self.stream, b"").await;
     }
 }
@@ -57,7 +57,7 @@ async fn judge(response: &mut Response, check: &HttpCheck) -> Result<(), Failure
     }
     let Some(text) = check.contains.as_deref().map(str::as_bytes) else { return Ok(()) };
     let has_text = |body: &[u8]| memmem::find(body, text).is_some();
-    if has_text(response.read_body(has_text).await?) {
+    if has_text(response.read_body(BODY_MAX, has_text).await?) {
         return Ok(());
     }
     Err(Failure::Server(format!("the answer does not have \"{}\"", printable(text))))
@@ -72,7 +72,8 @@ pub(super) async fn ask_patroni(
     let mut response = request(stream, &http, target).await?;
     let status = response.status;
     // Patroni sends no length, and over TLS it closes without an alert.
-    let verdict = patroni::judge(check.role, status, response.read_body(patroni::is_complete).await?);
+    let verdict =
+        patroni::judge(check.role, status, response.read_body(BODY_MAX, patroni::is_complete).await?);
     tokio::spawn(response.finish());
     Ok(verdict?)
 }

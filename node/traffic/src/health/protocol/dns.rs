@@ -11,7 +11,6 @@ const RECURSION_DESIRED: u16 = 0x100;
 const RCODE: u16 = 0xf;
 /// Types and the class of records.
 const A: u16 = 1;
-const NS: u16 = 2;
 const AAAA: u16 = 28;
 const IN: u16 = 1;
 /// Response codes.
@@ -20,10 +19,10 @@ const SERVFAIL: u16 = 2;
 const NXDOMAIN: u16 = 3;
 const REFUSED: u16 = 5;
 
-/// Queries the address of `query`. Without one, queries the servers of the root without recursion, so that the server responds
-/// at once even if it has no route to them.
+/// Queries the address of `query`. Without one, queries `localhost` without recursion: a resolver or forwarder responds to that
+/// by itself (RFC 6761 section 6.3), even if it has no route to other servers.
 pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
-    query(asked, session, if asked.query.is_some() { A } else { NS })
+    query(asked, session, A)
 }
 
 /// The identifier differs by type, so that a duplicate of the first response is not taken for the second.
@@ -35,7 +34,7 @@ fn query(asked: &Asked, session: &Session, kind: u16) -> Vec<u8> {
     let flags = if asked.query.is_some() { RECURSION_DESIRED } else { 0 };
     let mut query: Vec<u8> =
         [id(session, kind), flags, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect();
-    for label in asked.query.as_deref().unwrap_or_default().split('.').filter(|label| !label.is_empty()) {
+    for label in asked.query.as_deref().unwrap_or("localhost").split('.').filter(|label| !label.is_empty()) {
         query.push(u8::try_from(label.len()).unwrap_or_default());
         query.extend(label.bytes());
     }
@@ -56,11 +55,7 @@ pub(super) fn answered(asked: &Asked, session: &Session, stage: Stage, answer: &
     else {
         return if asked.datagrams { Err(not_this("DNS", answer)) } else { Ok(Step::More) };
     };
-    let kind = match (&asked.query, stage) {
-        (None, _) => NS,
-        (Some(_), Stage::First) => A,
-        (Some(_), _) => AAAA,
-    };
+    let kind = if stage == Stage::First { A } else { AAAA };
     if identifier != id(session, kind) || flags & RESPONSE == 0 {
         return Err(not_this("DNS", answer));
     }

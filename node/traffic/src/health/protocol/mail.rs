@@ -59,9 +59,7 @@ pub(super) fn imap(answer: &[u8]) -> Next {
     match answer {
         _ if !answer.ends_with(b"\n") => Ok(Step::More),
         // Dovecot sends this in the place of its greeting while it cannot log clients in.
-        _ if answer.starts_with(b"* OK Waiting for authentication process") => {
-            Err(Unwell::Starting(quoted(answer)))
-        }
+        _ if answer.starts_with(b"* OK Waiting for authentication") => Err(Unwell::Starting(quoted(answer))),
         _ if answer.starts_with(b"* OK") || answer.starts_with(b"* PREAUTH") => PASSED,
         _ if answer.starts_with(b"* BYE") => Err(refusal(answer)),
         _ => Err(not_this("IMAP", answer)),

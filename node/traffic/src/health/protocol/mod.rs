@@ -138,7 +138,7 @@ impl<'c> Conversation<'c> {
             ServerProtocol::Ldap => ldap::bind(self.asked, &self.session),
             ServerProtocol::Dns => dns::first(self.asked, &self.session),
             ServerProtocol::Sip => sip::options(self.asked, &self.session),
-            ServerProtocol::Mqtt => mqtt::CONNECT.to_vec(),
+            ServerProtocol::Mqtt => mqtt::connect(&self.session),
             ServerProtocol::Radius => radius::question(&self.session),
             ServerProtocol::MySql
             | ServerProtocol::Smtp

@@ -149,9 +149,7 @@ fn refused(asked: &Asked, session: &Session, stage: Stage, fields: &[u8]) -> Nex
         [b'5', b'7', b'P', ..] => Err(Unwell::NotReady(text)),
         b"53300" => Err(Unwell::Full(text)),
         // PgBouncer has this one state for all its errors.
-        b"08P01" if says(&["no more connections", "too many", "client connections exceeded"]) => {
-            Err(Unwell::Full(text))
-        }
+        b"08P01" if says(&["no more connections", "client connections exceeded"]) => Err(Unwell::Full(text)),
         b"08P01"
             if says(&[
                 "cannot connect",

@@ -186,7 +186,7 @@ fn a_name_server_is_asked_in_both_ways() {
     let response = |id: u8, code: u8, records: u8| [0, id, 0x81, 0x80 | code, 0, 1, 0, records, 0, 0, 0, 0];
     let take = |asked: &Asked, response: &[u8]| Conversation::new(asked, Session::default()).take(response);
     let root = Asked { datagrams: true, ..asked(ServerProtocol::Dns) };
-    assert_eq!([0, 2, 5].map(|code| take(&root, &response(2, code, 0))), [PASSED, PASSED, PASSED]);
+    assert_eq!([0, 2, 5].map(|code| take(&root, &response(1, code, 0))), [PASSED, PASSED, PASSED]);
     let failed = |reason: &str| Err(Unwell::Failed(reason.to_owned()));
     assert_eq!(take(&named(true), &response(1, 3, 0)), failed("does not know www.example.org (NXDOMAIN)"));
     assert_eq!(take(&named(true), &response(1, 2, 0)), failed("cannot resolve www.example.org (SERVFAIL)"));
