@@ -53,7 +53,10 @@ want_build() {
     # The servers of some examples.
     want redis-server have redis-server
     want postgresql sh -c 'ls /usr/lib/postgresql/*/bin/initdb'
+    want pgbouncer have pgbouncer
     want mariadb-server have mariadbd
+    want galera-4 test -e /usr/lib/galera/libgalera_smm.so
+    want python3-grpcio test -e /usr/lib/python3/dist-packages/grpc/__init__.py
     want slapd have slapd
     want mosquitto have mosquitto
     want kamailio have kamailio
@@ -101,6 +104,12 @@ want_examples() {
     want freeradius-utils have radclient
     want rsyslog have rsyslogd
     want xrdp have xrdp
+    want redis-sentinel have redis-sentinel
+    want patroni have patroni
+    want python3-etcd test -e /usr/lib/python3/dist-packages/etcd
+    want etcd-server have etcd
+    # The state transfer of Galera.
+    want rsync have rsync
 }
 
 want_debian() {
@@ -120,6 +129,8 @@ units_of() {
         case $package in
             haproxy | keepalived | pen | ucarp | redis-server | postgresql) say "$package.service" ;;
             mariadb-server) say mariadb.service ;;
+            pgbouncer | redis-sentinel | patroni | rsync) say "$package.service" ;;
+            etcd-server) say etcd.service ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
             slapd | mosquitto | kamailio | postfix | rabbitmq-server | freeradius | rsyslog) say "$package.service" ;;

@@ -1,5 +1,6 @@
-//! Logins to real servers, as Debian has them. Whichever is not installed is named, and left out. None of them may
-//! have a line about a check that passed in its log.
+//! Logins to real servers, as Debian has them. None of them may have a line about a check that passed in its log.
+
+mod states;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -40,12 +41,9 @@ fn script(text: &str, directory: &Path, port: u16) -> Command {
 }
 
 impl Server {
-    /// Starts a server whose program is installed. The last command of `run` becomes the server (`exec`).
-    async fn start(program: &str, prepare: &str, run: &str) -> Option<Self> {
-        if !Path::new(program).exists() {
-            eprintln!("left out: there is no {program}");
-            return None;
-        }
+    /// Starts a server. The last command of `run` becomes the server (`exec`).
+    async fn start(program: &str, prepare: &str, run: &str) -> Self {
+        assert!(Path::new(program).exists(), "there is no {program}: make deps");
         let directory = TempDir::new().unwrap();
         fs::set_permissions(directory.path(), Permissions::from_mode(0o755)).unwrap();
         let (listener, address) = listening().await;
@@ -61,7 +59,7 @@ impl Server {
             assert!(lives && began.elapsed() < START, "{}", server.log());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
-        Some(server)
+        server
     }
 
     fn log(&self) -> String {
@@ -142,7 +140,7 @@ async fn mariadb_lets_a_check_in_with_its_password() {
     let run = "exec mariadbd --no-defaults --user=root --datadir=$DIR/data --socket=$DIR/socket --port=$PORT \
                --bind-address=127.0.0.1 --init-file=$DIR/sql --skip-name-resolve --log-warnings=4 \
                --ssl-cert=$DIR/crt --ssl-key=$DIR/key";
-    let Some(server) = Server::start("/usr/sbin/mariadbd", &prepare, run).await else { return };
+    let server = Server::start("/usr/sbin/mariadbd", &prepare, run).await;
     let ask = async |user, password, role| server.ask(ServerProtocol::MySql, user, password, role).await;
     let before = server.told_since("").await;
     for _ in 0..3 {
@@ -179,7 +177,7 @@ async fn postgresql_lets_a_check_in_with_its_password() {
                /usr/lib/postgresql/15/bin/postgres -D $DIR/data -h 127.0.0.1 -p $PORT -k $DIR \
                -c ssl=on -c ssl_cert_file=$DIR/crt -c ssl_key_file=$DIR/key";
     let program = "/usr/lib/postgresql/15/bin/postgres";
-    let Some(server) = Server::start(program, &prepare, run).await else { return };
+    let server = Server::start(program, &prepare, run).await;
     let ask = async |user, password, role| server.ask(ServerProtocol::PostgreSql, user, password, role).await;
     let began = Instant::now();
     while !matches!(ask("postgres", Some(PASSWORD), Role::Primary).await, Outcome::Passed(_)) {
@@ -205,7 +203,7 @@ async fn postgresql_lets_a_check_in_with_its_password() {
 async fn redis_lets_a_check_in_with_its_password() {
     let run = "printf 'user cygnet on >%s +ping +role\\nuser default off\\n' secret > $DIR/acl
                exec redis-server --bind 127.0.0.1 --port $PORT --save '' --dir $DIR --aclfile $DIR/acl";
-    let Some(server) = Server::start("/usr/bin/redis-server", "true", run).await else { return };
+    let server = Server::start("/usr/bin/redis-server", "true", run).await;
     let ask = async |password, role| server.ask(ServerProtocol::Redis, "cygnet", password, role).await;
     let before = server.told_since("").await;
     passed(&ask(Some("secret"), Role::Any).await);
@@ -227,7 +225,7 @@ rootdn "cn=cygnet,cn=test"
 rootpw "$PASSWORD"
 END"#;
     let run = "exec slapd -h ldap://127.0.0.1:$PORT -f $DIR/conf -d none";
-    let Some(server) = Server::start("/usr/sbin/slapd", prepare, run).await else { return };
+    let server = Server::start("/usr/sbin/slapd", prepare, run).await;
     let ask = async |user, password| server.ask(ServerProtocol::Ldap, user, password, Role::Any).await;
     let before = server.told_since("").await;
     passed(&ask("cn=cygnet,cn=test", Some(PASSWORD)).await);
@@ -259,7 +257,7 @@ async fn a_server_of_grpc_tells_its_health_and_that_of_a_service() {
     for secure in [false, true] {
         let run = format!("TLS={}; {GRPC}", if secure { "yes" } else { "no" });
         let program = "/usr/lib/python3/dist-packages/grpc/__init__.py";
-        let Some(server) = Server::start(program, CERTIFICATE, &run).await else { return };
+        let server = Server::start(program, CERTIFICATE, &run).await;
         let tls = secure.then(|| Ok(ClientContext::new(&trusting(&server)).unwrap()));
         let ask = async |service: Option<&str>, limit| {
             let kind = CheckKind::Grpc(service.map(str::to_owned));

@@ -1,0 +1,211 @@
+//! Real servers in states in which they respond, but cannot serve, or the other way round.
+
+use super::*;
+
+const MARIADB: &str = "/usr/sbin/mariadbd";
+const POSTGRES: &str = "/usr/lib/postgresql/15/bin/postgres";
+const REDIS: &str = "/usr/bin/redis-server";
+const AS_POSTGRES: &str = "setpriv --reuid=postgres --regid=postgres --clear-groups";
+
+impl Server {
+    fn target(&self, asked: Asked) -> Target {
+        target(self.address, CheckKind::Known(asked), PATIENCE)
+    }
+
+    /// Runs a script against the server until it succeeds.
+    async fn run(&self, text: &str) {
+        let began = Instant::now();
+        while !script(text, self.directory.path(), self.address.port()).status().unwrap().success() {
+            assert!(began.elapsed() < START, "{}", self.log());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+
+    /// Checks until the outcome, as `Debug` writes it, begins with `expected`.
+    async fn becomes(&self, target: &Target, expected: &str) {
+        let began = Instant::now();
+        loop {
+            let outcome = format!("{:?}", probe(target).await);
+            if outcome.starts_with(expected) {
+                return;
+            }
+            assert!(began.elapsed() < START, "{outcome} instead of {expected}\n{}", self.log());
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    }
+}
+
+fn login(protocol: ServerProtocol, user: &str, role: Role) -> Asked {
+    Asked { user: Some(user.to_owned()), role, ..Asked::new(protocol) }
+}
+
+fn with_password(target: Target, password: &str) -> Target {
+    Target { password: Some(Password::of_file(password.as_bytes()).unwrap()), ..target }
+}
+
+#[tokio::test]
+async fn a_node_of_galera_passes_only_while_it_is_in_step() {
+    let prepare = "mariadb-install-db --no-defaults --user=root --datadir=$DIR/data --innodb-log-file-size=4M \
+                   --auth-root-authentication-method=normal --skip-test-db";
+    let group = listening().await.1;
+    let run = format!(
+        "exec mariadbd --no-defaults --user=root --datadir=$DIR/data --socket=$DIR/socket --port=$PORT \
+         --bind-address=127.0.0.1 --skip-name-resolve --innodb-log-file-size=4M --binlog-format=ROW --wsrep-on=ON \
+         --wsrep-provider=/usr/lib/galera/libgalera_smm.so --wsrep-cluster-address=gcomm:// --wsrep-node-address={group} \
+         --wsrep-provider-options='gcache.size=4M;gmcast.listen_addr=tcp://{group}'"
+    );
+    let server = Server::start(MARIADB, prepare, &run).await;
+    let sql = async |line: &str| {
+        server.run(&format!("mariadb --no-defaults -u root -S $DIR/socket -e \"{line}\"")).await;
+    };
+    sql("CREATE USER cygnet").await;
+    let check = server.target(login(ServerProtocol::MySql, "cygnet", Role::Primary));
+    server.becomes(&check, "MultiPrimary").await;
+    for (statement, expected) in [
+        ("SET GLOBAL wsrep_reject_queries = ALL", "NotReady(\"rejects queries"),
+        ("SET GLOBAL wsrep_reject_queries = NONE", "MultiPrimary"),
+        ("SET GLOBAL wsrep_desync = ON", "Starting(\"is not synced with its Galera cluster (Donor/Desynced)"),
+        ("SET GLOBAL wsrep_desync = OFF", "MultiPrimary"),
+        ("SET GLOBAL read_only = ON", "OtherRole"),
+        ("SET GLOBAL read_only = OFF", "MultiPrimary"),
+        ("ALTER USER cygnet WITH MAX_CONNECTIONS_PER_HOUR 1", "Full(\"error 1226"),
+        ("ALTER USER cygnet WITH MAX_CONNECTIONS_PER_HOUR 0", "MultiPrimary"),
+        ("SET GLOBAL wsrep_cluster_address = ''", "NotReady(\"has lost its Galera cluster"),
+    ] {
+        sql(statement).await;
+        server.becomes(&check, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn postgresql_and_its_pooler_are_full_starting_or_gone() {
+    let prepare = format!(
+        "chown postgres $DIR; cd $DIR; {AS_POSTGRES} /usr/lib/postgresql/15/bin/initdb -D data -N -A trust -E UTF8
+         printf '%s\\n' 'host all cygnet all scram-sha-256' 'host all all all trust' > data/pg_hba.conf
+         echo \"CREATE USER cygnet PASSWORD 'm²x'; CREATE USER app; CREATE USER limited CONNECTION LIMIT 0\" |
+             {AS_POSTGRES} {POSTGRES} --single -D data postgres"
+    );
+    let run =
+        |data: &str| format!("cd $DIR; exec {AS_POSTGRES} {POSTGRES} -D {data} -h 127.0.0.1 -p $PORT -k ''");
+    let server = Server::start(POSTGRES, &prepare, &run("data")).await;
+    let asked = |user, role| login(ServerProtocol::PostgreSql, user, role);
+    server.becomes(&with_password(server.target(asked("cygnet", Role::Primary)), "m²x"), "Passed").await;
+    server.becomes(&server.target(asked("app", Role::Replica)), "OtherRole").await;
+    server.becomes(&server.target(asked("limited", Role::Primary)), "Full").await;
+
+    let pool = format!(
+        "chown postgres $DIR; echo '\"app\" \"\"' > $DIR/users
+         printf '%s\\n' '[databases]' 'shop = host=127.0.0.1 port={} dbname=postgres' '[pgbouncer]' 'listen_addr = 127.0.0.1' \
+             \"listen_port = $PORT\" 'unix_socket_dir =' 'auth_type = trust' \"auth_file = $DIR/users\" 'admin_users = app' \
+             'max_client_conn = 2' > $DIR/ini",
+        server.address.port()
+    );
+    let pooler = Server::start(
+        "/usr/sbin/pgbouncer",
+        &pool,
+        &format!("exec {AS_POSTGRES} /usr/sbin/pgbouncer $DIR/ini"),
+    )
+    .await;
+    let of = |database: &str, role| {
+        pooler.target(Asked { database: Some(database.to_owned()), ..asked("app", role) })
+    };
+    pooler.becomes(&of("shop", Role::Primary), "Passed").await;
+    pooler.becomes(&of("pgbouncer", Role::Any), "Passed").await;
+    let unnamed = failed(probe(&pooler.target(asked("app", Role::Primary))).await);
+    assert_eq!(unnamed, "no such database: postgres (`database` names another one)");
+    let clients = [TcpStream::connect(pooler.address).await, TcpStream::connect(pooler.address).await];
+    pooler.becomes(&of("shop", Role::Any), "Full").await;
+    drop(clients);
+    pooler.becomes(&of("shop", Role::Any), "Passed").await;
+
+    // The pooler still completes logins when its server is gone.
+    server.run(&format!("{AS_POSTGRES} /usr/lib/postgresql/15/bin/pg_ctl -D $DIR/data stop")).await;
+    let check = of("shop", Role::Any);
+    let check = Target { check: Arc::new(Check { timeout: SHORT, ..(*check.check).clone() }), ..check };
+    failed(probe(&check).await);
+
+    let data = server.directory.path().join("data").display().to_string();
+    let cold = format!("{} -c hot_standby=off", run(&data));
+    let standby = Server::start(POSTGRES, &format!("touch {data}/standby.signal"), &cold).await;
+    standby.becomes(&standby.target(asked("app", Role::Any)), "Starting").await;
+}
+
+async fn redis(prepare: &str, options: &str) -> Server {
+    let run = format!(
+        "exec redis-server --bind 127.0.0.1 --port $PORT --save '' --dir $DIR --repl-diskless-sync-delay 0 {options}"
+    );
+    Server::start(REDIS, prepare, &run).await
+}
+
+#[tokio::test]
+async fn a_replica_of_redis_passes_once_it_has_synced_and_also_without_its_primary() {
+    let primary = redis("true", "--requirepass new").await;
+    let options = "--masterauth old --user limited on '>secret' +ping +role";
+    let replica = redis("true", &format!("--replicaof 127.0.0.1 {} {options}", primary.address.port())).await;
+    let check = |role| replica.target(Asked { role, ..Asked::new(ServerProtocol::Redis) });
+    // This account may not run INFO.
+    let limited =
+        with_password(replica.target(login(ServerProtocol::Redis, "limited", Role::Replica)), "secret");
+    let all_become = async |expected| {
+        for target in [&check(Role::Replica), &check(Role::Any), &limited] {
+            replica.becomes(target, expected).await;
+        }
+        let for_writers = probe(&check(Role::Primary)).await;
+        assert_eq!(for_writers, Outcome::OtherRole("it is a replica".to_owned()));
+    };
+    all_become("Starting(\"has not synced").await;
+    replica.run("redis-cli -p $PORT config set masterauth new").await;
+    all_become("Passed").await;
+    drop(primary);
+    replica.run("redis-cli -p $PORT info replication | grep -q master_link_status:down").await;
+    all_become("Passed").await;
+    replica.run("redis-cli -p $PORT config set replica-serve-stale-data no").await;
+    all_become("Starting(\"MASTERDOWN").await;
+}
+
+#[tokio::test]
+async fn redis_loads_is_full_or_has_no_role() {
+    let check = |server: &Server, role| server.target(Asked { role, ..Asked::new(ServerProtocol::Redis) });
+    let server = redis("true", "--rename-command ROLE ''").await;
+    let any = check(&server, Role::Any);
+    passed(&probe(&any).await);
+    passed(&probe(&any).await);
+    server.run("redis-cli -p $PORT info errorstats | grep -q 'ERR:count=1.$'").await;
+    let fill = "for n = 1, 4000 do redis.call('set', n, string.rep(n, 20)) end";
+    server.run(&format!("redis-cli -p $PORT eval \"{fill}\" 0; redis-cli -p $PORT save")).await;
+    let mut client = TcpStream::connect(server.address).await.unwrap();
+    client.write_all(b"CONFIG SET maxclients 1\r\n").await.unwrap();
+    server.becomes(&any, "Full").await;
+
+    let copy = format!("cp {}/dump.rdb $DIR", server.directory.path().display());
+    let loading = redis(&copy, "--key-load-delay 20000 --loading-process-events-interval-bytes 1024").await;
+    loading.becomes(&check(&loading, Role::Primary), "Starting(\"LOADING").await;
+}
+
+#[tokio::test]
+async fn a_resolver_without_a_route_passes_and_a_name_needs_an_address() {
+    let prepare = r#"cd $DIR
+printf '$TTL 60\n@ SOA ns root 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\nsix AAAA ::1\n' > zone
+printf '. 60 NS ns.test.\nns.test. 60 A 127.0.0.2\n' > hints
+cat > conf <<END
+options { directory "$DIR"; listen-on port $PORT { 127.0.0.1; }; listen-on-v6 { none; }; port $PORT;
+          dnssec-validation no; pid-file none; session-keyfile none; };
+controls { };
+zone "." { type hint; file "hints"; };
+zone "test" { type primary; file "zone"; notify no; };
+END"#;
+    let server = Server::start("/usr/sbin/named", prepare, "exec /usr/sbin/named -g -n 1 -c $DIR/conf").await;
+    for datagrams in [true, false] {
+        for (query, expected) in [
+            (None, "Passed"),
+            (Some("ns.test"), "Passed"),
+            (Some("six.test"), "Passed"),
+            (Some("test"), "Failed(\"returns no address for test"),
+            (Some("none.test"), "Failed(\"does not know"),
+        ] {
+            let asked =
+                Asked { datagrams, query: query.map(str::to_owned), ..Asked::new(ServerProtocol::Dns) };
+            server.becomes(&server.target(asked), expected).await;
+        }
+    }
+}
