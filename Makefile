@@ -49,7 +49,7 @@ page-check: ## the page in a browser: what breaks shows within 2 s (Chromium; PI
 	cargo build --locked -p cygnet
 	CYGNET_PICTURES=$(if $(PICTURES),$(abspath $(PICTURES))) cargo nextest run --locked -p cygnet-cluster-tests --test lab -E 'test(/^page::/)'
 
-examples-check: ## all examples before real servers, also the large ones (installs Postfix, RabbitMQ, FreeRADIUS, rsyslog, xrdp, nginx)
+examples-check: ## all examples before real servers, also the large ones (installs Patroni, Postfix, RabbitMQ, FreeRADIUS, rsyslog, xrdp, nginx)
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test.sh
 

@@ -1,5 +1,6 @@
 //! Usual deployments: the files of `examples/` before the real servers.
 
+mod failovers;
 mod others;
 
 use std::fs;
@@ -27,7 +28,7 @@ const SWITCHES: usize = 3;
 /// The pair with a file of the examples.
 struct Deployed {
     nodes: Vec<Cygnet>,
-    _pair: Pair,
+    pair: Pair,
 }
 
 impl Deployed {
@@ -38,7 +39,7 @@ impl Deployed {
         let settings = NodeSettings::pair().map(|node| NodeSettings { more: inside.to_owned(), ..node });
         let nodes = settings.iter().map(Cygnet::start).collect::<Result<Vec<_>>>()?;
         nodes[0].apply(example)?;
-        Ok(Self { nodes, _pair: pair })
+        Ok(Self { nodes, pair })
     }
 
     /// Waits until `cygnet why` on the standby names these primaries, in this order.
@@ -51,13 +52,13 @@ impl Deployed {
     }
 
     /// Waits until the checks of both nodes have this result for each server of a service.
-    fn agree(&self, service: &str, states: [&str; 2]) -> Result<()> {
+    fn agree<const N: usize>(&self, service: &str, states: [&str; N]) -> Result<()> {
         for (node, name) in self.nodes.iter().zip(BALANCERS) {
             // RabbitMQ takes half a minute to start.
             until(LIMIT * 4, &format!("{name} to see the servers of {service} {states:?}"), || {
                 let shown = node.get(&format!("/v1/servers?service={service}"))?;
                 let servers = shown["servers"].as_array().cloned().unwrap_or_default();
-                let seen = servers.iter().take(2).map(|server| &server["check"]["state"]);
+                let seen = servers.iter().take(N).map(|server| &server["check"]["state"]);
                 Ok(seen.eq(states.iter()).then_some(()))
             })?;
         }
@@ -130,6 +131,26 @@ impl Postgres {
         Ok([server("backend1", "10.1.0.11"), server("backend2", "10.1.0.12")])
     }
 
+    /// Starts a primary with the table `written`, and its replica.
+    fn replicating() -> Result<[Self; 2]> {
+        let [one, two] = Self::both()?;
+        let data = one.data.display().to_string();
+        one.run("initdb", &["-D", &data, "-U", "postgres", "-A", "trust"])?;
+        let network = "host all all 10.1.0.0/24 trust\nhost replication all 10.1.0.0/24 trust\n";
+        fs::write(one.data.join("pg_hba.conf"), network)?;
+        fs::write(one.data.join("postgresql.conf"), "fsync = off\nwal_keep_size = 64\n")?;
+        one.control(&["start"])?;
+        for line in ["CREATE ROLE cygnet LOGIN", "CREATE TABLE written (number int)"] {
+            one.run("psql", &["-h", one.address, "-U", "postgres", "-qc", line])?;
+        }
+        two.run(
+            "pg_basebackup",
+            &["-h", one.address, "-U", "postgres", "-D", &two.data.display().to_string(), "-c", "fast"],
+        )?;
+        two.follow(&one)?;
+        Ok([one, two])
+    }
+
     /// Runs a program of PostgreSQL as its own user.
     fn run(&self, program: &str, args: &[&str]) -> Result<()> {
         let mut command = in_node(self.node, "setpriv");
@@ -165,21 +186,7 @@ fn writers_to_postgresql_follow_the_primary_and_reach_no_replica() -> Result<()>
     enter::patient(|| {
         ensure!(enter::is_root(), "PostgreSQL needs a user of its own");
         let pair = Pair::build()?;
-        let [one, two] = Postgres::both()?;
-        let data = one.data.display().to_string();
-        one.run("initdb", &["-D", &data, "-U", "postgres", "-A", "trust"])?;
-        let network = "host all all 10.1.0.0/24 trust\nhost replication all 10.1.0.0/24 trust\n";
-        fs::write(one.data.join("pg_hba.conf"), network)?;
-        fs::write(one.data.join("postgresql.conf"), "fsync = off\nwal_keep_size = 64\n")?;
-        one.control(&["start"])?;
-        for line in ["CREATE ROLE cygnet LOGIN", "CREATE TABLE written (number int)"] {
-            one.run("psql", &["-h", one.address, "-U", "postgres", "-qc", line])?;
-        }
-        two.run(
-            "pg_basebackup",
-            &["-h", one.address, "-U", "postgres", "-D", &two.data.display().to_string(), "-c", "fast"],
-        )?;
-        two.follow(&one)?;
+        let [one, two] = Postgres::replicating()?;
         let all = Deployed::start(pair, POSTGRESQL)?;
         all.agree("primary", ["up", "down"])?;
 
@@ -234,11 +241,14 @@ fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
         let common = ["--no-defaults", "--user=root", &data];
         let install = ["--auth-root-authentication-method=normal", "--skip-test-db"];
         command::run("mariadb-install-db", &[&common[..], &install].concat())?;
+        command::run("sh", &["-ec", &format!("cd {}; {}", folder.display(), others::CERTIFICATE)])?;
         let mut mariadb = in_node("backend1", "mariadbd");
         mariadb.args(common).arg(format!("--socket={}", socket.display())).args([
             "--bind-address=10.1.0.11",
             "--performance-schema=ON",
             "--log-warnings=4",
+            "--ssl-cert=crt",
+            "--ssl-key=key",
             &format!("--max-connect-errors={ERRORS_MAX}"),
         ]);
         let server = Process::start("mariadb", mariadb)?;
@@ -276,6 +286,25 @@ fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
             let answer = told(CLIENT, "mariadb", &args)?;
             ensure!(answer == "1", "port {port}: {answer}");
         }
+
+        // Checks that fail complete their logins, too.
+        sql("INSTALL SONAME 'auth_ed25519'; CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('x')")?;
+        let distrusting = "user = \"cygnet\"\ntls = { name = \"db.test\" }";
+        for (keys, reason) in
+            [(distrusting, "the peer's certificate"), ("user = \"curve\"", "client_ed25519")]
+        {
+            all.nodes[0].apply(&format!("{}{plain}", MARIADB.replace("user = \"cygnet\"", keys)))?;
+            until(LIMIT, reason, || {
+                let shown = all.nodes[0].get("/v1/servers?service=mysql")?;
+                Ok(shown["servers"][0]["check"]["reason"]
+                    .as_str()
+                    .is_some_and(|text| text.contains(reason))
+                    .then_some(()))
+            })?;
+        }
+        let broken =
+            sql("SELECT SUM(count_handshake_errors + count_ssl_errors) FROM performance_schema.host_cache")?;
+        ensure!(broken == "0", "logins that broke off: {broken}");
         Ok(())
     })
 }

@@ -6,7 +6,7 @@ use cygnet_lab::command::Signal;
 
 use super::*;
 
-const CERTIFICATE: &str =
+pub(super) const CERTIFICATE: &str =
     "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=x -keyout key -out crt";
 
 /// A deployment with its servers.
@@ -119,8 +119,9 @@ listen=udp:$A:5060
 listen=tcp:$A:5060
 children=1
 tcp_children=1
-loadmodule "sl.so"
-request_route { sl_send_reply("200", "OK"); }
+loadmodule "tm.so"
+modparam("tm", "wt_timer", 32000)
+request_route { t_newtran(); t_reply("200", "OK"); }
 END
             exec kamailio -f "$PWD/conf" -Y "$PWD" -DD -E -m 16 -M 2"#,
         retires: "",
