@@ -44,6 +44,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
 
     /// Connections at once, up to 1000000; 0: no limit. A connection whose server has hung up does not count any more, though
     /// its client may still be there.
+    /// With HTTP, idle keep-alive connections count too.
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied, told: Told::Always, common: true;
 
     /// The limit for clients that are remembered with this server, more than `max`.

@@ -81,6 +81,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
 
     /// So many clients may wait when all servers are at their `max`, or the service at its own, up to 100000. 0: they are
     /// refused at once. See below.
+    /// With HTTP, they wait for the end of a connection, not of a request.
     queue = |v| integer(v, 0..=QUEUE_MAX, "number of clients"), fits: Fits::Tcp, common: true;
 
     /// For so long a client may wait, 1 s to 1 h. Then it is refused; with `[service.http]` it gets the status 503.

@@ -224,6 +224,12 @@ impl Filter {
         self.down == Down::Head && self.is_waiting()
     }
 
+    /// Whether it is the client's turn to send more of a request's body.
+    #[must_use]
+    pub fn awaits_a_body(&self) -> bool {
+        matches!(self.up, Up::Body(_) | Up::Trailer) && !self.expecting
+    }
+
     /// Whether an answer has begun since this was last asked.
     pub fn has_begun_an_answer(&mut self) -> bool {
         std::mem::take(&mut self.has_begun)

@@ -32,7 +32,7 @@ impl Connection {
     pub(super) fn deliver(&mut self, rest: Remaining, key: Key, local: &mut Local) -> Option<Outcome> {
         self.is_broken = true;
         self.release_lease(local);
-        self.course.blame(By::Server, Phase::Data);
+        self.course.blame(self.course.first_to_close(), Phase::Data);
         match rest {
             Remaining::Over => return self.begin_lingering(key, local),
             Remaining::CutOff => return self.break_off(key, local),

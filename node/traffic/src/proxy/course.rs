@@ -7,6 +7,9 @@ use cygnet_ha::time::Time;
 
 use super::connect::Failure;
 use super::connection::{Connection, Outcome, Stage};
+use super::half::Half;
+use super::reactor::Ready;
+use super::side::Side;
 use crate::balance::{NoServer, QueueEnd};
 use crate::ending::{By, End, Phase};
 use crate::http::Filter;
@@ -23,6 +26,8 @@ pub(super) struct Course {
     failure: Option<By>,
     /// Who ended it, as far as that was known before its end.
     end: Option<End>,
+    /// The client's end of input was passed on while the server was still open. Servers take that for an abort.
+    client_closed_first: bool,
 }
 
 impl Course {
@@ -73,6 +78,17 @@ impl Course {
         });
     }
 
+    /// Notes the order in which the sides close. To be called after bytes have moved to the server, and before it is read.
+    pub(super) fn note_closes(&mut self, up: &Half, down: &Half, server: &Side) {
+        self.client_closed_first |=
+            up.is_over() && !down.has_input_ended() && !server.ready().any(Ready::END.with(Ready::ERROR));
+    }
+
+    /// The side to blame when the server closes or fails: the client, if that had closed before.
+    pub(super) fn first_to_close(&self) -> By {
+        if self.client_closed_first { By::Client } else { By::Server }
+    }
+
     /// Says who ended a connection before that shows. The first word counts.
     pub(super) fn blame(&mut self, by: By, phase: Phase) {
         self.end.get_or_insert(End::new(by, phase));
@@ -114,15 +130,38 @@ pub(super) fn ending(connection: &Connection, outcome: Outcome, stage: Stage) ->
         Some(end) => end,
         // Whoever closes it between two requests takes nothing from anybody.
         None if filter.is_some_and(Filter::has_answered) => End::PROPER,
-        None if filter.is_some_and(Filter::lacks_an_answer)
-            && matches!(outcome, Outcome::Finished | Outcome::Closed) =>
-        {
-            let by = if connection.down.has_input_ended() { By::Server } else { By::Client };
-            let is_headless = filter.is_some_and(Filter::awaits_an_answer);
-            End::new(by, if is_headless { Phase::Answer } else { Phase::Data })
+        None => {
+            filter.and_then(|filter| unfinished_request(connection, filter, outcome)).unwrap_or_else(|| {
+                judge(outcome, stage, owes_a_response(connection, filter), proper_end(connection))
+            })
         }
-        None => judge(outcome, stage, filter.is_some_and(Filter::is_waiting), proper_end(connection)),
     }
+}
+
+/// The end of a request that lacks its whole response because a side has closed.
+fn unfinished_request(connection: &Connection, filter: &Filter, outcome: Outcome) -> Option<End> {
+    let first = connection.course.first_to_close();
+    let by = match outcome {
+        _ if !filter.lacks_an_answer() => return None,
+        Outcome::Finished | Outcome::Closed if connection.down.has_input_ended() => first,
+        Outcome::Finished | Outcome::Closed | Outcome::Aborted => By::Client,
+        Outcome::TimedOut if first == By::Client => By::Client,
+        Outcome::TimedOut | Outcome::Refused | Outcome::Cut => return None,
+    };
+    Some(End::new(by, phase_of(filter)))
+}
+
+/// The phase of a request in progress.
+pub(super) fn phase_of(filter: &Filter) -> Phase {
+    if filter.awaits_an_answer() { Phase::Answer } else { Phase::Data }
+}
+
+/// Whether a request waits for the server, and not for a client that has stopped sending its body or reading the response.
+fn owes_a_response(connection: &Connection, filter: Option<&Filter>) -> bool {
+    filter.is_some_and(|filter| {
+        let upload_stalls = filter.awaits_a_body() && connection.pending_up() == 0;
+        filter.is_waiting() && !upload_stalls && connection.pending_down() == 0
+    })
 }
 
 /// Who has ended a connection, where nobody was blamed before. `waits`: a request is without its whole answer.

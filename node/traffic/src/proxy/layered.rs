@@ -5,10 +5,12 @@ use rustix::io::Errno;
 use super::broken::Remaining;
 use super::connect::report_broken;
 use super::connection::{Connection, Outcome, Stage};
+use super::course::phase_of;
 use super::layers::{Buffers, Direction, Layers, Plain, Stop};
 use super::local::Local;
 use super::slots::Key;
 use super::trace;
+use crate::ending::{By, Phase};
 use crate::http::Refusal;
 
 /// Reads of one direction before the other connections of the worker get their turn: 2 MiB.
@@ -88,9 +90,7 @@ impl Connection {
         match both {
             _ if layers.refused => self.flush_and_linger(layers, key, local),
             (Err(Broken::Http(refusal)), _) | (_, Err(Broken::Http(refusal))) => {
-                local.worker.refused(&self.service, self.peer, refusal.reason, local.now);
-                trace::tell_refused(self, layers, &refusal, key, local);
-                self.end_with(&refusal.response, layers, buffers, key, local)
+                self.refuse_message(&refusal, layers, buffers, key, local)
             }
             (Err(Broken::Client(why)), _) | (_, Err(Broken::Client(why))) => {
                 if let Stop::Tls(error) = why {
@@ -152,6 +152,9 @@ impl Connection {
             return (Ok(Moved::Blocked), Ok(Moved::Blocked));
         }
         let up = if self.is_broken { Ok(Moved::Blocked) } else { self.move_up(layers, buffers, count) };
+        if let Some(server) = &self.server {
+            self.course.note_closes(&self.up, &self.down, server);
+        }
         let down = match up {
             Err(Broken::Client(_) | Broken::Http(_)) => Ok(Moved::Blocked),
             // A server may answer before it has received the whole request, and reset the rest (413). The
@@ -255,6 +258,9 @@ impl Connection {
             let ended = got.ended && refusal.is_none();
             to.write(&mut self.client, bytes, ended, scratch).map_err(Broken::Client)?;
             if let Some(refusal) = refusal {
+                if got.ended && refusal.status == 502 && self.course.first_to_close() == By::Client {
+                    self.course.blame(By::Client, Phase::Answer);
+                }
                 return Err(Broken::Http(refusal));
             }
             if got.ended {
@@ -277,6 +283,9 @@ impl Connection {
         if layers.filter.as_ref().is_some_and(|filter| filter.has_answered()) {
             return self.end_with(b"", layers, buffers, key, local);
         }
+        if let (Some(filter), By::Client) = (&layers.filter, self.course.first_to_close()) {
+            self.course.blame(By::Client, phase_of(filter));
+        }
         let rest = match went_down {
             Ok(Moved::More) => Remaining::More,
             Ok(Moved::Blocked) => Remaining::Blocked,
@@ -290,16 +299,31 @@ impl Connection {
         if matches!(rest, Remaining::Over | Remaining::CutOff)
             && let Some(refusal) = layers.filter.as_mut().and_then(|filter| filter.unanswered())
         {
-            local.worker.refused(&self.service, self.peer, refusal.reason, local.now);
-            trace::tell_refused(self, layers, &refusal, key, local);
-            return self.end_with(&refusal.response, layers, buffers, key, local);
+            return self.refuse_message(&refusal, layers, buffers, key, local);
         }
         self.deliver(rest, key, local)
     }
 
-    /// Reports the error, if it was one of TLS.
+    /// Ends the connection with an error response. If the client had given up, there is no failure to report. The response
+    /// is sent all the same, because the client may have closed only its own direction.
+    fn refuse_message(
+        &mut self,
+        refusal: &Refusal,
+        layers: &mut Layers,
+        buffers: &mut Buffers,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Outcome> {
+        if self.course.known_end().is_none_or(|end| end.by != By::Client) {
+            local.worker.refused(&self.service, self.peer, refusal.reason, local.now);
+            trace::tell_refused(self, layers, refusal, key, local);
+        }
+        self.end_with(&refusal.response, layers, buffers, key, local)
+    }
+
+    /// Reports an error of TLS, unless the client had closed first: many servers then close without a close_notify.
     fn report_tls(&self, why: &Stop, local: &Local) {
-        if let Stop::Tls(error) = why {
+        if let (Stop::Tls(error), By::Server) = (why, self.course.first_to_close()) {
             report_broken(&self.service, self.position as usize, &local.worker, local.now, error);
         }
     }

@@ -105,6 +105,7 @@ impl Connection {
             local.worker.refused(&self.service, self.peer, NOT_BELIEVED, local.now);
             return Some(Outcome::Refused);
         }
+        self.course.note_closes(&self.up, &self.down, server);
         let mut down = Direction {
             which: DOWN,
             tap: None,

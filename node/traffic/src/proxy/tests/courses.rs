@@ -86,3 +86,51 @@ async fn each_request_has_its_own_time_to_the_first_byte_and_an_idle_client_is_n
     client.write_all(b"GET nonsense\r\n\r\n").await.unwrap();
     until("the refusal", || ended(&stand, "refused") == 1).await;
 }
+
+const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
+const HALF_A_REQUEST: &[u8] = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nhalf";
+const HALF_A_RESPONSE: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nhalf";
+
+/// A proxy before a server that sends `response` on a request, and closes or resets when its client has closed.
+async fn before_a_slow_server(is_http: bool, response: &'static [u8], resets: bool) -> Stand {
+    let server = backend(move |mut stream| async move {
+        let _ = stream.read_u8().await;
+        let _ = stream.write_all(response).await;
+        let _ = stream.read_to_end(&mut Vec::new()).await;
+        if resets {
+            stream.set_zero_linger().unwrap();
+        }
+    });
+    let mut stand = Stand::new(&[server.await]);
+    stand.service().http = is_http.then(Http::default);
+    stand
+}
+
+#[tokio::test]
+async fn a_client_that_gives_up_is_no_failure_of_the_server() {
+    let http = [(REQUEST, &b""[..]), (REQUEST, HALF_A_RESPONSE), (HALF_A_REQUEST, b"")];
+    let http = http.into_iter().flat_map(|exchange| [(true, exchange, false), (true, exchange, true)]);
+    for (is_http, (request, response), resets) in http.chain([(false, (REQUEST, HALF_A_RESPONSE), true)]) {
+        let stand = before_a_slow_server(is_http, response, resets).await;
+        stand.apply();
+        let mut client = stand.connect().await;
+        client.write_all(request).await.unwrap();
+        client.read_exact(&mut vec![0; response.len()]).await.unwrap();
+        drop(client);
+        until("the end", || count(&stand.course().duration) == 1).await;
+        until("its cause", || stand.course().ends.iter().any(|(_, count)| *count == 1)).await;
+        assert_eq!(ended(&stand, "client"), 1, "{is_http} {resets} {response:?}: {:?}", stand.course().ends);
+    }
+}
+
+#[tokio::test]
+async fn a_timeout_is_that_of_the_side_whose_turn_it_is() {
+    for (request, word) in [(REQUEST, "server-timeout"), (HALF_A_REQUEST, "client-timeout")] {
+        let mut stand = before_a_slow_server(true, b"", false).await;
+        stand.service().idle_timeout = Some(Duration::from_millis(300));
+        stand.apply();
+        let mut client = stand.connect().await;
+        client.write_all(request).await.unwrap();
+        until(word, || ended(&stand, word) == 1).await;
+    }
+}
