@@ -104,17 +104,32 @@ impl Client {
     }
 
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        self.ask(Method::GET, path, Bytes::new(), READ_TIME_MAX)
+        self.block_on(self.ask(Method::GET, path, Bytes::new(), READ_TIME_MAX))
+    }
+
+    /// Sends a request that the node takes `extra` time for; `None` if `cancel` completes first.
+    pub(super) fn get_unless<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        extra: Duration,
+        cancel: impl Future<Output = ()>,
+    ) -> Result<Option<T>, ApiError> {
+        self.block_on(async {
+            tokio::select! {
+                response = self.ask(Method::GET, path, Bytes::new(), READ_TIME_MAX + extra) => response.map(Some),
+                () = cancel => Ok(None),
+            }
+        })
     }
 
     pub(super) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T, ApiError> {
         let body = serde_json::to_vec(body).map_err(|error| {
             ApiError::new(ErrorCode::Error, format!("cannot write the request: {error}"), "")
         })?;
-        self.ask(Method::POST, path, body.into(), WRITE_TIME_MAX)
+        self.block_on(self.ask(Method::POST, path, body.into(), WRITE_TIME_MAX))
     }
 
-    fn ask<T: DeserializeOwned>(
+    async fn ask<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -126,7 +141,7 @@ impl Client {
             ApiError::new(ErrorCode::TimedOut, error, "the node hangs or is overloaded: see its log")
         };
         let work = within(time, exchange(&self.node, method, path, body));
-        let (status, bytes) = self.runtime.block_on(work).ok_or_else(late)??;
+        let (status, bytes) = work.await.ok_or_else(late)??;
         if status.is_success() {
             return decode::<Reply<T>>(&bytes).map(|reply| reply.body);
         }

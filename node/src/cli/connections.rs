@@ -124,13 +124,13 @@ pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> Outcome 
 }
 
 /// Asks for the connections; rates are measured for this time.
-pub(super) fn ask(
+pub(super) fn ask<T>(
     view: &ViewArgs,
     default: By,
     limit: usize,
     over: Duration,
-    session: &Session<'_>,
-) -> Result<Connections, Stop> {
+    get: impl Fn(&str) -> Result<T, ApiError>,
+) -> Result<T, Stop> {
     let WhichArgs { client, service, server } = view.which.clone();
     let query = [
         ("by", name(&view.by.unwrap_or(default))),
@@ -142,8 +142,8 @@ pub(super) fn ask(
         ("over_ms", Some(over.as_millis().to_string())),
     ];
     let own = with_query("/v1/connections", &query);
-    match session.client.get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        Err(error) if knows_no_cluster(&error) => Ok(session.client.get(&own)?),
+    match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
+        Err(error) if knows_no_cluster(&error) => Ok(get(&own)?),
         answer => Ok(answer?),
     }
 }
@@ -173,7 +173,7 @@ fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
 
 fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Outcome {
     let limit = limit.unwrap_or(if session.screen.shortens() { DEFAULT_LIMIT } else { ROWS_MAX });
-    let answer = ask(view, By::Connection, limit, OVER, session)?;
+    let answer: Connections = ask(view, By::Connection, limit, OVER, |path| session.client.get(path))?;
     if session.screen.has_written(&answer)? {
         return Ok(Exit::Ok);
     }

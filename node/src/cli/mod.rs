@@ -17,6 +17,7 @@ mod events;
 mod exit;
 mod from_pen;
 mod hook;
+mod keyboard;
 mod machine;
 mod man;
 mod node;

@@ -10,6 +10,7 @@ use rustix::termios::tcgetwinsize;
 use super::client::with_query;
 use super::connections::{ViewArgs, ask, nothing, silent, table};
 use super::exit::{Exit, Outcome, Stop};
+use super::keyboard::Keyboard;
 use super::output::{Format, Screen, moment, printable};
 use super::{Session, counts, status};
 use crate::control::connections::{By, Connections};
@@ -21,6 +22,8 @@ const SIZE: (usize, usize) = (80, 24);
 /// How many reasons for the verdict, and events, are shown.
 const REASONS: usize = 2;
 const EVENTS: usize = 4;
+/// How many of the latest events are read to find them.
+const EVENTS_READ: u64 = 100;
 /// So many events are shown even where services have to make room for them.
 const EVENTS_MIN: usize = 2;
 /// The part of the screen that services may take otherwise: one line in so many.
@@ -37,7 +40,7 @@ const SHORTEST: Duration = Duration::from_millis(500);
 #[command(
     after_help = "Examples:\n  cygnet top                             # the clients that cause the most traffic\n  \
                         cygnet top --by service --every 5s\n\n\
-                        Ctrl-C ends it. Without a terminal, it prints one picture."
+                        q or Ctrl-C ends it. Without a terminal, it prints one picture."
 )]
 pub(super) struct TopArgs {
     #[command(flatten)]
@@ -70,17 +73,28 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
     }
     let end = args.time.map(|time| Instant::now() + time);
     let mut recent = Recent::default();
+    let keyboard = terminal().and_then(|_| Keyboard::open());
+    let quit = || async {
+        match &keyboard {
+            Some(keyboard) => keyboard.quit().await,
+            None => std::future::pending().await,
+        }
+    };
     loop {
         let size = terminal();
         let (width, height) = size.unwrap_or(SIZE);
-        let answer = ask(&args.view, By::Client, height, args.every, session)?;
+        let get = |path: &str| session.client.get_unless::<Connections>(path, args.every, quit());
+        let Some(answer) = ask(&args.view, By::Client, height, args.every, get)? else {
+            writeln!(session.screen.out)?;
+            return Ok(Exit::Ok);
+        };
         let mut status: Status = session.client.get("/v1/status")?;
         let reasons = status.reasons.len();
         counts::complete(&mut status, session)?;
         // The lines below the rows say what is not counted.
         status.reasons.truncate(reasons);
         recent.look(session)?;
-        let lines = picture(&status, &answer, &recent.0, height, session)?;
+        let lines = picture(&status, &answer, &recent.events, height, session)?;
         let out = &mut session.screen.out;
         if size.is_some() {
             // From the upper left corner on; what was there before is deleted line by line, so that nothing flickers.
@@ -103,9 +117,13 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-/// The latest events of the node.
+/// The latest events of the node, without the successful runs of hooks, which only repeat other events.
 #[derive(Default)]
-struct Recent(Vec<Event>);
+struct Recent {
+    events: Vec<Event>,
+    /// The number of the last event that was read.
+    last: u64,
+}
 
 impl Recent {
     fn look(&mut self, session: &Session<'_>) -> Result<(), Stop> {
@@ -114,8 +132,11 @@ impl Recent {
             Ok(session.client.get(&with_query("/v1/events", &query))?)
         };
         let last = ask(u64::MAX)?.last;
-        if self.0.last().is_none_or(|newest| newest.sequence != last) {
-            self.0 = ask(last.saturating_sub(EVENTS as u64))?.events;
+        if last != self.last {
+            self.events = ask(last.saturating_sub(EVENTS_READ))?.events;
+            self.events.retain(|event| event.kind != "hook-ran");
+            self.events.drain(..self.events.len().saturating_sub(EVENTS));
+            self.last = last;
         }
         Ok(())
     }
