@@ -1,4 +1,5 @@
-//! A machine with servers of several services is taken out of all of them, and comes back.
+//! A machine with servers of several services is taken out of all of them, and comes back. Commands see its connections on both
+//! nodes and in old processes.
 
 use std::net::SocketAddr;
 
@@ -106,11 +107,7 @@ fn a_machine_leaves_all_services_with_its_clients_until_it_is_ready() -> Result<
         run(&all, "lb2", &["server", "drain", &machine, "--move", "--comment", "new disk"])?;
         // The node that was asked hears of it first, and the clients are on the other one.
         for client in web.into_iter().chain(there) {
-            let mut client = Some(client);
-            until(LIMIT, &format!("a client to be cut off from {machine}"), || {
-                client = client.take().map_or(Ok(None), |client| client.served(&clients))?;
-                Ok(client.is_none().then_some(()))
-            })?;
+            is_cut(client, &clients)?;
         }
         for client in elsewhere {
             ensure!(client.served(&clients)?.is_some(), "a client of the other machine was cut");
@@ -145,5 +142,107 @@ fn a_machine_leaves_all_services_with_its_clients_until_it_is_ready() -> Result<
         })?;
         ensure!(drained(&all, "lb1")?.is_empty());
         Ok(())
+    })
+}
+
+/// The connections to a machine over all nodes, as a node counts them.
+fn counted(all: &CygnetPair, node: &str, machine: &str) -> Result<u64> {
+    let counts = all.node(node)?.get(&format!("/v1/connections/counts?server={machine}"))?;
+    ensure!(counts["silent"] == serde_json::json!([]), "{counts}");
+    Ok(counts["servers"].as_array().into_iter().flatten().filter_map(|one| one["connections"].as_u64()).sum())
+}
+
+/// Waits until the node has closed the connection of a client.
+fn is_cut(client: Client, clients: &Runtime) -> Result<()> {
+    let mut client = Some(client);
+    until(LIMIT, "a client to be cut off", || {
+        client = client.take().map_or(Ok(None), |client| client.served(clients))?;
+        Ok(client.is_none().then_some(()))
+    })
+}
+
+#[test]
+fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder() -> Result<()> {
+    enter::patient(|| {
+        let settings = ClusterSettings { sticky: Some("30m"), ..ClusterSettings::default() };
+        let all = CygnetPair::start(&settings)?;
+        let clients = inside::runtime(CLIENT)?;
+        // One session in each of three generations, all with the same number and the same server.
+        let oldest = Client::start(&clients, SERVICE)?;
+        all.node("lb1")?.json(&["upgrade"])?;
+        let older = Client::start(&clients, SERVICE)?;
+        let older_process = all.node("lb1")?.json(&["upgrade"])?["from"]["pid"].clone();
+        let newest = Client::start(&clients, SERVICE)?;
+        ensure!(oldest.server == older.server && older.server == newest.server, "the client is sticky");
+        until(LIMIT, "three sessions", || {
+            Ok(counted(&all, "lb2", &oldest.server).ok().filter(|count| *count == 3))
+        })?;
+
+        // The old processes know the server by its former name.
+        all.redundant()?;
+        all.node("lb2")?.apply(&settings.text().replace(&oldest.server, "renamed"))?;
+        until(LIMIT, "the new name", || {
+            Ok(counted(&all, "lb2", "renamed").ok().filter(|count| *count == 3))
+        })?;
+        let waited = all.node("lb2")?.command(&["server", "drain", "renamed", "--wait=0"])?;
+        let out = String::from_utf8_lossy(&waited.stdout);
+        ensure!(waited.status.code() == Some(7) && out.contains("3 connections through lb1"), "{waited:?}");
+        let status = run(&all, "lb2", &["status"])?;
+        ensure!(status.contains("3 connections)"), "{status}");
+
+        let listed = run(&all, "lb2", &["connections", "list"])?;
+        let id = listed.split_whitespace().find(|word| word.ends_with(&format!("@{older_process}")));
+        ensure!(listed.lines().count() == 4 && id.is_some(), "{listed}");
+        let closed = run(&all, "lb2", &["connections", "close", id.unwrap_or_default()])?;
+        ensure!(closed == "1 connection ended\n", "{closed}");
+        is_cut(older, &clients)?;
+        let left = [oldest.served(&clients)?, newest.served(&clients)?];
+        ensure!(left.iter().all(Option::is_some), "a session of another process was ended");
+
+        run(&all, "lb2", &["server", "drain", "renamed", "--move", "--wait=30"])?;
+        left.into_iter().flatten().try_for_each(|client| is_cut(client, &clients))
+    })
+}
+
+#[test]
+fn a_changed_check_is_tried_first_and_one_that_is_forced_reaches_old_processes() -> Result<()> {
+    enter::patient(|| {
+        let text = |expect: &str| {
+            let mut more = format!(
+                "[[service]]\nname = \"other\"\nlisten = [\"{OTHER}\"]\nwhen_none = \"refuse\"\n\
+                 check = {{ type = \"tcp\", send = \"GET\\n\", expect = \"{expect}\", interval = \"1s\", \
+                 timeout = \"1s\", fall = 2, on_down = \"close\" }}\n"
+            );
+            for (name, address) in SERVERS {
+                more.push_str(&format!("[[service.server]]\nname = \"{name}\"\naddress = \"{address}\"\n"));
+            }
+            ClusterSettings { more, ..ClusterSettings::default() }
+        };
+        let all = CygnetPair::start(&text("backend"))?;
+        let clients = inside::runtime(CLIENT)?;
+        let session = Client::start(&clients, OTHER)?;
+        all.node("lb1")?.json(&["upgrade"])?;
+        all.redundant()?;
+        let file = format!("{}/changed.toml", enter::FILES);
+        std::fs::write(&file, text("bakend").text())?;
+        let refused = all.node("lb2")?.command(&["config", "apply", &file, "--yes"])?;
+        let why = String::from_utf8_lossy(&refused.stderr);
+        ensure!(refused.status.code() == Some(6), "{refused:?}");
+        for word in ["lb1", "lb2", "would take out backend1", "--force"] {
+            ensure!(why.contains(word), "{word}: {why}");
+        }
+        let Some(session) = session.served(&clients)? else {
+            anyhow::bail!("a refused change cut a session")
+        };
+
+        let early = "[[service]]\nname = \"early\"\nlisten = [\"192.0.2.100:82\"]\ncheck = { type = \"tcp\" }\n\
+                     [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:9\"\n";
+        std::fs::write(&file, text("backend").text() + early)?;
+        let noted = run(&all, "lb2", &["config", "apply", &file, "--yes"])?;
+        ensure!(noted.contains("the new check of service early fails on s1"), "{noted}");
+
+        std::fs::write(&file, text("bakend").text())?;
+        run(&all, "lb2", &["config", "apply", &file, "--yes", "--force"])?;
+        is_cut(session, &clients)
     })
 }

@@ -17,6 +17,7 @@ use super::load::{Load, LoadQuery};
 use super::machines::SetMachine;
 use super::router::Answer;
 use super::status::Facts;
+use super::trial::Trial;
 use super::types::{
     AccessGiven, Applied, ApplyConfig, Clients, ClientsQuery, ClusterEvents, ConfigVersion, Drain, Drill,
     Drilled, Events, EventsQuery, KeptCertificate, KeptList, MemberChange, MemberChanged, Members, NewAccess,
@@ -54,6 +55,10 @@ pub trait NodeApi: Send + Sync + 'static {
 
     /// Asks all nodes whether they could run this text.
     fn preflight(&self, text: &str) -> impl Future<Output = Answer<Vec<PeerCheck>>> + Send;
+
+    /// Tries the new and changed health checks of this text once, on each node that carries traffic. The router has
+    /// checked that the caller may apply it: the checks send passwords.
+    fn try_checks(&self, text: &str) -> impl Future<Output = Vec<Result<Trial, SilentNode>>> + Send;
 
     /// Commits a configuration that has passed the checks here and on the peers, and waits, with a time
     /// limit, until this node runs it. If a version other than `if_version` is running, the result is

@@ -19,6 +19,7 @@ use super::guard;
 use super::roles::{ConnectedCaller, Role};
 use super::router::{Answer, Body, Params, answer, body, params};
 use super::status::Facts;
+use super::trial;
 use super::types::{
     ApiError, Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff,
     ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, ErrorCode, NodeApplied, PeerCheck,
@@ -174,15 +175,23 @@ async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answ
     if !difference.changed {
         let facts = api.facts().await?;
         let (nodes, confirmation) = (nodes(&facts), facts.config.confirmation);
-        return Ok(Applied { version, changed: false, nodes, unasked: Vec::new(), confirmation });
+        return Ok(Applied {
+            version,
+            changed: false,
+            nodes,
+            unasked: Vec::new(),
+            notes: Vec::new(),
+            confirmation,
+        });
     }
     if !change.force {
         not_too_much(&difference.excessive)?;
     }
     let unasked = ask_all(api, &change.text).await?;
+    let notes = if change.force { Vec::new() } else { trial::decide(api.try_checks(&change.text).await)? };
     // The log refuses the change if another one was committed since the comparison and the checks.
     change.if_version = Some(version);
-    Ok(Applied { unasked, ..api.apply(change).await? })
+    Ok(Applied { unasked, notes, ..api.apply(change).await? })
 }
 
 fn time_to_confirm(within_ms: Option<u64>) -> Answer<()> {

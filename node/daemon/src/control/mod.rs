@@ -28,6 +28,7 @@ mod router;
 mod socket;
 pub mod status;
 mod switchover;
+pub mod trial;
 pub mod types;
 pub mod why;
 

@@ -294,8 +294,8 @@ pub struct NodeReport {
     #[serde(default)]
     pub moves: Vec<Event>,
     /// The level of the requests between nodes that it knows.
-    #[serde(default)]
-    pub request_level: u32,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub request_level: u64,
 }
 
 fn is_zero(digest: &u64) -> bool {

@@ -42,6 +42,7 @@ use crate::control::hooks::{HookList, HookTested, TestHook};
 use crate::control::load::{Load, LoadQuery};
 use crate::control::machines::SetMachine;
 use crate::control::status::{DRAINED, Facts};
+use crate::control::trial::Trial;
 use crate::control::types::{
     AccessGiven, Admin, ApiError, Applied, ApplyConfig, CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery,
     ClusterEvents, ConfigEntry, ConfigVersion, Drain, Drill, Drilled, EVENTS_PAGE_MAX, ErrorCode, Events,
@@ -116,6 +117,10 @@ impl NodeApi for Api {
         };
         let others = others.map(|member| member.name.clone()).map(check);
         Ok(own.into_iter().chain(others).collect())
+    }
+
+    async fn try_checks(&self, text: &str) -> Vec<Result<Trial, SilentNode>> {
+        super::trial::everywhere(&self.0, text).await
     }
 
     async fn apply(&self, change: ApplyConfig) -> Result<Applied, ApiError> {
@@ -395,7 +400,14 @@ impl Api {
         let _ = tokio::time::timeout(RUN_PATIENCE, self.0.forward.follows(&cluster)).await;
         let facts = facts::facts(&self.0);
         let confirmation = facts.config.confirmation;
-        Applied { version, changed: true, nodes: nodes(&facts), unasked: Vec::new(), confirmation }
+        Applied {
+            version,
+            changed: true,
+            nodes: nodes(&facts),
+            unasked: Vec::new(),
+            notes: Vec::new(),
+            confirmation,
+        }
     }
 }
 

@@ -50,6 +50,7 @@ mod running;
 mod sources;
 mod start;
 mod traffic_sync;
+mod trial;
 pub mod upgrade;
 
 pub use args::{RunArgs, Stage};

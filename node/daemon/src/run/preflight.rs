@@ -148,7 +148,7 @@ fn leave_out_kept(cluster: &mut ClusterConfig) {
     }
 }
 
-fn look_around() -> Result<Snapshot, String> {
+pub(super) fn look_around() -> Result<Snapshot, String> {
     let runtime = Handle::try_current().map_err(|error| error.to_string())?;
     let look = async {
         let kernel = Kernel::connect()?;

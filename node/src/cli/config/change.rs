@@ -63,7 +63,8 @@ struct How {
     /// Undo the change after this time, unless `cygnet config confirm` is run before
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     confirm_within: Option<Duration>,
-    /// Also if it removes more than half of the virtual addresses, services or servers
+    /// Also if it removes more than half of the virtual addresses, services or servers, or if a changed health check
+    /// fails on servers that work
     #[arg(long)]
     force: bool,
     /// Wait until all nodes that can be reached run it, 30 s if no other time is given; exits with 7 and their names if some
@@ -194,6 +195,9 @@ fn finish(mut applied: Applied, how: &How, session: &mut Session<'_>) -> Outcome
         let nodes: Vec<String> = applied.nodes.iter().map(node_applied).collect();
         let word = if applied.changed { "applied" } else { "runs" };
         session.screen.line(&format!("v{} {word}: {}", applied.version, nodes.join(", ")))?;
+    }
+    for note in &applied.notes {
+        session.screen.line(&format!("note: {note}"))?;
     }
     for line in unable {
         session.screen.line(&line)?;

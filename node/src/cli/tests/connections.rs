@@ -116,6 +116,7 @@ fn top_fits_on_a_small_screen_with_many_services_and_their_problems() {
         for service in &mut world.facts.services[..9] {
             (service.unable, service.servers_usable) = (Some("no server can be used".into()), 0);
         }
+        world.servers[0].service = "web-8".into();
         world.open = (0..200).map(|n| fake::open((n, n as u8, 40_000))).collect();
     }
     let out = run(&served, &["top", "--every", "500ms"]).out;
@@ -139,4 +140,31 @@ fn status_shows_fewer_services_to_keep_its_verdict_on_the_screen() {
     }
     let out = run(&served, &["status"]).out;
     assert!(out.lines().count() == 23 && !out.contains("and 44 more"), "{out}");
+}
+
+#[test]
+fn a_drain_is_waited_for_until_all_nodes_are_known_to_be_idle() {
+    let served = Served::start();
+    let wait = || run(&served, &["server", "drain", "web", "s1", "--wait=0"]);
+    let busy = wait();
+    assert!(busy.exit == Exit::TimedOut && busy.err.contains("through lb1 still open"), "{}", busy.err);
+    served.node.world().servers[0].connections = 0;
+    assert_eq!(wait().exit, Exit::Ok);
+    let silent = SilentNode { node: "lb2".into(), gap: Gap::OldProcess(811), why: "it hangs".into() };
+    served.node.world().elsewhere = vec![Err(silent)];
+    let unknown = wait();
+    assert!(unknown.exit == Exit::TimedOut && unknown.err.contains("process 811 of lb2"), "{}", unknown.err);
+}
+
+#[test]
+fn top_leaves_out_the_runs_of_hooks() {
+    let served = Served::start();
+    let latest = served.node.world().events.last().expect("an event").clone();
+    for later in 1..10 {
+        let mut ran = latest.clone();
+        (ran.sequence, ran.kind, ran.what) = (latest.sequence + later, "hook-ran".into(), "has run".into());
+        served.node.world().events.push(ran);
+    }
+    let out = run(&served, &["top", "--every", "500ms"]).out;
+    assert!(out.contains(&latest.what) && !out.contains("has run"), "{out}");
 }

@@ -266,14 +266,23 @@ fn a_server_is_drained_and_made_ready_again() {
     let ran = run(&served, &["server", "drain", "web", "s1", "--dry-run"]);
     assert_eq!(
         (ran.exit, ran.out.as_str()),
-        (Exit::Differs, "server s1 of service web would be set to drain (dry run)\n")
+        (
+            Exit::Differs,
+            "server s1 of service web would be set to drain (dry run)\n6 connections through lb1 still open\n"
+        )
     );
     assert_eq!(served.node.world().servers[0].admin, Admin::Ready);
     let ran = run(&served, &["server", "drain", "web", "s1"]);
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "server s1 of service web is set to drain\n"));
+    assert_eq!(
+        (ran.exit, ran.out.as_str()),
+        (Exit::Ok, "server s1 of service web is set to drain\n6 connections through lb1 still open\n")
+    );
     assert_eq!(served.node.world().servers[0].admin, Admin::Drain);
     let ran = run(&served, &["server", "drain", "web", "s1"]);
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "server s1 of service web is drain already\n"));
+    assert_eq!(
+        (ran.exit, ran.out.as_str()),
+        (Exit::Ok, "server s1 of service web is drain already\n6 connections through lb1 still open\n")
+    );
     let ran = run(&served, &["server", "ready", "web", "s1", "-o", "json"]);
     let json: Value = serde_json::from_str(&ran.out).unwrap();
     assert_eq!((ran.exit, &json["admin"]), (Exit::Ok, &Value::from("ready")));

@@ -29,6 +29,7 @@ use crate::control::hooks::{HookList, HookTested, HookView, TestHook};
 use crate::control::load::{Load, LoadQuery};
 use crate::control::machines::{MachineDrain, MachineFacts, SetMachine};
 use crate::control::status::{DRAINED, Facts, MemberFacts};
+use crate::control::trial::Trial;
 use crate::control::types::{
     AccessGiven, Admin, ApiError, Applied, ApplyConfig, ClientView, Clients, ClientsQuery, ClusterEvent,
     ClusterEvents, ConfigEntry, ConfigVersion, Confirmation, Drain, Drill, Drilled, ErrorCode, Events,
@@ -190,6 +191,10 @@ impl NodeApi for FakeNode {
         Ok(self.world().peers.clone())
     }
 
+    async fn try_checks(&self, _text: &str) -> Vec<Result<Trial, SilentNode>> {
+        Vec::new()
+    }
+
     async fn apply(&self, change: ApplyConfig) -> Result<Applied, ApiError> {
         let mut world = self.world();
         world.refuse()?;
@@ -214,7 +219,7 @@ impl NodeApi for FakeNode {
             report.config_version = version;
         }
         let (nodes, unasked) = (crate::control::nodes(&world.facts), Vec::new());
-        Ok(Applied { version, changed: true, nodes, unasked, confirmation })
+        Ok(Applied { version, changed: true, nodes, unasked, notes: Vec::new(), confirmation })
     }
 
     async fn confirm_config(&self, version: u64, _author: &str) -> Result<u64, ApiError> {

@@ -114,6 +114,7 @@ fn the_answers_about_the_configuration_keep_their_shape() {
     let node = NodeApplied { node: "lb2".into(), version: Some(3), age_ms: Some(8), connected: true };
     assert_eq!(
         shape(Applied {
+            notes: Vec::new(),
             version: 3,
             changed: true,
             nodes: vec![node],

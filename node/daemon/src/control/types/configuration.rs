@@ -110,7 +110,7 @@ pub struct ApplyConfig {
     /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
     #[serde(default)]
     pub confirm_within_ms: Option<u64>,
-    /// Even if it removes more than a change may ([`cygnet_config::removal`]).
+    /// Even if it removes more than a change may ([`cygnet_config::removal`]), and without a trial of its checks.
     #[serde(default)]
     pub force: bool,
 }
@@ -184,6 +184,9 @@ pub struct Applied {
     /// status why they cannot.
     #[serde(default)]
     pub unasked: Vec<String>,
+    /// Results of the trial of new and changed health checks that did not refuse the change.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
     /// Set if the version waits for its confirmation.
     #[serde(default)]
     pub confirmation: Option<Confirmation>,

@@ -1,4 +1,5 @@
-//! Requests between nodes: probes and moves of a drill, and listing, counting and ending connections.
+//! Requests between nodes: probes and moves of a drill, listing, counting and ending connections, and
+//! the trial of health checks.
 //!
 //! They are JSON, and share a connection with the messages of the elections, which are protobuf: none of those begins
 //! with a brace. A version that does not know a request ignores it, so each node reports its [`LEVEL`].
@@ -25,11 +26,12 @@ use crate::control::connections::{
 use crate::control::counts::{Counts, CountsQuery};
 use crate::control::drill::summarize;
 use crate::control::status::NodeReport;
+use crate::control::trial::Trial;
 use crate::control::types::{Leg, ProbeResult, SwitchOver, SwitchedOver, Vantage};
 use fragment::Reassembly;
 
 /// The requests that this version knows; see [`Errand::level`].
-pub(super) const LEVEL: u32 = 1;
+pub(super) const LEVEL: u64 = 1;
 
 /// The first byte of such a message.
 const FIRST: u8 = b'{';
@@ -39,9 +41,6 @@ const ENVELOPE_BYTES: usize = 8 * 1024;
 
 /// The most requests that a node handles at a time; a drill has at most three.
 const AT_ONCE: usize = 16;
-
-/// Nodes send ten messages a second. One that has been silent for so long is not waited for.
-const SILENT_MS: u64 = 1500;
 
 /// A request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -59,14 +58,16 @@ pub(crate) enum Errand {
     Counts(CountsQuery),
     /// End them.
     EndConnections(EndConnections),
+    /// Try the new and changed checks of this configuration.
+    TryChecks(String),
 }
 
 impl Errand {
     /// The lowest [`LEVEL`] that knows it.
-    fn level(&self) -> u32 {
+    fn level(&self) -> u64 {
         match self {
             Self::Look { .. } | Self::Enough { .. } | Self::SwitchOver(_) | Self::Connections(_) => 0,
-            Self::Counts(_) | Self::EndConnections(_) => 1,
+            Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
         }
     }
 }
@@ -81,6 +82,7 @@ pub(crate) enum Done {
     Connections(Connections),
     Counts(Counts),
     ConnectionsEnded(ConnectionsEnded),
+    Trial(Trial),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -126,7 +128,7 @@ pub(crate) async fn ask(node: &Node, to: u64, errand: Errand, patience: Duration
 }
 
 /// The [`LEVEL`] that a node has reported; `None`: it has sent no report yet.
-fn level_of(node: &Node, id: u64) -> Option<u32> {
+fn level_of(node: &Node, id: u64) -> Option<u64> {
     let (_, report, _) = node.log.reports().into_iter().find(|(of, ..)| *of == id)?;
     NodeReport::decode(&report).map(|report| report.request_level)
 }
@@ -155,7 +157,9 @@ pub(super) async fn broadcast<T: Send + 'static>(
         let (node, errand) = (Arc::clone(node), errand.clone());
         requests.spawn(async move {
             let silent = |gap, why: &str| SilentNode { node: member.name.clone(), gap, why: why.to_owned() };
-            if !member.connected || member.last_heard_ms.is_some_and(|ms| ms > SILENT_MS) {
+            // Nodes send ten messages a second. One that has been silent for longer than the timeout is not waited for.
+            if !member.connected || member.last_heard_ms.is_some_and(|ms| Duration::from_millis(ms) > timeout)
+            {
                 return Err(silent(Gap::Disconnected, "it cannot be reached"));
             }
             let level = level_of(&node, member.id).unwrap_or(LEVEL);
@@ -249,6 +253,7 @@ pub(super) async fn run(node: &Arc<Node>, errand: Errand) -> Result<Done, String
             let ended = connections::end_here(&Api(Arc::clone(node)), &wish).await;
             ended.map(Done::ConnectionsEnded).map_err(|error| error.to_string())
         }
+        Errand::TryChecks(text) => super::trial::here(node, text).await.map(Done::Trial),
         Errand::SwitchOver(wish) => {
             let done = Api(Arc::clone(node)).switch_over(wish).await;
             done.map(Done::SwitchedOver).map_err(|error| error.to_string())

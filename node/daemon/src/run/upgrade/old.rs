@@ -143,8 +143,9 @@ impl Process {
             tokio::select! {
                 _ = tick.tick() => {}
                 Some((request, caller)) = queue.recv() => {
-                    // A caller that has timed out was told that nothing happened.
-                    if caller.is_closed() {
+                    // A caller that has timed out was told that nothing happened. The sessions of a server that was
+                    // taken out must end even so, because the checks request that only once.
+                    if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
                         continue;
                     }
                     let is_list = matches!(request, Request::List { .. });
