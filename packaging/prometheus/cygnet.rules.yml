@@ -3,10 +3,10 @@ groups:
   - name: cygnet
     rules:
       # Several clusters may have addresses of the same name, and only cygnet_build_info names the cluster.
-      - record: instance:cygnet_cluster:info
+      - record: instance:cygnet_build_info:max
         expr: max by (instance, cluster) (cygnet_build_info)
       - record: cluster_vip:cygnet_vip_active:sum
-        expr: sum by (cluster, vip) (cygnet_vip_active * on (instance) group_left (cluster) instance:cygnet_cluster:info)
+        expr: sum by (cluster, vip) (cygnet_vip_active * on (instance) group_left (cluster) instance:cygnet_build_info:max)
       - alert: CygnetNobodyHoldsTheAddress
         expr: cluster_vip:cygnet_vip_active:sum == 0 or absent(cygnet_vip_active)
         for: 10s
@@ -32,7 +32,7 @@ groups:
         expr: >
           max by (cluster, kind, subject) (
             cygnet_condition{kind=~"two-primaries|queue-full|cannot-connect|failing-hook"}
-            * on (instance) group_left (cluster) instance:cygnet_cluster:info)
+            * on (instance) group_left (cluster) instance:cygnet_build_info:max)
         for: 30s
         labels: { severity: page }
         annotations:
@@ -48,7 +48,7 @@ groups:
           description: "`cygnet status` there names the service and the remedy."
       - alert: CygnetNotRedundant
         expr: >
-          max by (cluster) (cygnet_verdict * on (instance) group_left (cluster) instance:cygnet_cluster:info) >= 1
+          max by (cluster) (cygnet_verdict * on (instance) group_left (cluster) instance:cygnet_build_info:max) >= 1
           or up{job="cygnet"} == 0
         for: 5m
         labels: { severity: ticket }

@@ -88,7 +88,6 @@ pub(super) async fn node(
     let config = Arc::clone(config);
     let (started, health) = (Instant::now(), Monitor::new(&config, servers));
     let (certificates, direct) = (Certificates::default(), direct::DirectState::default());
-    let upgrade = Arc::new(upgrades);
     Ok(Node {
         config,
         started,
@@ -111,7 +110,7 @@ pub(super) async fn node(
         traffic,
         vips,
         errands: Arc::default(),
-        upgrade,
+        upgrade: Arc::new(upgrades),
     })
 }
 
