@@ -110,7 +110,7 @@ fn an_api_server_that_shuts_down_gets_no_clients_while_its_port_is_still_open() 
 #[test]
 fn phones_reach_the_other_server_when_one_dies() -> Result<()> {
     const OPTIONS: &str = r"exec 3<>/dev/udp/192.0.2.100/5060
-        env printf 'OPTIONS sip:x SIP/2.0\r\nVia: SIP/2.0/UDP 192.0.2.10;branch=z9hG4bK1;rport\r\nFrom: <sip:a@x>;tag=1\r\nTo: <sip:x>\r\nCall-ID: 1\r\nCSeq: 1 OPTIONS\r\nContent-Length: 0\r\n\r\n' >&3
+        env printf 'OPTIONS sip:x SIP/2.0\r\nVia: SIP/2.0/UDP 192.0.2.10;branch=z9hG4bK%s;rport\r\nFrom: <sip:a@x>;tag=1\r\nTo: <sip:x>\r\nCall-ID: 1\r\nCSeq: 1 OPTIONS\r\nContent-Length: 0\r\n\r\n' $RANDOM$RANDOM >&3
         head -n 1 <&3";
     let deployment = Deployment {
         example: include_str!("../../../../examples/sip/cluster.toml"),

@@ -11,6 +11,7 @@ const RECURSION_DESIRED: u16 = 0x100;
 const RCODE: u16 = 0xf;
 /// Types and the class of records.
 const A: u16 = 1;
+const SOA: u16 = 6;
 const AAAA: u16 = 28;
 const IN: u16 = 1;
 /// Response codes.
@@ -25,7 +26,7 @@ pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
     query(asked, session, A)
 }
 
-/// The identifier differs by type, so that a duplicate of the first response is not taken for the second.
+/// The identifier differs by type, so that a duplicate of one response is not taken for the next.
 fn id(session: &Session, kind: u16) -> u16 {
     session.nonce.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok()).unwrap_or_default() ^ kind
 }
@@ -55,7 +56,11 @@ pub(super) fn answered(asked: &Asked, session: &Session, stage: Stage, answer: &
     else {
         return if asked.datagrams { Err(not_this("DNS", answer)) } else { Ok(Step::More) };
     };
-    let kind = if stage == Stage::First { A } else { AAAA };
+    let kind = match stage {
+        Stage::First => A,
+        Stage::Question => AAAA,
+        _ => SOA,
+    };
     if identifier != id(session, kind) || flags & RESPONSE == 0 {
         return Err(not_this("DNS", answer));
     }
@@ -66,6 +71,8 @@ pub(super) fn answered(asked: &Asked, session: &Session, stage: Stage, answer: &
     let reason = match flags & RCODE {
         NOERROR if records > 0 || flags & TRUNCATED != 0 => return PASSED,
         NOERROR if kind == A => return Ok(Step::Say(query(asked, session, AAAA), Stage::Question)),
+        // The name of a zone need not have an address.
+        NOERROR if kind == AAAA => return Ok(Step::Say(query(asked, session, SOA), Stage::Status)),
         NOERROR => format!("returns no address for {name}"),
         // A resolver says this for each failure upstream, so one is no proof.
         SERVFAIL => format!("cannot resolve {name} (SERVFAIL)"),

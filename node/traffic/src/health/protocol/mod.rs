@@ -93,7 +93,7 @@ pub(super) enum Stage {
     Role,
     /// The server's settings for replication.
     Settings,
-    /// The state of its replication.
+    /// The state of its replication, or of its zone.
     Status,
 }
 

@@ -193,7 +193,7 @@ fn a_name_server_is_asked_in_both_ways() {
     let framed = |id, records| [&[0, 12], response(id, 0, records).as_slice()].concat();
     assert_eq!(end(&named(false), &[&framed(1, 1)]), Ok(()));
     assert_eq!(end(&named(false), &[&framed(1, 0), &framed(28, 1)]), Ok(()), "IPv6 alone");
-    let empty = end(&named(false), &[&framed(1, 0), &framed(28, 0)]);
+    let empty = end(&named(false), &[&framed(1, 0), &framed(28, 0), &framed(6, 0)]);
     assert_eq!(empty, Err(Unwell::Failed("returns no address for www.example.org".into())));
 }
 

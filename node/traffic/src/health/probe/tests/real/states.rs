@@ -185,7 +185,7 @@ async fn redis_loads_is_full_or_has_no_role() {
 #[tokio::test]
 async fn a_resolver_without_a_route_passes_and_a_name_needs_an_address() {
     let prepare = r#"cd $DIR
-printf '$TTL 60\n@ SOA ns root 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\nsix AAAA ::1\n' > zone
+printf '$TTL 60\n@ SOA ns root 1 60 60 60 60\n@ NS ns\nns A 127.0.0.1\nsix AAAA ::1\ntext TXT x\n' > zone
 printf '. 60 NS ns.test.\nns.test. 60 A 127.0.0.2\n' > hints
 cat > conf <<END
 options { directory "$DIR"; listen-on port $PORT { 127.0.0.1; }; listen-on-v6 { none; }; port $PORT;
@@ -200,7 +200,8 @@ END"#;
             (None, "Passed"),
             (Some("ns.test"), "Passed"),
             (Some("six.test"), "Passed"),
-            (Some("test"), "Failed(\"returns no address for test"),
+            (Some("test"), "Passed"),
+            (Some("text.test"), "Failed(\"returns no address for text.test"),
             (Some("none.test"), "Failed(\"does not know"),
         ] {
             let asked =
