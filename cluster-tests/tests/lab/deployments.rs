@@ -287,24 +287,26 @@ fn mariadb_neither_locks_the_balancers_out_nor_logs_them() -> Result<()> {
             ensure!(answer == "1", "port {port}: {answer}");
         }
 
-        // Checks that fail complete their logins, too.
-        sql("INSTALL SONAME 'auth_ed25519'; CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('x')")?;
-        let distrusting = "user = \"cygnet\"\ntls = { name = \"db.test\" }";
-        for (keys, reason) in
-            [(distrusting, "the peer's certificate"), ("user = \"curve\"", "client_ed25519")]
-        {
-            all.nodes[0].apply(&format!("{}{plain}", MARIADB.replace("user = \"cygnet\"", keys)))?;
-            until(LIMIT, reason, || {
-                let shown = all.nodes[0].get("/v1/servers?service=mysql")?;
-                Ok(shown["servers"][0]["check"]["reason"]
-                    .as_str()
-                    .is_some_and(|text| text.contains(reason))
-                    .then_some(()))
-            })?;
-        }
-        let broken =
-            sql("SELECT SUM(count_handshake_errors + count_ssl_errors) FROM performance_schema.host_cache")?;
-        ensure!(broken == "0", "logins that broke off: {broken}");
-        Ok(())
+        failing_checks_complete_their_logins(&all, sql)
     })
+}
+
+/// Neither a certificate that is not trusted nor an unknown way to log in may count against the balancers.
+fn failing_checks_complete_their_logins(all: &Deployed, sql: impl Fn(&str) -> Result<String>) -> Result<()> {
+    sql("INSTALL SONAME 'auth_ed25519'; CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('x')")?;
+    let distrusting = "user = \"cygnet\"\ntls = { name = \"db.test\" }";
+    for (keys, reason) in [(distrusting, "the peer's certificate"), ("user = \"curve\"", "client_ed25519")] {
+        all.nodes[0].apply(&MARIADB.replace("user = \"cygnet\"", keys))?;
+        until(LIMIT, reason, || {
+            let shown = all.nodes[0].get("/v1/servers?service=mysql")?;
+            Ok(shown["servers"][0]["check"]["reason"]
+                .as_str()
+                .is_some_and(|text| text.contains(reason))
+                .then_some(()))
+        })?;
+    }
+    let broken =
+        sql("SELECT SUM(count_handshake_errors + count_ssl_errors) FROM performance_schema.host_cache")?;
+    ensure!(broken == "0", "logins that broke off: {broken}");
+    Ok(())
 }

@@ -119,6 +119,18 @@ impl Client {
     }
 }
 
+/// Starts a node of Galera after the script `prepare`. Its state transfer does not work as root.
+fn start_galera(server: usize, peers: &str, prepare: &str) -> Result<Process> {
+    let script = format!(
+        "chown nobody .; options=\"--no-defaults --user=nobody --datadir=$PWD/data --innodb-log-file-size=4M\"
+         {prepare}
+         TMPDIR=$PWD exec mariadbd $options --socket=$PWD/socket --pid-file=$PWD/pid --bind-address=$A --skip-name-resolve \
+             --innodb-buffer-pool-size=16M --binlog-format=ROW --wsrep-on=ON --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
+             --wsrep-cluster-address=gcomm://{peers} --wsrep-node-address=$A --wsrep-provider-options=gcache.size=16M"
+    );
+    serve("galera", server, &script)
+}
+
 #[test]
 #[ignore = "make examples-check"]
 fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
@@ -140,19 +152,8 @@ fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
                 "wsrep_local_state\t4",
             )
         };
-        // The state transfer does not work as root.
-        let start = |server, peers: &str, prepare: &str| {
-            let script = format!(
-                "chown nobody .; options=\"--no-defaults --user=nobody --datadir=$PWD/data --innodb-log-file-size=4M\"
-                 {prepare}
-                 TMPDIR=$PWD exec mariadbd $options --socket=$PWD/socket --pid-file=$PWD/pid --bind-address=$A --skip-name-resolve \
-                     --innodb-buffer-pool-size=16M --binlog-format=ROW --wsrep-on=ON --wsrep-provider=/usr/lib/galera/libgalera_smm.so \
-                     --wsrep-cluster-address=gcomm://{peers} --wsrep-node-address=$A --wsrep-provider-options=gcache.size=16M"
-            );
-            serve("galera", server, &script)
-        };
         // All nodes begin with a copy of the same data, which spares the slow transfer of a snapshot.
-        let mut seed = start(
+        let mut seed = start_galera(
             0,
             "",
             "mariadb-install-db $options --auth-root-authentication-method=normal --skip-test-db",
@@ -162,10 +163,10 @@ fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
                       CREATE TABLE shop.written (id SERIAL PRIMARY KEY, server TEXT)";
         until_prints(NODES[0], &sql(0, schema), "")?;
         seed.stop(SLOW)?;
-        let mut servers = vec![start(0, "", "cp -a data ../galera-seed")?];
+        let mut servers = vec![start_galera(0, "", "cp -a data ../galera-seed")?];
         is_synced(0)?;
         for server in [1, 2] {
-            servers.push(start(server, ADDRESSES[0], "cp -a ../galera-seed data")?);
+            servers.push(start_galera(server, ADDRESSES[0], "cp -a ../galera-seed data")?);
         }
         [1, 2].into_iter().try_for_each(is_synced)?;
         let all = Deployed::start(pair, MARIADB)?;
@@ -193,12 +194,9 @@ fn writers_leave_a_node_of_galera_that_is_cut_off() -> Result<()> {
     })
 }
 
-#[test]
-#[ignore = "make examples-check"]
-fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
-    const ETCD: &str = "exec etcd --data-dir data --listen-client-urls http://$A:2379 --advertise-client-urls http://$A:2379 \
+const ETCD: &str = "exec etcd --data-dir data --listen-client-urls http://$A:2379 --advertise-client-urls http://$A:2379 \
                         --unsafe-no-fsync";
-    const MEMBER: &str = r#"cat > patroni.yml <<END
+const PATRONI_MEMBER: &str = r#"cat > patroni.yml <<END
 scope: lab
 name: pg${A: -1}
 restapi: { listen: "$A:8008", connect_address: "$A:8008" }
@@ -218,8 +216,8 @@ postgresql:
   pg_hba: ["local all all trust", "host all all all trust", "host replication all all trust"]
 END
 chown postgres ."#;
-    /// A plain HTTP check of the same API must find the primary, too.
-    const BY_HTTP: &str = r#"[[service]]
+/// A plain HTTP check of the same API must find the primary, too.
+const BY_HTTP: &str = r#"[[service]]
 name = "by-http"
 listen = ["192.0.2.100:5434"]
 min_usable = 1
@@ -230,6 +228,10 @@ server = [
   { name = "pg2", address = "10.1.0.12:5432", check_port = 8008 },
   { name = "pg3", address = "10.1.0.13:5432", check_port = 8008 },
 ]"#;
+
+#[test]
+#[ignore = "make examples-check"]
+fn writers_follow_patroni_through_a_switchover_and_a_crash() -> Result<()> {
     const WRITE: &str = "INSERT INTO written VALUES (1) RETURNING inet_server_addr();";
     let psql = |port: u16| format!("psql -h 192.0.2.100 -p {port} -U postgres -qAt");
     enter::patient(|| {
@@ -240,7 +242,7 @@ server = [
             members.push(serve(
                 "patroni",
                 server,
-                &format!("{MEMBER}\nexec {AS_POSTGRES} patroni patroni.yml"),
+                &format!("{PATRONI_MEMBER}\nexec {AS_POSTGRES} patroni patroni.yml"),
             )?);
             let status = format!("curl -so /dev/null -w %{{http_code}} {}:8008/{role}", ADDRESSES[server]);
             until_prints(NODES[server], &status, "200")?;
