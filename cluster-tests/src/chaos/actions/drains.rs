@@ -1,16 +1,22 @@
 //! Drains of machines, of single servers and of nodes.
 
-use anyhow::Result;
+use std::thread::{self, sleep};
+
+use anyhow::{Result, anyhow};
 
 use super::{Action, BALANCER, Lasts, Skipped, Turn, require};
 use crate::chaos::history::Fact;
-use crate::chaos::topology::{DNS_REACTION, Name, SITE, address, other_balancer};
+use crate::chaos::topology::{DNS_REACTION, Name, REACTION, SITE, SLACK, address, other_balancer};
+use crate::chaos::world::World;
 
+/// The exit code of a command whose wait timed out.
+const TIMED_OUT: i32 = 7;
 const WEB: &[Name] = &["web1", "web2", "web3"];
 
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("drain", 3, WEB, Lasts::Freely, drain),
     Action::new("drain-move", 2, WEB, Lasts::Freely, drain_move),
+    Action::new("drain-wait", 2, WEB, Lasts::No, drain_wait),
     Action::new("drain-in-pool", 2, WEB, Lasts::Freely, drain_in_pool),
     Action::new("drain-node", 2, BALANCER, Lasts::Exclusively, drain_node),
 ];
@@ -26,6 +32,40 @@ fn drain_move(turn: &Turn<'_>) -> Result<()> {
     let _drain = turn.claim("drain", machine)?;
     let _evicting = turn.during(Fact::Evicting(machine));
     drain_and_ready(turn, machine, None, &[&address(machine).to_string()], &["--move"])
+}
+
+/// Waits for a drain, while the machine's clients stay for a time and then leave.
+fn drain_wait(turn: &Turn<'_>) -> Result<()> {
+    turn.require_current()?;
+    let World { clients, history, nodes, .. } = turn.world;
+    let (machine, node) = (turn.target()?, other_balancer(turn.holder()));
+    let _drain = turn.claim("drain", machine)?;
+    let _draining = turn.during(Fact::Draining(machine));
+    let address = address(machine).to_string();
+    let (output, returned) = thread::scope(|scope| {
+        let command = scope.spawn(|| {
+            (nodes.command(node, &["server", "drain", &address, "--yes", "--wait=15s"]), history.now())
+        });
+        sleep(REACTION);
+        clients.close(|session| session.machine == machine);
+        command.join().map_err(|_| anyhow!("the command panicked"))
+    })?;
+    sleep(SLACK / 2);
+    let (timeline, sessions) = (history.timeline(), clients.traffic().sessions);
+    let survivor = sessions.iter().find(|session| {
+        session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
+    });
+    // A node that missed the end of a connection counts it until a timeout.
+    let may_be_stale =
+        timeline.spans.iter().any(|span| span.fact.separates_nodes() || span.fact.fails_checks_of(machine));
+    match (output?.status.code(), survivor) {
+        (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),
+        (Some(TIMED_OUT), None) if !may_be_stale => {
+            turn.wrong_result("it timed out after all clients had left");
+        }
+        _ => {}
+    }
+    turn.insist(|| turn.command(turn.holder(), &["server", "ready", &address]))
 }
 
 /// Drains a server from DNS by its numbered name, while other machines may leave and join the pool.

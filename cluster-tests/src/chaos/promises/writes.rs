@@ -27,7 +27,7 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
     let timeline = &scene.timeline;
     let is_stray = |request: &&Request| {
         let Some(machine) = request.served_by() else { return false };
-        let mut spans = timeline.around(request.sent, request.finished, Time::ZERO);
+        let mut spans = timeline.around(request.sent, request.finished, REACTION);
         let was_second = spans.any(|span| span.fact == Fact::SecondPrimary(machine));
         // The older program of a mixed pair keeps sessions out of its successor's reach.
         let is_outdated = matches!(request.sender, Sender::Session(opened) if timeline.was_mixed(opened));
