@@ -10,6 +10,7 @@ use crate::chaos::config;
 use crate::chaos::history::Fact;
 use crate::chaos::topology::{API, REACTION, other_balancer};
 use crate::chaos::world::{World, hooks};
+use crate::pair::BALANCERS;
 
 pub(super) const ACTIONS: &[Action] = &[
     Action::new("apply", 5, config::VARIANTS, Lasts::No, apply),
@@ -60,16 +61,20 @@ fn upgrade(turn: &Turn<'_>) -> Result<()> {
     let node = turn.target()?;
     let _process = turn.claim("process", node)?;
     let _upgrading = turn.during(Fact::Upgrading(node));
-    let program = std::fs::canonicalize(&turn.world.nodes.programs.current)?.display().to_string();
+    let program = turn.world.nodes.programs.current.display().to_string();
     for _ in 0..3 {
         if turn.command(node, &["upgrade", "--binary", &program])? {
             turn.world.history.set(Fact::Outdated(node), false);
-            break;
+            return Ok(());
         }
         // An upgrade is refused while sessions go through a former holder, so their clients leave.
         let standby = other_balancer(turn.holder());
         turn.world.clients.close(|session| session.proxy() == Some(standby));
         sleep(Duration::from_millis(1_500));
+    }
+    let is_excuse = |fact: Fact| fact.separates_nodes() || fact == Fact::Holds(BALANCERS[1]);
+    if !turn.world.history.timeline().spans.iter().any(|span| is_excuse(span.fact)) {
+        turn.wrong_result("it was refused, although no node has failed and the address has never moved");
     }
     Ok(())
 }

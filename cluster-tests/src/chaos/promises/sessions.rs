@@ -6,7 +6,7 @@ use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer};
 use crate::chaos::world::clients::{Session, State};
-use crate::pair::BACK;
+use crate::pair::{BACK, FRONT};
 
 pub(super) const SURVIVE: Promise = Promise {
     name: "sessions-survive",
@@ -66,7 +66,10 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
 
 /// Whether an action was entitled to end the session, which worked last at `session.worked` and failed by `time`.
 fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
-    let spans: Vec<&Span> = timeline.around(session.worked, time, REACTION).collect();
+    // Holders are sampled, so a client may notice a move before the history does.
+    let has_begun = |span: &&Span| span.from <= time || matches!(span.fact, Fact::Holds(_) | Fact::Starved);
+    let spans: Vec<&Span> =
+        timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
     let by_path = match session.proxy() {
         Some(node) => breaks_proxy(&spans, session, node),
         None => breaks_forwarding(&spans, session),
@@ -111,14 +114,16 @@ fn breaks_proxy(spans: &[&Span], session: &Session, node: &'static str) -> bool 
 fn breaks_forwarding(spans: &[&Span], session: &Session) -> bool {
     let faults: Vec<_> = spans.iter().filter(|span| span.fact.separates_nodes()).collect();
     let is_unknown = faults.iter().any(|fault| session.opened + SLACK >= fault.from);
-    is_unknown || faults.len() > 1
+    // Both links of one node are one fault.
+    let is_same = |pair: &[&&Span]| matches!((pair[0].fact, pair[1].fact), (Fact::Cut(one, FRONT), Fact::Cut(other, BACK)) if one == other);
+    is_unknown || !faults.windows(2).all(is_same)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::chaos::topology::{INSIDE, SERVICES};
-    use crate::pair::{FRONT, back_address};
+    use crate::pair::back_address;
 
     /// Whether `faults` may end a session of `service` that was opened at 10 s, worked at 50 s and failed at 51 s.
     fn is_entitled(service: &str, faults: &[(Fact, u64, u64)]) -> bool {

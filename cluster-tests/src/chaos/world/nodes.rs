@@ -32,7 +32,11 @@ pub(in crate::chaos) struct Nodes {
 impl Nodes {
     pub(super) fn start_all(witness: bool, programs: &Programs, history: Arc<History>) -> Result<Self> {
         let members = BALANCERS.into_iter().chain(witness.then_some(WITNESS)).collect();
-        let nodes = Self { members, programs: programs.clone(), history, processes: Mutex::default() };
+        // An upgrade refuses a program below a folder that others may write, and a build may replace it during the run.
+        let install = |program: &Path, name| fs::copy(program, file(name)).map(|_| file(name));
+        let older = programs.older.as_deref().map(|older| install(older, "cygnet-older")).transpose()?;
+        let programs = Programs { current: install(&programs.current, "cygnet")?, older };
+        let nodes = Self { members, programs, history, processes: Mutex::default() };
         nodes.members.iter().try_for_each(|node| nodes.start(node))?;
         Ok(nodes)
     }
