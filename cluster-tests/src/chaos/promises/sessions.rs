@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer};
+use crate::chaos::topology::{Name, Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer};
 use crate::chaos::world::clients::{Session, State};
 use crate::pair::{BACK, FRONT};
 
@@ -71,7 +71,7 @@ fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
     let spans: Vec<&Span> =
         timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
     let by_path = match session.proxy() {
-        Some(node) => breaks_proxy(&spans, session, node),
+        Some(node) => breaks_proxy(&spans, node),
         None => breaks_forwarding(&spans, session),
     };
     by_path || lost_server(&spans, session, time)
@@ -86,28 +86,28 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
     let has_other_role = service.protocol == Protocol::Redis && !spans.iter().any(was_primary);
     // With one node out of contact, the other one's checks are all the evidence that there is.
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
+    // The older program of a mixed pair acts on its own checks.
+    let is_outdated = |node| spans.iter().any(|span| span.fact == Fact::Outdated(node));
     has_other_role
         || spans.iter().any(|span| match span.fact {
             Fact::Dead(name) | Fact::Evicting(name) => name == machine,
             Fact::Frozen(name) => {
                 name == machine && service.closes && span.until - span.from >= SHORTEST_OUTAGE
             }
-            // The older program of a mixed pair acts on its own checks.
-            Fact::Unreachable(node, name) if name == machine && service.closes => {
-                is_alone || spans.iter().any(|other| other.fact == Fact::Outdated(node))
+            Fact::Unreachable(node, name) => {
+                name == machine && service.closes && (is_alone || is_outdated(node))
             }
+            Fact::Cut(node, BACK) => service.closes && is_outdated(node),
             Fact::Misconfigured => service.closes && service.protocol == Protocol::Http,
             fact => fact == Fact::Starved,
         })
 }
 
 /// A proxied session lives in one node. While another node has the address, it also needs the contact between the two.
-fn breaks_proxy(spans: &[&Span], session: &Session, node: &'static str) -> bool {
+fn breaks_proxy(spans: &[&Span], node: Name) -> bool {
     let has = |fact| spans.iter().any(|span| span.fact == fact);
     let was_separated = spans.iter().any(|span| span.fact.separates_nodes());
-    has(Fact::NodeDown(node))
-        || has(Fact::Cut(node, BACK)) && session.service.closes
-        || has(Fact::Holds(other_balancer(node))) && was_separated
+    has(Fact::NodeDown(node)) || has(Fact::Holds(other_balancer(node))) && was_separated
 }
 
 /// A forwarded session outlives one fault of a node or link, if both nodes knew the session before.
