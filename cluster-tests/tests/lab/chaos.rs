@@ -16,12 +16,12 @@ fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
 
 #[test]
 fn a_seed_with_a_pair() -> Result<()> {
-    keeps_its_promises(&Schedule::draw(2, 2))
+    keeps_its_promises(&Schedule::draw(6, 2))
 }
 
 #[test]
 fn a_seed_with_a_witness() -> Result<()> {
-    keeps_its_promises(&Schedule::draw(3, 2))
+    keeps_its_promises(&Schedule::draw(7, 1))
 }
 
 #[test]
