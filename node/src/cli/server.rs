@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use cygnet_traffic::health::Health;
 
 use super::Session;
 use super::client::with_query;
@@ -206,6 +207,16 @@ fn table(servers: &[&ServerView]) -> Table {
 fn state(server: &ServerView) -> Cell {
     match (server.admin, trouble(server)) {
         (Admin::Drain, _) => Cell::coloured("drain", Colour::Warning),
+        (Admin::Ready, None) if server.health() == Health::OtherRole => Cell::from("other role"),
+        (Admin::Ready, None) if server.backup => Cell::from("backup"),
+        (Admin::Ready, None) if server.health() == Health::Unchecked => Cell::from("unchecked"),
+        (Admin::Ready, _) if server.health() == Health::Full => Cell::coloured("full", Colour::Warning),
+        (Admin::Ready, _) if server.health() == Health::Starting => {
+            Cell::coloured("starting", Colour::Warning)
+        }
+        (Admin::Ready, _) if server.health() == Health::SecondPrimary => {
+            Cell::coloured("second primary", Colour::Bad)
+        }
         (Admin::Ready, None) => match server.starting {
             Some(part) => Cell::from(format!("ready {part} %")),
             None => Cell::from("ready"),
@@ -215,8 +226,8 @@ fn state(server: &ServerView) -> Cell {
             let word = match (&server.source_problem, server.blacklisted_ms) {
                 (Some(problem), _) if problem.ends_with(NO_ADDRESS) => "no address",
                 (Some(_), _) => "no source",
-                (None, Some(_)) => "failed",
-                (None, None) => "down",
+                (None, Some(_)) if !server.check.as_ref().is_some_and(CheckView::is_down) => "failed",
+                (None, _) => "down",
             };
             Cell::coloured(word, Colour::Bad)
         }
@@ -233,6 +244,20 @@ fn trouble(server: &ServerView) -> Option<(String, String)> {
         let told =
             if problem.ends_with(NO_ADDRESS) { problem.clone() } else { format!("no source: {problem}") };
         return Some((problem.clone(), told));
+    }
+    let reason = server.check.as_ref().and_then(|check| check.reason.clone()).unwrap_or_default();
+    let described = |what: String| Some((what.clone(), what));
+    match server.health() {
+        Health::OtherRole => return None,
+        Health::Full => return described(format!("full: {reason}")),
+        Health::Starting => return described(format!("starting: {reason}")),
+        Health::SecondPrimary => {
+            return described("a second primary: the one that has served keeps the clients".to_owned());
+        }
+        Health::Down if server.check.as_ref().is_some_and(|check| !check.is_down()) => {
+            return described(format!("in an unknown role: {reason}"));
+        }
+        Health::Up | Health::Unchecked | Health::Down | Health::Drained => {}
     }
     let check = server.check.as_ref().filter(|check| check.is_down() || check.is_down_elsewhere());
     match (check, &server.silence, server.blacklisted_ms) {

@@ -65,6 +65,34 @@ fn large(served: &Served) {
 }
 
 #[test]
+fn a_healthy_replica_is_no_failure_and_a_full_server_and_a_second_primary_are() {
+    use cygnet_traffic::health::Health;
+
+    let served = Served::start();
+    let one = served.node.world().servers[0].clone();
+    let server = |(name, health, state): (&str, Health, CheckState)| ServerView {
+        name: name.into(),
+        health: Some(health),
+        check: Some(CheckView { state, reason: Some("its reason".into()), ..CheckView::default() }),
+        ..one.clone()
+    };
+    let all = [
+        ("replica", Health::OtherRole, CheckState::Down),
+        ("busy", Health::Full, CheckState::Up),
+        ("rival", Health::SecondPrimary, CheckState::Up),
+    ];
+    served.node.world().servers = all.map(server).to_vec();
+    assert!(run(&served, &["server", "list"]).out.contains("other role"));
+    let failed = run(&served, &["server", "list", "--failed"]).out;
+    assert!(
+        !failed.contains("replica")
+            && failed.contains("busy: full: its reason")
+            && failed.contains("rival: a second primary"),
+        "{failed}"
+    );
+}
+
+#[test]
 fn many_services_and_two_sick_machines_fit_on_a_screen_and_each_cause_is_named_once() {
     let served = Served::start();
     large(&served);
