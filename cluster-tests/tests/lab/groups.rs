@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use cygnet_lab::enter;
-use cygnet_lab::pair::{BACK, FRONT, Pair, VIP, VRID};
+use cygnet_lab::pair::{BACK, CLIENT, FRONT, Pair, SERVICE, VIP, VRID};
 use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::peers::keepalived::Keepalived;
 use cygnet_lab::scenario::CygnetPair;
@@ -66,6 +66,26 @@ fn a_link_that_fails_on_either_side_moves_both_addresses_and_they_come_back_toge
             all.redundant()?;
         }
         Ok(())
+    })
+}
+
+#[test]
+fn a_holder_whose_link_to_the_clients_is_cut_silently_gives_up_both_addresses() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start_with(&NodeSettings::pair().map(on_both_links), &cluster())?;
+        both_on(&all.pair, "lb1")?;
+        all.redundant()?;
+        all.pair.lab.cut_port("lb1", FRONT)?;
+        // The packets of a client show which node its network reaches.
+        let client = cygnet_lab::inside::runtime(CLIENT)?;
+        wait::until(LIMIT, "a client to be served", || {
+            let connect =
+                async { tokio::time::timeout(STAYS, tokio::net::TcpStream::connect(SERVICE)).await };
+            Ok(client.block_on(client.spawn(connect))?.ok().and_then(Result::ok))
+        })?;
+        both_on(&all.pair, "lb2")?;
+        all.pair.lab.heal_port("lb1", FRONT)?;
+        all.redundant()
     })
 }
 

@@ -257,13 +257,14 @@ impl Peers {
         better.filter(|(priority, _)| *priority > own).max().map(|(_, id)| id)
     }
 
-    /// Another node that has this virtual router's address by its own word; of several one that packets reach.
+    /// Another node that has this virtual router's address by its own word, or would have it without its sync group; of several one that packets reach.
     #[must_use]
     pub fn other_holder(&self, now: Time, vip: &str) -> Option<OtherHolder> {
         let holder = |id: u64| {
             let known = self.known.get(&id)?;
             let standing = of(&known.heard.as_ref()?.1, vip)?;
-            standing.active.then(|| OtherHolder { name: known.name.clone(), reached: standing.reached })
+            (standing.active || standing.held_back)
+                .then(|| OtherHolder { name: known.name.clone(), reached: standing.reached })
         };
         self.knowing(now, vip).filter_map(holder).max_by_key(|other| other.reached)
     }

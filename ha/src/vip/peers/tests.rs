@@ -33,6 +33,7 @@ fn standing(id: u64, standby: bool, priority: u32) -> Standing {
         base: 0,
         active: false,
         reached: false,
+        held_back: false,
     };
     let seal = vec![u8::try_from(id).expect("small"); 32];
     Standing { seal, ready: true, reason: String::new(), vips: vec![vip], ..Standing::default() }

@@ -99,6 +99,9 @@ pub struct VipStanding {
     /// Packets come to it on that network, while another node has the address as well.
     #[prost(bool, tag = "9")]
     pub reached: bool,
+    /// It hears no holder, and would take the address if its sync group let it.
+    #[prost(bool, tag = "10")]
+    pub held_back: bool,
 }
 
 impl VipStanding {
@@ -230,6 +233,7 @@ mod tests {
             base: 200,
             active: true,
             reached: true,
+            held_back: false,
         };
         let standing = Standing {
             seal: vec![7; 32],

@@ -347,6 +347,7 @@ impl Router {
             base: self.base_priority.into(),
             active: self.holder.role() == Role::Active,
             reached: self.reception.is_reached(),
+            held_back: self.is_held_back(),
         }
     }
 

@@ -1,6 +1,8 @@
 //! A holder that no packets reach, while another node has the address as well and is reached: it gives way. Its kernel sees nothing wrong, for
 //! the cable to the first switch is whole, and what it misses of the other's adverts looks like that node's death. Pure.
 //!
+//! In a sync group the standby does not take the address while it hears the holder on another link. It is compared all the same.
+//!
 //! Only the difference counts: where nothing comes to either node, both keep the address, and the first client decides.
 
 use std::time::Duration;
@@ -10,6 +12,7 @@ use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::peers::OtherHolder;
+use crate::vip::speaker::Reason;
 use crate::vip::{Mode, Role};
 
 /// A node that gets no packet for so long after another one took the address as well is not reached.
@@ -123,10 +126,7 @@ impl Reception {
             });
         }
         (self.is_silent() && rival.reached).then(|| {
-            let why = format!(
-                "no packets come from the network of {interface}; {} has the address as well, and gets some",
-                rival.name
-            );
+            let why = format!("no packets come from the network of {interface}; {} gets some", rival.name);
             self.begin(now, Some(why.clone()));
             Change::GivesWay(why)
         })
@@ -143,12 +143,18 @@ impl Station {
 }
 
 impl Router {
+    /// Whether it hears no holder, and only its sync group keeps it from taking over.
+    pub(super) fn is_held_back(&self) -> bool {
+        matches!(self.holder.wish(), Some(Reason::Silence { .. }))
+    }
+
     fn compare_reception(&mut self, now: Time, node: &mut Node) {
         let rival = node.peers.other_holder(now, self.name());
         if rival.is_none() && self.reception.since.is_none() {
             return;
         }
-        let holds = self.holder.role() == Role::Active && self.settings().mode == Mode::Hold;
+        let holds =
+            (self.holder.role() == Role::Active || self.is_held_back()) && self.settings().mode == Mode::Hold;
         let interface = self.settings().interface.clone();
         let before = self.reception.is_reached();
         let change = self.reception.look(now, holds, &interface, rival.as_ref());
