@@ -53,10 +53,7 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Self {
-        let remembered = service.sticky.and_then(|sticky| {
-            let known = clients.lookup(service.id, name)?;
-            known.is_fresh(unix, sticky.keep).then(|| service.position(known.server))?
-        });
+        let remembered = remembered(service, clients, name, unix);
         let mut client = Client { peer, name, remembered, permitted: true, rate_limited: false };
         client.permitted = client.may_pass(service.clients.as_ref());
         if let Some(rate) = service.settings.client_rate.filter(|_| client.permitted && !is_unix(peer)) {
@@ -202,12 +199,16 @@ impl Choice {
     /// A client that opens several connections at once must not be bound to several servers: the first claim
     /// wins, and the others follow it if its server still accepts them.
     fn next_by_algorithm(
-        &self,
+        &mut self,
         service: &ServicePlan,
         clients: &ClientTable,
         now: Time,
         unix: u32,
     ) -> Result<Pick, NoServer> {
+        if self.attempts > 0 && !service.settings.stubborn {
+            // While this connect timed out, another connection of the client may have found a new server.
+            self.client.remembered = remembered(service, clients, self.client.name, unix);
+        }
         let chosen = select::pick(service, &self.client, &self.tried, now)?;
         if self.client.remembered.is_some() || self.attempts > 0 {
             return Ok(chosen);
@@ -268,6 +269,13 @@ pub fn refresh(service: &ServicePlan, clients: &ClientTable, client: IpAddr, ser
     if let Some((sticky, server)) = sticky_entry(service, server) {
         clients.refresh(service.id, client, server, unix, sticky.refresh);
     }
+}
+
+/// The position of the server in a client's sticky entry.
+fn remembered(service: &ServicePlan, clients: &ClientTable, client: IpAddr, unix: u32) -> Option<usize> {
+    let keep = service.sticky?.keep;
+    let known = clients.lookup(service.id, client).filter(|known| known.is_fresh(unix, keep))?;
+    service.position(known.server)
 }
 
 /// How, and under which name, clients are bound to this server; `None` if they are not: while it is drained

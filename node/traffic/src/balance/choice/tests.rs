@@ -310,3 +310,13 @@ fn with_pens_rules_a_success_does_not_end_a_blacklisting() {
     assert_eq!(lease.server().connections(), 1);
     assert!(lease.server().blacklisted_at().is_some());
 }
+
+#[test]
+fn a_connection_that_timed_out_follows_the_server_that_its_client_has_found_meanwhile() {
+    let bench = bench(sticky);
+    let mut slow = bench.begin(client(1), UNIX);
+    let dead = bench.next(&mut slow, UNIX).unwrap().server;
+    bench.service.servers[dead].state.set_admission(Admission::Closed);
+    let found = bench.connect(client(1), UNIX);
+    assert_eq!(bench.next(&mut slow, UNIX).unwrap().server, found);
+}
