@@ -97,8 +97,9 @@ pub struct Row {
     pub count: u32,
     /// When the first of them ended.
     pub first: Time,
-    /// When the last of them began.
+    /// When the last of them began, and the one before it.
     pub last: Time,
+    pub before_last: Time,
 }
 
 /// The state, and the checks that led to it.
@@ -108,6 +109,8 @@ pub struct Verdict {
     since: Time,
     row: Row,
     reason: Option<Arc<str>>,
+    /// When the first response came after the last failure; `None`: the last check has failed.
+    responds_since: Option<Time>,
     /// A check has passed since the server last failed or had another role.
     has_role: bool,
     is_multi_primary: bool,
@@ -120,7 +123,7 @@ impl Verdict {
     #[must_use]
     pub fn assumed(now: Time, state: State) -> Self {
         let reason = (state != State::Up).then(|| Arc::from("found before the upgrade"));
-        let row = Row { found: state, count: 0, first: now, last: now };
+        let row = Row { found: state, count: 0, first: now, last: now, before_last: now };
         Self { state, since: now, row, reason, has_role: state.serves(), ..Self::default() }
     }
 
@@ -138,6 +141,12 @@ impl Verdict {
     #[must_use]
     pub fn row(&self) -> Row {
         self.row
+    }
+
+    /// Since when each check has had a response, in whatever role.
+    #[must_use]
+    pub fn responds_since(&self) -> Option<Time> {
+        self.responds_since
     }
 
     /// The reason of the last check that did not pass, as long as that matters.
@@ -197,11 +206,12 @@ impl Verdict {
             Outcome::NotReady(reason) => (State::Down, 1, Some(reason)),
             Outcome::Failed(reason) => (State::Down, fall, Some(reason)),
         };
+        self.responds_since = (found != State::Down).then(|| self.responds_since.unwrap_or(now));
         self.row = match self.row {
             row if row.found.is_like(found) => {
-                Row { found, count: row.count.saturating_add(1), last: began, ..row }
+                Row { found, count: row.count.saturating_add(1), last: began, before_last: row.last, ..row }
             }
-            _ => Row { found, count: 1, first: now, last: began },
+            _ => Row { found, count: 1, first: now, last: began, before_last: began },
         };
         let changes = self.state == State::Unknown || self.state.is_like(found) || self.row.count >= needed;
         match reason {

@@ -146,7 +146,7 @@ impl Driver {
     fn read_reports(&mut self) {
         let node = &self.node;
         let before = node.health.servers().reports.link;
-        let reports = Reports::read(node, before);
+        let reports = Reports::read(node, before, node.health.now());
         let mut servers = node.health.servers();
         servers.reports = reports;
         let has_old = |(service, server): &Key, address: &_| has_old_sessions(node, service, server, address);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use cygnet_ha::consensus::MemberStatus;
+use cygnet_ha::time::Time;
 use cygnet_traffic::health::Link;
 
 use crate::control::health::HealthReport;
@@ -48,7 +49,7 @@ impl Reports {
     }
 
     /// Reads the latest reports. `before` is the link of the last reading.
-    pub(super) fn read(node: &Node, before: Link) -> Self {
+    pub(super) fn read(node: &Node, before: Link, now: Time) -> Self {
         let (status, version) = (node.log.status(), node.running.borrow().version);
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
@@ -64,7 +65,7 @@ impl Reports {
         });
         let peers: Vec<Peer> = peers.collect();
         let link = if others().all(|member| member.witness) || peers.iter().any(|peer| peer.is_comparable) {
-            Link::Whole
+            if matches!(before, Link::Whole(_)) { before } else { Link::Whole(now) }
         } else if before == Link::Awaited && peers.is_empty() && node.started.elapsed() < CONNECT_TIME {
             Link::Awaited
         } else {

@@ -20,6 +20,7 @@ mod tests;
 use std::sync::Arc;
 
 use cygnet_config::model::{Algorithm, Primaries, Role, Service, Way, WhenNone};
+use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
 use super::verdict::{State, Verdict};
@@ -162,11 +163,10 @@ pub struct Member<'a> {
 }
 
 /// Whether other nodes can confirm what this one finds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// Another node is heard, or there is none.
-    #[default]
-    Whole,
+    /// Another node has been heard since then, or there is none.
+    Whole(Time),
     /// This process has just started, and has not heard another node yet.
     Awaited,
     /// No other node is heard, so this one may be cut off.
@@ -174,7 +174,7 @@ pub enum Link {
 }
 
 /// What the other nodes contribute to a decision, beside [`Member::passes_elsewhere`].
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Peers<'a> {
     pub link: Link,
     /// The primaries that they have chosen for this service.
@@ -204,16 +204,14 @@ impl Member<'_> {
             return false;
         };
         let row = verdict.row();
-        let has_responded_since = |other: &Self| {
-            other
-                .verdict
-                .map(Verdict::row)
-                .is_some_and(|theirs| theirs.found != State::Down && theirs.last > row.first)
+        // The network must have worked during the failed checks. That it works again says nothing about them.
+        let responded_meanwhile = |other: &Verdict| {
+            other.responds_since().is_some_and(|since| since <= row.before_last)
+                && other.row().last > row.first
         };
-        row.found == State::Down
-            && row.count >= PROOF
-            && !self.passes_elsewhere
-            && (link == Link::Whole || all.iter().any(has_responded_since))
+        let was_connected = matches!(link, Link::Whole(since) if since <= row.before_last)
+            || all.iter().filter_map(|other| other.verdict).any(responded_meanwhile);
+        row.found == State::Down && row.count >= PROOF && !self.passes_elsewhere && was_connected
     }
 }
 

@@ -45,8 +45,16 @@ impl Node {
         let server = |name: &&str| Server { name: Arc::from(*name), ..Server::default() };
         let servers = ["a", "b", "c"].iter().take(servers).map(server).collect();
         let (pool, claims, decisions) = Default::default();
-        let mut node =
-            Self { rules, pool, servers, link: Link::Whole, stands_by: false, claims, now: 0, decisions };
+        let mut node = Self {
+            rules,
+            pool,
+            servers,
+            link: Link::Whole(Time::ZERO),
+            stands_by: false,
+            claims,
+            now: 0,
+            decisions,
+        };
         node.decide();
         node
     }
@@ -139,6 +147,9 @@ fn a_node_that_may_be_cut_off_ends_no_session() {
     node.link = Link::Lost;
     assert_eq!(node.check("UU DD DD D-").ending(), "");
     assert_eq!(node.check("DD DD").ending(), "");
+    node.link = Link::Whole(Time(node.now + 1));
+    assert_eq!(node.check("-U D-").ending(), "", "the failures are from before the repair");
+    node.link = Link::Lost;
     assert_eq!(node.check("DU").ending(), "a", "its network works");
 }
 
