@@ -296,14 +296,10 @@ fn failing_checks_complete_their_logins(all: &Deployed, sql: impl Fn(&str) -> Re
     sql("INSTALL SONAME 'auth_ed25519'; CREATE USER curve IDENTIFIED VIA ed25519 USING PASSWORD('x')")?;
     let distrusting = "user = \"cygnet\"\ntls = { name = \"db.test\" }";
     for (keys, reason) in [(distrusting, "the peer's certificate"), ("user = \"curve\"", "client_ed25519")] {
-        all.nodes[0].apply(&MARIADB.replace("user = \"cygnet\"", keys))?;
-        until(LIMIT, reason, || {
-            let shown = all.nodes[0].get("/v1/servers?service=mysql")?;
-            Ok(shown["servers"][0]["check"]["reason"]
-                .as_str()
-                .is_some_and(|text| text.contains(reason))
-                .then_some(()))
-        })?;
+        // Both nodes try a changed check before it is committed.
+        let refusal = all.nodes[0].try_apply(&MARIADB.replace("user = \"cygnet\"", keys))?.stderr;
+        let refusal = String::from_utf8_lossy(&refusal);
+        ensure!(refusal.contains(reason), "{refusal}");
     }
     let broken =
         sql("SELECT SUM(count_handshake_errors + count_ssl_errors) FROM performance_schema.host_cache")?;
