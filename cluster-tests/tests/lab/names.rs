@@ -158,12 +158,12 @@ fn a_name_with_many_addresses_and_srv_records_are_as_many_servers() -> Result<()
     })
 }
 
-/// The usual service with one entry, `app`. `keys` are those of the service.
+/// The usual service with one entry, `backend1`. `keys` are those of the service.
 fn with_entry(keys: &str, address: &str) -> String {
     let usual = ClusterSettings::default().text();
     let head = usual.split("[[service.server]]").next().unwrap_or_default();
     format!(
-        "{head}{keys}\n[[service.server]]\nname = \"app\"\naddress = \"{address}\"\n[dns]\nnameservers = [\"{DNS}\"]\n"
+        "{head}{keys}\n[[service.server]]\nname = \"backend1\"\naddress = \"{address}\"\n[dns]\nnameservers = [\"{DNS}\"]\n"
     )
 }
 
@@ -186,27 +186,27 @@ fn a_machine_keeps_its_clients_and_its_drain_while_the_records_change() -> Resul
         let mut dns = NameServer::start(WITNESS, DNS, &pool(50, &[11, 12, 13, 14]))?;
         let lb1 = all.node("lb1")?;
         lb1.apply(&with_entry("sticky = \"30m\"", "_web._tcp.lab.test"))?;
-        moves(&all, &BALANCERS, "app-4", "10.1.0.14:8080")?;
+        moves(&all, &BALANCERS, "backend1-4", "10.1.0.14:8080")?;
         lb1.json(&["server", "drain", "web", "m13.lab.test", "--yes"])?;
         lb1.json(&["server", "drain", "m14.lab.test", "--yes"])?;
         let before = crowd()?;
 
         dns.tell(&pool(33, &[10, 11, 12]))?;
-        moves(&all, &BALANCERS, "app-5", "10.1.0.10:8080")?;
+        moves(&all, &BALANCERS, "backend1-5", "10.1.0.10:8080")?;
         ensure!(crowd()?.list == before.list, "clients have moved");
         for node in BALANCERS {
             ensure!(drained(&all, node)?.is_empty(), "a drain has passed to another machine");
         }
 
         dns.tell(&pool(25, &[11, 12, 13, 14]))?;
-        moves(&all, &BALANCERS, "app-3", "10.1.0.13:8080")?;
+        moves(&all, &BALANCERS, "backend1-3", "10.1.0.13:8080")?;
         for node in BALANCERS {
             ensure!(drained(&all, node)? == ["10.1.0.13:8080", "10.1.0.14:8080"], "a drain was lost");
         }
 
         dns.tell(&pool(25, &[10, 11, 12]))?;
-        moves(&all, &BALANCERS, "app-5", "10.1.0.10:8080")?;
-        lb1.json(&["server", "ready", "web", "app-3"]).context("a machine that has left").map(drop)
+        moves(&all, &BALANCERS, "backend1-5", "10.1.0.10:8080")?;
+        lb1.json(&["server", "ready", "web", "backend1-3"]).context("a machine that has left").map(drop)
     })
 }
 
@@ -217,8 +217,8 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
         let mut dns = NameServer::start(WITNESS, DNS, "app 600 A 10.1.0.3")?;
         let check = "check = { type = \"tcp\", interval = \"200ms\" }";
         all.node("lb1")?.apply(&with_entry(check, "app.lab.test:8080"))?;
-        moves(&all, &BALANCERS, "app", "10.1.0.3:8080")?;
+        moves(&all, &BALANCERS, "backend1", "10.1.0.3:8080")?;
         dns.tell("app 600 A 10.1.0.3\napp 600 A 10.1.0.12")?;
-        moves(&all, &BALANCERS, "app", "10.1.0.12:8080")
+        moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
     })
 }
