@@ -34,7 +34,7 @@ impl NameServer {
         let folder = folder();
         let text = format!(
             "options {{ directory \"{0}\"; pid-file none; session-keyfile none; listen-on {{ {address}; }}; listen-on-v6 {{ none; }}; \
-             recursion no; dnssec-validation no; }};\ncontrols {{ }};\nzone \".\" {{ type primary; file \"{0}/root\"; }};\nzone \"{DOMAIN}\" {{ type primary; file \"{0}/zone\"; }};\n",
+             recursion no; dnssec-validation no; max-records-per-type 0; }};\ncontrols {{ }};\nzone \".\" {{ type primary; file \"{0}/root\"; }};\nzone \"{DOMAIN}\" {{ type primary; file \"{0}/zone\"; }};\n",
             folder.display()
         );
         fs::write(folder.join("named.conf"), text)?;
