@@ -322,7 +322,7 @@ fn set(
     // Where the whole machine is drained, what was said of this server alone is not known here.
     let changes = server.admin != admin || server.machine.is_some();
     let query =
-        CountsQuery { service: Some(service.to_owned()), server: Some(args.server.clone()), machine: None };
+        CountsQuery { service: Some(service.to_owned()), server: Some(server.name.clone()), machine: None };
     let drain = Drain { name: &name, query, moves: false, wait };
     let finish = |body: &SetServer, line: String, session: &mut Session<'_>| match admin {
         Admin::Drain => drain.report(body, &line, session),
