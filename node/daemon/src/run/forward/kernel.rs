@@ -230,10 +230,14 @@ fn look_for_answers(
     }
 }
 
-/// Whether the kernel has connections of this service that no server has answered.
+/// Whether the kernel has connections of this service without a response from a server. Those of an address that has moved
+/// away do not count: their responses go to the new holder.
 fn waits(node: &Node, service: &str) -> bool {
-    let task = node.forward.task();
-    let ours = |connection: &Connection| task.service(connection).is_some_and(|name| name == service);
+    let (task, held) = (node.forward.task(), super::held(node));
+    let ours = |connection: &Connection| {
+        held.contains(&connection.service.ip())
+            && task.service(connection).is_some_and(|name| name == service)
+    };
     Table::open().and_then(|mut table| table.unanswered(ours)).is_ok_and(|waiting| !waiting.is_empty())
 }
 
