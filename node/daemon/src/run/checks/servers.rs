@@ -94,7 +94,14 @@ impl Servers {
             before.map(|service| (Arc::clone(&service.plan.name), service)).collect();
         let mut offset = 0;
         for plan in &plan.services {
-            let mut old = before.remove(&plan.name);
+            let renamed = || {
+                before
+                    .values()
+                    .find(|old| Arc::ptr_eq(&old.plan.state, &plan.state))
+                    .map(|old| &old.plan.name)
+            };
+            let name = if before.contains_key(&plan.name) { None } else { renamed().cloned() };
+            let mut old = before.remove(name.as_ref().unwrap_or(&plan.name));
             let servers = plan
                 .servers
                 .iter()
@@ -104,7 +111,9 @@ impl Servers {
                 plan: Arc::clone(plan),
                 is_behind_vip: !vips_of(cluster, &plan.settings).is_empty(),
                 servers,
-                pool: old.map_or_else(|| Pool::resuming(self.stored.remove(&*plan.name)), |old| old.pool),
+                pool: Pool::resuming(
+                    old.map_or_else(|| self.stored.remove(&*plan.name), |old| old.claim_in(plan)),
+                ),
                 positions: plan.servers.iter().map(|server| Arc::clone(&server.name)).zip(0..).collect(),
                 offset,
             });
@@ -264,6 +273,17 @@ impl Service {
     fn take(&mut self, next: &ServerPlan) -> Option<Server> {
         let position = *self.positions.get(&next.name)?;
         self.plan.servers[position].is(next).then(|| std::mem::take(&mut self.servers[position]))
+    }
+
+    /// The claim, with the name that its server has in the next plan.
+    fn claim_in(&self, next: &ServicePlan) -> Option<Claim> {
+        let claim = self.pool.claim()?;
+        let server = self.positions.get(&*claim.server).map(|position| &self.plan.servers[*position]);
+        let same = server.and_then(|server| next.servers.iter().find(|other| other.is(server)));
+        Some(Claim {
+            server: same.map_or_else(|| claim.server.clone(), |same| same.name.to_string()),
+            ..*claim
+        })
     }
 
     fn verdict<'a>(&'a self, position: usize, checks: &'a Checks) -> Option<&'a Verdict> {

@@ -244,10 +244,15 @@ impl Pool {
     ) -> Vec<Decision> {
         let ours = || members.iter().filter(|member| member.kind != plan::Role::Abuse);
         let regular = ours().filter(|member| member.kind == plan::Role::Regular);
+        let offered = || ours().filter(|member| !member.is_drained).map(Member::state);
+        let has_server = offered().any(|state| state.serves() || state == State::Unknown);
+        // Readers may use the primary, but writers must never reach a replica.
+        let may_fall_back = rules.role == Role::Replica && rules.tries_failed && !has_server;
         let group = Group {
             rules,
             tier: regular.filter(|member| !member.is_out()).map(|member| member.tier).min(),
-            has_server: ours().any(|member| member.state().serves() || member.state() == State::Unknown),
+            has_server,
+            falls_back: may_fall_back && offered().any(|state| state == State::OtherRole),
         };
         let mut decisions: Vec<Decision> = members.iter().map(|member| group.admit(member)).collect();
         let is_multi_primary = ours().any(|member| member.verdict.is_some_and(Verdict::is_multi_primary));
@@ -258,10 +263,12 @@ impl Pool {
         }
         let is_open = |(member, decision): (&Member<'_>, &Decision)| {
             member.kind != plan::Role::Abuse
+                && !member.is_drained
                 && member.state().serves()
                 && decision.admission != Admission::Closed
         };
-        let has_alternative = !rules.tries_failed || members.iter().zip(&decisions).any(is_open);
+        let has_alternative =
+            !rules.tries_failed || group.falls_back || members.iter().zip(&decisions).any(is_open);
         for (member, decision) in members.iter().zip(&mut decisions) {
             let has_failed =
                 || has_alternative && !member.refuses && member.has_provably_failed(members, peers.link);
@@ -282,14 +289,16 @@ struct Group {
     rules: Rules,
     /// The first tier with a server that is not out.
     tier: Option<u32>,
-    /// Whether a server serves, or may turn out to.
+    /// Whether a server that is not drained serves, or may turn out to.
     has_server: bool,
+    /// Readers go to the primary, for lack of a replica.
+    falls_back: bool,
 }
 
 impl Group {
     fn admit(&self, member: &Member<'_>) -> Decision {
         let Self { rules, .. } = self;
-        let is_alone = member.kind == plan::Role::Abuse || !self.has_server;
+        let is_alone = member.kind == plan::Role::Abuse || !(self.has_server || self.falls_back);
         let desperate = |may: bool| if may { Admission::LastResort } else { Admission::Closed };
         // Without a check nothing says that the server is meant to be out.
         let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone));
@@ -307,10 +316,7 @@ impl Group {
             }
             State::Full if rules.is_ordered => (Health::Full, Admission::Open),
             State::Full => (Health::Full, Admission::LastResort),
-            // Readers may use the primary, but writers must never reach a replica.
-            State::OtherRole => {
-                (Health::OtherRole, desperate(rules.role == Role::Replica && rules.tries_failed && is_alone))
-            }
+            State::OtherRole => (Health::OtherRole, desperate(self.falls_back)),
             State::Starting => (Health::Starting, if_failed),
             // The worker ends this blacklisting by itself, with the next client.
             State::Down if member.has_route && member.verdict.is_none() => (Health::Down, Admission::Open),

@@ -185,8 +185,19 @@ fn writers_wait_until_the_roles_are_known_and_never_reach_a_replica() {
 #[test]
 fn readers_fall_back_to_the_primary_unless_the_service_refuses() {
     let mut node = Node::new(Rules { role: Role::Replica, ..CHECKED }, 2);
-    assert_eq!((node.check("RD").admissions(), node.ending()), (vec![LastResort, LastResort], String::new()));
+    assert_eq!((node.check("RD RD").admissions(), node.ending()), (vec![LastResort, Closed], "b".into()));
     assert_eq!((node.check("RU RU").admissions(), node.ending()), (vec![Closed, Open], "a".into()));
+    node.servers[1].is_drained = true;
+    assert_eq!((node.decide().admissions()[0], node.ending()), (LastResort, String::new()));
+    node.rules.tries_failed = false;
+    assert_eq!(node.decide().admissions()[0], Closed);
+}
+
+#[test]
+fn a_drained_server_is_no_alternative_to_one_whose_check_fails() {
+    let mut node = Node::new(CHECKED, 2);
+    node.servers[1].is_drained = true;
+    assert_eq!((node.check("UU DU DU DU").admissions()[0], node.ending()), (LastResort, String::new()));
 }
 
 #[test]
