@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::events::Severity;
-use cygnet_netlink::conntrack::{Connection, Transport};
-use cygnet_netlink::forward::{Down, Resets};
+use cygnet_netlink::conntrack::{Connection, Counted, Table, Transport};
+use cygnet_netlink::forward::{Down, Resets, close_connections};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Plan;
 use tokio::task::block_in_place;
@@ -91,7 +91,12 @@ impl Ends {
                 let service = task.service(connection)?;
                 new.iter().find(|server| server.address == connection.server && server.service == *service)
             };
-            let lost = resets.reset(down(&task, &dead), |connection| of(connection).is_some())?;
+            let is_dead = |server: &Dead| node.health.is_down(&server.service, &server.name);
+            let mut lost =
+                resets.reset(down(&task, &dead), |connection| of(connection).is_some_and(is_dead))?;
+            if !new.iter().all(is_dead) {
+                lost.extend(close(|connection| of(connection).is_some())?);
+            }
             let mut counts = BTreeMap::new();
             lost.iter()
                 .filter_map(|lost| of(&lost.connection))
@@ -119,6 +124,14 @@ impl Ends {
         })?;
         resets.ask(&asked)
     }
+}
+
+/// Resets connections at both ends. A living server would otherwise keep their transactions and locks.
+fn close(is_meant: impl Fn(&Connection) -> bool) -> io::Result<Vec<Counted>> {
+    let counted = Table::open()?.counted(usize::MAX, is_meant)?;
+    let connections: Vec<Connection> = counted.iter().map(|counted| counted.connection).collect();
+    close_connections(&connections, || ())?;
+    Ok(counted)
 }
 
 /// The servers that are down, for the kernel.
