@@ -60,8 +60,10 @@ pub(super) fn restrict(
                     decision.ends_sessions = false;
                 }
             }
-            // The election is about to be decided, unless another node still reaches the writer.
-            _ if member.is_primary() && !writer.is_some_and(|writer| writer.passes_elsewhere) => {
+            // The election is about to be decided, unless another node still reaches the writer, or may.
+            _ if member.is_primary()
+                && !writer.is_some_and(|writer| writer.passes_elsewhere || election.bars(member, writer)) =>
+            {
                 decision.admission = Admission::Pending;
             }
             _ if member.is_primary() => {
@@ -137,6 +139,15 @@ impl<'a> Election<'a> {
         }
     }
 
+    /// Whether this node must not prefer `member` to a writer that it has lost. A standby that does not hear the holder cannot know
+    /// whether the writer still serves there, and would take the address to a server that was a second primary all along.
+    fn bars(&self, member: &Member<'_>, writer: &Member<'_>) -> bool {
+        let rows = writer.verdict.map(Verdict::row).zip(member.verdict.map(Verdict::row));
+        self.peers.stands_by
+            && !matches!(self.peers.link, Link::Whole(_))
+            && rows.is_some_and(|(lost, own)| lost.found == State::Down && own.first < lost.first)
+    }
+
     fn follow_peers(&self, claim: &mut Option<Claim>) {
         let holds = |claim: &&Claim| self.member(claim).is_some_and(|member| !self.has_resigned(member));
         let best = self.peers.claims.iter().copied().filter(holds).max_by_key(|claim| claim.rank());
@@ -172,8 +183,11 @@ impl<'a> Election<'a> {
                 own.found.serves() && own.last > failed.first && failed.last > own.first
             })
         };
-        let first =
-            candidates().filter(follows).min_by_key(|member| (member.kind != Role::Regular, member.tier));
+        let is_free = |member: &&Member<'_>| !incumbent.is_some_and(|incumbent| self.bars(member, incumbent));
+        let first = candidates()
+            .filter(follows)
+            .filter(is_free)
+            .min_by_key(|member| (member.kind != Role::Regular, member.tier));
         if let Some(first) = first.filter(|_| !self.eligible().any(Self::is_awaited)) {
             *claim = Some(Claim { server: first.name.to_string(), since_ms });
         }
