@@ -86,7 +86,10 @@ fn is_gone(timeline: &Timeline, session: &Session) -> bool {
     };
     // A node that is down or cut off misses the last packets of a connection, and keeps it until a timeout.
     let was_missed = timeline.around(session.worked, ended + REACTION, REACTION).any(|span| {
+        // So does a kernel that gets the address while the connection closes (docs/forward.md).
+        let has_moved = matches!(span.fact, Fact::Holds(_)) && span.from + REACTION >= session.worked;
         span.fact.separates_nodes()
+            || (session.service.kernel && has_moved)
             || matches!(span.fact, Fact::Unreachable(_, name) if name == session.machine)
     });
     ended + REACTION < timeline.now && !was_missed
