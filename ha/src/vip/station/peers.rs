@@ -52,9 +52,12 @@ impl Station {
             for router in &mut self.routers {
                 router.compare_transfers(now, from, &standing, &mut self.node);
             }
+            let was_silent = !self.node.peers.is_fresh(now, from);
             if self.node.peers.hear(now, from, standing) {
                 // It hands nothing over before it knows how this node is.
                 self.next_standing = now;
+            } else if was_silent {
+                self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, &mut self.node));
             }
         }
         if let Some((vip, source)) = word.released.and_then(|it| Some((it.vip, it.source.parse().ok()?))) {

@@ -11,6 +11,7 @@ use super::types::Order;
 use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::Time;
+use crate::vip::holder::Action;
 use crate::vip::peers::OtherHolder;
 use crate::vip::speaker::Reason;
 use crate::vip::{Mode, Role};
@@ -27,6 +28,9 @@ const ASK_EVERY: Duration = Duration::from_millis(500);
 /// A node that has given way stays out for so long, unless it hears the other holder's adverts, or that one releases the address. Single packets
 /// of a neighbour behind the same broken switch must not move the address every other second.
 const OUT_MIN: Duration = Duration::from_secs(10);
+
+/// Two nodes that have the address for less than this time are handing it over.
+const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 
 /// The result of a comparison.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -156,6 +160,9 @@ impl Router {
         let holds =
             (self.holder.role() == Role::Active || self.is_held_back()) && self.settings().mode == Mode::Hold;
         let interface = self.settings().interface.clone();
+        if rival.is_none() && self.reception.since.is_some_and(|since| now.since(since) >= HAND_OVER_MAX) {
+            self.reclaim_neighbours(now, node);
+        }
         let before = self.reception.is_reached();
         let change = self.reception.look(now, holds, &interface, rival.as_ref());
         node.changed |= self.reception.is_reached() != before;
@@ -169,6 +176,14 @@ impl Router {
         };
         node.tell(severity, &self.subject, what, why);
         self.stand(now, node);
+    }
+
+    /// Announces the address, because another node has, or may have, held it during a split. If that node lost its link before the
+    /// split ended, no advertisement of it shows that the neighbours have learnt its MAC address.
+    pub(super) fn reclaim_neighbours(&mut self, now: Time, node: &mut Node) {
+        if self.holder.role() == Role::Active && self.settings().mode == Mode::Hold {
+            self.act(now, vec![Action::Announce], node);
+        }
     }
 
     /// An advert of another router was heard. Who is not reached may be from now on.
