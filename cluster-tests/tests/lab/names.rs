@@ -222,3 +222,20 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
     })
 }
+
+#[test]
+fn names_are_followed_when_only_the_node_that_resolves_them_loses_its_name_server() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
+        all.node("lb1")?.apply(&text(""))?;
+        moves(&all, &BALANCERS, "backend1", "10.1.0.11:8080")?;
+        let status = all.node("lb1")?.get("/v1/status")?;
+        let leader = status["quorum"]["leader"].as_str().context("a leader")?;
+        let rules = "add table inet dns; add chain inet dns out { type filter hook output priority 0; }; \
+                     add rule inet dns out th dport 53 reject";
+        cygnet_lab::command::run("ip", &["netns", "exec", leader, "nft", rules])?;
+        dns.tell(SWAPPED)?;
+        moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
+    })
+}

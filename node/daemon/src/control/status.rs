@@ -283,6 +283,9 @@ pub struct NodeReport {
     /// The expiry of each service's certificate, seconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, i64>,
+    /// Host names that it fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresolved: Vec<String>,
     /// What it has learnt from its connections.
     #[serde(default, skip_serializing_if = "Learnt::is_empty")]
     pub learnt: Learnt,
@@ -301,6 +304,9 @@ pub struct NodeReport {
 fn is_zero(digest: &u64) -> bool {
     *digest == 0
 }
+
+/// Maximum number of host names in a report. A full list stands for all names.
+pub const UNRESOLVED_REPORTED: usize = 8;
 
 /// Maximum number of events in a report. At some 400 bytes each, they take half of its maximum length.
 pub const MOVES_REPORTED: usize = 16;

@@ -26,7 +26,7 @@ use crate::control::learnt::Learnt;
 use crate::control::status::ability::{Inabilities, Unable, vips_of};
 use crate::control::status::{
     CHECKS_SHOWN, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NO_ADDRESS, NodeReport, QuorumFacts,
-    ServiceFacts, SoftFacts, TROUBLES_SHOWN, Trouble, age,
+    ServiceFacts, SoftFacts, TROUBLES_SHOWN, Trouble, UNRESOLVED_REPORTED, age,
 };
 
 /// The most services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
@@ -103,6 +103,13 @@ pub(crate) fn report(node: &Node) -> NodeReport {
         servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
         unix_ms: unix_ms(),
         health: node.health.report(),
+        unresolved: node
+            .names
+            .failing()
+            .into_iter()
+            .map(|failing| failing.name)
+            .take(UNRESOLVED_REPORTED)
+            .collect(),
         hooks: node.hooks.report(),
         failing_hooks: node.hooks.failing(),
         unable: inabilities.as_ref().map(Unable::of),

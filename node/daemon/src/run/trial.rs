@@ -133,7 +133,9 @@ fn candidates(node: &Node, text: &str, current: &Plan) -> Result<Vec<(String, Ve
     let running = Arc::clone(&node.running.borrow());
     let mut new = check(&node.config, text)?.cluster;
     new.services.retain(|service| is_changed(service, &running.configured));
-    let plan = plan(node, &resolved(&new, &|name| node.names.places(name, &running.made_from.names)))?;
+    let places =
+        |name: &str| node.names.places(name, &running.made_from.names).or_else(|| node.names.found(name));
+    let plan = plan(node, &resolved(&new, &places))?;
     let kept = node.kept.watch().borrow().clone();
     let targets = |service: &ServicePlan, check: &Arc<Check>| -> Vec<Result<Target, String>> {
         let password = check.password.as_ref().map(|place| passwords::read(place, &kept)).transpose();

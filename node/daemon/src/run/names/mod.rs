@@ -33,7 +33,7 @@ use tokio::time::{sleep, timeout};
 use super::facts;
 use super::node::Node;
 use super::sources::{NetworkView, source_towards, virtual_addresses};
-use crate::control::status::NameFacts;
+use crate::control::status::{NameFacts, UNRESOLVED_REPORTED};
 pub(super) use before::{agree_on_found, objection};
 use failover::Failover;
 use judge::{Known, judge};
@@ -86,6 +86,11 @@ impl NamesState {
     pub(super) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
         let agreed = agreed.get(name);
         self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
+    }
+
+    /// The addresses that were found for a new name of a configuration that is about to be applied.
+    pub(super) fn found(&self, name: &str) -> Option<Places> {
+        lock(&self.found).get(name).cloned()
     }
 
     /// What this node found itself, and is not agreed on.
@@ -187,7 +192,18 @@ impl Driver {
             return;
         }
         let status = self.node.log.status();
-        let is_asker = is_asker(&status);
+        let is_first = is_asker(&status);
+        // The first node may have lost its name servers alone.
+        let others = if is_first { Vec::new() } else { facts::others(&self.node) };
+        let is_ours = |name: &str| {
+            let lacks = |unresolved: &[String]| {
+                unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
+            };
+            is_first || others.iter().any(|(.., report)| lacks(&report.unresolved))
+        };
+        let names: BTreeMap<&str, &Uses<'_>> =
+            names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
+        let is_asker = !names.is_empty() || is_first;
         if !std::mem::replace(&mut self.is_asker, is_asker) || self.dns != configured.dns {
             // All names are looked up anew.
             self.dns.clone_from(&configured.dns);
