@@ -24,7 +24,8 @@ impl Unanswered {
     /// about.
     pub(super) fn look(&mut self, service: &str, begun: u64, answered: u64, now: Instant) -> bool {
         let row = self.0.entry(service.to_owned()).or_insert(Row { answered, begun, since: now });
-        if answered != row.answered || begun == row.begun {
+        // The counter restarts when the rules of the service are laid anew.
+        if answered != row.answered || begun <= row.begun {
             *row = Row { answered, begun, since: now };
         }
         begun - row.begun >= ROW && now.duration_since(row.since) >= LONG
@@ -50,5 +51,6 @@ mod tests {
         assert!(!look(1, 11, 10) && !look(2, 20, 10), "they may be on their way");
         assert!(!look(4, 20, 10) && look(6, 20, 10) && look(60, 20, 10));
         assert!(!look(61, 21, 11) && !look(90, 21, 11));
+        assert!(!look(99, 0, 11), "the counter has restarted");
     }
 }
