@@ -51,14 +51,21 @@ impl Uses<'_> {
 
     /// The name's addresses after a response. The number of a drained machine goes to no other.
     pub(super) fn renew(&self, before: &Places, response: &[Place], state: &Replicated) -> Places {
-        before.renewed(response, |number| {
+        let mut places = before.renewed(response, |number| {
             let owner = before.numbered.get(number).and_then(Slot::owner);
             let is_machine_drained = owner.is_some_and(|owner| state.machines.get(owner.address).is_some());
             self.pools().any(|(service, entry)| {
                 is_machine_drained
                     || state.servers.get(&service.name, &numbered_name(&entry.name, number)) == Admin::Drain
             })
-        })
+        });
+        // A server that must change its address anyway avoids drained machines.
+        let address = |places: &Places| places.first().map(|place| place.address);
+        if address(&places) != address(before) {
+            let in_service = places.iter().find(|(_, place)| state.machines.get(place.address).is_none());
+            places.first = in_service.map_or(places.first, |(number, _)| number);
+        }
+        places
     }
 
     /// The servers that are at one of the name's addresses alone: service and name.
