@@ -140,6 +140,8 @@ impl Engine {
         self.close_some();
         self.end_some();
         if !self.local.waiting.is_empty() {
+            // A drain ends connections, and the clients that wait must not get these.
+            self.renew_waiting(&self.plans.current());
             self.call_waiting(has_ticked);
         }
         self.end_datagrams();
@@ -178,7 +180,6 @@ impl Engine {
 
     fn tick(&mut self) {
         let plan = self.plans.current();
-        self.renew_waiting(&plan);
         self.idlers.tick(&plan, &self.local, self.stopping);
         if self.local.worker.index == 0 {
             plan.services.iter().for_each(|service| service.look_for_returns(self.local.now));
