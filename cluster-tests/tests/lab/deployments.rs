@@ -2,6 +2,7 @@
 
 mod failovers;
 mod others;
+mod primaries;
 
 use std::fs;
 use std::net::Ipv4Addr;

@@ -16,7 +16,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use cygnet_config::model::{ClusterConfig, NodeConfig};
+use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::utc;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::{Checks, Decision, Health, State};
@@ -114,6 +114,13 @@ impl Monitor {
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.
     pub(crate) fn primaries(&self, service: &str) -> Vec<String> {
         self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
+    }
+
+    /// Former primaries that are in no plan any more, and whose sessions end.
+    pub(super) fn deposed(&self) -> Vec<(Key, Endpoint)> {
+        let servers = self.servers();
+        let all = servers.services.iter().flat_map(servers::Service::deposed);
+        all.map(|former| (former.key.clone(), former.address.clone())).collect()
     }
 
     /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.

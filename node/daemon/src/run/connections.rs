@@ -14,6 +14,7 @@ use cygnet_netlink::conntrack::{Counted, Table};
 use cygnet_netlink::forward::close_connections;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::Admin;
+use cygnet_traffic::plan::ServerState;
 use cygnet_traffic::proxy::{Open, Which};
 
 use super::api::on_a_witness;
@@ -44,11 +45,20 @@ pub(super) async fn close_server(node: &Arc<Node>, service: &str, server: &str, 
         let known = servers.iter().find(|known| *known.name == *server && known.address == *address)?;
         (known.state.connections() > 0).then(|| Arc::clone(&known.state))
     });
+    close_sessions(node, state, &Upstream::new(service, server, address)).await
+}
+
+/// The same for a server that may have left the plan. `state`: `None` if this process has no sessions of it.
+pub(super) async fn close_sessions(
+    node: &Arc<Node>,
+    state: Option<Arc<ServerState>>,
+    upstream: &Upstream,
+) -> usize {
     let here = match state {
         Some(state) => node.with_traffic(move |traffic| traffic.workers.close_server(&state)).await,
         None => None,
     };
-    here.unwrap_or(0) + node.upgrade.old.close_server(&Upstream::new(service, server, address)).await
+    here.unwrap_or(0) + node.upgrade.old.close_server(upstream).await
 }
 
 /// Whether old processes of this node have sessions of a server, as of half a second ago. A look-up in memory.

@@ -12,8 +12,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::peers::Reports;
 use super::primary::History;
+use super::servers::Upstream;
 use super::{Key, claims, events};
-use crate::run::connections::{close_server, has_old_sessions};
+use crate::control::counts;
+use crate::run::connections::{close_sessions, has_old_sessions};
 use crate::run::node::{Node, Traffic};
 use crate::run::passwords::Passwords;
 
@@ -165,10 +167,14 @@ impl Driver {
         for (key, flip) in self.flips.drain(..) {
             events::flipped(&node.events, &mut self.event_limit, self.decided, &servers, (&key, &flip));
         }
-        for ((service, server), address, health) in std::mem::take(&mut servers.ending) {
+        for (Upstream { key: (service, server), address, state }, health) in
+            std::mem::take(&mut servers.ending)
+        {
             let node = Arc::clone(&node);
             tokio::spawn(async move {
-                let closed = close_server(&node, &service, &server, &address).await;
+                let state = (state.connections() > 0).then_some(state);
+                let closed =
+                    close_sessions(&node, state, &counts::Upstream::new(&service, &server, &address)).await;
                 events::closed(&node.events, (&service, &server), closed, health);
             });
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Vip};
+use cygnet_config::model::{ClusterConfig, Endpoint, Role, Vip};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::Target;
@@ -12,7 +12,7 @@ use cygnet_traffic::health::{
     Checks, Claim, Decision, Doubt, Flip, Health, Heard, Member, Outcome, Peers, Pool, Rules, State, Verdict,
     Wanted,
 };
-use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServicePlan};
+use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServerState, ServicePlan};
 
 use super::peers::Reports;
 use super::target::target;
@@ -24,14 +24,17 @@ use crate::run::reach;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
 
+/// How long a former primary stays known after it has got a successor, so that the kernel's task finds it.
+const FORMER_KEPT: Duration = Duration::from_secs(10);
+
 pub(super) struct Servers {
     pub(super) checks: Checks,
     /// The checks of servers and of local programs.
     pub(super) targets: HashMap<Key, Arc<Target>>,
     pub(super) services: Vec<Service>,
     pub(super) reports: Reports,
-    /// Servers whose sessions are to end now, with their addresses and the state that is the reason.
-    pub(super) ending: Vec<(Key, Endpoint, Health)>,
+    /// Servers whose sessions are to end now, with the state that is the reason.
+    pub(super) ending: Vec<(Upstream, Health)>,
     /// A decision has changed, or the set of servers.
     pub(super) has_changed: bool,
     positions: HashMap<Arc<str>, usize>,
@@ -50,8 +53,24 @@ pub(super) struct Service {
     pub(super) servers: Vec<Server>,
     pool: Pool,
     positions: HashMap<Arc<str>, usize>,
+    /// Primaries that have left the configuration or their address, and when they got a successor.
+    former: Vec<(Upstream, Option<Time>)>,
     /// The number of servers in the services before it.
     offset: usize,
+}
+
+/// A server that may have sessions.
+#[derive(Clone)]
+pub(super) struct Upstream {
+    pub(super) key: Key,
+    pub(super) address: Endpoint,
+    pub(super) state: Arc<ServerState>,
+}
+
+impl Upstream {
+    fn new(service: &ServicePlan, server: &ServerPlan) -> Self {
+        Self { key: key(service, server), address: server.address.clone(), state: Arc::clone(&server.state) }
+    }
 }
 
 #[derive(Default)]
@@ -111,6 +130,7 @@ impl Servers {
                 plan: Arc::clone(plan),
                 is_behind_vip: !vips_of(cluster, &plan.settings).is_empty(),
                 servers,
+                former: old.as_mut().map(|old| old.former_in(plan)).unwrap_or_default(),
                 pool: Pool::resuming(
                     old.map_or_else(|| self.stored.remove(&*plan.name), |old| old.claim_in(plan)),
                 ),
@@ -219,9 +239,10 @@ impl Servers {
                 let before = std::mem::replace(&mut server.decision, decision);
                 self.has_changed |= before != decision;
                 if decision.ends_sessions && !before.ends_sessions {
-                    self.ending.push((key(&service.plan, plan), plan.address.clone(), decision.health));
+                    self.ending.push((Upstream::new(&service.plan, plan), decision.health));
                 }
             }
+            self.ending.extend(service.depose(now).into_iter().map(|former| (former, Health::SecondPrimary)));
         }
     }
 
@@ -273,6 +294,37 @@ impl Service {
     fn take(&mut self, next: &ServerPlan) -> Option<Server> {
         let position = *self.positions.get(&next.name)?;
         self.plan.servers[position].is(next).then(|| std::mem::take(&mut self.servers[position]))
+    }
+
+    /// The primaries whose sessions would be out of sight with the next plan, which lacks their addresses.
+    fn former_in(&mut self, next: &ServicePlan) -> Vec<(Upstream, Option<Time>)> {
+        let writer = self.pool.claim().and_then(|claim| self.positions.get(&*claim.server));
+        let writer = writer.map(|position| (Upstream::new(&self.plan, &self.plan.servers[*position]), None));
+        let closes = next.check.as_ref().is_some_and(|check| check.closes && check.role() == Role::Primary);
+        let is_gone =
+            |former: &Upstream| closes && next.servers.iter().all(|server| server.address != former.address);
+        std::mem::take(&mut self.former)
+            .into_iter()
+            .chain(writer)
+            .filter(|(former, _)| is_gone(former))
+            .collect()
+    }
+
+    /// Returns the former primaries whose sessions end now, because another server gets the writers.
+    fn depose(&mut self, now: Time) -> Vec<Upstream> {
+        self.former.retain(|(_, deposed)| deposed.is_none_or(|since| now.since(since) < FORMER_KEPT));
+        let has_writer = || self.servers.iter().any(|server| server.decision.admission == Admission::Open);
+        let due = self.former.iter_mut().filter(|(_, deposed)| deposed.is_none() && has_writer());
+        due.map(|(former, deposed)| {
+            *deposed = Some(now);
+            former.clone()
+        })
+        .collect()
+    }
+
+    /// The former primaries that have just got a successor.
+    pub(super) fn deposed(&self) -> impl Iterator<Item = &Upstream> {
+        self.former.iter().filter_map(|(former, deposed)| deposed.map(|_| former))
     }
 
     /// The claim, with the name that its server has in the next plan.

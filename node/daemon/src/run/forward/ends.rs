@@ -75,9 +75,17 @@ impl Ends {
             Some(resets) => resets,
             none => none.insert(Resets::open()?),
         };
+        let known = task.all().map(|(_, name)| name.as_str()).collect();
         let mut dead =
-            rules::dead(plan, &|service, server| node.health.decision(service, server).ends_sessions);
-        dead.extend(rules::left(plan, task.all().map(|(_, name)| name)));
+            rules::dead(plan, &known, &|service, server| node.health.decision(service, server).ends_sessions);
+        dead.extend(node.health.deposed().into_iter().filter_map(|((service, name), address)| {
+            Some(Dead {
+                service: service.to_string(),
+                name: name.to_string(),
+                address: address.inet()?,
+                is_away: false,
+            })
+        }));
         self.reset.retain(|known| dead.contains(known));
         let held = held(node);
         let serves =

@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, Endpoint, Transport, Way};
 use cygnet_ha::time::Time;
@@ -155,9 +154,14 @@ fn access(list: &Acl) -> Access {
 }
 
 /// The servers whose sessions end: by `ends_sessions` (service and server), or because the operator sends their clients elsewhere.
-pub(super) fn dead(plan: &Plan, ends_sessions: &dyn Fn(&str, &str) -> bool) -> Vec<Dead> {
+/// `known`: the services that the kernel forwards, and those of which it still has connections.
+pub(super) fn dead(
+    plan: &Plan,
+    known: &BTreeSet<&str>,
+    ends_sessions: &dyn Fn(&str, &str) -> bool,
+) -> Vec<Dead> {
     let mut dead = Vec::new();
-    for service in forwarded(plan) {
+    for service in plan.services.iter().filter(|service| known.contains(&*service.name)) {
         for server in &service.servers {
             let is_away = server.admin == Admin::Away;
             let ends = is_away || ends_sessions(&service.name, &server.name);
@@ -168,22 +172,6 @@ pub(super) fn dead(plan: &Plan, ends_sessions: &dyn Fn(&str, &str) -> bool) -> V
         }
     }
     dead
-}
-
-/// Servers of services that the kernel has forwarded before, and whose clients the operator sends elsewhere.
-pub(super) fn left<'a>(plan: &Plan, known: impl Iterator<Item = &'a String>) -> Vec<Dead> {
-    let known: BTreeSet<&str> = known.map(String::as_str).collect();
-    let is_former =
-        |service: &&Arc<ServicePlan>| service.settings.way() != Way::Kernel && known.contains(&*service.name);
-    let of = |service: &Arc<ServicePlan>| {
-        let away = service.servers.iter().filter(|server| server.admin == Admin::Away);
-        let dead = away.filter_map(|server| {
-            let (service, name) = (service.name.to_string(), server.name.to_string());
-            Some(Dead { service, name, address: server.address.inet()?, is_away: true })
-        });
-        dead.collect::<Vec<_>>()
-    };
-    plan.services.iter().filter(is_former).flat_map(of).collect()
 }
 
 /// The ports for asking UDP servers of the node that has so many before it, of `nodes`: an equal part for each, so that

@@ -13,7 +13,7 @@ use cygnet_traffic::plan::{Admin, Plan, Registry, Start};
 
 use super::ForwardState;
 use super::ends::Doubts;
-use super::rules::{Drops, dead, left, proxied, rules, udp_ports, who_serves};
+use super::rules::{Drops, dead, proxied, rules, udp_ports, who_serves};
 use super::state::Listen;
 
 const CLUSTER: &str = r#"[[vip]]
@@ -75,10 +75,10 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
 fn a_server_that_dies_loses_its_places_and_its_clients_and_a_drained_one_only_its_places() {
     let (cluster, drained) = plan("s1");
     let serving = who_serves(&drained, Time(1));
-    assert_eq!(dead(&drained, &|_, _| false), []);
+    assert_eq!(dead(&drained, &["db"].into(), &|_, _| false), []);
     let places = &rules(&drained, &cluster, &serving, &BTreeSet::new())[0].places.v4;
     assert!(places.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
-    let lost = dead(&plan("").1, &|_, server| server == "s1");
+    let lost = dead(&plan("").1, &["db"].into(), &|_, server| server == "s1");
     assert_eq!(lost.iter().map(|server| server.address).collect::<Vec<_>>(), [at("192.0.2.11:5433")]);
 }
 
@@ -87,10 +87,11 @@ fn clients_leave_a_machine_also_in_services_that_the_kernel_has_forwarded_before
     let proxied = parse_cluster(&CLUSTER.replace("forward = \"kernel\"\n", ""), "c").unwrap();
     let admin = |_: &str, server: &str| if server == "s1" { Admin::Away } else { Admin::Ready };
     let plan = Registry::new(1).plan(&proxied, &ClientTable::new(64), &admin, &|_, _| Ok(Start::Kernel));
-    let known = ["db".to_owned(), "gone".to_owned()];
-    let left: Vec<_> =
-        left(&plan, known.iter()).into_iter().map(|dead| (dead.service, dead.address)).collect();
-    assert_eq!(left, [("db".to_owned(), at("192.0.2.11:5433"))]);
+    let ended = |ends: &dyn Fn(&str, &str) -> bool| {
+        dead(&plan, &["db", "gone"].into(), ends).into_iter().map(|dead| dead.name).collect::<Vec<_>>()
+    };
+    assert_eq!(ended(&|_, _| false), ["s1"]);
+    assert_eq!(ended(&|_, server| server == "s2"), ["s1", "s2"]);
 }
 
 #[test]

@@ -1,0 +1,98 @@
+//! Two primaries of Redis, and changes of the configuration while clients have sessions.
+
+use anyhow::{Result, ensure};
+use cygnet_lab::enter;
+use cygnet_lab::pair::{CLIENT, Pair, VIP};
+use cygnet_lab::peers::cygnet::LIMIT;
+use cygnet_lab::process::{Process, in_node};
+use cygnet_lab::wait::until;
+
+use super::{Deployed, MACHINES, told};
+
+const ADDRESSES: [&str; 2] = ["10.1.0.11", "10.1.0.12"];
+const KERNEL: &str = "forward = \"kernel\"\nsource = \"10.1.0.100\"";
+
+/// A file with one service. `servers`: the name of each, and its position in [`ADDRESSES`].
+fn file(service: &str, forward: &str, servers: &[(&str, usize)]) -> String {
+    let vip = |name, address, id| {
+        format!(
+            "[[vip]]\nname = \"{name}\"\naddress = \"{address}\"\nprotocol = \"vrrp3\"\nid = {id}\nmode = \"hold\"\n\
+             interval = \"300ms\"\nsync_group = \"edge\"\n"
+        )
+    };
+    let server = |(name, at): &(&str, usize)| {
+        format!("{{ name = \"{name}\", address = \"{}:6379\" }}", ADDRESSES[*at])
+    };
+    format!(
+        "{}{}[[service]]\nname = \"{service}\"\nlisten = [\"{VIP}:6379\"]\n{forward}\n\
+         check = {{ type = \"redis\", role = \"primary\", interval = \"1s\", on_down = \"close\" }}\nserver = [{}]\n",
+        vip("www", "192.0.2.100", 51),
+        vip("inside", "10.1.0.100", 52),
+        servers.iter().map(server).collect::<Vec<_>>().join(", ")
+    )
+}
+
+fn redis(at: usize, command: &[&str]) -> Result<String> {
+    told(MACHINES[at], "redis-cli", &[&["-h", ADDRESSES[at]], command].concat())
+}
+
+/// Waits until a server has so many of the sessions that [`session`] opens.
+fn has_sessions(at: usize, count: usize) -> Result<()> {
+    until(LIMIT, &format!("{} to have {count} sessions", MACHINES[at]), || {
+        Ok(redis(at, &["info", "clients"])?.contains(&format!("blocked_clients:{count}\r")).then_some(()))
+    })
+}
+
+/// Opens a session, as soon as new clients reach this server.
+fn session(at: usize) -> Result<Process> {
+    let vip = VIP.to_string();
+    until(LIMIT, &format!("clients to reach {}", MACHINES[at]), || {
+        let bound = told(CLIENT, "timeout", &["2", "redis-cli", "-h", &vip, "config", "get", "bind"])?;
+        Ok(bound.contains(ADDRESSES[at]).then_some(()))
+    })?;
+    let mut client = in_node(CLIENT, "redis-cli");
+    client.args(["-h", &vip, "blpop", "queue", "0"]);
+    Process::start("session", client)
+}
+
+fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Result<()> {
+    let pair = Pair::build()?;
+    let mut servers = Vec::new();
+    for (node, address) in MACHINES.into_iter().zip(ADDRESSES) {
+        let mut server = in_node(node, "redis-server");
+        server.args(["--bind", address, "--protected-mode", "no", "--save", "", "--dir", enter::FILES]);
+        servers.push(Process::start(&format!("redis-{node}"), server)?);
+    }
+    let all = Deployed::start(pair, &file("db", forward, &[("b", 1)]))?;
+    let apply = |text: &str| -> Result<()> {
+        let path = format!("{}/changed.toml", enter::FILES);
+        std::fs::write(&path, text)?;
+        let output = all.nodes[0].command(&["config", "apply", &path, "--yes", "--force", "--wait"])?;
+        ensure!(output.status.success(), "{output:?}");
+        Ok(())
+    };
+    let _first = session(1)?;
+    has_sessions(1, 1)?;
+
+    // The second primary comes first in the file, and the one that has served gets new names.
+    apply(&file("db", forward, &[("a", 0), ("b", 1)]))?;
+    apply(&file("data", forward, &[("a", 0), ("z", 1)]))?;
+    all.agree("data", ["up", "up"])?;
+    let _second = session(1)?;
+    has_sessions(1, 2)?;
+
+    apply(&file("data", forward, &[("a", 0)]))?;
+    has_sessions(1, 0)?;
+    let _third = session(0)?;
+    has_sessions(0, 1)
+}
+
+#[test]
+fn proxied_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<()> {
+    enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(""))
+}
+
+#[test]
+fn forwarded_writers_stay_with_their_primary_until_it_leaves_the_file() -> Result<()> {
+    enter::patient(|| writers_stay_with_their_primary_until_it_leaves_the_file(KERNEL))
+}
