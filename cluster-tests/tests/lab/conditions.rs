@@ -2,13 +2,14 @@
 //! in between.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use cygnet_lab::health::Health;
 use cygnet_lab::pair::{CLIENT, SERVERS, SERVICE, VIP, WITNESS};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
 use cygnet_lab::scenario::CygnetPair;
-use cygnet_lab::wait::until;
+use cygnet_lab::wait::{holds_for, until};
 use cygnet_lab::{enter, process};
 
 /// The only server of the service `shop`; no witness runs in this node.
@@ -52,6 +53,8 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
         shop.answer(503)?;
         let mut expected = vec!["no-server service shop"];
         paged(&expected)?;
+        // The other node would raise the alert 2 s later, unless it has learnt of this one.
+        holds_for(Duration::from_secs(3), "one alert", || Ok(pages() == expected))?;
 
         let upgraded = all.node("lb1")?.json(&["upgrade"])?;
         let pid = upgraded["to"]["pid"].as_u64().context("a pid")?;
