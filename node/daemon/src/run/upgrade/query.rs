@@ -15,6 +15,7 @@ use cygnet_traffic::proxy::{Open, Which};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::sync::Mutex;
 
 use crate::control::counts::Upstream;
 use crate::run::facts::millis;
@@ -155,10 +156,11 @@ impl Link {
 }
 
 /// Serves queries until the other process closes the socket.
-pub(super) async fn serve(node: Arc<Node>, socket: OwnedFd) -> io::Result<()> {
+pub(super) async fn serve(node: Arc<Node>, socket: OwnedFd, responding: Arc<Mutex<()>>) -> io::Result<()> {
     let mut link = Link::new(socket.into())?;
     loop {
         let request = serde_json::from_str(&link.receive().await?).ok();
+        let _responding = responding.lock().await;
         let response = node.with_traffic(move |traffic| respond(traffic, request?)).await;
         link.send(&response.flatten().unwrap_or(Response::Unsupported)).await?;
     }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
@@ -17,6 +17,8 @@ use crate::run::{API_PATIENCE, STOP_PATIENCE, Signals, hooks, notify};
 const TELL_EVERY: Duration = Duration::from_secs(1);
 /// How long the elections may take to end without a resignation, including a second for their guard.
 const CEDE_PATIENCE: Duration = Duration::from_secs(3);
+/// How long the process outlives its connections to finish a response to the new one.
+const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Used for "no deadline": ten years.
 const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
@@ -82,7 +84,7 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
         }
     };
     let mut channel = Some(channel);
-    let mut queries = JoinSet::new();
+    let (mut queries, responding) = (JoinSet::new(), Arc::new(Mutex::new(())));
     let mut tick = interval(TELL_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -91,6 +93,8 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
                 if let Ok(Some(report)) = report && report.cut > 0 {
                     tracing::warn!("{} connections had not ended and were cut", report.cut);
                 }
+                // A command may have ended the last connection, and waits for the number.
+                let _ = timeout(LAST_RESPONSE_TIMEOUT, responding.lock()).await;
                 return;
             }
             _ = tick.tick() => {
@@ -103,7 +107,7 @@ async fn outlive(node: &Arc<Node>, channel: Channel, deadline: Duration, signals
                 Some(Received { message: Message::Attach, mut sockets }) => {
                     queries.shutdown().await;
                     if let Some(socket) = sockets.pop() {
-                        queries.spawn(query::serve(Arc::clone(node), socket));
+                        queries.spawn(query::serve(Arc::clone(node), socket, Arc::clone(&responding)));
                     }
                 }
                 Some(_) => {}
