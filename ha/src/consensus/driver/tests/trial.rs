@@ -35,7 +35,8 @@ async fn a_trial_returns_although_the_node_that_began_it_is_gone_and_the_others_
     for id in &others {
         let handle = cluster.handle(*id);
         assert_eq!(texts(handle), ["good", "bad", "good"]);
-        assert_eq!(handle.status().confirmation, None);
+        // The status is published after the state.
+        wait("the trial to be over", || handle.status().confirmation.is_none()).await;
         let events = handle.shared.settings.events.after(0);
         let told: Vec<_> = events.iter().filter(|event| event.what.contains("not confirmed")).collect();
         assert!(told.len() == 1 && told[0].severity == Severity::Warning, "{told:?}");

@@ -82,13 +82,14 @@ fn a_crowd_at_one_service_takes_no_quiet_flow_of_another() {
         let clients: Vec<UdpSocket> = (0..quiet).map(|_| peer()).collect();
         let flows: Vec<_> =
             clients.iter().map(|client| [speak(&mut stand, client), speak(&mut stand, client)][1]).collect();
-        for n in 0..50 {
+        // All stay open: a port that the kernel reused would continue an earlier flow.
+        let others: Vec<UdpSocket> = (0..50).map(|_| peer()).collect();
+        for (n, other) in (0..).zip(&others) {
             stand.pass(table::GRAIN);
-            let other = peer();
             if answered {
-                stand.ask(&other, &[n], &server)
+                stand.ask(other, &[n], &server)
             } else {
-                stand.say(&other, &[n], &server)
+                stand.say(other, &[n], &server)
             };
         }
         for (client, flow) in clients.iter().zip(flows) {
