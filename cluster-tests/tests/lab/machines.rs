@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use cygnet_lab::enter;
 use cygnet_lab::inside;
 use cygnet_lab::pair::{BALANCERS, CLIENT, SERVERS, SERVICE, VIP};
-use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
+use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, NodeSettings};
 use cygnet_lab::probe::ask;
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::until;
@@ -244,5 +244,19 @@ fn a_changed_check_is_tried_first_and_one_that_is_forced_reaches_old_processes()
         std::fs::write(&file, text("bakend").text())?;
         run(&all, "lb2", &["config", "apply", &file, "--yes", "--force"])?;
         is_cut(session, &clients)
+    })
+}
+
+#[test]
+fn a_node_starts_again_after_a_crash_although_an_old_process_still_has_a_session() -> Result<()> {
+    enter::patient(|| {
+        let all = CygnetPair::start(&ClusterSettings::default())?;
+        let clients = inside::runtime(CLIENT)?;
+        let _session = Client::start(&clients, SERVICE)?;
+        let pid = all.node("lb1")?.json(&["upgrade"])?["to"]["pid"].to_string().parse()?;
+        cygnet_lab::command::signal(cygnet_lab::command::Signal::Kill, &[pid])?;
+        all.holder_is("lb2")?;
+        let _node = Cygnet::start(&NodeSettings::pair()[0])?;
+        all.holder_is("lb1")
     })
 }

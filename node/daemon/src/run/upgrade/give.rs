@@ -298,7 +298,7 @@ impl Give {
         // The first address last, because an older program that knows only one keeps the last.
         let peers = self.node.log.listeners()?.into_iter().rev();
         all.extend(peers.map(|socket| (Name::Peers, socket.into())));
-        all.push((Name::Api, self.node.upgrade.api.try_clone()?));
+        all.push((Name::Api, self.node.upgrade.api()?));
         all.extend(self.node.upgrade.old.sockets()?);
         Ok(all)
     }

@@ -51,6 +51,7 @@ pub(crate) async fn retire(
     }
     node.direct.end();
     node.upgrade.old.leave_off();
+    node.upgrade.close_api();
     // No further command is accepted; the answer to this one is still sent.
     let _ = end.send(());
     tokio::task::yield_now().await;

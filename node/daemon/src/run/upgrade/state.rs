@@ -38,8 +38,8 @@ pub(crate) struct UpgradeState {
     pub(super) started: Started,
     /// The cluster file beside the node's own.
     pub(super) cluster_file: PathBuf,
-    /// The API's listening socket.
-    pub(super) api: OwnedFd,
+    /// The API's listening socket, until another process has taken over.
+    api: std::sync::Mutex<Option<OwnedFd>>,
     /// Held during a hand-over, so that there is one at a time.
     turn: Semaphore,
     called_off: Notify,
@@ -57,7 +57,19 @@ impl UpgradeState {
         let (retire, retirement) = mpsc::channel(1);
         let (turn, called_off) = (Semaphore::new(1), Notify::new());
         let old = OldProcesses::default();
+        let api = std::sync::Mutex::new(Some(api));
         (Self { started, cluster_file, api, turn, called_off, retire, old }, retirement)
+    }
+
+    /// A copy of the API's socket, for the next process.
+    pub(super) fn api(&self) -> std::io::Result<OwnedFd> {
+        let api = self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        api.as_ref().ok_or(std::io::ErrorKind::NotConnected)?.try_clone()
+    }
+
+    /// Closes the API's socket here. While an old process listens, the node cannot be started after a crash of the new one.
+    pub(super) fn close_api(&self) {
+        self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
     }
 
     /// Whether a new process is taking over, or has done so.
