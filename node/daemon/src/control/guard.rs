@@ -1,8 +1,8 @@
 //! Limits on what a configuration may make a node do.
 //!
 //! - No configuration may reach the node's own API or write into its state: [`own_files`], which each node checks before a
-//!   change. A stored configuration must still load, so [`disarm`] and the API's socket stop the harm where it would occur.
-//! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: [`from_afar`].
+//!   change. A stored configuration must still load, so `disarm` and the API's socket stop the harm where it would occur.
+//! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `from_afar`.
 
 use std::collections::HashSet;
 use std::fs;
