@@ -418,7 +418,9 @@ impl Service {
     pub(super) fn primaries(&self) -> Vec<String> {
         let Some(claim) = self.pool.claim() else { return Vec::new() };
         let servers = self.plan.servers.iter().zip(&self.servers);
-        let seconds = servers.filter(|(_, server)| server.decision.health == Health::SecondPrimary);
+        let seconds = servers.filter(|(plan, server)| {
+            server.decision.health == Health::SecondPrimary && *plan.name != *claim.server
+        });
         std::iter::once(claim.server.clone()).chain(seconds.map(|(plan, _)| plan.name.to_string())).collect()
     }
 }

@@ -43,9 +43,16 @@ pub(super) fn restrict(
     }
     let writer = claim.as_ref().and_then(|claim| election.member(claim)).filter(|_| !may_change);
     let fallback = writer.or_else(|| election.only_possible());
+    // Only the holder knows which of several primaries has served. A standby that does not hear it must not take its address.
+    let is_blind =
+        election.is_isolated() && election.eligible().filter(|member| member.is_primary()).count() > 1;
     for (member, decision) in members.iter().zip(decisions).filter(|(member, _)| member.kind != Role::Abuse) {
         let is = |other: Option<&Member<'_>>| other.is_some_and(|other| other.name == member.name);
         match writer {
+            _ if is_blind && member.is_primary() => {
+                (decision.health, decision.cause, decision.admission) =
+                    (Health::SecondPrimary, Cause::Primary, Admission::Closed);
+            }
             Some(_) if is(writer) && member.state().serves() => {
                 (decision.admission, decision.cause) = (Admission::Open, decision.cause.unless_backup());
             }
@@ -139,12 +146,16 @@ impl<'a> Election<'a> {
         }
     }
 
+    /// Whether this node stands by, and hears no other one.
+    fn is_isolated(&self) -> bool {
+        self.peers.stands_by && !matches!(self.peers.link, Link::Whole(_))
+    }
+
     /// Whether this node must not prefer `member` to a writer that it has lost. A standby that does not hear the holder cannot know
     /// whether the writer still serves there, and would take the address to a server that was a second primary all along.
     fn bars(&self, member: &Member<'_>, writer: &Member<'_>) -> bool {
         let rows = writer.verdict.map(Verdict::row).zip(member.verdict.map(Verdict::row));
-        self.peers.stands_by
-            && !matches!(self.peers.link, Link::Whole(_))
+        self.is_isolated()
             && rows.is_some_and(|(lost, own)| lost.found == State::Down && own.first < lost.first)
     }
 

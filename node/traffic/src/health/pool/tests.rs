@@ -263,6 +263,7 @@ fn the_choice_of_a_standby_does_not_move_the_clients_of_the_holder() {
     (standby.stands_by, standby.link) = (true, Link::Lost);
     assert_eq!(standby.check("UR DR DU DU DU DU").admissions(), [Closed, Open]);
     assert_eq!(holder.hear(&standby).admissions(), [Open, Closed]);
+    standby.link = Link::Whole(Time(standby.now));
     assert_eq!(standby.check("UU UU").hear(&holder).admissions(), [Open, Closed]);
 }
 
@@ -270,7 +271,11 @@ fn the_choice_of_a_standby_does_not_move_the_clients_of_the_holder() {
 fn a_standby_that_is_split_off_does_not_offer_a_second_primary() {
     let mut standby = Node::new(PRIMARY, 2);
     (standby.stands_by, standby.link) = (true, Link::Lost);
-    assert_eq!(standby.check("UR UU UU DU DU DU DU").admissions(), [Closed, Closed]);
+    assert_eq!(
+        (standby.check("UR UU UU").admissions(), standby.ending()),
+        (vec![Closed, Closed], String::new())
+    );
+    assert_eq!(standby.check("DU DU DU DU").admissions(), [Closed, Closed]);
     assert!(standby.states().iter().all(|state| !state.is_usable()), "so it does not preempt");
     standby.stands_by = false;
     assert_eq!(standby.decide().admissions(), [Closed, Open], "the holder has died");
