@@ -21,7 +21,12 @@ fn words() -> [Message; 6] {
         Message::State(Box::default()),
         Message::State(Box::new(State { text: "[[vip]]\n\u{1}\"".into(), ..State::default() })),
         Message::Sockets(names),
-        Message::Go(Go { states: None, held: vec!["www".into()], down: vec![("web".into(), "s1".into())] }),
+        Message::Go(Go {
+            states: None,
+            former_primaries: Vec::new(),
+            held: vec!["www".into()],
+            down: vec![("web".into(), "s1".into())],
+        }),
         Message::End { within_ms: u64::MAX },
     ]
 }

@@ -81,7 +81,15 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     let _second = session(1)?;
     has_sessions(1, 2)?;
 
+    // Its successor is promoted only after an upgrade.
+    redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
+    all.agree("data", ["down", "up"])?;
     apply(&file("data", forward, &[("a", 0)]))?;
+    for node in &all.nodes {
+        node.json(&["upgrade"])?;
+    }
+    has_sessions(1, 2)?;
+    redis(0, &["replicaof", "no", "one"])?;
     has_sessions(1, 0)?;
     let _third = session(0)?;
     has_sessions(0, 1)

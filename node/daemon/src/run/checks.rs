@@ -13,6 +13,7 @@ pub(super) mod target;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
@@ -114,6 +115,27 @@ impl Monitor {
     /// The servers that report to be the primary of a service that may have only one. The first has the clients.
     pub(crate) fn primaries(&self, service: &str) -> Vec<String> {
         self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
+    }
+
+    /// Former primaries that are in no plan any more and have no successor yet, for the next process: service, name and address.
+    pub(super) fn former_primaries(&self) -> Vec<(String, String, SocketAddr)> {
+        let servers = self.servers();
+        let all = servers.services.iter().flat_map(servers::Service::unsucceeded);
+        all.filter_map(|former| {
+            Some((former.key.0.to_string(), former.key.1.to_string(), former.address.inet()?))
+        })
+        .collect()
+    }
+
+    /// Takes these over from the process before this one.
+    pub(super) fn with_former_primaries(self, former: Vec<(String, String, SocketAddr)>) -> Self {
+        let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
+            key: (service.into(), name.into()),
+            address: address.into(),
+            state: None,
+        };
+        self.servers().inherited = former.into_iter().map(upstream).collect();
+        self
     }
 
     /// Former primaries that are in no plan any more, and whose sessions end.

@@ -57,7 +57,7 @@ pub(super) async fn node(
     let tickets = (!own.witness).then(|| Tickets::random().map(Arc::new)).transpose()?;
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
-    let Inheritance { sockets, peers, held, servers, level } = inheritance;
+    let Inheritance { sockets, peers, held, servers, former_primaries, level } = inheritance;
     let (caught_up, forward) = (CaughtUp::new(held.is_some()), ForwardState::new(held.is_some()));
     let security = identity::security(config)?;
     let parts = (replica, answerer(config, running.clone(), &kept), security.clone());
@@ -86,7 +86,8 @@ pub(super) async fn node(
     // After the log, which creates the directory.
     let maintenance = Maintenance::open(&config.state_dir);
     let config = Arc::clone(config);
-    let (started, health) = (Instant::now(), Monitor::new(&config, servers));
+    let (started, health) =
+        (Instant::now(), Monitor::new(&config, servers).with_former_primaries(former_primaries));
     let (certificates, direct) = (Certificates::default(), direct::DirectState::default());
     Ok(Node {
         config,

@@ -172,7 +172,7 @@ impl Driver {
         {
             let node = Arc::clone(&node);
             tokio::spawn(async move {
-                let state = (state.connections() > 0).then_some(state);
+                let state = state.filter(|state| state.connections() > 0);
                 let closed =
                     close_sessions(&node, state, &counts::Upstream::new(&service, &server, &address)).await;
                 events::closed(&node.events, (&service, &server), closed, health);

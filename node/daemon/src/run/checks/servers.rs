@@ -42,6 +42,8 @@ pub(super) struct Servers {
     digest: u64,
     /// The claims of an earlier process, until their services are configured.
     stored: BTreeMap<String, Claim>,
+    /// The same for its former primaries that had no successor yet.
+    pub(super) inherited: Vec<Upstream>,
     contexts: local::Contexts,
 }
 
@@ -64,12 +66,17 @@ pub(super) struct Service {
 pub(super) struct Upstream {
     pub(super) key: Key,
     pub(super) address: Endpoint,
-    pub(super) state: Arc<ServerState>,
+    /// `None`: only an earlier process has known it.
+    pub(super) state: Option<Arc<ServerState>>,
 }
 
 impl Upstream {
     fn new(service: &ServicePlan, server: &ServerPlan) -> Self {
-        Self { key: key(service, server), address: server.address.clone(), state: Arc::clone(&server.state) }
+        Self {
+            key: key(service, server),
+            address: server.address.clone(),
+            state: Some(Arc::clone(&server.state)),
+        }
     }
 }
 
@@ -94,6 +101,7 @@ impl Servers {
             positions,
             digest: 0,
             stored,
+            inherited: Vec::new(),
             contexts,
         }
     }
@@ -141,6 +149,10 @@ impl Servers {
         }
         if !self.services.is_empty() {
             self.stored.clear();
+            for former in self.inherited.drain(..) {
+                let service = self.services.iter_mut().find(|service| service.plan.name == former.key.0);
+                service.into_iter().for_each(|service| service.former.push((former.clone(), None)));
+            }
         }
         self.positions = plan.services.iter().map(|service| Arc::clone(&service.name)).zip(0..).collect();
         let servers = plan
@@ -322,6 +334,11 @@ impl Service {
         .collect()
     }
 
+    /// The former primaries that wait for a successor.
+    pub(super) fn unsucceeded(&self) -> impl Iterator<Item = &Upstream> {
+        self.former.iter().filter(|(_, deposed)| deposed.is_none()).map(|(former, _)| former)
+    }
+
     /// The former primaries that have just got a successor.
     pub(super) fn deposed(&self) -> impl Iterator<Item = &Upstream> {
         self.former.iter().filter_map(|(former, deposed)| deposed.map(|_| former))
@@ -400,7 +417,12 @@ impl Service {
                 passes_elsewhere: is_shared(server) && reports.comparable().any(passes),
             }
         });
-        let claims = reports.all().filter_map(|report| report.primaries.get(&*plan.name));
+        // A name in a claim may mean another server while the nodes have different lists.
+        let has_same_servers = |report: &&HealthReport| {
+            report.passing.as_ref().is_some_and(|passing| passing.has(digest, 0).is_some())
+        };
+        let claims =
+            reports.all().filter(has_same_servers).filter_map(|report| report.primaries.get(&*plan.name));
         let peers = Peers {
             link: reports.link,
             claims: claims

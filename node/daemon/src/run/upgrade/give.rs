@@ -283,6 +283,7 @@ impl Give {
             held: self.held.iter().map(|held| held.name.clone()).collect(),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
+            former_primaries: self.node.health.former_primaries(),
         };
         let said = self.channel.send(&Message::Go(go), &[]).await;
         self.said(said)

@@ -87,6 +87,9 @@ pub struct Go {
     /// The servers that are not up, with their states. Older versions know `down` alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
+    /// Primaries that have left the configuration, and whose sessions end when there is a new one: service, name and address.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_primaries: Vec<(String, String, std::net::SocketAddr)>,
 }
 
 /// What a descriptor is for.
@@ -305,6 +308,7 @@ mod tests {
                 held: vec!["www".into()],
                 down: vec![("web".into(), "s1".into())],
                 states: None,
+                former_primaries: Vec::new(),
             }),
             Message::Took,
             Message::Released { connections: 3 },

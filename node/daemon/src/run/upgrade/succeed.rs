@@ -157,6 +157,7 @@ impl Succession {
                     self.go.down.iter().cloned().map(|(service, server)| (service, server, None)).collect()
                 }
             }),
+            former_primaries: self.go.former_primaries.clone(),
             level: Some(self.state.feature_level),
         }
     }
@@ -179,6 +180,8 @@ pub(crate) struct Inheritance {
     pub(crate) held: Option<BTreeSet<String>>,
     /// The servers that are not up; `None`: there is no old process.
     pub(crate) servers: Option<crate::run::checks::Inherited>,
+    /// As in [`Go`].
+    pub(crate) former_primaries: Vec<(String, String, std::net::SocketAddr)>,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,
 }
