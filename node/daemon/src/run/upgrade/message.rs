@@ -89,7 +89,7 @@ pub struct Go {
     pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
     /// Primaries that have left the configuration, and whose sessions end when there is a new one: service, name and address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub former_primaries: Vec<(String, String, std::net::SocketAddr)>,
+    pub former_primaries: Vec<(String, String, SocketAddr)>,
 }
 
 /// What a descriptor is for.
