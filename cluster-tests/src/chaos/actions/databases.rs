@@ -64,6 +64,12 @@ fn fill(turn: &Turn<'_>) -> Result<()> {
     turn.require_current()?;
     let machine = turn.target()?;
     let _process = turn.claim("process", machine)?;
+    // A full server does not reveal its role, so the nodes must have seen a new one before (docs/health-checks.md).
+    let timeline = turn.world.history.timeline();
+    let is_recent = |time| (timeline.now.saturating_sub(REACTION)..=timeline.now).contains(&time);
+    let mut roles =
+        timeline.spans.iter().filter(|span| matches!(span.fact, Fact::Primary(_) | Fact::SecondPrimary(_)));
+    require(!roles.any(|span| is_recent(span.from) || is_recent(span.until)), "the roles have just changed")?;
     let mut admin = Admin::connect(machine)?;
     let _full = turn.during(Fact::Full(machine));
     admin.send("CONFIG SET maxclients 1")?;
