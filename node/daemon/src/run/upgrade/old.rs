@@ -120,12 +120,19 @@ pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut 
             {
                 tracing::debug!(%error, program = %process.program, "no more queries to an old process");
             }
-            // Requests time out from now on, unless the process ends.
-            std::future::pending::<()>().await;
         };
-        tokio::select! { () = listen => {}, () = query => {} }
+        tokio::pin!(listen, query);
+        let is_querying = tokio::select! { () = &mut listen => true, () = &mut query => false };
+        if !is_querying {
+            // Requests time out from now on, unless the process ends.
+            listen.await;
+        }
         node.upgrade.old.processes().remove(&process.program.pid);
         process.counts.send_replace(Some((Instant::now(), Sessions::new())));
+        if is_querying {
+            // The response to the request that ended its last connection may still be in the socket.
+            let _ = timeout(TIMEOUT, query).await;
+        }
     };
     old.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
 }
