@@ -86,12 +86,11 @@ pub(super) async fn node(
     // After the log, which creates the directory.
     let maintenance = Maintenance::open(&config.state_dir);
     let config = Arc::clone(config);
-    let (started, health) =
-        (Instant::now(), Monitor::new(&config, servers).with_former_primaries(former_primaries));
+    let health = Monitor::new(&config, servers).with_former_primaries(former_primaries);
     let (certificates, direct) = (Certificates::default(), direct::DirectState::default());
     Ok(Node {
         config,
-        started,
+        started: Instant::now(),
         events,
         security,
         log,
