@@ -161,6 +161,16 @@ fn is_cut(client: Client, clients: &Runtime) -> Result<()> {
     })
 }
 
+/// Opens a session in the running process of lb1. Just after an upgrade the old one still accepts some.
+fn in_the_new_process(all: &CygnetPair, clients: &Runtime) -> Result<Client> {
+    until(LIMIT, "a session in the new process", || {
+        let client = Client::start(clients, SERVICE)?;
+        let address = format!("{} ", client.stream.get_ref().local_addr()?);
+        let listed = run(all, "lb1", &["connections", "list"])?;
+        Ok(listed.lines().any(|row| row.contains(&address) && !row.contains('@')).then_some(client))
+    })
+}
+
 #[test]
 fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder() -> Result<()> {
     enter::patient(|| {
@@ -170,9 +180,9 @@ fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder
         // One session in each of three generations, all with the same number and the same server.
         let oldest = Client::start(&clients, SERVICE)?;
         all.node("lb1")?.json(&["upgrade"])?;
-        let older = Client::start(&clients, SERVICE)?;
+        let older = in_the_new_process(&all, &clients)?;
         let older_process = all.node("lb1")?.json(&["upgrade"])?["from"]["pid"].clone();
-        let newest = Client::start(&clients, SERVICE)?;
+        let newest = in_the_new_process(&all, &clients)?;
         ensure!(oldest.server == older.server && older.server == newest.server, "the client is sticky");
         until(LIMIT, "three sessions", || {
             Ok(counted(&all, "lb2", &oldest.server).ok().filter(|count| *count == 3))
