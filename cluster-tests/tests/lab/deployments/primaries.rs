@@ -71,14 +71,14 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
         ensure!(output.status.success(), "{output:?}");
         Ok(())
     };
-    let _first = session(1)?;
+    let mut first = session(1)?;
     has_sessions(1, 1)?;
 
     // The second primary comes first in the file, and the one that has served gets new names.
     apply(&file("db", forward, &[("a", 0), ("b", 1)]))?;
     apply(&file("data", forward, &[("a", 0), ("z", 1)]))?;
     all.agree("data", ["up", "up"])?;
-    let _second = session(1)?;
+    let mut second = session(1)?;
     has_sessions(1, 2)?;
 
     // Its successor is promoted only after an upgrade.
@@ -90,7 +90,12 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     }
     has_sessions(1, 2)?;
     redis(0, &["replicaof", "no", "one"])?;
-    has_sessions(1, 0)?;
+    first.wait_end(LIMIT)?;
+    second.wait_end(LIMIT)?;
+    // Where the kernel forwards, the server can miss its reset (docs/forward.md).
+    if forward.is_empty() {
+        has_sessions(1, 0)?;
+    }
     let _third = session(0)?;
     has_sessions(0, 1)
 }
