@@ -228,7 +228,7 @@ fn host(server: &ServerStats) -> String {
     server.address.parse().map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string())
 }
 
-/// What is wrong with a server; `None` if nothing is, or if it is drained. A second primary is a problem of its service.
+/// The problem of a server; `None` if it has none, or is drained. A second primary is a problem of its service.
 fn trouble(
     node: &Node,
     (service, has_role): (&str, bool),

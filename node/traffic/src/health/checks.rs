@@ -48,7 +48,7 @@ pub struct Ticket {
     is_extra: bool,
 }
 
-/// What the failed connect of a client says about a server that its checks find up.
+/// The doubt that a failed connect casts on a server whose checks pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Doubt {
     /// It takes `rise` checks that pass to end the blacklisting.

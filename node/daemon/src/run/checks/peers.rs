@@ -1,4 +1,4 @@
-//! What the other nodes report of the servers, as far as it can be relied on.
+//! The health reports of the other nodes that are recent enough to be relied on.
 
 use std::time::Duration;
 

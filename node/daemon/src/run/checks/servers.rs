@@ -24,7 +24,7 @@ use crate::run::reach;
 /// A connect test counts as `rise = 1` and `fall = 2`.
 const TEST_ROWS: (u32, u32) = (1, 2);
 
-/// How long a former primary stays known after it has got a successor, so that the kernel's task finds it.
+/// How long a former primary stays known after it has got a successor, so that `forward/ends.rs` finds it.
 const FORMER_KEPT: Duration = Duration::from_secs(10);
 
 pub(super) struct Servers {

@@ -173,7 +173,7 @@ pub enum Link {
     Lost,
 }
 
-/// What the other nodes contribute to a decision, beside [`Member::passes_elsewhere`].
+/// The other nodes' inputs to a decision, beside [`Member::passes_elsewhere`].
 #[derive(Clone, Debug)]
 pub struct Peers<'a> {
     pub link: Link,
