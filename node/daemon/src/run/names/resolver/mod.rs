@@ -18,9 +18,9 @@ use cygnet_config::model::{AddressFamily, Dns};
 use cygnet_ha::state::names::LARGE_POOL_MAX;
 use cygnet_ha::state::{Place, Places};
 use futures_util::future::join_all;
-use hickory_resolver::proto::op::{Message, Query, ResponseCode};
-use hickory_resolver::proto::rr::rdata::SRV;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_proto::op::{Message, Query, ResponseCode};
+use hickory_proto::rr::rdata::SRV;
+use hickory_proto::rr::{Name, RData, RecordType};
 
 use exchange::NameServer;
 use hosts::Hosts;

@@ -1,8 +1,8 @@
 //! The resolver against name servers on the loopback that respond as a test says.
 
-use hickory_resolver::proto::op::OpCode;
-use hickory_resolver::proto::rr::Record;
-use hickory_resolver::proto::rr::rdata::CNAME;
+use hickory_proto::op::OpCode;
+use hickory_proto::rr::Record;
+use hickory_proto::rr::rdata::CNAME;
 use tokio::net::UdpSocket;
 
 use super::*;
