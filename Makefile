@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim chaos bench bench-quick matrix bars crashes integrity busy-code manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -85,9 +85,6 @@ integrity: release ## 10,000 connections and flows byte by byte, also while serv
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 \
 		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab \
 		-E 'test(/^(integrity|reload|attack|half_open)::/)'
-
-busy-code: release ## node/busy.ld, which tells the linker what a node runs all the time, anew (valgrind; a minute)
-	@scripts/busy-code.sh
 
 vagrant-check: release ## the Vagrantfile, and its provisioning in a chroot (root, downloads Debian)
 	@scripts/vagrant-check.sh

@@ -14,7 +14,7 @@
 //! - Data path: [`socket`] for TCP and Unix sockets, [`udp`] for datagrams, [`ssl`] and [`resumption`] for
 //!   functions of the TLS library that the `openssl` crate lacks.
 //! - Messages: [`occupant`] names the program that has a port, [`privilege`] a capability that is missing.
-//! - The process: [`process`] for daemons, [`account`] for users, [`limits`], [`memory`] and [`scheduling`];
+//! - The process: [`process`] for daemons, [`account`] for users, [`limits`] and [`scheduling`];
 //!   [`output`] writes the log without blocking, [`journal`] adds priorities; [`succession`] hands over to a new
 //!   process.
 
@@ -32,7 +32,6 @@ pub mod guard;
 pub mod journal;
 pub mod kernel;
 pub mod limits;
-pub mod memory;
 mod netfilter;
 mod nft;
 pub mod occupant;

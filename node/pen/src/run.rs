@@ -8,7 +8,7 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 
 use cygnet_config::model::Transport;
-use cygnet_netlink::{memory, process};
+use cygnet_netlink::process;
 
 use super::balancer::Balancer;
 use super::daemon::{self, PidFile, Role};
@@ -102,8 +102,6 @@ async fn run_balancer(start: Start, messages: &Messages, ready: impl FnOnce()) -
     let pid_file = balancer.pen().pid_file.as_deref().map(PidFile::write).transpose()?;
     balancer.open()?;
     tell_start(balancer.pen(), messages);
-    // Fails in a chroot without /proc. It only saves memory.
-    let _ = memory::give_code_back();
     ready();
     if !exit {
         balancer.serve(&mut control, &mut signals).await;

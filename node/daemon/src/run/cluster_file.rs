@@ -13,7 +13,6 @@ use cygnet_ha::events::Severity;
 use tokio::time::sleep;
 
 use super::node::Node;
-use super::reconciler::give_code_back;
 
 /// Its usual name.
 const FILE: &str = "cluster.toml";
@@ -34,8 +33,6 @@ pub(super) async fn look(node: Arc<Node>, file: PathBuf, after: Duration) {
     if let Some((what, why)) = difference(&node, file).await {
         node.events.record(Severity::Warning, "node", what, why);
     }
-    // This is the last step of a start, and has brought the reader of configurations back into memory.
-    give_code_back();
 }
 
 /// The difference between the file and the running configuration, and the commands that help.

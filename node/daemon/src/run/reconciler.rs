@@ -16,7 +16,6 @@ use cygnet_config::{host_names, resolved, unused_sections};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipSettings;
 use cygnet_ha::vip::driver::{Cluster, VipHandle};
-use cygnet_netlink::memory;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry, Start};
 use tokio::sync::watch;
@@ -41,8 +40,6 @@ use crate::control::status::NO_ADDRESS;
 
 /// How often conditions without a notification are checked.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
-/// For how many checks after a change memory is released. The first one may come in the middle of the change.
-const TIDY_AFTER: u32 = 2;
 
 /// The state of the reconciler.
 pub(crate) struct Reconciler {
@@ -60,9 +57,6 @@ pub(crate) struct Reconciler {
     /// All addresses from which connections may start, if the node's file names them.
     all_sources: Vec<IpAddr>,
     watchdog: Watchdog,
-    /// A change needs parts of the program that are not needed again soon. In this many checks their memory
-    /// is still to be released.
-    untidy: u32,
     /// The addresses of host names that this node had found itself.
     found: Arc<BTreeMap<String, super::names::Pending>>,
     /// The nodes that were last passed to the elections.
@@ -91,7 +85,6 @@ impl Reconciler {
             sources: None,
             all_sources: Vec::new(),
             watchdog: Watchdog::default(),
-            untidy: TIDY_AFTER,
             found: Arc::default(),
             neighbours: None,
             lingering: Vec::new(),
@@ -122,19 +115,9 @@ impl Reconciler {
                     if let Some(traffic) = &self.node.traffic {
                         self.watchdog.look(traffic.workers.turned());
                     }
-                    self.tidy();
                 }
             }
         }
-    }
-
-    /// Releases the memory that only a start or a change needs, once that is over.
-    fn tidy(&mut self) {
-        if self.untidy == 0 {
-            return;
-        }
-        self.untidy -= 1;
-        give_code_back();
     }
 
     fn log_has_ended(&mut self) {
@@ -154,9 +137,6 @@ impl Reconciler {
         let judged = from_log || self.running.problem.is_some();
         let vips = if judged { self.take_configuration(replicated) } else { None };
         let new = from_log || vips.is_some();
-        if new {
-            self.untidy = TIDY_AFTER;
-        }
         let traffic = self.node.traffic.is_some();
         let found = self.node.names.own();
         let is_found = !Arc::ptr_eq(&found, &self.found);
@@ -464,11 +444,4 @@ fn author(replicated: &Replicated) -> String {
         "" => format!("applied by {}", version.author),
         comment => format!("applied by {}: {comment}", version.author),
     })
-}
-
-/// Releases the program's pages; those that are needed come back by themselves.
-pub(super) fn give_code_back() {
-    if let Err(error) = memory::give_code_back() {
-        tracing::debug!(%error, "no memory was given back");
-    }
 }
