@@ -6,8 +6,6 @@ use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
-use cygnet_daemon::{control, exit, run};
-
 fn main() -> ExitCode {
     cygnet_netlink::ssl::manage_memory();
     let mut arguments = std::env::args_os();

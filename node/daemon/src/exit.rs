@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use crate::control::types::ErrorCode;
+use crate::api::types::ErrorCode;
 
 /// The exit codes; scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,6 +5,39 @@
     reason = "only the program and its tests link this crate: a name that says it all needs no comment"
 )]
 
-pub mod control;
+pub mod access;
+pub mod api;
+pub mod certificates;
+pub mod clients;
+mod cluster;
+mod conditions;
+pub mod configuration;
+pub mod connections;
+mod dashboard;
+mod dns;
+mod drain;
+pub mod drill;
+mod dsr;
+mod events;
 pub mod exit;
+pub mod forward;
+pub mod health;
+pub mod hooks;
+pub mod load;
+pub mod machines;
+mod metrics;
+mod network;
+mod peer;
+mod reconciler;
 pub mod run;
+pub mod secrets;
+pub mod status;
+mod switchover;
+#[cfg(test)]
+mod tests;
+pub mod upgrade;
+pub mod why;
+
+// The fake node is also compiled into the tests of the commands, and uses the same paths there.
+#[cfg(test)]
+extern crate self as cygnet_daemon;

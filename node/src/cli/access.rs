@@ -15,7 +15,8 @@ use serde::Serialize;
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::write_private;
-use crate::control::types::{ACCESS_DAYS_MAX, AccessGiven, ApiError, ErrorCode, NewAccess};
+use cygnet_daemon::access::types::{ACCESS_DAYS_MAX, AccessGiven, NewAccess};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// `cygnet access`.
 #[derive(Debug, Args)]

@@ -11,10 +11,11 @@ use cygnet_traffic::tls::{Stage, pem};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table};
-use crate::control::status::age;
-use crate::control::types::{
-    ApiError, ErrorCode, KeptCertificate, KeptContent, KeptList, PemText, PutCertificate, RemoveCertificate,
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::certificates::types::{
+    KeptCertificate, KeptContent, KeptList, PemText, PutCertificate, RemoveCertificate,
 };
+use cygnet_daemon::status::age;
 
 /// Maximum length of a file, bytes. It is larger than that of a certificate, because a file may have long
 /// comments, which are dropped.

@@ -18,8 +18,8 @@ use tokio::net::UnixStream;
 use tokio::runtime::{Builder, Runtime};
 
 use super::remote::RemoteNode;
-use crate::control::REQUEST_TIME_MAX;
-use crate::control::types::{ApiError, ErrorCode, Reply, SCHEMA};
+use cygnet_daemon::api::REQUEST_TIME_MAX;
+use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
 
 /// Time limit for the answer to a query.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);

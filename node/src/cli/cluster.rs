@@ -17,7 +17,7 @@ use super::config::AS_ROOT;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Shown, Table, or_dash};
 use super::token::{TTL_DEFAULT, how_to_join};
-use crate::control::types::{
+use cygnet_daemon::api::types::{
     ApiError, ErrorCode, MemberAction, MemberChange, MemberChanged, MemberView, Members, RecoveryOutlook,
 };
 

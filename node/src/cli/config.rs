@@ -15,16 +15,16 @@ use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::doubts;
 use serde::Serialize;
 
-use super::Session;
 use super::client::with_query;
 use super::cluster::without_address;
 use super::exit::{Exit, Outcome, Stop};
-use super::from_pen;
 use super::output::{Cell, Format, Shown, Table, moment, or_dash, printable};
-use crate::control::status::age;
-use crate::control::types::{
-    ApiError, ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation, ErrorCode,
+use super::{Session, from_pen};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::configuration::types::{
+    ConfigDiff, ConfigEntry, ConfigHistory, ConfigText, ConfigVersion, Confirmation,
 };
+use cygnet_daemon::status::age;
 
 /// The remedy for files that the user may not read or write.
 pub(super) const AS_ROOT: &str = "run it as root, with `sudo`";
@@ -264,7 +264,7 @@ fn bad_countries(node: &NodeConfig) -> Option<String> {
 /// The contradictions between two files, with their line numbers.
 fn check_pair(node: (&ConfigText, &NodeConfig), cluster: (&ConfigText, &ClusterConfig)) -> Vec<Problem> {
     let mut problems = cygnet_config::check_pair(node.1, cluster.1);
-    problems.extend(crate::control::guard::own_files(node.1, cluster.1));
+    problems.extend(cygnet_daemon::configuration::guard::own_files(node.1, cluster.1));
     for problem in &mut problems {
         cygnet_config::locate(problem, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);
         cygnet_config::locate(problem, cygnet_config::CLUSTER_FILE, &cluster.0.file, &cluster.0.text);

@@ -9,12 +9,12 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Screen, Shown, Table, or_dash};
-use crate::control::connections::{
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::connections::counts::plural;
+use cygnet_daemon::connections::routes::{
     By, Connections, ConnectionsEnded, EndConnections, Gap, ROWS_MAX, Row, SilentNode, Sort,
 };
-use crate::control::counts::plural;
-use crate::control::status::age;
-use crate::control::types::{ApiError, ErrorCode};
+use cygnet_daemon::status::age;
 
 /// Default number of rows on a terminal: one screen.
 const DEFAULT_LIMIT: usize = 20;

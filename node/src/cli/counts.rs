@@ -9,10 +9,10 @@ use super::Session;
 use super::client::with_query;
 use super::exit::Stop;
 use super::output::Screen;
-use crate::control::connections::{Gap, SilentNode};
-use crate::control::counts::{Counts, CountsQuery};
-use crate::control::status::{Reason, Status, Verdict};
-use crate::control::types::{ApiError, ErrorCode};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::connections::counts::{Counts, CountsQuery};
+use cygnet_daemon::connections::routes::{Gap, SilentNode};
+use cygnet_daemon::status::{Reason, Status, Verdict};
 
 /// The interval at which `--wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);

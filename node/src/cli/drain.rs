@@ -8,8 +8,8 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Shown, Table, or_dash};
-use crate::control::status::age;
-use crate::control::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
+use cygnet_daemon::api::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
+use cygnet_daemon::status::age;
 
 /// Default number of connections on a terminal: one screen.
 const DEFAULT_LISTED: usize = 20;

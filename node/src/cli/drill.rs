@@ -5,8 +5,8 @@ use clap::Args;
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Shown, Table, moment, or_dash};
-use crate::control::status::age;
-use crate::control::types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::drill::types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::status::age;
 
 /// `cygnet drill`.
 #[derive(Debug, Args)]

@@ -15,7 +15,7 @@ use cygnet_pen::{Before, COUNTRIES, Effect, Files, Pen, Surroundings, System};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::printable;
-use crate::control::types::{ApiError, ErrorCode};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// Prints a cluster file that is equivalent to these files or arguments.
 pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {

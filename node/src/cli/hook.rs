@@ -5,8 +5,8 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table};
-use crate::control::hooks::{HookList, HookNews, HookTested, HookView, TestHook};
-use crate::control::status::age;
+use cygnet_daemon::hooks::types::{HookList, HookNews, HookTested, HookView, TestHook};
+use cygnet_daemon::status::age;
 
 /// `cygnet hook`.
 #[derive(Debug, Args)]

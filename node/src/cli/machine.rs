@@ -7,9 +7,9 @@ use super::Session;
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
-use crate::control::counts::CountsQuery;
-use crate::control::machines::{MachineSet, SetMachine};
-use crate::control::types::{Admin, ServerView, Servers};
+use cygnet_daemon::api::types::{Admin, ServerView, Servers};
+use cygnet_daemon::connections::counts::CountsQuery;
+use cygnet_daemon::machines::types::{MachineSet, SetMachine};
 
 pub(super) fn drain(
     which: &SetArgs,
@@ -45,7 +45,7 @@ pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     }
     let Servers { servers } = session.client.get("/v1/servers")?;
     let is_left = |server: &&ServerView| {
-        let is_there = |one: &crate::control::machines::MachineServer| {
+        let is_there = |one: &cygnet_daemon::machines::types::MachineServer| {
             (&one.service, &one.server) == (&server.service, &server.name)
         };
         server.admin == Admin::Drain && server.machine.is_none() && set.servers.iter().any(is_there)

@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory};
 
 use super::exit::{Exit, Outcome};
 use super::{Cli, Session};
-use crate::control::types::{ApiError, ErrorCode};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// The pages to which a section about files is added.
 const OF_FILES: [&str; 3] = ["cygnet.1", "cygnet-config.1", "cygnet-run.1"];

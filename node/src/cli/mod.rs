@@ -54,10 +54,9 @@ use output::Format;
 use output::{Answers, Screen};
 use remote::RemoteNode;
 
-use crate::control::types::{ApiError, ErrorCode};
-use crate::run::RunArgs;
-use crate::run::ended;
-use crate::run::hooks::{SuperviseArgs, supervise};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::hooks::{SuperviseArgs, supervise};
+use cygnet_daemon::run::{RunArgs, ended};
 
 /// The environment variable that names the API's socket.
 const API_VARIABLE: &str = "CYGNET_API";
@@ -193,7 +192,7 @@ pub(super) fn main() -> ExitCode {
         // The node's threads write their log to these streams, which must not be locked.
         Ok(Cli { command: Command::Run(args), .. }) => {
             drop((out, err, input));
-            return under_name(c"cygnet", || crate::run::run(&args));
+            return under_name(c"cygnet", || cygnet_daemon::run::run(&args));
         }
         Ok(Cli { command: Command::Guard, .. }) => {
             drop((out, err, input));

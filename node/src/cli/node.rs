@@ -6,8 +6,8 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table, or_dash};
 use super::switchover::fate;
-use crate::control::status::{MemberFacts, Status, age};
-use crate::control::types::{Admin, NodeSet, SetNode};
+use cygnet_daemon::api::types::{Admin, NodeSet, SetNode};
+use cygnet_daemon::status::{MemberFacts, Status, age};
 
 /// `cygnet node`.
 #[derive(Debug, Args)]

@@ -10,7 +10,7 @@ use clap::ValueEnum;
 use cygnet_ha::events::Severity;
 use serde::Serialize;
 
-use crate::control::types::{ApiError, ErrorCode, Reply};
+use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply};
 
 /// How answers are written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]

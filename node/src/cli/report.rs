@@ -15,7 +15,8 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{moment, printable_json, write_private};
 use super::when::now;
-use crate::control::types::{ApiError, ConfigVersion};
+use cygnet_daemon::api::types::ApiError;
+use cygnet_daemon::configuration::types::ConfigVersion;
 
 /// What the node is asked.
 const ANSWERS: [&str; 8] = [

@@ -8,16 +8,16 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use cygnet_traffic::health::Health;
 
-use super::Session;
 use super::client::with_query;
 use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
-use super::machine;
 use super::output::{Cell, Colour, Screen, Shown, Table, or_dash};
-use crate::control::counts::{CountsQuery, Upstream};
-use crate::control::known_server;
-use crate::control::status::{NO_ADDRESS, age};
-use crate::control::types::{Admin, CheckView, ServerView, Servers, SetServer};
+use super::{Session, machine};
+use cygnet_daemon::api::known_server;
+use cygnet_daemon::api::types::{Admin, ServerView, Servers, SetServer};
+use cygnet_daemon::connections::counts::{CountsQuery, Upstream};
+use cygnet_daemon::health::types::CheckView;
+use cygnet_daemon::status::{NO_ADDRESS, age};
 
 /// With more servers than this, a terminal only shows those with problems and the busiest, [`SERVERS_SHOWN`]
 /// in total.

@@ -6,13 +6,12 @@ use clap::Args;
 use cygnet_ha::consensus::TicketStatus;
 use cygnet_ha::vip::Role;
 
-use super::Session;
 use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Screen, Shown, Table, moment, or_dash};
-use super::vip;
-use crate::control::status::{CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age};
-use crate::control::types::ProcessBefore;
+use super::{Session, vip};
+use cygnet_daemon::status::{CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age};
+use cygnet_daemon::upgrade::types::ProcessBefore;
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
 const REASONS_SHOWN: usize = 8;

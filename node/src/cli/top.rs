@@ -13,9 +13,9 @@ use super::exit::{Exit, Outcome, Stop};
 use super::keyboard::Keyboard;
 use super::output::{Format, Screen, moment, printable};
 use super::{Session, counts, status};
-use crate::control::connections::{By, Connections};
-use crate::control::status::Status;
-use crate::control::types::{ApiError, ErrorCode, Events};
+use cygnet_daemon::api::types::{ApiError, ErrorCode, Events};
+use cygnet_daemon::connections::routes::{By, Connections};
+use cygnet_daemon::status::Status;
 
 /// The size of a terminal that does not say it.
 const SIZE: (usize, usize) = (80, 24);

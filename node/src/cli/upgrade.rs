@@ -8,8 +8,9 @@ use cygnet_ha::time::milliseconds;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use crate::control::status::age;
-use crate::control::types::{ApiError, ErrorCode, Upgrade, Upgraded};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::status::age;
+use cygnet_daemon::upgrade::types::{Upgrade, Upgraded};
 
 /// `cygnet upgrade`.
 #[derive(Debug, Args)]

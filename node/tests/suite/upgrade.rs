@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::node::{Node, signal, until};
-use cygnet_daemon::run::upgrade::message::{Decoder, Go, LEVEL, Message, State};
+use cygnet_daemon::upgrade::message::{Decoder, Go, LEVEL, Message, State};
 
 /// A busy machine is no defect.
 const PATIENCE: Duration = Duration::from_secs(30);

@@ -16,41 +16,35 @@ use cygnet_ha::vip::driver::HandOver;
 use cygnet_traffic::clients::ClientEntry;
 use cygnet_traffic::proxy::{Open, ServerStats, ServiceCourse, ServiceStats};
 
-use super::certificate_store;
-use super::connections;
-use super::draining;
-use super::drill;
-use super::event_history;
 use super::facts;
-use super::hooks;
-use super::load;
-use super::machines;
-use super::maintenance::Drained;
-use super::membership;
-use super::names;
 use super::node::Node;
-use super::preflight::{Change, before_a_change};
-use super::remote;
-use super::replica::Replicated;
-use super::running;
-use super::upgrade;
-use crate::control::connections::{
+use crate::access::types::{AccessGiven, NewAccess};
+use crate::api::NodeApi;
+use crate::api::types::{
+    Admin, ApiError, CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery, ClusterEvents, Drain,
+    EVENTS_PAGE_MAX, ErrorCode, Events, EventsQuery, MemberChange, MemberChanged, Members, NewToken,
+    RecoveryOutlook, ServerView, SetNode, SetServer, SwitchOver, SwitchedOver, TokenMade,
+};
+use crate::certificates::types::{KeptCertificate, KeptList, PutCertificate, RemoveCertificate};
+use crate::cluster::membership;
+use crate::cluster::replica::Replicated;
+use crate::configuration::preflight::{Change, before_a_change};
+use crate::configuration::routes::nodes;
+use crate::configuration::types::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck};
+use crate::connections::counts::{Counts, CountsQuery};
+use crate::connections::routes::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
 };
-use crate::control::counts::{Counts, CountsQuery};
-use crate::control::hooks::{HookList, HookTested, TestHook};
-use crate::control::load::{Load, LoadQuery};
-use crate::control::machines::SetMachine;
-use crate::control::status::{DRAINED, Facts};
-use crate::control::trial::Trial;
-use crate::control::types::{
-    AccessGiven, Admin, ApiError, Applied, ApplyConfig, CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery,
-    ClusterEvents, ConfigEntry, ConfigVersion, Drain, Drill, Drilled, EVENTS_PAGE_MAX, ErrorCode, Events,
-    EventsQuery, KeptCertificate, KeptList, MemberChange, MemberChanged, Members, NewAccess, NewToken,
-    PeerCheck, PutCertificate, RecoveryOutlook, RemoveCertificate, ServerView, SetNode, SetServer,
-    SwitchOver, SwitchedOver, TokenMade, Upgrade, Upgraded,
-};
-use crate::control::{NodeApi, nodes};
+use crate::drain::{self, Drained};
+use crate::drill::types::{Drill, Drilled};
+use crate::health::trial::findings::Trial;
+use crate::hooks::types::{HookList, HookTested, TestHook};
+use crate::load::recorder::{Load, LoadQuery};
+use crate::machines::types::SetMachine;
+use crate::reconciler::running;
+use crate::status::{DRAINED, Facts};
+use crate::upgrade::types::{Upgrade, Upgraded};
+use crate::{access, certificates, connections, dns, drill, events, hooks, load, machines, upgrade};
 
 /// How long a change waits until this node runs the committed version. It normally takes milliseconds.
 const RUN_PATIENCE: Duration = Duration::from_secs(5);
@@ -101,7 +95,7 @@ impl NodeApi for Api {
 
     async fn preflight(&self, text: &str) -> Result<Vec<PeerCheck>, ApiError> {
         // Before an older node finds words of its own for what it does not know.
-        let names = names::objection(&self.0, text).await?;
+        let names = dns::objection(&self.0, text).await?;
         let mut answers: HashMap<_, _> = self.0.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {
             node: self.0.config.name.clone(),
@@ -120,13 +114,13 @@ impl NodeApi for Api {
     }
 
     async fn try_checks(&self, text: &str) -> Vec<Result<Trial, SilentNode>> {
-        super::trial::everywhere(&self.0, text).await
+        crate::health::trial::everywhere(&self.0, text).await
     }
 
     async fn apply(&self, change: ApplyConfig) -> Result<Applied, ApiError> {
         let model = parse_cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
         let certificates = model.kept_certificates().into_keys().map(str::to_owned).collect();
-        names::agree_on_found(&self.0, &model).await?;
+        dns::agree_on_found(&self.0, &model).await?;
         let put = PutConfig {
             certificates,
             names: host_names(&model).into_iter().map(|host| host.name.clone()).collect(),
@@ -274,7 +268,7 @@ impl NodeApi for Api {
 
     async fn drains(&self, limit: usize) -> Result<Vec<Drain>, ApiError> {
         let vips = self.0.vips.as_ref().ok_or_else(on_a_witness)?;
-        Ok(draining::drains(&self.0, vips, limit).await)
+        Ok(drain::remaining::drains(&self.0, vips, limit).await)
     }
 
     async fn courses(&self) -> Result<Vec<ServiceCourse>, ApiError> {
@@ -335,19 +329,19 @@ impl NodeApi for Api {
     }
 
     async fn certificates(&self) -> Result<KeptList, ApiError> {
-        Ok(certificate_store::list(&self.0))
+        Ok(certificates::store::list(&self.0))
     }
 
     async fn put_certificate(&self, new: PutCertificate) -> Result<KeptCertificate, ApiError> {
-        certificate_store::put(&self.0, new).await
+        certificates::store::put(&self.0, new).await
     }
 
     async fn remove_certificate(&self, which: RemoveCertificate) -> Result<(), ApiError> {
-        certificate_store::remove(&self.0, &which).await
+        certificates::store::remove(&self.0, &which).await
     }
 
     async fn give_access(&self, new: NewAccess) -> Result<AccessGiven, ApiError> {
-        remote::give(&self.0, &new)
+        access::give(&self.0, &new)
     }
 
     async fn recovery(&self) -> Result<RecoveryOutlook, ApiError> {
@@ -361,7 +355,7 @@ impl NodeApi for Api {
     }
 
     async fn cluster_events(&self, query: EventsQuery) -> Result<ClusterEvents, ApiError> {
-        Ok(event_history::page(&self.0, &query))
+        Ok(events::page(&self.0, &query))
     }
 }
 
@@ -498,7 +492,7 @@ fn version_view(version: &Version) -> ConfigVersion {
     ConfigVersion { entry, text: version.text.to_string() }
 }
 
-pub(super) fn on_a_witness() -> ApiError {
+pub(crate) fn on_a_witness() -> ApiError {
     ApiError::new(
         ErrorCode::NotFound,
         "this node is a witness and carries no traffic",
@@ -507,7 +501,7 @@ pub(super) fn on_a_witness() -> ApiError {
 }
 
 /// Translates the error of a proposal for the API.
-pub(super) fn refused(error: ProposeError) -> ApiError {
+pub(crate) fn refused(error: ProposeError) -> ApiError {
     let code = match &error {
         ProposeError::NoQuorum { .. } => ErrorCode::NoQuorum,
         ProposeError::Refused(_)

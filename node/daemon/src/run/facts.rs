@@ -13,21 +13,18 @@ use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
 
-use super::conditions;
-use super::event_history;
-use super::files;
-use super::machines;
 use super::node::Node;
-use super::reach;
-use super::running::Running;
-use super::traffic_sync;
-use crate::control::health::{CheckView, Elsewhere, ServerCheck};
-use crate::control::learnt::Learnt;
-use crate::control::status::ability::{Inabilities, Unable, vips_of};
-use crate::control::status::{
+use crate::clients::report::Learnt;
+use crate::clients::traffic_sync;
+use crate::health::reach;
+use crate::health::types::{CheckView, Elsewhere, ServerCheck};
+use crate::reconciler::running::Running;
+use crate::status::ability::{Inabilities, Unable, vips_of};
+use crate::status::{
     CHECKS_SHOWN, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NO_ADDRESS, NodeReport, QuorumFacts,
     ServiceFacts, SoftFacts, TROUBLES_SHOWN, Trouble, UNRESOLVED_REPORTED, age,
 };
+use crate::{certificates, conditions, events, machines};
 
 /// The most services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
 const CERTIFICATES_REPORTED: usize = 32;
@@ -62,7 +59,7 @@ pub(crate) fn facts(node: &Node) -> Facts {
         names: node.names.failing(),
         failing_hooks: node.hooks.failing(),
         machines: machines::facts(&running),
-        remembered: event_history::newest(node, &status, MOVES_REPORTED, is_move),
+        remembered: events::newest(node, &status, MOVES_REPORTED, is_move),
         soft: soft(node, &status),
         forward: node.forward.facts(),
         before: node.upgrade.old.views(),
@@ -121,7 +118,7 @@ pub(crate) fn report(node: &Node) -> NodeReport {
             .map_or_else(Learnt::default, |traffic| traffic_sync::told(traffic, holds)),
         conditions: node.conditions.report(),
         moves: node.events.newest(MOVES_REPORTED, is_move),
-        request_level: super::peer::LEVEL,
+        request_level: crate::peer::LEVEL,
     }
 }
 
@@ -396,7 +393,7 @@ fn service_facts(node: &Node, service: &ServiceStats, running: &Running) -> Serv
 
 fn countries_problem(node: &Node) -> Option<String> {
     let countries = node.traffic.as_ref()?.registry.countries()?;
-    files::problem_of(&countries).map(|(what, _)| what)
+    certificates::reload::problem_of(&countries).map(|(what, _)| what)
 }
 
 fn soft(node: &Node, status: &consensus::Status) -> SoftFacts {

@@ -5,55 +5,15 @@
 //! addresses first, so that the standby takes over while connections still run here; then the hooks for that,
 //! the data path, and the log.
 
-mod api;
+pub(crate) mod api;
 mod args;
-mod caught_up;
-mod certificate_store;
-mod certificates;
-mod checks;
-mod client_sync;
-mod cluster_file;
-mod conditions;
-mod connections;
 mod descriptors;
-mod direct;
-mod draining;
-mod drill;
-mod event_history;
 mod exit_status;
-mod facts;
-mod files;
-mod forward;
-pub mod hooks;
-mod identity;
-pub mod keys;
-mod last_run;
-mod load;
+pub(crate) mod facts;
 mod logging;
-mod machines;
-mod maintenance;
-mod membership;
-mod move_costs;
-mod names;
-mod network_state;
-mod node;
-mod notify;
-mod passwords;
-mod peer;
-mod preflight;
-mod reach;
-mod reconciler;
-mod remote;
-mod replica;
-mod roles;
-mod running;
-mod sources;
+pub(crate) mod node;
+pub(crate) mod notify;
 mod start;
-mod traffic_sync;
-mod trial;
-pub mod upgrade;
-
-pub use args::{RunArgs, Stage};
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -72,21 +32,27 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
-use network_state::NetworkState;
-use node::Node;
-use reconciler::Reconciler;
-use running::Running;
-use upgrade::{Retirement, Settled, Started, Succession, UpgradeState, retire, settle};
-
-use crate::control;
+use crate::clients::{self, traffic_sync};
+use crate::cluster::{self, identity};
+use crate::configuration::cluster_file;
 use crate::exit::Exit;
+use crate::health::{self, reach};
+use crate::network::NetworkState;
+use crate::reconciler::running::Running;
+use crate::reconciler::{Reconciler, last_run};
+use crate::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, retire, settle};
+use crate::why::move_costs;
+use crate::{access, certificates, conditions, dns, dsr, forward, hooks, load, machines, peer};
+use node::Node;
+
+pub use args::{RunArgs, Stage};
 
 /// Threads for everything that is not traffic: API, connections between nodes, watching the kernel. They are
 /// idle most of the time.
 const CONTROL_THREADS: usize = 2;
 /// How long open connections may continue after a stop was requested. The whole stop must fit into
 /// `TimeoutStopSec=` of the service unit, after which systemd kills the process.
-const STOP_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(3);
 /// How long the elections may take to resign and to release the addresses: three seconds to prepare a move,
 /// one until the other node has taken over, two for connections that end by themselves, and two to remove the
 /// addresses.
@@ -95,7 +61,7 @@ const RESIGN_PATIENCE: Duration = Duration::from_secs(8);
 /// it is killed, and the time to open the log again.
 const CALL_OFF_PATIENCE: Duration = Duration::from_secs(2);
 /// How long commands that are being answered may still take.
-const API_PATIENCE: Duration = Duration::from_secs(1);
+pub(crate) const API_PATIENCE: Duration = Duration::from_secs(1);
 /// How long tasks that have not ended by then may take.
 const END_PATIENCE: Duration = Duration::from_secs(1);
 /// Why a process ends that was about to take over.
@@ -175,7 +141,7 @@ fn unreadable(file: &Path, why: ErrorKind) -> String {
 }
 
 /// The signals that end a node.
-struct Signals {
+pub(crate) struct Signals {
     terminate: Signal,
     interrupt: Signal,
     /// Ignored: a closed terminal, or the habit of reloading with SIGHUP, must not end a balancer.
@@ -192,7 +158,7 @@ impl Signals {
     }
 
     /// Waits for a signal, and returns its description.
-    async fn end(&mut self) -> &'static str {
+    pub(crate) async fn end(&mut self) -> &'static str {
         tokio::select! {
             _ = self.terminate.recv() => "told to by SIGTERM",
             _ = self.interrupt.recv() => "told to by SIGINT",
@@ -212,7 +178,7 @@ async fn run_node(
     let mut succession = succession;
     let listener = match &mut succession {
         Some(succession) => succession.api(&config),
-        None => control::bind(&config.api, config.roles.is_some()),
+        None => crate::api::bind(&config.api, config.roles.is_some()),
     }?;
     let started = Started::by(std::env::args_os());
     let (upgrades, retirement) =
@@ -313,14 +279,14 @@ struct Serving {
 fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
     let (end, ended) = oneshot::channel::<()>();
     let (open, opened) = oneshot::channel::<()>();
-    let api = control::router(Arc::new(api::Api(Arc::clone(node))));
-    let roles = node.config.roles.as_ref().map(|roles| roles::resolve(roles, &node.events));
+    let api = crate::api::router(Arc::new(api::Api(Arc::clone(node))));
+    let roles = node.config.roles.as_ref().map(|roles| crate::api::accounts::resolve(roles, &node.events));
     let (events, node) = (node.events.clone(), Arc::clone(node));
     let task = tokio::spawn(async move {
         // Nothing is ever sent; it only ends.
         let _ = opened.await;
         let is_node = move |pid| is_process_of(&node, pid);
-        control::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
+        crate::api::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
     });
     Serving { end, open, task }
 }
@@ -356,23 +322,23 @@ fn spawn_tasks(node: &Arc<Node>, reconciler: Reconciler) -> JoinSet<()> {
     }
     tasks.spawn(move_costs::note(Arc::clone(node)));
     tasks.spawn(last_run::note(Arc::clone(node)));
-    tasks.spawn(caught_up::wait(Arc::clone(node)));
-    tasks.spawn(remote::serve(Arc::clone(node)));
-    tasks.spawn(remote::metrics(Arc::clone(node)));
+    tasks.spawn(cluster::catch_up::wait(Arc::clone(node)));
+    tasks.spawn(access::serve(Arc::clone(node)));
+    tasks.spawn(access::metrics(Arc::clone(node)));
     if let Some(traffic) = &node.traffic {
-        tasks.spawn(checks::watch(Arc::clone(node)));
+        tasks.spawn(health::watch(Arc::clone(node)));
         tasks.spawn(conditions::announce(Arc::clone(node)));
-        tasks.spawn(direct::serve(Arc::clone(node)));
+        tasks.spawn(dsr::serve(Arc::clone(node)));
         forward::serve(&mut tasks, node);
-        tasks.spawn(files::watch(Arc::clone(node)));
+        tasks.spawn(certificates::reload::watch(Arc::clone(node)));
         tasks.spawn(load::record(Arc::clone(node)));
         tasks.spawn(reach::watch(Arc::clone(node)));
-        tasks.spawn(names::watch(Arc::clone(node)));
+        tasks.spawn(dns::watch(Arc::clone(node)));
         tasks.spawn(hooks::watch(Arc::clone(node)));
         tasks.spawn(hooks::store(Arc::clone(node)));
         tasks.spawn(machines::watch(Arc::clone(node)));
         tasks.spawn(traffic_sync::take_over(Arc::clone(node)));
-        tasks.spawn(client_sync::share_clients(Arc::clone(&traffic.clients), node.log.clone()));
+        tasks.spawn(clients::sticky::share_clients(Arc::clone(&traffic.clients), node.log.clone()));
     }
     tasks
 }

@@ -13,20 +13,20 @@ use cygnet_traffic::proxy::{Stats, Workers};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
 
-use super::caught_up::CaughtUp;
-use super::certificates::Certificates;
-use super::checks::Monitor;
-use super::conditions::ConditionsState;
-use super::direct::DirectState;
-use super::forward::ForwardState;
-use super::hooks::HooksState;
-use super::load::LoadState;
-use super::maintenance::Maintenance;
-use super::names::NamesState;
-use super::peer::Errands;
-use super::replica::Replicated;
-use super::running::Running;
-use super::upgrade;
+use crate::certificates::expiry::Certificates;
+use crate::cluster::catch_up::CaughtUp;
+use crate::cluster::replica::Replicated;
+use crate::conditions::ConditionsState;
+use crate::dns::NamesState;
+use crate::drain::Maintenance;
+use crate::dsr::DirectState;
+use crate::forward::ForwardState;
+use crate::health::Monitor;
+use crate::hooks::HooksState;
+use crate::load::LoadState;
+use crate::peer::Errands;
+use crate::reconciler::running::Running;
+use crate::upgrade;
 
 pub(crate) struct Node {
     /// The node's own file.

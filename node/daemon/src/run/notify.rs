@@ -11,17 +11,17 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Reports that the node is up.
-pub(super) fn ready() {
+pub(crate) fn ready() {
     tell("READY=1\n");
 }
 
 /// Reports that another process is the main one from now on.
-pub(super) fn main_process(pid: u32) {
+pub(crate) fn main_process(pid: u32) {
     tell(&format!("MAINPID={pid}\n"));
 }
 
 /// Whether a service manager supervises this node: it restarts the node when the main process has ended.
-pub(super) fn is_managed() -> bool {
+pub(crate) fn is_managed() -> bool {
     socket().is_some()
 }
 

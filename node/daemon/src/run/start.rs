@@ -21,23 +21,23 @@ use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::caught_up::CaughtUp;
-use super::certificates::Certificates;
-use super::checks::Monitor;
-use super::conditions::ConditionsState;
 use super::descriptors;
-use super::direct;
-use super::forward::ForwardState;
-use super::hooks::HooksState;
-use super::identity;
-use super::load::LoadState;
-use super::maintenance::Maintenance;
-use super::names::NamesState;
 use super::node::{Node, Traffic};
-use super::preflight::answerer;
-use super::replica::{Replica, Replicated};
-use super::running::Running;
-use super::upgrade::{Inheritance, UpgradeState};
+use crate::certificates::expiry::Certificates;
+use crate::cluster::catch_up::CaughtUp;
+use crate::cluster::identity;
+use crate::cluster::replica::{Replica, Replicated};
+use crate::conditions::ConditionsState;
+use crate::configuration::preflight::answerer;
+use crate::dns::NamesState;
+use crate::drain::Maintenance;
+use crate::dsr;
+use crate::forward::ForwardState;
+use crate::health::Monitor;
+use crate::hooks::HooksState;
+use crate::load::LoadState;
+use crate::reconciler::running::Running;
+use crate::upgrade::{Inheritance, UpgradeState};
 
 /// How long reading the stored state may take: a full client table takes about a second.
 const RESTORE_PATIENCE: Duration = Duration::from_secs(10);
@@ -87,7 +87,7 @@ pub(super) async fn node(
     let maintenance = Maintenance::open(&config.state_dir);
     let config = Arc::clone(config);
     let health = Monitor::new(&config, servers).with_former_primaries(former_primaries);
-    let (certificates, direct) = (Certificates::default(), direct::DirectState::default());
+    let (certificates, direct) = (Certificates::default(), dsr::DirectState::default());
     Ok(Node {
         config,
         started: Instant::now(),

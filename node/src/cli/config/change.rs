@@ -9,12 +9,13 @@ use cygnet_ha::time::milliseconds;
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::{notes, on_trial, print_difference, read};
-use crate::control::status::{Status, age};
-use crate::control::types::{
-    ApiError, Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
-    ConfirmConfig, ErrorCode, NodeApplied, RollBack, RolledBack,
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::configuration::routes::{nodes, not_too_much};
+use cygnet_daemon::configuration::types::{
+    Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
+    ConfirmConfig, NodeApplied, RollBack, RolledBack,
 };
-use crate::control::{nodes, not_too_much};
+use cygnet_daemon::status::{Status, age};
 
 /// Default of `--wait`, seconds. A node applies a version within milliseconds, and a starting node within
 /// some seconds.
@@ -121,7 +122,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
 
 fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {
     let checked: ConfigChecked = session.client.post("/v1/config/check", text)?;
-    let objections = crate::control::objections(&checked.peers);
+    let objections = cygnet_daemon::configuration::routes::objections(&checked.peers);
     if !objections.is_empty() {
         return Err(ApiError::new(ErrorCode::Refused, objections.join("; "), "").into());
     }

@@ -24,7 +24,7 @@ use super::Session;
 use super::config::read;
 use super::exit::{Exit, Outcome, Stop};
 use super::output::Screen;
-use crate::control::types::{ApiError, ErrorCode};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -111,7 +111,10 @@ fn settings(vip: &Vip) -> WatchSettings {
         interval: vip.interval,
         password: vip.password.clone(),
         // On a machine without the key files, signatures cannot be checked.
-        auth: vip.auth.as_ref().and_then(|auth| auth_settings(auth, &crate::run::keys::read).ok()),
+        auth: vip
+            .auth
+            .as_ref()
+            .and_then(|auth| auth_settings(auth, &cygnet_daemon::secrets::keys::read).ok()),
         peers: vip.peers.clone(),
         min_ttl: vip.min_ttl,
     }

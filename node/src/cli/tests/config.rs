@@ -2,8 +2,8 @@ use serde_json::Value;
 
 use super::fake::{CLUSTER, NODE};
 use super::{Closed, Served, Terminal, run, run_into, run_on};
-use crate::control::types::{ApiError, ErrorCode};
-use crate::exit::Exit;
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::exit::Exit;
 
 /// The running configuration with one weight changed.
 fn changed() -> String {

@@ -2,8 +2,8 @@
 
 use super::fake::{self, Served};
 use super::{Exit, run};
-use crate::control::connections::{Connections, Gap, Row, SilentNode};
-use crate::control::status::ServiceFacts;
+use cygnet_daemon::connections::routes::{Connections, Gap, Row, SilentNode};
+use cygnet_daemon::status::ServiceFacts;
 
 #[test]
 fn connections_are_listed_by_what_is_asked_with_their_numbers() {

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{Served, Terminal, run, run_on};
 use crate::cli::{Cli, Command, author, parse};
-use crate::exit::Exit;
+use cygnet_daemon::exit::Exit;
 
 const PLAIN: Terminal<'static> = Terminal { answer: None, colour: false };
 

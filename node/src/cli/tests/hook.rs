@@ -1,8 +1,8 @@
 use cygnet_ha::events::{Event, Severity};
 
 use super::{Served, run};
-use crate::control::hooks::{HookNews, HookView};
-use crate::exit::Exit;
+use cygnet_daemon::exit::Exit;
+use cygnet_daemon::hooks::types::{HookNews, HookView};
 
 #[test]
 fn the_list_says_what_waits_and_why() {

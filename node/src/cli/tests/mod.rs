@@ -16,7 +16,7 @@ mod upgrade;
 mod views;
 
 /// The same fake node with which the API is tested.
-#[path = "../../../daemon/src/control/tests/fake.rs"]
+#[path = "../../../daemon/src/tests/fake.rs"]
 mod fake;
 
 use std::io::{self, Write};

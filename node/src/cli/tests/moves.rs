@@ -8,10 +8,11 @@ use cygnet_ha::vip::{AnomalyView, AnswerView, LeftView, Role, SendsOnView};
 use serde_json::Value;
 
 use super::{Ran, Served, Terminal, run, run_on};
-use crate::control::status::NodeReport;
-use crate::control::status::ability::Unable;
-use crate::control::types::{Drain, DrillVerdict, LeftConnection};
-use crate::exit::Exit;
+use cygnet_daemon::api::types::{Drain, LeftConnection};
+use cygnet_daemon::drill::types::DrillVerdict;
+use cygnet_daemon::exit::Exit;
+use cygnet_daemon::status::NodeReport;
+use cygnet_daemon::status::ability::Unable;
 
 fn anomaly(name: &str, count: u64) -> AnomalyView {
     let what = format!("the last {name}");

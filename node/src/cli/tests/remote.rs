@@ -11,8 +11,8 @@ use openssl::pkey::PKey;
 use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
 
 use super::{Exit, Ran, Served, run};
-use crate::control::roles::{Principal as Whom, Roles};
-use crate::control::{router, serve_remote};
+use cygnet_daemon::api::roles::{Principal as Whom, Roles};
+use cygnet_daemon::api::{router, serve_remote};
 
 /// The credentials of a node that accepts clients of this authority.
 fn credentials(authority: &Authority) -> Credentials {

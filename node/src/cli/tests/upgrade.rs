@@ -2,9 +2,10 @@
 
 use super::{Served, run};
 use crate::cli::{Command, parse};
-use crate::control::types::{ApiError, ErrorCode, ProcessBefore};
-use crate::exit::Exit;
-use crate::run::{RunArgs, Stage};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::exit::Exit;
+use cygnet_daemon::run::{RunArgs, Stage};
+use cygnet_daemon::upgrade::types::ProcessBefore;
 
 #[test]
 fn an_upgrade_says_what_would_happen_does_it_and_says_what_has() {

@@ -5,10 +5,10 @@ use cygnet_ha::events::Event;
 use serde_json::Value;
 
 use super::{Closed, Served, Terminal, run, run_into, run_on};
-use crate::control::health::{CheckState, CheckView, Elsewhere};
-use crate::control::status::{ServiceFacts, Trouble};
-use crate::control::types::{Admin, ClusterEvent, ServerView, Silence};
-use crate::exit::Exit;
+use cygnet_daemon::api::types::{Admin, ClusterEvent, ServerView, Silence};
+use cygnet_daemon::exit::Exit;
+use cygnet_daemon::health::types::{CheckState, CheckView, Elsewhere};
+use cygnet_daemon::status::{ServiceFacts, Trouble};
 
 /// Removes the common indentation of a text.
 fn trimmed(text: &str) -> String {

@@ -5,10 +5,10 @@ mod watch;
 
 use clap::{Args, Subcommand};
 
+use super::Session;
 use super::exit::{Exit, Outcome};
-use super::replay::ReplayArgs;
-use super::{Session, replay};
-use crate::control::types::Vips;
+use super::replay::{self, ReplayArgs};
+use cygnet_daemon::api::types::Vips;
 pub(super) use table::table;
 use watch::WatchArgs;
 

@@ -8,7 +8,7 @@ use cygnet_ha::vip::{AnomalyView, Mode, Role, VipView, shown};
 
 use crate::cli::drain::deadline;
 use crate::cli::output::{Cell, Colour, Screen, Shown, Table, all_or_dash, or_dash, rivals};
-use crate::control::status::age;
+use cygnet_daemon::status::age;
 
 pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
     // While there are no rivals, only `-o wide` shows the column.

@@ -1,0 +1,57 @@
+//! Resolves the roles in the node's file to users and groups of this machine.
+
+use cygnet_config::model::{ApiRoles, Whom};
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_netlink::account;
+
+use super::roles::{Principal, Roles};
+
+/// Looks the names up. An unknown name grants nothing, and is reported, but the balancer must start even
+/// without its directory service.
+pub(crate) fn resolve(roles: &ApiRoles, events: &EventLog) -> Roles {
+    let list = |names: &[Whom]| names.iter().filter_map(|whom| known(whom, events)).collect();
+    Roles { operators: list(&roles.operators), readers: list(&roles.readers) }
+}
+
+fn known(whom: &Whom, events: &EventLog) -> Option<Principal> {
+    let (what, found) = match whom {
+        Whom::Everybody => return Some(Principal::Everybody),
+        Whom::Certificate(name) => return Some(Principal::Certificate(name.clone())),
+        Whom::User(name) => {
+            let user = account::user(name).map(|user| user.map(|user| Principal::User(user.uid)));
+            (format!("user {name}"), user)
+        }
+        Whom::Group(name) => {
+            (format!("group {name}"), account::group(name).map(|gid| gid.map(Principal::Group)))
+        }
+    };
+    let why = match found {
+        Ok(Some(who)) => return Some(who),
+        Ok(None) => "there is none on this machine".to_owned(),
+        Err(error) => format!("looking it up failed: {error}"),
+    };
+    let what = format!("{what} of [roles] is let in nowhere");
+    events.record(Severity::Alert, "node", what, format!("{why}; correct the node file, and restart"));
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_names_permit_no_client_and_are_reported() {
+        let events = EventLog::default();
+        let user = |name: &str| Whom::User(name.to_owned());
+        let roles = ApiRoles {
+            operators: vec![user("root"), user("no-such-user")],
+            readers: vec![Whom::Group("root".to_owned()), Whom::Everybody],
+        };
+        let resolved = resolve(&roles, &events);
+        assert_eq!(resolved.operators, [Principal::User(0)]);
+        assert_eq!(resolved.readers, [Principal::Group(0), Principal::Everybody]);
+        let told = events.newest(10, |_| true);
+        assert_eq!(told.len(), 1);
+        assert!(told[0].what.contains("user no-such-user"), "{told:?}");
+    }
+}

@@ -1,0 +1,56 @@
+//! Protects the API from pages that a browser has loaded from other sites.
+
+use std::net::IpAddr;
+
+use axum::extract::Request;
+use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
+use axum::middleware::Next;
+use axum::response::Response;
+
+use super::router::refuse;
+use super::types::{ApiError, ErrorCode};
+
+/// Browsers send requests in the name of any page that their user opens. So none may change anything here.
+pub(super) async fn only_look(request: Request, next: Next) -> Response {
+    if !request.method().is_safe() && request.headers().contains_key(ORIGIN) {
+        let error = ApiError::new(ErrorCode::Forbidden, "browsers may only look", "use the command line");
+        return refuse(error);
+    }
+    next.run(request).await
+}
+
+/// Without TLS, a page from elsewhere could let its own name lead to this node, and read what it says. Only browsers name a language.
+pub(super) async fn by_own_name(request: Request, next: Next) -> Response {
+    let headers = request.headers();
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    if headers.contains_key(ACCEPT_LANGUAGE) && !is_own(host) {
+        let remedy = "open http://localhost with the port that leads here";
+        return refuse(ApiError::new(ErrorCode::Forbidden, "browsers may not use this name", remedy));
+    }
+    next.run(request).await
+}
+
+/// Whether no server of names elsewhere can say where this host is.
+fn is_own(host: &str) -> bool {
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    let address = name.trim_start_matches('[').trim_end_matches(']');
+    name == "localhost" || address.parse::<IpAddr>().is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_own;
+
+    #[test]
+    fn a_name_that_others_can_lead_here_is_not_ours() {
+        for host in ["localhost", "localhost:8080", "127.0.0.1:8080", "[::1]:8080", "10.0.0.1"] {
+            assert!(is_own(host), "{host}");
+        }
+        for host in ["", "example.org", "example.org:8080", "localhost.example.org", "node:80"] {
+            assert!(!is_own(host), "{host}");
+        }
+    }
+}

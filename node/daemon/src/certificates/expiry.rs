@@ -1,0 +1,174 @@
+//! Reports when the services' certificates are about to expire, once at each stage. Also remembers whose files
+//! could not be loaded again: after a failed renewal the old certificate stays in use, but the next start of
+//! the node would fail.
+
+use std::collections::{BTreeMap, HashMap};
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use cygnet_ha::clock::unix_s;
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_traffic::tls::{Lifetime, Stage};
+
+use crate::status::{CERTIFICATES_SHOWN, CertificateFacts, age, renewal};
+
+/// A service, and the file of one of its certificates.
+type Key = (String, PathBuf);
+
+/// The certificates, as of the last check.
+#[derive(Debug, Default)]
+pub(crate) struct Certificates {
+    known: Mutex<HashMap<Key, (Lifetime, Stage)>>,
+    /// Services whose files could not be loaded again, and why.
+    spoilt: Mutex<Spoilt>,
+}
+
+/// Files that cannot be used. Certificate and key are usually written one after the other, so only what is
+/// found twice in a row counts.
+#[derive(Debug, Default)]
+struct Spoilt {
+    found: BTreeMap<String, String>,
+    counted: BTreeMap<String, String>,
+}
+
+/// A report that a certificate is nearer to its end.
+struct Told {
+    severity: Severity,
+    service: String,
+    file: PathBuf,
+    how: String,
+}
+
+impl Certificates {
+    /// Records the current certificates, and reports those that are nearer to their end than at the last
+    /// report.
+    pub(crate) fn look(&self, events: &EventLog, found: Vec<(String, PathBuf, Lifetime)>) {
+        for Told { severity, service, file, how } in self.take(unix_s(), found) {
+            let file = file.display().to_string();
+            let what = format!("the certificate {file} {how}");
+            events.record(severity, &format!("service {service}"), what, renewal(&file));
+        }
+    }
+
+    /// The reports that are due.
+    fn take(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Told> {
+        let mut known = self.known();
+        let mut new = HashMap::with_capacity(found.len());
+        let mut told = Vec::new();
+        for (service, file, lifetime) in found {
+            let stage = lifetime.stage(now);
+            let key = (service, file);
+            // A renewed certificate starts again.
+            let before = known
+                .get(&key)
+                .filter(|(same, _)| *same == lifetime)
+                .map_or(Stage::Good, |(_, before)| *before);
+            if stage > before {
+                let (severity, how) = match stage {
+                    Stage::Good | Stage::Soon => (Severity::Warning, ends_in(lifetime, now)),
+                    Stage::Urgent => (Severity::Alert, ends_in(lifetime, now)),
+                    Stage::Ended => (Severity::Alert, "has ended: it is refused".to_owned()),
+                };
+                told.push(Told { severity, service: key.0.clone(), file: key.1.clone(), how });
+            }
+            new.insert(key, (lifetime, stage));
+        }
+        *known = new;
+        told
+    }
+
+    /// The certificates of a service that expire first.
+    pub(crate) fn of(&self, service: &str) -> Vec<CertificateFacts> {
+        let now = unix_s();
+        let known = self.known();
+        let mut facts: Vec<CertificateFacts> = known
+            .iter()
+            .filter(|((of, _), _)| of == service)
+            .map(|((_, file), (lifetime, _))| CertificateFacts {
+                file: file.display().to_string(),
+                not_after: lifetime.ends,
+                left_s: lifetime.ends.saturating_sub(now),
+                stage: lifetime.stage(now),
+            })
+            .collect();
+        facts.sort_by(|one, other| (one.not_after, &one.file).cmp(&(other.not_after, &other.file)));
+        facts.truncate(CERTIFICATES_SHOWN);
+        facts
+    }
+
+    fn known(&self) -> MutexGuard<'_, HashMap<Key, (Lifetime, Stage)>> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Why the files of a service could not be loaded again; `None` if they could.
+    pub(crate) fn spoilt(&self, service: &str) -> Option<String> {
+        self.spoilt.lock().unwrap_or_else(PoisonError::into_inner).counted.get(service).cloned()
+    }
+
+    /// Records the services whose files cannot be used as they are now, each with the reason.
+    pub(crate) fn take_unusable(&self, found: BTreeMap<String, String>) {
+        let mut spoilt = self.spoilt.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut spoilt.found, found.clone());
+        spoilt.counted = found.into_iter().filter(|(service, _)| before.contains_key(service)).collect();
+    }
+}
+
+fn ends_in(lifetime: Lifetime, now: i64) -> String {
+    let left = u64::try_from(lifetime.ends.saturating_sub(now)).unwrap_or(0);
+    format!("ends in {}", age(left.saturating_mul(1000)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: i64 = 86_400;
+
+    fn found(ends: i64) -> Vec<(String, PathBuf, Lifetime)> {
+        vec![("web".to_owned(), PathBuf::from("web.crt"), Lifetime { begins: 0, ends })]
+    }
+
+    #[test]
+    fn each_step_towards_expiry_is_reported_once_and_a_renewed_certificate_starts_afresh() {
+        let certificates = Certificates::default();
+        let mut told = Vec::new();
+        for hour in 0..(91 * 24) {
+            told.extend(certificates.take(hour * 3600, found(90 * DAY)));
+        }
+        let texts: Vec<&str> = told.iter().map(|told| told.how.as_str()).collect();
+        let expected = ["ends in 21d0h", "ends in 3d0h", "has ended: it is refused"];
+        assert_eq!(texts, expected);
+        let severities: Vec<Severity> = told.iter().map(|told| told.severity).collect();
+        assert_eq!(severities, [Severity::Warning, Severity::Alert, Severity::Alert]);
+        assert_eq!((told[0].service.as_str(), told[0].file.to_str()), ("web", Some("web.crt")));
+        assert!(certificates.take(91 * DAY, found(180 * DAY)).is_empty());
+        assert_eq!(certificates.take(179 * DAY, found(180 * DAY)).len(), 1);
+    }
+
+    #[test]
+    fn files_that_cannot_be_used_count_when_they_are_seen_twice() {
+        let certificates = Certificates::default();
+        let bad = BTreeMap::from([("shop".to_owned(), "shop.key is not the key of shop.crt".to_owned())]);
+        certificates.take_unusable(bad.clone());
+        assert_eq!(certificates.spoilt("shop"), None, "the key is perhaps being written");
+        certificates.take_unusable(bad.clone());
+        assert_eq!(certificates.spoilt("shop"), bad.get("shop").cloned());
+        assert_eq!(certificates.spoilt("web"), None);
+        certificates.take_unusable(BTreeMap::new());
+        assert_eq!(certificates.spoilt("shop"), None);
+    }
+
+    #[test]
+    fn those_that_end_first_are_shown_and_their_number_is_bounded() {
+        let certificates = Certificates::default();
+        let many = (0..40).map(|n| {
+            let lifetime = Lifetime { begins: 0, ends: 40 - n };
+            ("web".to_owned(), PathBuf::from(format!("{n}.crt")), lifetime)
+        });
+        certificates.take(0, many.collect());
+        let shown = certificates.of("web");
+        assert_eq!((shown.len(), shown[0].file.as_str()), (CERTIFICATES_SHOWN, "39.crt"));
+        assert!(shown[0].left_s < 0 && shown[0].stage == Stage::Ended);
+        assert!(certificates.of("other").is_empty());
+    }
+}

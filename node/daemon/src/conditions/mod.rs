@@ -1,0 +1,217 @@
+//! Announces conditions: one event when one begins, and one when it ends. `status` finds the conditions, `tracker`
+//! decides, and this module connects the two and stores the tracker's state for the next process.
+
+mod marks;
+mod tracker;
+
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_ha::events::{CLEARED, ConditionKind, EventLog, Severity};
+use cygnet_ha::state::Chronicle;
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+use cygnet_traffic::plan::{LastTime, ServiceState};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::drain::write;
+use crate::run::facts;
+use crate::run::node::Node;
+use crate::status::{
+    Condition, ConditionsReport, Facts, MemberFacts, REFUSALS_SHOWN_FOR, Status, TrafficFaults,
+};
+use marks::{Key, Marks};
+use tracker::{Announcement, Description, Record, Sighting, Tracker, View};
+
+/// The file with the open conditions, in the state directory.
+const FILE: &str = "conditions";
+/// The interval of turns while a condition is about to begin or to end, and the shortest one.
+const CHANGING: Duration = Duration::from_millis(500);
+/// The interval otherwise. A change of a server's health or of the configuration shortens it.
+const AT_REST: Duration = Duration::from_secs(2);
+/// With thousands of servers the intervals grow, so that turns take at most this share of the time at rest ...
+const AT_REST_SHARE: u32 = 100;
+/// ... but not beyond this.
+const INTERVAL_MAX: Duration = Duration::from_secs(5);
+/// An older report says nothing about a node's present, ms. It allows for a node that is overloaded.
+const REPORT_AGE_MAX_MS: u64 = 10_000;
+/// The grace of a lost node: enough for the restart of its process.
+const RESTART: Duration = Duration::from_secs(2);
+/// The grace of a node that was not heard since this one started: the two may be booting together.
+const BOOT: Duration = Duration::from_secs(27);
+/// The grace of an address without a holder, in advertisement intervals: an election takes between three and four.
+const ELECTION: u32 = 4;
+
+/// The part of the node's state that belongs to conditions.
+#[derive(Default)]
+pub(crate) struct ConditionsState {
+    begun: watch::Sender<bool>,
+    report: watch::Sender<Option<ConditionsReport>>,
+}
+
+impl ConditionsState {
+    /// The node belongs to this process: no earlier one announces conditions any more.
+    pub(crate) fn begin(&self) {
+        self.begun.send_replace(true);
+    }
+
+    /// For the node's report; `None`: the tracker does not run yet.
+    pub(crate) fn report(&self) -> Option<ConditionsReport> {
+        self.report.borrow().clone()
+    }
+}
+
+/// Announces conditions until it is dropped.
+pub(crate) async fn announce(node: Arc<Node>) {
+    // The sender lives as long as the node.
+    let _ = node.conditions.begun.subscribe().wait_for(|begun| *begun).await;
+    let file = node.config.state_dir.join(FILE);
+    let reading = file.clone();
+    let mut stored = spawn_blocking(move || read(&reading)).await.unwrap_or_default();
+    let now = || Time::ZERO + node.started.elapsed();
+    let mut tracker = Tracker::new(node.log.status().id, stored.clone(), now());
+    let (mut health, mut running) = (node.health.changes(), node.running.clone());
+    loop {
+        let (began, judged) = (Instant::now(), Arc::clone(&node));
+        // With thousands of servers this takes too long for the threads that serve the links between the nodes.
+        let status = spawn_blocking(move || Status::of(facts::facts(&judged))).await;
+        let took = began.elapsed();
+        if let Ok(status) = status
+            && !node.log.status().removed
+        {
+            turn(&node, &mut tracker, status, now());
+        }
+        // After the events: a crash in between repeats an announcement, and loses none.
+        let records = tracker.records();
+        if records != stored {
+            stored.clone_from(&records);
+            let file = file.clone();
+            let written = spawn_blocking(move || write(&file, &serde_json::to_vec(&records)?)).await;
+            if let Ok(Err(error)) = written {
+                tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");
+            }
+        }
+        sleep(took.clamp(CHANGING, INTERVAL_MAX)).await;
+        if !tracker.is_changing() {
+            tokio::select! {
+                Ok(()) = health.changed() => {}
+                Ok(()) = running.changed() => {}
+                () = sleep((took * AT_REST_SHARE).clamp(AT_REST, INTERVAL_MAX).saturating_sub(CHANGING)) => {}
+            }
+        }
+    }
+}
+
+/// Without a readable file, conditions that still exist are announced again.
+fn read(file: &Path) -> Vec<(Key, Record)> {
+    std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
+}
+
+fn turn(node: &Node, tracker: &mut Tracker, status: Status, now: Time) {
+    let Status { conditions, facts, .. } = status;
+    let sighting = |condition: Condition| {
+        let grace = grace(node, &facts, &condition);
+        let description = describe(condition);
+        description.severity().map(|_| Sighting { description, grace })
+    };
+    let balancers = facts.members.iter().filter(|member| !member.here && !member.witness);
+    let history = LazyCell::new(|| beginnings(&node.log.chronicle()));
+    let view = View {
+        sightings: conditions.into_iter().filter_map(sighting).collect(),
+        peers: &balancers.map(|member| (member.id, marks_of(member))).collect(),
+        is_isolated: is_isolated(&facts),
+        history: &|key| history.get(&key).cloned(),
+    };
+    for announcement in tracker.turn(view, now) {
+        record(&node.events, announcement);
+    }
+    node.conditions.report.send_replace(Some(ConditionsReport::new(&facts, tracker.marks())));
+}
+
+fn describe(Condition { kind, subject, reason }: Condition) -> Description {
+    // An event shows its subject anyway.
+    let what = reason.what.strip_prefix(&format!("{subject}: ")).unwrap_or(&reason.what).to_owned();
+    Description { kind, subject, what, remedy: reason.remedy }
+}
+
+/// How much longer than others a condition may last in normal operation.
+fn grace(node: &Node, facts: &Facts, condition: &Condition) -> Duration {
+    let name = condition.subject.split_once(' ').map_or("", |(_, name)| name);
+    match ConditionKind::from_word(&condition.kind) {
+        Some(ConditionKind::NodeLost) => {
+            let was_heard = |member: &MemberFacts| member.name == name && member.heard_age_ms.is_some();
+            if facts.members.iter().any(was_heard) { RESTART } else { BOOT }
+        }
+        Some(ConditionKind::NoHolder) => {
+            let running = node.running.borrow();
+            let vip = running.cluster.vips.iter().find(|vip| vip.name == name);
+            vip.map_or(Duration::ZERO, |vip| vip.interval * ELECTION)
+        }
+        _ => Duration::ZERO,
+    }
+}
+
+fn marks_of(member: &MemberFacts) -> Option<Marks> {
+    let is_current = member.connected && member.report_age_ms.is_some_and(|ms| ms <= REPORT_AGE_MAX_MS);
+    marks::decode(&member.report.as_ref().filter(|_| is_current)?.conditions.as_ref()?.marks)
+}
+
+/// Whether the other nodes can have a quorum without this one, and clients do not come here. The view of such a node
+/// says little about the cluster.
+fn is_isolated(facts: &Facts) -> bool {
+    let is_passive = !facts.vips.is_empty() && facts.vips.iter().all(|vip| vip.role == Role::Standby);
+    is_passive && facts.quorum.voters > facts.quorum.needed && facts.quorum.connected < facts.quorum.needed
+}
+
+/// The latest beginning of each condition in the shared history.
+fn beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
+    let events = chronicle.after(0).map(|remembered| &remembered.event);
+    let began = events.filter(|event| ConditionKind::from_word(&event.kind).is_some()).cloned();
+    let described = began.map(|event| Description {
+        kind: event.kind,
+        subject: event.subject,
+        what: event.what,
+        remedy: event.why,
+    });
+    described.map(|description| (description.key(), description)).collect()
+}
+
+fn record(events: &EventLog, announcement: Announcement) {
+    match announcement {
+        Announcement::Began(began) => {
+            let severity = began.severity().unwrap_or(Severity::Warning);
+            events.record_kind(severity, &began.subject, &began.kind, began.what, began.remedy);
+        }
+        Announcement::Ended(Description { kind, subject, what, .. }) => {
+            events.record_kind(
+                Severity::Info,
+                &subject,
+                &format!("{kind}{CLEARED}"),
+                format!("cleared: {what}"),
+                "",
+            );
+        }
+    }
+}
+
+/// The faults that this node's data path has now.
+pub(crate) fn traffic_faults(node: &Node) -> TrafficFaults {
+    let Some(traffic) = &node.traffic else { return TrafficFaults::default() };
+    let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
+    let refusing = |last: fn(&ServiceState) -> &LastTime| {
+        let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
+        recent.map(|service| service.name.to_string()).collect()
+    };
+    let mut logs = traffic.workers.log_faults();
+    logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
+    TrafficFaults {
+        full: refusing(|state| &state.refused_full),
+        cannot_connect: refusing(|state| &state.refused_locally),
+        logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
+    }
+}

@@ -1,0 +1,83 @@
+//! Compares the file `cluster.toml` next to the node's own with the configuration that runs. Nodes do not
+//! read that file, but people who edit it and restart expect them to; so a difference is reported, with the
+//! command that applies it.
+
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::{parse_cluster, text_of};
+use cygnet_ha::events::Severity;
+use tokio::time::sleep;
+
+use crate::run::node::Node;
+
+/// Its usual name.
+const FILE: &str = "cluster.toml";
+/// The longest file that is read, bytes.
+const FILE_MAX: u64 = 1 << 20;
+/// How long after its start a node has caught up with the others, if it can reach them.
+pub(crate) const CAUGHT_UP: Duration = Duration::from_secs(5);
+
+/// The file next to the node's own.
+pub(crate) fn beside(node_file: &Path) -> PathBuf {
+    node_file.with_file_name(FILE)
+}
+
+/// Reports a difference between the file and the running configuration, some time `after` a start or an
+/// upgrade.
+pub(crate) async fn look(node: Arc<Node>, file: PathBuf, after: Duration) {
+    sleep(after).await;
+    if let Some((what, why)) = difference(&node, file).await {
+        node.events.record(Severity::Warning, "node", what, why);
+    }
+}
+
+/// The difference between the file and the running configuration, and the commands that help.
+pub(crate) async fn difference(node: &Node, file: PathBuf) -> Option<(String, String)> {
+    let agreed = Arc::clone(&node.replicated.borrow());
+    let (version, text) = (agreed.version(), agreed.text());
+    if version == 0 {
+        return None;
+    }
+    let shown = file.display().to_string();
+    let compared = tokio::task::spawn_blocking(move || read(&file).is_some_and(|own| differs(&own, &text)));
+    let what =
+        format!("{shown} differs from the configuration of the cluster (version {version}), which runs");
+    let why = format!(
+        "nodes do not read this file: cygnet config apply {shown}, or cygnet config show for what runs"
+    );
+    compared.await.is_ok_and(|differs| differs).then_some((what, why))
+}
+
+fn read(file: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    File::open(file).ok()?.take(FILE_MAX).read_to_end(&mut bytes).ok()?;
+    text_of(bytes).ok()
+}
+
+/// Whether the two have different meanings. Comments and the order of keys do not matter.
+fn differs(own: &str, agreed: &str) -> bool {
+    let parse = |text| parse_cluster(text, FILE).ok();
+    match (parse(own), parse(agreed)) {
+        (Some(own), Some(agreed)) => own != agreed,
+        _ => own.trim() != agreed.trim(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_means_something_else_differs() {
+        let text = include_str!("../../../../examples/pair/cluster.toml");
+        assert!(!differs(text, text));
+        assert!(!differs(&format!("# mine\n{text}\n").replace('\n', "\r\n"), text));
+        assert!(differs(&text.replace("10.0.0.11", "10.0.0.13").replace("10.1.0.11", "10.1.0.13"), text));
+        assert!(differs("[[vip", text));
+        assert_eq!(beside(Path::new("/etc/cygnet/node.toml")), Path::new("/etc/cygnet/cluster.toml"));
+    }
+}

@@ -1,0 +1,356 @@
+//! The routes for the cluster's configuration, and the checks before a change is proposed to the log.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::extract::connect_info::ConnectInfo;
+use axum::response::Response;
+use axum::routing::{get, post};
+use cygnet_config::diff::{ChangeSize, diff};
+use cygnet_config::model::ClusterConfig;
+use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive};
+use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
+use serde::Deserialize;
+
+use super::guard;
+use super::types::{
+    Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigEntry,
+    ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, NodeApplied, PeerCheck, RollBack, RolledBack,
+};
+use crate::api::audit::command;
+use crate::api::node_api::NodeApi;
+use crate::api::roles::{ConnectedCaller, Role};
+use crate::api::router::{Answer, Body, Params, answer, body, params};
+use crate::api::types::{ApiError, ErrorCode};
+use crate::health;
+use crate::status::Facts;
+
+/// The routes below `/v1/config`.
+pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
+    Router::new()
+        .route("/v1/config", get(show::<A>))
+        .route("/v1/config/history", get(history::<A>))
+        .route("/v1/config/check", post(check::<A>))
+        .route("/v1/config/diff", post(differ::<A>))
+        .route("/v1/config/apply", post(apply_change::<A>))
+        .route("/v1/config/rollback", post(rollback::<A>))
+        .route("/v1/config/confirm", post(confirm::<A>))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct WhichVersion {
+    version: Option<u64>,
+    /// First has a quorum confirm that nothing newer was committed before the request.
+    #[serde(default)]
+    agreed: bool,
+}
+
+async fn show<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    which: Params<WhichVersion>,
+) -> Response {
+    answer(async {
+        let WhichVersion { version, agreed } = params(which)?;
+        if agreed {
+            api.agreed().await?;
+        }
+        let mut shown = api.config(version).await?;
+        if caller.role < Role::Operator {
+            shown.text = cygnet_config::without_secrets(&shown.text);
+        }
+        Ok(shown)
+    })
+    .await
+}
+
+async fn history<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
+    answer(async {
+        let versions = api.history().await?;
+        let confirmation = api.facts().await?.config.confirmation;
+        // Parsing all versions again may take long.
+        let sized = tokio::task::spawn_blocking(move || with_sizes(versions)).await;
+        let versions = sized.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
+        Ok(ConfigHistory { versions, confirmation })
+    })
+    .await
+}
+
+/// Adds the size of each change, newest first. The very first version is compared with an empty
+/// configuration.
+fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
+    let read = |version: &ConfigVersion| cygnet_config::parse_cluster(&version.text, "").ok();
+    let models: Vec<Option<ClusterConfig>> = versions.iter().map(read).collect();
+    let size = |at: usize, version: u64| {
+        let nothing = ClusterConfig::default();
+        let before = models.get(at + 1).map_or((version == 1).then_some(&nothing), Option::as_ref)?;
+        Some(ChangeSize::of(&diff(before, models[at].as_ref()?)))
+    };
+    let entry = |(at, version): (usize, ConfigVersion)| {
+        let change = size(at, version.entry.version);
+        ConfigEntry { change, ..version.entry }
+    };
+    versions.into_iter().enumerate().map(entry).collect()
+}
+
+async fn check<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    answer(async {
+        let ConfigText { text, file } = body(request)?;
+        check_here(api.as_ref(), &text, &file)?;
+        let peers = api.preflight(&text).await?;
+        Ok(ConfigChecked { ok: peers.iter().all(|peer| peer.objection.is_none()), peers })
+    })
+    .await
+}
+
+async fn differ<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    answer(async {
+        let ConfigText { text, file } = body(request)?;
+        let new = check_here(api.as_ref(), &text, &file)?;
+        Ok(difference(&api.config(None).await?, &new, &text))
+    })
+    .await
+}
+
+/// Checks a text from the view of this node.
+fn check_here<A: NodeApi>(api: &A, text: &str, file: &str) -> Answer<ClusterConfig> {
+    cygnet_config::parse_cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
+}
+
+fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> ConfigDiff {
+    // If this program cannot parse the running text, which another version of it wrote, everything counts as
+    // added and nothing as removed.
+    let old = cygnet_config::parse_cluster(&running.text, "the running configuration").unwrap_or_default();
+    ConfigDiff {
+        version: running.entry.version,
+        changed: running.text != new_text,
+        changes: diff(&old, new),
+        excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
+    }
+}
+
+async fn apply_change<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<ApplyConfig>,
+) -> Response {
+    command(request, async |change| apply(api.as_ref(), caller.role, change).await).await
+}
+
+/// Checks that a caller may replace the running configuration by this text. Every command that changes the configuration
+/// passes here, and commits only if `running` is still the current version.
+fn admit<A: NodeApi>(
+    api: &A,
+    role: Role,
+    running: &ConfigVersion,
+    text: &str,
+    file: &str,
+) -> Answer<ClusterConfig> {
+    let new = check_here(api, text, file)?;
+    if cygnet_config::lacks_secrets(text) {
+        let error = format!("{file} is a reader's copy, in which secrets are hidden");
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            error,
+            "use the original, or `cygnet config show` as an operator",
+        ));
+    }
+    if role < Role::Host {
+        // A text that this program cannot parse grants nothing.
+        let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
+        guard::from_afar(&api.node_config(), &running, &new)?;
+    }
+    Ok(new)
+}
+
+async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answer<Applied> {
+    time_to_confirm(change.confirm_within_ms)?;
+    let running = api.config(None).await?;
+    let new = admit(api, role, &running, &change.text, &change.file)?;
+    let version = running.entry.version;
+    same_version(change.if_version, version)?;
+    let difference = difference(&running, &new, &change.text);
+    if !difference.changed {
+        let facts = api.facts().await?;
+        let (nodes, confirmation) = (nodes(&facts), facts.config.confirmation);
+        return Ok(Applied {
+            version,
+            changed: false,
+            nodes,
+            unasked: Vec::new(),
+            notes: Vec::new(),
+            confirmation,
+        });
+    }
+    if !change.force {
+        not_too_much(&difference.excessive)?;
+    }
+    let unasked = ask_all(api, &change.text).await?;
+    let notes = if change.force {
+        Vec::new()
+    } else {
+        health::trial::findings::decide(api.try_checks(&change.text).await)?
+    };
+    // The log refuses the change if another one was committed since the comparison and the checks.
+    change.if_version = Some(version);
+    Ok(Applied { unasked, notes, ..api.apply(change).await? })
+}
+
+fn time_to_confirm(within_ms: Option<u64>) -> Answer<()> {
+    let allowed = CONFIRM_WITHIN_MIN_MS..=CONFIRM_WITHIN_MAX_MS;
+    if within_ms.is_none_or(|ms| allowed.contains(&ms)) {
+        return Ok(());
+    }
+    let error = format!(
+        "a confirmation is waited for {} s to {} h",
+        CONFIRM_WITHIN_MIN_MS / 1000,
+        CONFIRM_WITHIN_MAX_MS / 3_600_000
+    );
+    Err(ApiError::new(ErrorCode::Usage, error, "choose another --confirm-within"))
+}
+
+fn same_version(expected: Option<u64>, version: u64) -> Answer<()> {
+    let Some(expected) = expected.filter(|expected| *expected != version) else { return Ok(()) };
+    let error = format!("version {version} is running, not {expected}");
+    Err(ApiError::new(ErrorCode::Refused, error, "look at `cygnet config diff FILE` and apply again"))
+}
+
+/// Refuses a change that removes too much, as found by [`excessive`].
+pub fn not_too_much(excessive: &[String]) -> Answer<()> {
+    if excessive.is_empty() {
+        return Ok(());
+    }
+    let error = format!("this change removes {}", excessive.join(", "));
+    let remedy =
+        format!("is it the right file, and whole? if so, add --force (needed above {REMOVED_PERCENT_MAX} %)");
+    Err(ApiError::new(ErrorCode::Refused, error, remedy))
+}
+
+/// Asks every node before a change is proposed. One objection is enough to refuse it. Nodes that cannot be
+/// reached are returned by name and do not block the change: the log decides whether there is a quorum.
+async fn ask_all<A: NodeApi>(api: &A, text: &str) -> Answer<Vec<String>> {
+    let checks = api.preflight(text).await?;
+    let objections = objections(&checks);
+    if objections.is_empty() {
+        return Ok(checks.into_iter().filter(|check| !check.reached).map(|check| check.node).collect());
+    }
+    let remedy = "nothing was changed; correct it there or here (upgrade a node whose program is older), and apply again";
+    Err(ApiError::new(ErrorCode::Refused, objections.join("; "), remedy))
+}
+
+/// One line for each node that objects. A reason that several nodes have is given once.
+#[must_use]
+pub fn objections(checks: &[PeerCheck]) -> Vec<String> {
+    let line = |check: &PeerCheck| {
+        let reasons: Vec<&str> = check.objection.as_ref()?.lines().collect();
+        let first = checks.iter().find(|other| other.objection == check.objection)?;
+        let why = if first.node == check.node {
+            reasons.join("; ")
+        } else {
+            format!("the same as on {}", first.node)
+        };
+        Some(format!("{} cannot run it: {why}", check.node))
+    };
+    checks.iter().filter_map(line).collect()
+}
+
+/// The configuration version of each node with traffic, as far as it is known.
+pub fn nodes(facts: &Facts) -> Vec<NodeApplied> {
+    let carries_traffic = facts.members.iter().filter(|member| !member.witness);
+    let node = carries_traffic.map(|member| NodeApplied {
+        node: member.name.clone(),
+        version: if member.here {
+            Some(facts.config.running)
+        } else {
+            member.report.as_ref().map(|report| report.config_version)
+        },
+        age_ms: member.report_age_ms,
+        connected: member.connected,
+    });
+    node.collect()
+}
+
+async fn rollback<A: NodeApi>(
+    State(api): State<Arc<A>>,
+    ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
+    request: Body<RollBack>,
+) -> Response {
+    command(request, async |wish| roll_back(api.as_ref(), caller.role, wish).await).await
+}
+
+async fn roll_back<A: NodeApi>(api: &A, role: Role, wish: RollBack) -> Answer<RolledBack> {
+    let confirmation = api.facts().await?.config.confirmation;
+    let running = api.config(None).await?;
+    same_version(wish.if_version, running.entry.version)?;
+    let waiting = confirmation.filter(|waiting| waiting.version == running.entry.version);
+    let back_to = match wish.version.or(waiting.map(|waiting| waiting.back_to)) {
+        Some(version) => version,
+        None => version_before(api, running.entry.version).await?,
+    };
+    if back_to == running.entry.version {
+        return Err(ApiError::new(
+            ErrorCode::Usage,
+            format!("v{back_to} is running"),
+            "name an older version",
+        ));
+    }
+    let text = api.config(Some(back_to)).await?.text;
+    let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
+    let difference = difference(&running, &new, &text);
+    if wish.dry_run {
+        return Ok(RolledBack { back_to, difference, applied: None });
+    }
+    let comment = if wish.comment.is_empty() { format!("back to v{back_to}") } else { wish.comment };
+    let applied = if let Some(waiting) = waiting.filter(|waiting| waiting.back_to == back_to) {
+        // This text would return by itself, and now does so at once. It ran before, so no node is asked.
+        api.return_config(waiting.version, &wish.author, &comment).await?
+    } else {
+        let change = ApplyConfig {
+            text,
+            file: format!("v{back_to}"),
+            author: wish.author,
+            comment,
+            if_version: Some(running.entry.version),
+            confirm_within_ms: wish.confirm_within_ms,
+            force: wish.force,
+        };
+        apply(api, role, change).await?
+    };
+    Ok(RolledBack { back_to, difference, applied: Some(applied) })
+}
+
+async fn version_before<A: NodeApi>(api: &A, version: u64) -> Answer<u64> {
+    let versions = api.history().await?;
+    let older = versions.iter().map(|kept| kept.entry.version).find(|kept| *kept < version);
+    older.ok_or_else(|| {
+        let remedy = "see `cygnet config history`";
+        ApiError::new(ErrorCode::NotFound, "no older version is kept", remedy)
+    })
+}
+
+async fn confirm<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfirmConfig>) -> Response {
+    command(request, async |ConfirmConfig { version, author }| {
+        let waiting = api.facts().await?.config.confirmation.map(|waiting| waiting.version);
+        let Some(version) = version.or(waiting) else {
+            let remedy = "see `cygnet config history`";
+            return Err(ApiError::new(ErrorCode::Refused, "nothing waits for a confirmation", remedy));
+        };
+        Ok(ConfigConfirmed { version: api.confirm_config(version, &author).await? })
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn several_reasons_stand_in_one_line_and_only_once() {
+        let check =
+            |node: &str| PeerCheck { node: node.into(), reached: true, objection: Some("a\nb".into()) };
+        let expected = ["lb1 cannot run it: a; b", "lb2 cannot run it: the same as on lb1"];
+        assert_eq!(objections(&["lb1", "lb2"].map(check)), expected);
+    }
+}

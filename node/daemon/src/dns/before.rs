@@ -1,0 +1,99 @@
+//! Host names of a configuration that is about to be applied. Their addresses are agreed on before it is, so that no server is
+//! missing for a moment.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::ClusterConfig;
+use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate, mistyped_addresses, parse_cluster};
+use cygnet_ha::state::Places;
+use cygnet_ha::state::command::NAMES_LEVEL;
+use tokio::task::JoinSet;
+
+use super::{accept, known, lock, propose, resolver, uses};
+use crate::api::types::{ApiError, ErrorCode};
+use crate::reconciler::running::{FILE, told};
+use crate::run::api::refused;
+use crate::run::node::Node;
+
+/// How long the operator waits for the last name server.
+const TIMEOUT: Duration = Duration::from_millis(2500);
+/// How long, at most, for those before it.
+const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// Looks up the names that nobody knows yet. One that does not exist is an objection; one for which nobody answers is not: its server
+/// is down until somebody does.
+///
+/// # Errors
+/// Another node does not know host names.
+pub(crate) async fn objection(node: &Node, text: &str) -> Result<Option<String>, ApiError> {
+    // What cannot be read is told elsewhere.
+    let Ok(config) = parse_cluster(text, FILE) else { return Ok(None) };
+    if host_names(&config).is_empty() {
+        return Ok(None);
+    }
+    let older = node.log.older_than(NAMES_LEVEL);
+    if !older.is_empty() {
+        let what = format!("{} may be too old for host names of servers", older.join(", "));
+        let remedy = "update all nodes first, and have each connected once; or write the servers' addresses";
+        return Err(ApiError::new(ErrorCode::Refused, what, remedy));
+    }
+    let mut problems = mistyped_addresses(&config, text, FILE);
+    if problems.is_empty() {
+        problems = look_up(node, &config, text).await;
+    }
+    Ok((!problems.is_empty()).then(|| told(&problems)))
+}
+
+/// Returns the names that lead nowhere, and keeps the addresses of the others for [`agree_on_found`].
+async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem> {
+    let state = Arc::clone(&node.replicated.borrow());
+    let mut new = uses::by_name(config);
+    new.retain(|name, _| node.names.places(name, &state.names).is_none());
+    if new.is_empty() {
+        return Vec::new();
+    }
+    let (resolver, known) = (Arc::new(resolver(node, config).await), known(node, config).await);
+    let timeout = resolver.failover_time().min(FAILOVER_TIME_MAX) + TIMEOUT;
+    let mut lookups = JoinSet::new();
+    for name in new.keys() {
+        let (resolver, name) = (Arc::clone(&resolver), (*name).to_owned());
+        lookups
+            .spawn(async move { (name.clone(), resolver.resolve(&name, &Places::default(), timeout).await) });
+    }
+    let (mut all, mut problems) = (BTreeMap::new(), Vec::new());
+    for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
+        let uses = &new[name.as_str()];
+        let places = match found {
+            Ok(found) => accept(node, &found, &Places::default(), uses, &known),
+            Err(failure) if failure.is_temporary() => continue,
+            Err(failure) => Err(failure.reason()),
+        };
+        match places {
+            Ok(places) => drop(all.insert(name, places)),
+            Err(reason) => {
+                let what = format!("{name} leads to no server: {reason}");
+                let remedy = "correct the name here, or in DNS first; or write the address";
+                let mut problem = Problem::new(CLUSTER_FILE, uses.key(), what, remedy);
+                locate(&mut problem, CLUSTER_FILE, FILE, text);
+                problems.push(problem);
+            }
+        }
+    }
+    *lock(&node.names.found) = all;
+    problems
+}
+
+/// Has the nodes agree on the addresses that [`objection`] has found for the names of this configuration.
+///
+/// # Errors
+/// The nodes cannot agree on anything now.
+pub(crate) async fn agree_on_found(node: &Node, config: &ClusterConfig) -> Result<(), ApiError> {
+    let found = std::mem::take(&mut *lock(&node.names.found));
+    let agreed = node.replicated.borrow().names.clone();
+    let is_new = |name: &str| agreed.get(name).is_none();
+    let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));
+    let places = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
+    propose(node, &places.collect()).await.map_err(refused)
+}

@@ -1,0 +1,464 @@
+//! Host names of servers. One node looks them up and proposes what is new; the log tells all nodes, so that they have the same
+//! servers. While nothing can be agreed on, each node goes by what it finds itself, and proposes that later.
+//!
+//! Nothing waits for a look-up: the reconciler puts the addresses that are known into the configuration
+//! ([`cygnet_config::resolved`]).
+
+mod before;
+mod failover;
+mod judge;
+mod resolver;
+mod schedule;
+mod uses;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cygnet_config::model::{ClusterConfig, Dns, Endpoint};
+use cygnet_ha::consensus::Status;
+use cygnet_ha::events::Severity;
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX, PLACES_MAX};
+use cygnet_ha::state::{LARGE_POOLS_LEVEL, Names, Places, SetNames};
+use cygnet_ha::time::{Time, milliseconds};
+use cygnet_ha::vip::driver::VipHandle;
+use cygnet_netlink::kernel::{Kernel, Snapshot};
+use cygnet_traffic::health::Health;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
+use crate::run::facts;
+use crate::run::node::Node;
+use crate::status::{NameFacts, UNRESOLVED_REPORTED};
+pub(crate) use before::{agree_on_found, objection};
+use failover::Failover;
+use judge::{Known, judge};
+use resolver::{Failure, Found, Resolver};
+use schedule::{News, Schedule};
+use uses::Uses;
+
+/// How many names are looked up at once.
+const AT_ONCE: usize = 32;
+/// The timeout of a look-up with all its queries: two rounds of three name servers, at the C library's defaults.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often a node checks whether it is its turn and which servers are down, while there are names.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How long reading this node's addresses may take.
+const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
+
+/// Addresses that this node has found, and the log does not have yet.
+#[derive(Clone, Debug)]
+pub(crate) struct Pending {
+    places: Places,
+    /// The log's addresses when they were found.
+    base: Option<Places>,
+}
+
+impl Pending {
+    /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
+    fn current(&self, agreed: Option<&Places>) -> Option<&Places> {
+        (self.base.as_ref() == agreed).then_some(&self.places)
+    }
+}
+
+/// What this node found itself, and the log does not have (yet).
+pub(crate) struct NamesState {
+    started: Instant,
+    own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
+    /// For a configuration that is about to be applied.
+    found: Mutex<BTreeMap<String, Places>>,
+    failing: Mutex<Vec<(String, Time, String)>>,
+}
+
+impl Default for NamesState {
+    fn default() -> Self {
+        let own = watch::Sender::new(Arc::default());
+        Self { started: Instant::now(), own, found: Mutex::default(), failing: Mutex::default() }
+    }
+}
+
+impl NamesState {
+    /// What a name leads to. `agreed`: what the log says.
+    pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
+        let agreed = agreed.get(name);
+        self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
+    }
+
+    /// The addresses that were found for a new name of a configuration that is about to be applied.
+    pub(crate) fn found(&self, name: &str) -> Option<Places> {
+        lock(&self.found).get(name).cloned()
+    }
+
+    /// What this node found itself, and is not agreed on.
+    pub(crate) fn own(&self) -> Arc<BTreeMap<String, Pending>> {
+        Arc::clone(&self.own.borrow())
+    }
+
+    /// Tells of names that lead elsewhere, without an entry in the log.
+    pub(crate) fn changes(&self) -> watch::Receiver<Arc<BTreeMap<String, Pending>>> {
+        self.own.subscribe()
+    }
+
+    /// The names that this node cannot look up.
+    pub(crate) fn failing(&self) -> Vec<NameFacts> {
+        let now = self.now();
+        let failing = lock(&self.failing);
+        let facts = |(name, since, reason): &(String, Time, String)| NameFacts {
+            name: name.clone(),
+            for_ms: milliseconds(now.since(*since)),
+            reason: reason.clone(),
+        };
+        failing.iter().map(facts).collect()
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.started.elapsed()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Whether it is this node that looks names up: the leader, or the first node with traffic where a witness leads. Without a quorum
+/// each node does it for itself.
+fn is_asker(status: &Status) -> bool {
+    let carries = status.members.iter().filter(|member| !member.witness && member.connected);
+    let carries: Vec<u64> = carries.map(|member| member.id).collect();
+    !status.removed && is_first(status.id, status.leader.filter(|_| status.quorum), &carries)
+}
+
+/// `leader`: `None` without a quorum. `carries`: the nodes with traffic that can be reached, the own one among them.
+fn is_first(own: u64, leader: Option<u64>, carries: &[u64]) -> bool {
+    match leader {
+        None => true,
+        Some(leader) if carries.contains(&leader) => leader == own,
+        Some(_) => carries.iter().min() == Some(&own),
+    }
+}
+
+struct Driver {
+    node: Arc<Node>,
+    schedule: Schedule,
+    lookups: JoinSet<(String, Result<Found, Failure>)>,
+    failovers: BTreeMap<String, Failover>,
+    is_asker: bool,
+    /// The settings with which the names were looked up.
+    dns: Dns,
+}
+
+/// Looks names up as long as the node runs.
+pub(crate) async fn watch(node: Arc<Node>) {
+    let mut running = node.running.clone();
+    let mut driver = Driver {
+        node: Arc::clone(&node),
+        schedule: Schedule::default(),
+        lookups: JoinSet::new(),
+        failovers: BTreeMap::new(),
+        is_asker: false,
+        dns: Dns::default(),
+    };
+    loop {
+        let configured = Arc::clone(&running.borrow_and_update().configured);
+        let names = uses::by_name(&configured);
+        driver.take_turn(&names, &configured).await;
+        tokio::select! {
+            changed = running.changed() => {
+                if changed.is_err() {
+                    // The reconciler has ended, and the node is about to.
+                    return std::future::pending().await;
+                }
+            }
+            Some(ended) = driver.lookups.join_next(), if !driver.lookups.is_empty() => {
+                let mut all: Vec<_> = ended.into_iter().collect();
+                while let Some(ended) = driver.lookups.try_join_next() {
+                    all.extend(ended);
+                }
+                driver.take(all, &names, &configured).await;
+            }
+            () = sleep(LOOK_AGAIN), if !names.is_empty() => {}
+        }
+    }
+}
+
+impl Driver {
+    /// Begins the look-ups that are due, if it is this node's turn.
+    async fn take_turn(&mut self, names: &BTreeMap<&str, Uses<'_>>, configured: &ClusterConfig) {
+        if names.is_empty() && self.schedule.next().is_none() {
+            return;
+        }
+        let status = self.node.log.status();
+        let is_first = is_asker(&status);
+        // The first node may have lost its name servers alone.
+        let others = if is_first { Vec::new() } else { facts::others(&self.node) };
+        let is_ours = |name: &str| {
+            let lacks = |unresolved: &[String]| {
+                unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
+            };
+            is_first || others.iter().any(|(.., report)| lacks(&report.unresolved))
+        };
+        let names: BTreeMap<&str, &Uses<'_>> =
+            names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
+        let is_asker = !names.is_empty() || is_first;
+        if !std::mem::replace(&mut self.is_asker, is_asker) || self.dns != configured.dns {
+            // All names are looked up anew.
+            self.dns.clone_from(&configured.dns);
+            self.schedule = Schedule::default();
+        }
+        if status.quorum && !self.node.names.own.borrow().is_empty() {
+            self.agree(BTreeMap::new()).await;
+        }
+        if !is_asker {
+            lock(&self.node.names.failing).clear();
+            return;
+        }
+        self.schedule.want(&names.keys().copied().collect());
+        self.failovers.retain(|name, _| names.contains_key(name.as_str()));
+        lock(&self.node.names.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
+        for (name, uses) in names {
+            // A pool has replicas all the time.
+            let is_down = |(service, server): (&str, String)| self.node.health.is_down(service, &server);
+            if uses.singles().any(|(service, server)| self.is_misplaced(service, server))
+                || uses.numbered(&self.places(name)).any(is_down)
+            {
+                self.schedule.hurry(name);
+            }
+        }
+        let due = self.schedule.due(self.node.names.now(), AT_ONCE.saturating_sub(self.lookups.len()));
+        if due.is_empty() {
+            return;
+        }
+        let resolver = Arc::new(resolver(&self.node, configured).await);
+        for name in due {
+            let (resolver, before) = (Arc::clone(&resolver), self.places(&name));
+            self.lookups.spawn(async move {
+                let found = resolver.resolve(&name, &before, LOOKUP_TIMEOUT).await;
+                (name, found)
+            });
+        }
+    }
+
+    fn places(&self, name: &str) -> Places {
+        let agreed = Arc::clone(&self.node.replicated.borrow().names);
+        self.node.names.places(name, &agreed).unwrap_or_default()
+    }
+
+    /// Whether a server is down from this node, or has another role: the name of a primary follows a promotion.
+    fn is_misplaced(&self, service: &str, server: &str) -> bool {
+        matches!(self.node.health.decision(service, server).health, Health::Down | Health::OtherRole)
+    }
+
+    /// Applies the results of look-ups.
+    async fn take(
+        &mut self,
+        ended: Vec<(String, Result<Found, Failure>)>,
+        names: &BTreeMap<&str, Uses<'_>>,
+        configured: &ClusterConfig,
+    ) {
+        let (known, now) = (known(&self.node, configured).await, self.node.names.now());
+        let (mut renewed, mut news) = (BTreeMap::new(), Vec::new());
+        for (name, found) in ended {
+            let Some(uses) = names.get(name.as_str()) else { continue };
+            let before = self.places(&name);
+            let mut places = before.clone();
+            let ttl = found.map_err(Failure::reason).and_then(|found| {
+                places = accept(&self.node, &found, &before, uses, &known)?;
+                Ok(found.ttl.min(configured.dns.max_ttl))
+            });
+            self.report_change(&name, &before, &places);
+            // Just after a change, a server may still be down by the results of its former address.
+            if places.first() == before.first() && !self.schedule.is_new(&name) {
+                self.fail_over(&name, uses, &mut places);
+            }
+            if places != before {
+                renewed.insert(name.clone(), places);
+            }
+            news.extend(self.schedule.take(&name, now, ttl).map(|news| (name, news)));
+        }
+        self.tell(&news);
+        if !renewed.is_empty() {
+            self.agree(renewed).await;
+        }
+    }
+
+    /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of them, and
+    /// be up from no other node. A drained server does not count as down, so its drain never moves.
+    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut Places) {
+        let Some(dead) = places.first().map(|place| place.address) else { return };
+        let state = Arc::clone(&self.node.replicated.borrow());
+        let is_drained = |address: IpAddr| state.machines.get(address).is_some();
+        let is_up_elsewhere = |service: &str, server: &str| {
+            let view = facts::check_view(&self.node, &facts::others(&self.node), service, server);
+            view.is_some_and(|view| view.elsewhere.iter().any(|other| other.up))
+        };
+        let is_lost = |(service, server): (&str, &str)| {
+            self.is_misplaced(service, server) && !is_up_elsewhere(service, server)
+        };
+        if uses.singles().next().is_none() || !uses.singles().all(is_lost) {
+            return;
+        }
+        let failover = self.failovers.entry(name.to_owned()).or_default();
+        let Some(step) = failover.next(self.node.names.now(), places, is_drained) else { return };
+        places.first = step.to;
+        if let Some(next) = places.first().filter(|_| !step.is_retry) {
+            let what = format!("{name} does not serve at {dead}; its servers move to {}", next.address);
+            self.node.events.record(
+                Severity::Info,
+                "names",
+                what,
+                "resolve = \"all\" uses all its addresses at once",
+            );
+        }
+    }
+
+    /// Has the nodes agree on what is new, and on what this node found while they could not. As long as they cannot, it counts here.
+    async fn agree(&self, renewed: BTreeMap<String, Places>) {
+        let (own, agreed) = (&self.node.names.own, Arc::clone(&self.node.replicated.borrow().names));
+        let current =
+            |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
+        let mut all: BTreeMap<String, Places> = own.borrow().iter().filter_map(current).collect();
+        all.extend(renewed);
+        let result = if self.node.log.status().quorum { propose(&self.node, &all).await } else { Ok(()) };
+        if let Err(error) = &result {
+            tracing::debug!(%error, "the addresses of host names were not agreed on");
+        }
+        if result.is_ok() && self.node.log.status().quorum {
+            all.clear();
+        }
+        let pending = |(name, places): (String, Places)| {
+            let base = agreed.get(&name).cloned();
+            (name, Pending { places, base })
+        };
+        own.send_replace(Arc::new(all.into_iter().map(pending).collect()));
+    }
+
+    /// Records an event if the name has other addresses than before. New weights alone are none: some registries change them all the time.
+    fn report_change(&self, name: &str, before: &Places, now: &Places) {
+        let addresses = |places: &Places| -> Vec<String> {
+            let sorted: BTreeSet<IpAddr> = places.iter().map(|(_, place)| place.address).collect();
+            sorted.iter().map(ToString::to_string).collect()
+        };
+        let (before, now) = (addresses(before), addresses(now));
+        let what = match &before[..] {
+            _ if before == now => return,
+            [] => format!("{name} is {}", FirstNames(&now)),
+            _ => format!("{name} is {} now, not {}", FirstNames(&now), FirstNames(&before)),
+        };
+        self.node.events.record(Severity::Info, "names", what, "its servers follow");
+    }
+
+    /// Tells of names that cannot be looked up any more, or again.
+    fn tell(&self, news: &[(String, News)]) {
+        let of = |wanted: News| -> Vec<&str> {
+            news.iter().filter(|(_, news)| *news == wanted).map(|(name, _)| name.as_str()).collect()
+        };
+        let failing: Vec<_> = self.schedule.failing().collect();
+        let (fail, recover) = (of(News::Fails), of(News::Recovers));
+        if let Some(first) = fail.first() {
+            let reason =
+                failing.iter().find(|(name, _)| name == first).map_or("", |(_, failing)| &failing.reason);
+            let what = format!("no usable answer for {}; servers stay where they are", FirstNames(&fail));
+            self.node.events.record(Severity::Warning, "names", what, reason);
+        }
+        if !recover.is_empty() {
+            let what = format!("usable answers again for {}", FirstNames(&recover));
+            self.node.events.record(Severity::Info, "names", what, "");
+        }
+        *lock(&self.node.names.failing) = failing
+            .into_iter()
+            .map(|(name, failing)| (name.to_owned(), failing.since, failing.reason.clone()))
+            .collect();
+    }
+}
+
+/// The addresses of a name after a response.
+///
+/// # Errors
+/// Why the response cannot be used.
+fn accept(
+    node: &Node,
+    found: &Found,
+    before: &Places,
+    uses: &Uses<'_>,
+    known: &Known,
+) -> Result<Places, String> {
+    let count = found.places.len();
+    if count > uses.capacity() {
+        return Err(format!("it has {count} addresses, and {} is the limit", uses.capacity()));
+    }
+    judge(&found.places, found.is_own, &uses.ports(), known)?;
+    let places = uses.renew(before, &found.places, &Arc::clone(&node.replicated.borrow()));
+    let count = places.numbered.len();
+    if count > LARGE_POOL_MAX {
+        return Err(format!(
+            "it has {count} addresses with the drained ones, and {LARGE_POOL_MAX} is the limit"
+        ));
+    }
+    match &node.log.older_than(LARGE_POOLS_LEVEL)[..] {
+        [older, ..] if count > PLACES_MAX => {
+            Err(format!("it has {count} addresses, and {older} may be too old for more than {PLACES_MAX}"))
+        }
+        _ => Ok(places),
+    }
+}
+
+/// Proposes addresses of names, in entries of a bounded size.
+async fn propose(
+    node: &Node,
+    names: &BTreeMap<String, Places>,
+) -> Result<(), cygnet_ha::consensus::ProposeError> {
+    let all: Vec<(&str, &Places)> = names.iter().map(|(name, places)| (name.as_str(), places)).collect();
+    let largest = names.values().map(|places| places.numbered.len()).max().unwrap_or(0);
+    for some in all.chunks((LARGE_POOL_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX)) {
+        node.log.set_names(SetNames::new(some.iter().copied())).await?;
+    }
+    Ok(())
+}
+
+/// A resolver whose queries start from an address that stays on this node.
+async fn resolver(node: &Node, cluster: &ClusterConfig) -> Resolver {
+    let network = network().await;
+    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+    let (known, wish) = (virtual_addresses(cluster, &on_wire, &network), node.config.source.clone());
+    Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &wish, &network, &known).ok()))
+}
+
+async fn network() -> NetworkView {
+    let read = async { Kernel::connect()?.interfaces().await };
+    let read = timeout(KERNEL_PATIENCE, read).await;
+    read.ok().and_then(Result::ok).unwrap_or_else(Snapshot::default).into()
+}
+
+async fn known(node: &Node, configured: &ClusterConfig) -> Known {
+    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+    let listen = configured.services.iter().flat_map(|service| &service.listen);
+    Known {
+        virtual_addresses: virtual_addresses(configured, &on_wire, &*network().await),
+        listeners: listen.filter_map(Endpoint::inet).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_found_without_a_quorum_yield_to_a_log_that_has_changed() {
+        let [old, own, new] = [1, 2, 3]
+            .map(|host| Places::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false));
+        let pending = Pending { places: own.clone(), base: Some(old.clone()) };
+        assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
+    }
+
+    #[test]
+    fn one_node_asks_and_each_for_itself_when_nothing_can_be_agreed_on() {
+        assert!(is_first(1, Some(1), &[1, 2]) && !is_first(2, Some(1), &[1, 2]));
+        assert!(is_first(1, Some(3), &[1, 2]) && !is_first(2, Some(3), &[1, 2]), "a witness leads");
+        assert!(is_first(2, Some(3), &[2]), "and the first one is gone");
+        assert!(is_first(1, None, &[1]) && is_first(2, None, &[2]));
+    }
+}

@@ -1,0 +1,144 @@
+//! The consequences of draining this node. Pure.
+
+use cygnet_ha::vip::{Mode, Role, VipView};
+
+use crate::api::types::{Admin, ApiError, ErrorCode, NodeSet, SetNode, SwitchOver, SwitchedOver};
+use crate::status::{DRAINED, Facts, has_standby};
+use crate::switchover;
+
+/// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
+/// link may be well, and receive the advertisements.
+fn way_out(facts: &Facts) -> String {
+    let mut others = facts.members.iter().filter(|member| !member.here && !member.witness);
+    match others.find(|member| !member.connected) {
+        Some(silent) => format!(
+            "{0} is not heard over the nodes' link; if it is up, --force leaves the address to it; if not, clients are turned away",
+            silent.name
+        ),
+        None => "see `cygnet status`; --force drains nevertheless, and clients are turned away meanwhile"
+            .to_owned(),
+    }
+}
+
+/// Predicts the result of a change.
+///
+/// # Errors
+/// [`ErrorCode::Refused`]: an address would be on no node, or clients would be turned away.
+/// [`ErrorCode::NotFound`]: this is a witness, which holds no address.
+pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, ApiError> {
+    if facts.members.iter().any(|member| member.here && member.witness) {
+        let error = format!("{} is a witness and holds no address", facts.node);
+        return Err(ApiError::new(ErrorCode::NotFound, error, "ask one of the balancers"));
+    }
+    let drained = facts.ready_reason.starts_with(DRAINED);
+    let drains = change.admin == Admin::Drain;
+    let names = |wanted: &dyn Fn(&&VipView) -> bool| {
+        facts.vips.iter().filter(wanted).map(|vip| vip.name.clone()).collect::<Vec<_>>()
+    };
+    let held = |vip: &&VipView| drains && vip.mode == Mode::Hold && vip.role == Role::Active;
+    let without_standby = names(&|vip| held(vip) && !others_stand_by(facts, vip));
+    if !without_standby.is_empty() && !change.force {
+        let error = format!("no other node is ready to hold {}", without_standby.join(", "));
+        return Err(ApiError::new(ErrorCode::Refused, error, way_out(facts)));
+    }
+    let gives_up = names(&held);
+    let lost = if gives_up.is_empty() { Vec::new() } else { switchover::lost(facts, None) };
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    if !lost.is_empty() && lost.len() >= others.count() && !change.force {
+        let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
+        return Err(ApiError::new(ErrorCode::Refused, lost.join("; "), remedy));
+    }
+    Ok(NodeSet {
+        node: facts.node.clone(),
+        admin: change.admin,
+        changed: drained != drains,
+        gives_up,
+        without_standby,
+        watched: names(&|vip| drains && vip.mode == Mode::Watch && vip.role == Role::Active),
+        moved: Vec::new(),
+        refused: Vec::new(),
+        // Without force, the addresses move to a node that can serve everything.
+        lost: if change.force { lost } else { Vec::new() },
+    })
+}
+
+/// The addresses to hand over before the node gives them up, if any: a planned move breaks no connection.
+pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
+    let SetNode { force, dry_run, ref author, .. } = *change;
+    let (vips, author) = (set.gives_up.clone(), author.clone());
+    // Without names, all addresses of the node would move.
+    (!vips.is_empty()).then_some(SwitchOver { to: None, vips, force, dry_run, author })
+}
+
+/// Stores the result of the planned move in `set`.
+///
+/// # Errors
+/// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
+pub(crate) fn handed_over(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+    if !done.refused.is_empty() && !force {
+        let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
+        let stays: Vec<String> = stays.collect();
+        let error = format!("{} cannot hand over {}", set.node, stays.join(", "));
+        let remedy = "try again; --force drains nevertheless, and the connections break";
+        return Err(ApiError::new(ErrorCode::Refused, error, remedy));
+    }
+    (set.moved, set.refused) = (done.moved, done.refused);
+    Ok(())
+}
+
+/// In a cluster of one node, there is never a standby.
+fn others_stand_by(facts: &Facts, vip: &VipView) -> bool {
+    facts.members.iter().filter(|member| !member.witness).count() > 1 && has_standby(facts, vip)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::ability::Unable;
+    use crate::tests::fake::facts;
+
+    fn wish(admin: Admin, force: bool) -> SetNode {
+        SetNode { admin, author: "alice".into(), comment: String::new(), force, dry_run: false }
+    }
+
+    #[test]
+    fn a_drain_gives_up_what_is_held_where_somebody_stands_by() {
+        let set = consequences(&facts(), &wish(Admin::Drain, false)).unwrap();
+        assert_eq!((set.changed, set.gives_up, set.without_standby.len()), (true, vec!["www".to_owned()], 0));
+        let set = consequences(&facts(), &wish(Admin::Ready, false)).unwrap();
+        assert_eq!((set.changed, set.gives_up.len()), (false, 0));
+    }
+
+    #[test]
+    fn a_drain_without_a_standby_is_refused_and_can_be_forced() {
+        let mut alone = facts();
+        alone.members[1].connected = false;
+        let refusal = consequences(&alone, &wish(Admin::Drain, false)).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::Refused);
+        let forced = consequences(&alone, &wish(Admin::Drain, true)).unwrap();
+        assert_eq!(forced.without_standby, ["www"]);
+        alone.members.truncate(1);
+        assert!(consequences(&alone, &wish(Admin::Drain, false)).is_err(), "a cluster of one");
+    }
+
+    #[test]
+    fn a_drain_towards_a_node_that_cannot_serve_something_needs_force_and_names_it() {
+        let mut poor = facts();
+        let services = [("web".to_owned(), "no usable server".to_owned())].into();
+        poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
+        let refusal = consequences(&poor, &wish(Admin::Drain, false)).unwrap_err();
+        let told = "lb2 cannot serve web: no usable server";
+        assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, told));
+        assert_eq!(consequences(&poor, &wish(Admin::Drain, true)).unwrap().lost, [told]);
+        poor.vips[0].role = Role::Standby;
+        assert!(consequences(&poor, &wish(Admin::Drain, false)).is_ok(), "it holds nothing");
+    }
+
+    #[test]
+    fn what_another_daemon_moves_is_named_and_left_alone() {
+        let mut watched = facts();
+        watched.vips[0].mode = Mode::Watch;
+        let set = consequences(&watched, &wish(Admin::Drain, false)).unwrap();
+        assert_eq!((set.gives_up.len(), set.watched), (0, vec!["www".to_owned()]));
+    }
+}

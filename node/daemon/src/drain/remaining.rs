@@ -1,0 +1,67 @@
+//! Lists the connections that still go through this node although their address has moved: the kernel's list,
+//! with what the data path knows of each.
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use cygnet_ha::vip::driver::{Leftover, VipHandle};
+use cygnet_netlink::flows::{self, Idle};
+use cygnet_traffic::proxy::Open;
+
+use crate::api::types::{Drain, LeftConnection};
+use crate::connections;
+use crate::connections::routes::Selection;
+use crate::run::node::Node;
+
+/// Lists at most `limit` connections individually.
+pub(crate) async fn drains(node: &Arc<Node>, vips: &VipHandle, limit: usize) -> Vec<Drain> {
+    let left = vips.left(limit).await;
+    if left.is_empty() {
+        return Vec::new();
+    }
+    // Connections that this list lacks are shown without service and server.
+    let (open, _) = connections::list(node, Selection::default()).await.unwrap_or_default();
+    let known = tokio::task::spawn_blocking(move || {
+        let known = by_client(open);
+        left.into_iter().map(|one| drain(one, &known)).collect()
+    });
+    // Fails only when the program ends.
+    known.await.unwrap_or_default()
+}
+
+type Known = HashMap<SocketAddr, Option<Open>>;
+
+/// Connections by the client's address and port. A client with two of them from the same port, to two of our
+/// addresses, is left out.
+fn by_client(infos: Vec<Open>) -> Known {
+    let mut known = Known::with_capacity(infos.len());
+    for info in infos.into_iter().filter(|info| info.id.is_some() && !info.by_kernel) {
+        let peer = info.front.unwrap_or(info.client);
+        let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
+        known.entry(client).and_modify(|twice| *twice = None).or_insert(Some(info));
+    }
+    known
+}
+
+fn drain(left: Leftover, known: &Known) -> Drain {
+    let Leftover { vip, view, flows: wanted } = left;
+    let mut addresses: Vec<_> = wanted.iter().map(|flow| flow.service.ip()).collect();
+    addresses.dedup();
+    addresses.sort_unstable();
+    addresses.dedup();
+    // Without the idle times the list is still useful.
+    let idle = flows::idle(&addresses, &wanted).unwrap_or_default();
+    let idle: HashMap<_, _> = idle.into_iter().map(|Idle { flow, idle_ms }| (flow, idle_ms)).collect();
+    let connections = wanted.into_iter().map(|flow| {
+        let info = known.get(&flow.client).and_then(Option::as_ref);
+        LeftConnection {
+            client: flow.client,
+            to: flow.service,
+            service: info.map(|info| info.service.to_string()),
+            server: info.and_then(|info| info.server.as_ref()).map(ToString::to_string),
+            idle_ms: idle.get(&flow).copied().flatten().map(u64::from),
+        }
+    });
+    Drain { vip, left: view, connections: connections.collect() }
+}

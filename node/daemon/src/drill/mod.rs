@@ -1,0 +1,296 @@
+//! A drill moves addresses to another node and back, while probes connect to them. `verdict`
+//! evaluates it.
+//!
+//! It runs as a task of the node, so that the addresses return even if the client of the API goes away.
+
+pub(crate) mod probe;
+pub mod types;
+pub(crate) mod verdict;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::events::Severity;
+use cygnet_ha::time::milliseconds;
+use cygnet_ha::vip::Role;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+
+use cygnet_config::model::{Endpoint, Transport};
+
+use crate::api::NodeApi;
+use crate::api::types::{ApiError, ErrorCode, SwitchOver, SwitchedOver};
+use crate::peer::{self, Done, Errand, ask};
+use crate::run::api::Api;
+use crate::run::node::Node;
+use types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use verdict::judge;
+
+/// How long the probes run before a move, and after it: by then, neighbours that have not learnt of the move
+/// have shown up.
+const BEFORE: Duration = Duration::from_millis(300);
+const AFTER: Duration = Duration::from_millis(700);
+
+/// How long the other node may take to move the addresses back. A node that has just become standby reports
+/// that within half a second, and a move takes at most four. A whole drill fits into the time limit of a
+/// request ([`crate::api::REQUEST_TIME_MAX`]).
+const BACK_PATIENCE: Duration = Duration::from_secs(15);
+
+/// How long to wait for the answer to a move: a little longer than a move may take.
+const MOVE_PATIENCE: Duration = Duration::from_secs(6);
+
+/// How long to wait before an address that could not be moved back is requested again.
+const AGAIN: Duration = Duration::from_millis(200);
+
+/// How long to wait for the probes' results, which wait for their last connections.
+const SEEN_PATIENCE: Duration = Duration::from_secs(4);
+
+/// The addresses of a drill, and the node that they move to.
+struct Course {
+    node: Arc<Node>,
+    vips: Vec<String>,
+    other: (u64, String),
+    author: String,
+    targets: Vec<SocketAddr>,
+}
+
+/// Moves the addresses there and back, and returns the report.
+///
+/// # Errors
+/// The drill is refused, and nothing has moved: no node can take the addresses, or another drill is in
+/// progress.
+pub(crate) async fn drill(node: Arc<Node>, wish: Drill) -> Result<Drilled, ApiError> {
+    let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
+    let errands = Arc::clone(&node.errands);
+    let Ok(_one) = errands.drill.try_lock() else {
+        return Err(refused(
+            "another drill is under way".to_owned(),
+            "wait for its end: half a minute at most",
+        ));
+    };
+    let mut course = plan(&node, &wish).await?;
+    let mut report = course.report();
+    if wish.dry_run {
+        report.moves = course.all(Leg::There, &course.vips, None);
+        return Ok(report);
+    }
+    let (vips, began) = (course.vips.join(", "), Instant::now());
+    let what = format!("drill: moves {vips} to {} and back", report.other);
+    node.events.record(Severity::Info, "node", what, format!("by {}", wish.author));
+    for leg in [Leg::There, Leg::Back] {
+        let (moves, seen) = course.run(leg).await;
+        // Addresses that have moved must return, whatever happened to the others, and whatever was reported.
+        let missing = course.missing();
+        let has_moved = |vip: &String| moves.iter().any(|one| one.vip == *vip && one.stays.is_none());
+        course.vips.retain(|vip| has_moved(vip) || missing.contains(vip));
+        report.moves.extend(moves);
+        report.seen.extend(seen);
+        if course.vips.is_empty() {
+            break;
+        }
+    }
+    report.took_ms = milliseconds(began.elapsed());
+    let (verdict, reasons) = judge(&report.node, &report.moves, &report.seen);
+    let severity = match verdict {
+        DrillVerdict::Passed => Severity::Info,
+        DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
+        DrillVerdict::NotBack => Severity::Alert,
+    };
+    node.events.record(severity, "node", format!("drill of {vips}: {}", verdict.word()), reasons.join("; "));
+    (report.verdict, report.reasons) = (Some(verdict), reasons);
+    Ok(report)
+}
+
+/// Determines what would move, and to which node. The elections decide whether anything prevents it.
+async fn plan(node: &Arc<Node>, wish: &Drill) -> Result<Course, ApiError> {
+    let look = |to: Option<String>| SwitchOver {
+        to,
+        vips: wish.vips.clone(),
+        force: false,
+        dry_run: true,
+        author: wish.author.clone(),
+    };
+    let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
+    let planned = Api(Arc::clone(node)).switch_over(look(wish.to.clone())).await?;
+    if let Some(kept) = planned.refused.first() {
+        let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
+        return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));
+    }
+    let Some(first) = planned.moved.first() else {
+        return Err(refused("this node holds no address".to_owned(), "ask the node that does: `cygnet vip`"));
+    };
+    let other = first.to.clone();
+    if planned.moved.iter().any(|one| one.to != other) {
+        return Err(refused("the addresses would go to several nodes".to_owned(), "name one with --to"));
+    }
+    let members = node.log.status().members;
+    let Some(id) = members.iter().find(|member| member.name == other).map(|member| member.id) else {
+        return Err(refused(format!("{other} is not known"), ""));
+    };
+    let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
+    let targets = listeners(node, &vips);
+    let (node, author) = (Arc::clone(node), wish.author.clone());
+    Ok(Course { node, vips, other: (id, other), author, targets })
+}
+
+/// The addresses on which TCP services listen, among those that move.
+fn listeners(node: &Node, vips: &[String]) -> Vec<SocketAddr> {
+    let running = node.running.borrow();
+    let services = running.cluster.services.iter();
+    let services = services.filter(|service| service.transport == Transport::Tcp && service.dsr.is_none());
+    let moved = |listener: &SocketAddr| {
+        let mut moved = running.cluster.vips.iter().filter(|vip| vips.contains(&vip.name));
+        moved.any(|vip| vip.addresses.contains(&listener.ip()))
+    };
+    let all = services.flat_map(|service| &service.listen).filter_map(Endpoint::inet).filter(moved);
+    all.take(probe::LISTENERS_MAX).collect()
+}
+
+impl Course {
+    /// A report before anything has happened.
+    fn report(&self) -> Drilled {
+        Drilled {
+            node: self.node.config.name.clone(),
+            other: self.other.1.clone(),
+            author: self.author.clone(),
+            began_ms: unix_ms(),
+            took_ms: 0,
+            verdict: None,
+            reasons: Vec::new(),
+            moves: Vec::new(),
+            seen: Vec::new(),
+        }
+    }
+
+    /// Makes one move, with its probes.
+    async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
+        let drill = peer::rand();
+        let mut probes = JoinSet::new();
+        let members = self.node.log.status().members;
+        let own = &self.node.config.name;
+        for member in members.into_iter().filter(|member| member.connected && !self.targets.is_empty()) {
+            let gives = (member.name == *own) == (leg == Leg::There);
+            let vantage = match member.name == *own || member.id == self.other.0 {
+                false => Vantage::Outside,
+                true if gives => Vantage::Giver,
+                true => Vantage::Taker,
+            };
+            let look = Errand::Look { drill, leg, vantage, targets: self.targets.clone() };
+            let (node, here) = (Arc::clone(&self.node), member.name == *own);
+            probes.spawn(async move {
+                match here {
+                    true => peer::run(&node, look).await,
+                    false => ask(&node, member.id, look, probe::LOOK_MAX + SEEN_PATIENCE).await,
+                }
+            });
+        }
+        sleep(BEFORE).await;
+        let moves = if leg == Leg::There { self.there().await } else { self.back().await };
+        sleep(AFTER).await;
+        self.enough(drill).await;
+        let mut seen = Vec::new();
+        let gather = async {
+            while let Some(done) = probes.join_next().await {
+                if let Ok(Ok(Done::Seen(sighting))) = done {
+                    seen.push(sighting);
+                }
+            }
+        };
+        // A node that has died meanwhile does not answer.
+        let _ = tokio::time::timeout(SEEN_PATIENCE, gather).await;
+        seen.sort_by(|one, other| one.node.cmp(&other.node));
+        (moves, seen)
+    }
+
+    async fn enough(&self, drill: u64) {
+        let mut told = JoinSet::new();
+        for member in self.node.log.status().members {
+            let node = Arc::clone(&self.node);
+            told.spawn(async move {
+                let here = member.name == node.config.name;
+                let enough = Errand::Enough { drill };
+                let _ = match here {
+                    true => peer::run(&node, enough).await,
+                    false => ask(&node, member.id, enough, AFTER).await,
+                };
+            });
+        }
+        told.join_all().await;
+    }
+
+    async fn there(&self) -> Vec<DrillMove> {
+        let wish = self.wish(&self.other.1, self.vips.clone());
+        match Api(Arc::clone(&self.node)).switch_over(wish).await {
+            Ok(done) => self.moved(Leg::There, done),
+            Err(error) => self.all(Leg::There, &self.vips, Some(&error.to_string())),
+        }
+    }
+
+    /// Requests the missing addresses until they are back. If the nodes preempt, a preferred node gets its
+    /// addresses back without a request.
+    async fn back(&self) -> Vec<DrillMove> {
+        let until = Instant::now() + BACK_PATIENCE;
+        let mut moves: Vec<DrillMove> = Vec::new();
+        let mut why = "it was not given back".to_owned();
+        loop {
+            let missing = self.missing();
+            if missing.is_empty() || Instant::now() >= until {
+                let told = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
+                let by_itself = self.vips.iter().filter(told).filter(|vip| !missing.contains(vip));
+                let by_itself: Vec<String> = by_itself.cloned().collect();
+                moves.retain(|one| !missing.contains(&one.vip));
+                moves.extend(self.all(Leg::Back, &by_itself, None));
+                moves.extend(self.all(Leg::Back, &missing, Some(&why)));
+                return moves;
+            }
+            let errand = Errand::SwitchOver(self.wish(&self.node.config.name, missing));
+            match ask(&self.node, self.other.0, errand, MOVE_PATIENCE).await {
+                Ok(Done::SwitchedOver(done)) => {
+                    why = done.refused.first().map_or(why, |kept| kept.why.clone());
+                    let moved = self.moved(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
+                    moves.retain(|one| !moved.iter().any(|new| new.vip == one.vip));
+                    moves.extend(moved);
+                }
+                Ok(_) => {}
+                Err(error) => why = error,
+            }
+            sleep(AGAIN).await;
+        }
+    }
+
+    /// The addresses that this node does not hold.
+    fn missing(&self) -> Vec<String> {
+        let views = self.node.vips.as_ref().map(|vips| vips.views().borrow().clone()).unwrap_or_default();
+        let held = |name: &&String| views.iter().any(|vip| vip.name == **name && vip.role == Role::Active);
+        self.vips.iter().filter(|name| !held(name)).cloned().collect()
+    }
+
+    fn wish(&self, to: &str, vips: Vec<String>) -> SwitchOver {
+        let author = format!("{} (drill)", self.author);
+        SwitchOver { to: Some(to.to_owned()), vips, force: false, dry_run: false, author }
+    }
+
+    fn moved(&self, leg: Leg, done: SwitchedOver) -> Vec<DrillMove> {
+        let moved = done.moved.into_iter().map(|one| DrillMove {
+            took_ms: Some(one.took_ms),
+            connections: Some(one.connections).filter(|_| one.uncounted.is_none()),
+            broken: one.breaks,
+            ..self.one(leg, &one.vip, None)
+        });
+        moved.chain(done.refused.iter().map(|kept| self.one(leg, &kept.vip, Some(&kept.why)))).collect()
+    }
+
+    fn all(&self, leg: Leg, vips: &[String], stays: Option<&str>) -> Vec<DrillMove> {
+        vips.iter().map(|vip| self.one(leg, vip, stays)).collect()
+    }
+
+    /// The record of an address that has not moved, or of whose move nothing else is known.
+    fn one(&self, leg: Leg, vip: &str, stays: Option<&str>) -> DrillMove {
+        let (own, other) = (self.node.config.name.clone(), self.other.1.clone());
+        let (from, to) = if leg == Leg::There { (own, other) } else { (other, own) };
+        let (vip, stays) = (vip.to_owned(), stays.map(str::to_owned));
+        DrillMove { leg, vip, from, to, took_ms: None, connections: None, broken: None, stays }
+    }
+}

@@ -1,0 +1,135 @@
+//! Services that the kernel forwards: whether their connections would go on if this node died.
+
+use cygnet_ha::connections::{Figures, NodeFigures};
+use cygnet_ha::events::ConditionKind as Kind;
+use serde::{Deserialize, Serialize};
+
+use crate::status::conditions::{Findings, degraded, down};
+use crate::status::{Facts, age, services, verdict};
+
+/// Another node may be behind for so long, for example while it joins, before that is a problem, ms.
+const BEHIND_MS: u64 = 3000;
+/// From this share on, the host's table of connections is nearly full, %.
+const NEARLY_FULL: u64 = 80;
+
+/// What an event and the verdict say of a firewall that is in the way.
+pub(crate) const BLOCKED: &str =
+    "another firewall on this host drops connections that the kernel should forward";
+
+/// What an event and the verdict say of servers that are up, and whose answers do not come back, and what helps.
+pub(crate) const UNANSWERED: &str = "new clients get no answer, although its servers are up";
+pub(crate) const REACHABLE: &str = "servers answer to the virtual address, and must be able to reach it: add a virtual address of their network as \
+                                    `source` (docs/forward.md, \"What servers see\")";
+
+/// The services that the kernel forwards, as a whole.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardFacts {
+    /// Why the kernel does not forward them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
+    /// Another firewall on the node drops connections; this is what helps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blocked: Option<String>,
+    /// Services whose servers answer no client, although they are up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unanswered: Vec<String>,
+    /// What the nodes know of each other's connections.
+    #[serde(default)]
+    pub connections: Figures,
+    /// Entries in the host's table of connections, which is for all programs.
+    pub table_entries: u64,
+    /// Maximum number of entries. New connections are dropped when it is reached; 0: unknown.
+    pub table_max: u64,
+}
+
+impl ForwardFacts {
+    /// Describes it in one line.
+    #[must_use]
+    pub fn describe(&self, name: impl Fn(u64) -> String) -> String {
+        let Figures { own, nodes, .. } = &self.connections;
+        let node = |node: &NodeFigures| {
+            let name = name(node.node);
+            match node {
+                NodeFigures { connected: false, .. } => format!("{name} is away"),
+                NodeFigures { answers: false, .. } => format!("{name} does not listen"),
+                NodeFigures { knows_all: true, .. } => format!("{name} knows all"),
+                NodeFigures { knows, behind_ms, .. } => {
+                    format!("{name} knows {knows}, {} behind", age(*behind_ms))
+                }
+            }
+        };
+        let nodes: Vec<String> = nodes.iter().map(node).collect();
+        let told = if nodes.is_empty() { "no other node knows them".to_owned() } else { nodes.join(", ") };
+        format!("forwarded by the kernel: {own} connections, {told}")
+    }
+}
+
+/// Adds the problems.
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    let Some(forward) = &facts.forward else { return };
+    if let Some(remedy) = &forward.blocked {
+        found.add(
+            Kind::FirewallBlocks,
+            &verdict::node(&facts.node),
+            degraded(BLOCKED.to_owned(), remedy.clone()),
+        );
+    }
+    for service in &forward.unanswered {
+        found.add(
+            Kind::ServiceDown,
+            &services::subject(service),
+            down(format!("service {service}: {UNANSWERED}"), REACHABLE),
+        );
+    }
+    for node in forward.connections.nodes.iter().filter(|node| node.connected) {
+        let Some(member) = facts.members.iter().find(|member| member.id == node.node) else { continue };
+        let own = forward.connections.own;
+        if own == 0 || node.knows_all {
+            continue;
+        }
+        let lacks = |why: &str| format!("{} does not know {own} connections of this node{why}", member.name);
+        if !node.answers {
+            let remedy = format!("update {}, or look at `cygnet status` there", member.name);
+            found.add(
+                Kind::ConnectionsUnsynced,
+                &verdict::node(&member.name),
+                degraded(lacks(": they would break if this node died"), remedy),
+            );
+        } else if node.behind_ms > BEHIND_MS {
+            let known = format!(" but {}, for {}", node.knows, age(node.behind_ms));
+            found.add(
+                Kind::ConnectionsUnsynced,
+                &verdict::node(&member.name),
+                degraded(lacks(&known), "look at the link between the nodes"),
+            );
+        }
+    }
+    let (entries, max) = (forward.table_entries, forward.table_max);
+    if max > 0 && entries.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL) {
+        let percent = entries.saturating_mul(100) / max;
+        let what = format!(
+            "the kernel's table of connections is {percent} % full ({entries} of {max}): no new ones get in when it is full"
+        );
+        found.add(
+            Kind::TableFull,
+            &verdict::node(&facts.node),
+            degraded(what, format!("sysctl -w net.netfilter.nf_conntrack_max={}", max.saturating_mul(2))),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::Status;
+    use crate::tests::fake::facts;
+
+    #[test]
+    fn a_firewall_that_is_in_the_way_is_a_problem_with_a_remedy() {
+        let forward = ForwardFacts { blocked: Some("open it".into()), ..ForwardFacts::default() };
+        let reasons = |forward| Status::of(Facts { forward: Some(forward), ..facts() }).reasons;
+        assert_eq!(reasons(ForwardFacts::default()).len(), 0);
+        let found = reasons(forward);
+        assert_eq!((found[0].what.as_str(), found[0].remedy.as_str()), (BLOCKED, "open it"));
+    }
+}

@@ -1,0 +1,196 @@
+//! The health of servers on this node. [`Monitor`] holds the state of each server for the rest of the node; its task ([`watch`])
+//! makes the checks that are due, and carries out what `cygnet_traffic::health` decides. The programs that belong to virtual
+//! addresses are checked beside the servers ([`local`]).
+
+mod claims;
+mod driver;
+mod events;
+mod local;
+mod peers;
+mod primary;
+pub(crate) mod reach;
+mod servers;
+mod target;
+pub mod trial;
+pub mod types;
+
+use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
+use cygnet_ha::clock::utc;
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::{Checks, Decision, Health, State};
+use cygnet_traffic::plan::Plan;
+use tokio::sync::{Notify, watch};
+
+use crate::api::types::Silence;
+use crate::run::facts::millis;
+pub(crate) use driver::watch;
+use servers::Servers;
+use types::{CheckState, CheckView, HealthReport};
+
+/// A server within its service.
+type Key = (Arc<str>, Arc<str>);
+
+/// The servers that were not up for the process before an upgrade. `None` as state: down, or in another role.
+pub(crate) type Inherited = Vec<(String, String, Option<State>)>;
+
+/// The state of all servers. Locked for moments, never by a worker.
+pub(crate) struct Monitor {
+    started: Instant,
+    servers: Mutex<Servers>,
+    /// Incremented when a server changes its state, and when other servers are checked.
+    changed: watch::Sender<u64>,
+    /// Wakes the task when another task has changed its inputs.
+    wake: Notify,
+}
+
+impl Monitor {
+    /// `inherited`: `None` unless this process succeeds another one.
+    pub(crate) fn new(config: &NodeConfig, inherited: Option<Inherited>) -> Self {
+        // The seed depends on the node and on the time of the start, so that no two nodes check in step, even
+        // if they start together.
+        let mut hasher = DefaultHasher::new();
+        (&config.name, utc()).hash(&mut hasher);
+        let (checks, is_upgrade) = (Checks::new(hasher.finish()), inherited.is_some());
+        let checks = inherited.into_iter().fold(checks, Checks::inheriting);
+        let servers = Mutex::new(Servers::new(checks, claims::read(&config.state_dir), is_upgrade));
+        Self { started: Instant::now(), servers, changed: watch::Sender::new(0), wake: Notify::new() }
+    }
+
+    fn now(&self) -> Time {
+        Time::ZERO + self.started.elapsed()
+    }
+
+    fn servers(&self) -> MutexGuard<'_, Servers> {
+        self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn has_changed(&self) {
+        self.changed.send_modify(|count| *count = count.wrapping_add(1));
+    }
+
+    /// Takes over the servers of a plan. To be called before workers get it: a new server must not get a client before its admission
+    /// is decided. `worker_time` is the clock of the blacklist.
+    pub(crate) fn configure(&self, plan: &Plan, cluster: &ClusterConfig, worker_time: Time) {
+        let mut servers = self.servers();
+        servers.configure(self.now(), plan, cluster);
+        servers.decide(self.now(), worker_time, |_| true);
+        drop(servers);
+        self.wake.notify_one();
+    }
+
+    /// Records a round of connect tests, for the servers without a health check.
+    pub(crate) fn record_tests(
+        &self,
+        began: Instant,
+        round: &BTreeMap<(String, String), Result<(), String>>,
+    ) {
+        let began = Time::ZERO + began.saturating_duration_since(self.started);
+        self.servers().record_tests((began, self.now()), round);
+        self.wake.notify_one();
+    }
+
+    /// Notifies when a server changes its state, or when other servers are checked.
+    pub(crate) fn changes(&self) -> watch::Receiver<u64> {
+        self.changed.subscribe()
+    }
+
+    /// Whether any health check is configured.
+    pub(crate) fn is_busy(&self) -> bool {
+        !self.servers().checks.is_empty()
+    }
+
+    /// The state of a server. One that is in no plan yet counts as up.
+    pub(crate) fn decision(&self, service: &str, server: &str) -> Decision {
+        self.servers().server(service, server).map(|server| server.decision).unwrap_or_default()
+    }
+
+    /// Whether a server is down from this node.
+    pub(crate) fn is_down(&self, service: &str, server: &str) -> bool {
+        self.decision(service, server).health == Health::Down
+    }
+
+    /// The servers that report to be the primary of a service that may have only one. The first has the clients.
+    pub(crate) fn primaries(&self, service: &str) -> Vec<String> {
+        self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
+    }
+
+    /// Former primaries that are in no plan any more and have no successor yet, for the next process: service, name and address.
+    pub(crate) fn former_primaries(&self) -> Vec<(String, String, SocketAddr)> {
+        let servers = self.servers();
+        let all = servers.services.iter().flat_map(servers::Service::unsucceeded);
+        all.filter_map(|former| {
+            Some((former.key.0.to_string(), former.key.1.to_string(), former.address.inet()?))
+        })
+        .collect()
+    }
+
+    /// Takes these over from the process before this one.
+    pub(crate) fn with_former_primaries(self, former: Vec<(String, String, SocketAddr)>) -> Self {
+        let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
+            key: (service.into(), name.into()),
+            address: address.into(),
+            state: None,
+        };
+        self.servers().inherited = former.into_iter().map(upstream).collect();
+        self
+    }
+
+    /// Former primaries that are in no plan any more, and whose sessions end.
+    pub(crate) fn deposed(&self) -> Vec<(Key, Endpoint)> {
+        let servers = self.servers();
+        let all = servers.services.iter().flat_map(servers::Service::deposed);
+        all.map(|former| (former.key.clone(), former.address.clone())).collect()
+    }
+
+    /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.
+    pub(crate) fn silence(&self, service: &str, server: &str) -> Option<Silence> {
+        let servers = self.servers();
+        let test =
+            servers.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;
+        Some(Silence { for_ms: millis(self.now().since(test.row().first)), why: test.reason()?.to_string() })
+    }
+
+    /// The checked servers that are not up: service, name and state.
+    pub(crate) fn not_up(&self) -> Vec<(String, String, State)> {
+        let not_up = self.servers().checks.not_up();
+        not_up
+            .into_iter()
+            .map(|(service, server, state)| (service.to_string(), server.to_string(), state))
+            .collect()
+    }
+
+    /// The report for the other nodes; `None` if no server is checked or tested.
+    pub(crate) fn report(&self) -> Option<HealthReport> {
+        self.servers().report()
+    }
+
+    /// The results of a server's health check; `None` if it has none.
+    pub(crate) fn view(&self, service: &str, server: &str) -> Option<CheckView> {
+        let figures = self.servers().checks.figures(service, server, self.now())?;
+        Some(CheckView {
+            state: match figures.state {
+                State::Unknown => CheckState::Unknown,
+                State::Up | State::Full => CheckState::Up,
+                State::OtherRole | State::Starting | State::Down => CheckState::Down,
+            },
+            state_age_ms: millis(figures.lasted),
+            reason: figures.reason,
+            passed_row: figures.passed_row,
+            failed_row: figures.failed_row,
+            rise: figures.rise,
+            fall: figures.fall,
+            passed: figures.passed,
+            failed: figures.failed,
+            not_asked: figures.not_asked,
+            flips: figures.flips,
+            took_us: figures.took.map(|took| u64::try_from(took.as_micros()).unwrap_or(u64::MAX)),
+            elsewhere: Vec::new(),
+        })
+    }
+}

@@ -1,0 +1,93 @@
+//! The health reports of the other nodes that are recent enough to be relied on.
+
+use std::time::Duration;
+
+use cygnet_ha::consensus::MemberStatus;
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::Link;
+
+use super::types::HealthReport;
+use crate::clients::traffic_sync::holds;
+use crate::run::node::Node;
+use crate::status::NodeReport;
+
+/// A node that has been silent for this long is not heard any more. Nodes send ten messages a second.
+const SILENT_MS: u64 = 1000;
+/// A standby does not leave its checks to a node whose report is this old. Nodes send two a second.
+const STALE_MS: u64 = 1500;
+/// A report of this age does not come from a living node.
+const DEAD_MS: u64 = 3000;
+/// How long after its start a node expects to hear the others.
+const CONNECT_TIME: Duration = Duration::from_secs(3);
+
+pub(super) struct Reports {
+    pub(super) link: Link,
+    /// No other member is heard, not even a witness.
+    pub(super) is_alone: bool,
+    /// This node holds a virtual address.
+    pub(super) is_active: bool,
+    peers: Vec<Peer>,
+}
+
+struct Peer {
+    health: HealthReport,
+    /// It runs the same version of the configuration.
+    is_comparable: bool,
+    /// It holds a virtual address, and its report is fresh.
+    is_active: bool,
+}
+
+impl Reports {
+    /// After an upgrade the node continues what it did, and waits for no other.
+    pub(super) fn at_start(is_upgrade: bool) -> Self {
+        Self {
+            link: if is_upgrade { Link::Lost } else { Link::Awaited },
+            is_alone: false,
+            is_active: false,
+            peers: Vec::new(),
+        }
+    }
+
+    /// Reads the latest reports. `before` is the link of the last reading.
+    pub(super) fn read(node: &Node, before: Link, now: Time) -> Self {
+        let (status, version) = (node.log.status(), node.running.borrow().version);
+        let others = || status.members.iter().filter(|member| member.id != status.id);
+        let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
+        let peers = node.log.reports().into_iter().filter_map(|(id, bytes, age_ms)| {
+            others()
+                .find(|member| member.id == id && member.connected && !member.witness && age_ms < DEAD_MS)?;
+            let report = NodeReport::decode(&bytes)?;
+            Some(Peer {
+                is_comparable: report.config_version == version,
+                is_active: age_ms < STALE_MS && holds(report.roles.values()),
+                health: report.health.unwrap_or(HealthReport { cut: true, ..HealthReport::default() }),
+            })
+        });
+        let peers: Vec<Peer> = peers.collect();
+        let link = if others().all(|member| member.witness) || peers.iter().any(|peer| peer.is_comparable) {
+            if matches!(before, Link::Whole(_)) { before } else { Link::Whole(now) }
+        } else if before == Link::Awaited && peers.is_empty() && node.started.elapsed() < CONNECT_TIME {
+            Link::Awaited
+        } else {
+            Link::Lost
+        };
+        let is_active =
+            node.vips.as_ref().is_some_and(|vips| holds(vips.views().borrow().iter().map(|view| &view.role)));
+        Self { link, is_alone: others().next().is_some() && others().all(is_silent), is_active, peers }
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {
+        self.peers.iter().map(|peer| &peer.health)
+    }
+
+    /// The reports about the same configuration.
+    pub(super) fn comparable(&self) -> impl Iterator<Item = &HealthReport> {
+        self.peers.iter().filter(|peer| peer.is_comparable).map(|peer| &peer.health)
+    }
+
+    /// The report of the active node, while this one stands by.
+    pub(super) fn active(&self) -> Option<&HealthReport> {
+        let active = self.peers.iter().find(|peer| peer.is_comparable && peer.is_active && !self.is_active);
+        active.map(|peer| &peer.health)
+    }
+}

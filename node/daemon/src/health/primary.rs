@@ -1,0 +1,101 @@
+//! Records which server has the clients of a service with roles, so that `cygnet why` can tell who was the primary when.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use cygnet_config::model::{Role, Service};
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::time::Time;
+use cygnet_traffic::health::{EventLimit, Figures, State};
+
+use super::servers::Servers;
+use crate::why::periods::SERVING;
+
+#[derive(Default)]
+pub(super) struct History {
+    /// Holds the text of each service's last event, for as long as this node serves it.
+    recorded: HashMap<Arc<str>, String>,
+    limit: EventLimit,
+}
+
+/// The role that the check of a service asks for. With `min_usable` it may ask for one in a way that is not known here, as with Patroni.
+fn role(service: &Service) -> Option<Role> {
+    match service.check.as_ref()?.role() {
+        Role::Any => service.min_usable.map(|_| Role::Any),
+        role => Some(role),
+    }
+}
+
+/// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be found dead must
+/// not be taken for a second one.
+fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)> {
+    let is_open = |figures: &Figures| match figures.state {
+        State::Unknown => true,
+        state => state.serves() && figures.failed_row > 0,
+    };
+    if servers.iter().any(|(_, figures)| is_open(figures)) {
+        return None;
+    }
+    let up = servers.iter().filter(|(_, figures)| figures.state.serves());
+    let up: Vec<&str> = up.map(|(name, _)| *name).collect();
+    let what = match (role, &up[..]) {
+        (Role::Primary, []) => "no server is the primary".to_owned(),
+        (Role::Primary, [one]) => format!("{one} is the primary"),
+        (Role::Primary, _) => format!("{} are primaries", FirstNames(&up)),
+        (_, []) => "no server passes the check".to_owned(),
+        (_, [one]) => format!("{one} alone passes the check"),
+        _ => format!("{} pass the check", FirstNames(&up)),
+    };
+    let down =
+        servers.iter().filter_map(|(name, figures)| Some((name, figures.reason.as_ref()?, figures.lasted)));
+    let latest = down.min_by_key(|(.., lasted)| *lasted);
+    Some((what, latest.map(|(name, reason, _)| format!("{name}: {reason}")).unwrap_or_default()))
+}
+
+impl History {
+    /// The node that has the clients records it: its view is the one that counts.
+    pub(super) fn record(&mut self, events: &EventLog, servers: &Servers, now: Time) {
+        let mut before = std::mem::take(&mut self.recorded);
+        self.limit.close(now);
+        for service in
+            servers.services.iter().filter(|service| servers.reports.is_active || !service.is_behind_vip)
+        {
+            let plan = &service.plan;
+            let Some(role) = role(&plan.settings) else { continue };
+            let figures = |name| Some((name, servers.checks.figures(&plan.name, name, now)?));
+            let all: Option<Vec<_>> = plan.regular().iter().map(|server| figures(&*server.name)).collect();
+            let mut recorded = before.remove(&plan.name).unwrap_or_default();
+            if let Some((what, why)) = all.and_then(|all| describe(role, &all))
+                && what != recorded
+                && self.limit.pass(now, true)
+            {
+                events.record_kind(Severity::Info, &format!("service {}", plan.name), SERVING, &what, why);
+                recorded = what;
+            }
+            self.recorded.insert(Arc::clone(&plan.name), recorded);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_primary_that_is_about_to_be_found_dead_is_no_second_one() {
+        let beside_pg2 = |state, failed_row| {
+            let reason = (failed_row > 0).then(|| "connection refused".to_owned());
+            let pg1 = Figures { state, failed_row, reason, ..Figures::default() };
+            let pg2 = Figures { state: State::Up, ..Figures::default() };
+            describe(Role::Primary, &[("pg1", pg1), ("pg2", pg2)])
+        };
+        assert_eq!(beside_pg2(State::Up, 1), None);
+        assert_eq!(beside_pg2(State::Unknown, 0), None);
+        assert_eq!(
+            beside_pg2(State::Down, 3),
+            Some(("pg2 is the primary".into(), "pg1: connection refused".into()))
+        );
+        assert!(beside_pg2(State::Up, 0).is_some_and(|(what, _)| what.ends_with("pg2 are primaries")));
+    }
+}

@@ -1,0 +1,186 @@
+//! Tries new and changed health checks once on each node, before their configuration is committed.
+//!
+//! A server that does not pass the new check gets the running one right afterwards. So a wrong check is told from a server
+//! that is down, whatever the age of this node's last results.
+
+pub mod findings;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{
+    Check, CheckKind, ClusterConfig, Endpoint, Server, Service, Source, Talk, Transport, Way,
+};
+use cygnet_config::{all_servers, resolved};
+use cygnet_ha::vip::driver::VipHandle;
+use cygnet_traffic::clients::ClientTable;
+use cygnet_traffic::health::Outcome;
+use cygnet_traffic::health::probe::{Target, probe};
+use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, Start};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use super::target::target;
+use crate::configuration::preflight::look_around;
+use crate::connections::routes::{Gap, SilentNode};
+use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
+use crate::peer::{Done, Errand, broadcast};
+use crate::reconciler::running::check;
+use crate::run::node::Node;
+use crate::secrets::passwords;
+use findings::{Trial, Tried, findings, passes};
+
+/// The time limit for all checks of a node together.
+const TIMEOUT: Duration = Duration::from_secs(12);
+/// The time that another node gets beyond that, to read its files and routes.
+const PEER_MARGIN: Duration = Duration::from_secs(4);
+/// The most checks in progress.
+const CONCURRENT_MAX: usize = 128;
+
+/// Tries the checks on all nodes that carry traffic. Empty if no check has changed.
+pub(crate) async fn everywhere(node: &Arc<Node>, text: &str) -> Vec<Result<Trial, SilentNode>> {
+    let running = Arc::clone(&node.running.borrow().configured);
+    let has_changes = |new: ClusterConfig| new.services.iter().any(|service| is_changed(service, &running));
+    if !check(&node.config, text).is_ok_and(|checked| has_changes(checked.cluster)) {
+        return Vec::new();
+    }
+    let body = |done| if let Done::Trial(trial) = done { Some(trial) } else { None };
+    let others = broadcast(node, None, Errand::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
+    let (own, others) = tokio::join!(here(node, text.to_owned()), others);
+    let own = own.map_err(|why| SilentNode { node: node.config.name.clone(), gap: Gap::Node, why });
+    let others = others.into_iter().map(|response| response.map(|response| response.body));
+    node.traffic.is_some().then_some(own).into_iter().chain(others).collect()
+}
+
+/// Tries the checks on this node.
+///
+/// # Errors
+/// The text does not fit this node, or its routes cannot be read.
+pub(crate) async fn here(node: &Arc<Node>, text: String) -> Result<Trial, String> {
+    let own = Arc::clone(node);
+    let services = node.with_traffic(move |traffic| candidates(&own, &text, &traffic.workers.plan())).await;
+    let (deadline, permits) = (Instant::now() + TIMEOUT, Arc::new(Semaphore::new(CONCURRENT_MAX)));
+    let mut started = Vec::new();
+    for (service, candidates) in services.ok_or("it carries no traffic")?? {
+        let mut checks = JoinSet::new();
+        for candidate in candidates {
+            checks.spawn(candidate.run(Arc::clone(&permits), deadline));
+        }
+        started.push((service, checks));
+    }
+    let mut all = Vec::new();
+    for (service, checks) in started {
+        let mut tried = checks.join_all().await;
+        tried.sort_by(|one, other| one.server.cmp(&other.server));
+        all.extend(findings(&service, &tried));
+    }
+    Ok(Trial { node: node.config.name.clone(), findings: all })
+}
+
+/// The running version of a service: by its name, or after a rename by its listeners.
+fn predecessor<'r>(service: &Service, running: &'r ClusterConfig) -> Option<&'r Service> {
+    let is_renamed = |old: &&Service| {
+        old.transport == service.transport
+            && old.listen.iter().any(|address| service.listen.contains(address))
+    };
+    let by_name = running.services.iter().find(|old| old.name == service.name);
+    by_name.or_else(|| running.services.iter().find(is_renamed))
+}
+
+/// Whether a service has a check that is new, or that reaches one of its servers in another way than before.
+fn is_changed(service: &Service, running: &ClusterConfig) -> bool {
+    let Some(check) = &service.check else { return false };
+    let Some(old) = predecessor(service, running) else { return true };
+    let request = |check: &Check| {
+        (check.kind.clone(), check.steps.clone(), check.password.clone(), check.tls.clone(), check.timeout)
+    };
+    let way =
+        |server: &Server| (server.check_port, server.proxy_protocol, server.proxy_v1, server.tls.clone());
+    let is_reached_otherwise = |server: &Server| {
+        all_servers(old).any(|before| before.address == server.address && way(before) != way(server))
+    };
+    old.check.as_ref().map(request) != Some(request(check))
+        || old.source != service.source
+        || all_servers(service).any(is_reached_otherwise)
+}
+
+/// A server with its new check, and its running one. Their errors say why they cannot be made.
+struct Candidate {
+    server: String,
+    new: Result<Target, String>,
+    running: Option<Target>,
+}
+
+impl Candidate {
+    async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> Tried {
+        let _permit = permits.acquire().await;
+        let late = |_| Outcome::NotAsked(format!("the trial ends after {} s", TIMEOUT.as_secs()));
+        let outcome = match &self.new {
+            Ok(target) => timeout_at(deadline, probe(target)).await.unwrap_or_else(late),
+            Err(why) => Outcome::NotAsked(why.clone()),
+        };
+        let passes_now = match &self.running {
+            Some(target) if !passes(&outcome) => {
+                timeout_at(deadline, probe(target)).await.is_ok_and(|now| passes(&now))
+            }
+            _ => false,
+        };
+        Tried { server: self.server, outcome, passes_now }
+    }
+}
+
+/// The servers to try, by service. Blocks on files and on the kernel.
+fn candidates(node: &Node, text: &str, current: &Plan) -> Result<Vec<(String, Vec<Candidate>)>, String> {
+    let running = Arc::clone(&node.running.borrow());
+    let mut new = check(&node.config, text)?.cluster;
+    new.services.retain(|service| is_changed(service, &running.configured));
+    let places =
+        |name: &str| node.names.places(name, &running.made_from.names).or_else(|| node.names.found(name));
+    let plan = plan(node, &resolved(&new, &places))?;
+    let kept = node.kept.watch().borrow().clone();
+    let targets = |service: &ServicePlan, check: &Arc<Check>| -> Vec<Result<Target, String>> {
+        let password = check.password.as_ref().map(|place| passwords::read(place, &kept)).transpose();
+        let target = |at| Ok(Target { password: password.clone()?, ..target(service, at, check) });
+        (0..service.servers.len()).map(target).collect()
+    };
+    let connects = Arc::new(Check::new(CheckKind::Tcp(Talk::default())));
+    let of_service = |service: &Arc<ServicePlan>| {
+        let old = predecessor(&service.settings, &running.configured);
+        let old = old.and_then(|old| current.services.iter().find(|known| *known.name == old.name));
+        let mut before = Vec::new();
+        if let Some(old) = old
+            && let Some(check) =
+                old.check.as_ref().or((old.settings.transport == Transport::Tcp).then_some(&connects))
+        {
+            before.extend(old.servers.iter().map(|server| &server.address).zip(targets(old, check)));
+        }
+        let candidates =
+            service.servers.iter().zip(targets(service, service.check.as_ref()?)).map(|(server, new)| {
+                let running = before.iter().find(|(address, _)| **address == server.address);
+                let unresolved = || "its host name has no address on this node yet".to_owned();
+                Candidate {
+                    server: server.name.to_string(),
+                    new: if server.address.named().is_some() { Err(unresolved()) } else { new },
+                    running: running.and_then(|(_, target)| target.clone().ok()),
+                }
+            });
+        Some((service.name.to_string(), candidates.collect()))
+    };
+    Ok(plan.services.iter().filter_map(of_service).collect())
+}
+
+/// A plan that only serves the trial. It shares no state with the running one.
+fn plan(node: &Node, config: &ClusterConfig) -> Result<Plan, String> {
+    let network = NetworkView::from(look_around()?);
+    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+    let known_virtual = virtual_addresses(config, &on_wire, &network);
+    let source = |service: &Service, server: &Server| {
+        let Endpoint::Inet(address) = server.address else { return Ok(Start::Kernel) };
+        let own = service.source.filter(|_| service.way() != Way::Kernel).map(|own| Source::Fixed(vec![own]));
+        source_towards(address.ip(), own.as_ref().unwrap_or(&node.config.source), &network, &known_virtual)
+            .map(Start::At)
+    };
+    let registry = Registry::new(1).with_certificates(Arc::clone(&node.kept));
+    Ok(registry.plan(config, &ClientTable::new(64), &|_, _| Admin::Ready, &source))
+}

@@ -1,0 +1,325 @@
+//! Health check results: their exchange between the nodes, and their combined view. Pure.
+
+use std::collections::BTreeMap;
+
+use cygnet_traffic::health::{Claim, Heard};
+use serde::{Deserialize, Serialize};
+
+use crate::status::age;
+
+/// Maximum number of servers in a node's report. With names of 63 bytes they take some 8 KiB, half of the
+/// maximum length of a report. The other nodes know nothing about servers beyond that.
+pub const SERVERS_REPORTED: usize = 64;
+/// Maximum number of servers in it that are about to go up or down.
+pub const WAVERING_REPORTED: usize = 8;
+
+/// Maximum number of services whose primary is in it. With the longest names they take some 5 KiB.
+pub const CLAIMS_REPORTED: usize = 32;
+/// Maximum number of servers in [`Passing`], which then takes 4 KiB.
+const PASSING_MAX: usize = 16_384;
+
+/// Whether the last check or connect test of each server has passed, in the order of the configuration.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Passing {
+    /// Identifies the list of servers. Host names can make it differ within one version of the configuration.
+    servers: u64,
+    /// A hexadecimal digit for every four servers; the first one has the lowest bit.
+    bits: String,
+}
+
+impl Passing {
+    /// `None` if there are too many servers.
+    pub(crate) fn new(servers: u64, passes: impl Iterator<Item = bool>) -> Option<Self> {
+        let passes: Vec<bool> = passes.collect();
+        let digit = |four: &[bool]| {
+            char::from_digit(four.iter().rev().fold(0, |sum, bit| sum * 2 + u32::from(*bit)), 16)
+        };
+        (passes.len() <= PASSING_MAX)
+            .then(|| Self { servers, bits: passes.chunks(4).filter_map(digit).collect() })
+    }
+
+    /// FNV-1a, which is the same in every version of this program.
+    pub(crate) fn digest(servers: impl Iterator<Item = String>) -> u64 {
+        let bytes = servers.flat_map(|server| server.into_bytes().into_iter().chain([0]));
+        bytes
+            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+    }
+
+    /// `None` if this is about another list of servers.
+    pub(crate) fn has(&self, servers: u64, position: usize) -> Option<bool> {
+        let digit = char::from(*self.bits.as_bytes().get(position / 4)?).to_digit(16)?;
+        (self.servers == servers).then_some(digit >> (position % 4) & 1 == 1)
+    }
+}
+
+/// The health check results that a node reports to the others. Every checked server that is not listed is up
+/// from there.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// Servers that are down from there, by service.
+    pub down: BTreeMap<String, Vec<String>>,
+    /// Servers whose state is not known there yet.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unknown: BTreeMap<String, Vec<String>>,
+    /// There are more than [`SERVERS_REPORTED`], so nothing is known about servers that are not listed.
+    #[serde(default)]
+    pub cut: bool,
+    /// Servers whose last check contradicts their state: service and name. `None`: there are more than [`WAVERING_REPORTED`], or the node
+    /// is of a version that does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub wavering: Option<Vec<(String, String)>>,
+    /// The last result for all servers, also those without a health check. `None`: not reported.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub passing: Option<Passing>,
+    /// The server that has the clients, for services that may have one primary; at most [`CLAIMS_REPORTED`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub primaries: BTreeMap<String, Claim>,
+}
+
+impl HealthReport {
+    /// Creates a report from the servers that are not up: service, server, and whether it is known to be
+    /// down. Those that are down take precedence.
+    pub fn of<'a>(not_up: impl Iterator<Item = (&'a str, &'a str, bool)> + Clone) -> Self {
+        let mut report = Self { cut: not_up.clone().count() > SERVERS_REPORTED, ..Self::default() };
+        let down = not_up.clone().filter(|(.., down)| *down);
+        let all = down.chain(not_up.filter(|(.., down)| !*down));
+        for (service, server, down) in all.take(SERVERS_REPORTED) {
+            let list = if down { &mut report.down } else { &mut report.unknown };
+            list.entry(service.to_owned()).or_default().push(server.to_owned());
+        }
+        report
+    }
+
+    /// Whether a checked server is up from there. `None`: unknown.
+    #[must_use]
+    pub fn says(&self, service: &str, server: &str) -> Option<bool> {
+        let has = |list: &BTreeMap<String, Vec<String>>| {
+            list.get(service).is_some_and(|servers| servers.iter().any(|known| known == server))
+        };
+        match (has(&self.down), has(&self.unknown)) {
+            (true, _) => Some(false),
+            (false, true) => None,
+            (false, false) => (!self.cut).then_some(true),
+        }
+    }
+
+    /// The state of a checked server from there, if the report also says whether the last check agrees with it.
+    pub(crate) fn heard(&self, service: &str, server: &str) -> Heard {
+        let is_it = |(of, name): &(String, String)| of == service && name == server;
+        match (self.says(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
+            (_, Some(true)) => Heard::Wavering,
+            (Some(true), Some(false)) => Heard::Up,
+            (Some(false), Some(false)) => Heard::Down,
+            (None, _) | (_, None) => Heard::Nothing,
+        }
+    }
+}
+
+/// The state of a server according to its health checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum CheckState {
+    /// No check has finished yet.
+    #[default]
+    Unknown,
+    /// The server serves clients of the service; it may be full.
+    Up,
+    /// The server is down, starts, or has another role.
+    Down,
+}
+
+/// The health checks of a server, as this node and the others see it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckView {
+    /// The state from this node.
+    pub state: CheckState,
+    /// Time since the last change of state.
+    pub state_age_ms: u64,
+    /// Why the server is down, or why the last check failed.
+    pub reason: Option<String>,
+    /// Consecutive checks that passed most recently.
+    pub passed_row: u32,
+    /// Consecutive checks that failed most recently.
+    pub failed_row: u32,
+    /// Consecutive passes that are needed to come up.
+    pub rise: u32,
+    /// Consecutive failures that are needed to go down.
+    pub fall: u32,
+    /// Checks that passed since this node began to check the server.
+    pub passed: u64,
+    /// Checks that failed.
+    pub failed: u64,
+    /// Checks that this node could not perform.
+    pub not_asked: u64,
+    /// Changes between up and down.
+    pub flips: u64,
+    /// Duration of the last check that passed, microseconds.
+    pub took_us: Option<u64>,
+    /// The state from other nodes.
+    pub elsewhere: Vec<Elsewhere>,
+}
+
+/// The state of a server from another node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Elsewhere {
+    pub node: String,
+    /// Up from there; false means down.
+    pub up: bool,
+    /// The age of this information.
+    pub age_ms: u64,
+}
+
+/// The health checks of a server, by name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServerCheck {
+    pub server: String,
+    pub check: CheckView,
+}
+
+impl CheckView {
+    /// Whether the server is down from this node.
+    #[must_use]
+    pub fn is_down(&self) -> bool {
+        self.state == CheckState::Down
+    }
+
+    /// Whether the server is down from another node.
+    #[must_use]
+    pub fn is_down_elsewhere(&self) -> bool {
+        self.elsewhere.iter().any(|other| !other.up)
+    }
+
+    /// Describes the state: `down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3
+    /// failed`.
+    #[must_use]
+    pub fn describe(&self) -> String {
+        let nodes = |up: bool| {
+            let names = self.elsewhere.iter().filter(|other| other.up == up).map(|other| other.node.as_str());
+            names.collect::<Vec<_>>().join(", ")
+        };
+        let (ups, downs) = (nodes(true), nodes(false));
+        let place = match (self.is_down(), ups.is_empty(), downs.is_empty()) {
+            (true, false, _) => format!("down from here, up from {ups}"),
+            (true, true, false) => format!("down, from {downs} too"),
+            (true, true, true) => "down".to_owned(),
+            (false, _, false) if self.state == CheckState::Up => format!("up from here, down from {downs}"),
+            (false, _, false) => format!("not checked yet here, down from {downs}"),
+            (false, _, true) => "up".to_owned(),
+        };
+        match &self.reason {
+            Some(reason) => format!("{place}: {reason}, for {}, {}", age(self.state_age_ms), self.row()),
+            None => place,
+        }
+    }
+
+    fn row(&self) -> String {
+        if self.passed_row > 0 {
+            return format!("{} of {} passed", self.passed_row, self.rise);
+        }
+        format!("{} of {} failed", self.failed_row.min(self.fall), self.fall)
+    }
+
+    /// The remedy to show.
+    #[must_use]
+    pub fn remedy(&self) -> String {
+        let down_here = self.is_down();
+        match self.elsewhere.iter().find(|other| other.up == down_here) {
+            Some(_) if down_here => "look at this node's way to the server".to_owned(),
+            Some(other) => format!("look at the way from {} to the server", other.node),
+            None => "look at the server".to_owned(),
+        }
+    }
+
+    /// The duration of the last check that passed, as text.
+    #[must_use]
+    pub fn took(&self) -> Option<String> {
+        self.took_us.map(|us| format!("{}.{:03}ms", us / 1000, us % 1000))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn elsewhere(node: &str, up: bool) -> Elsewhere {
+        Elsewhere { node: node.into(), up, age_ms: 300 }
+    }
+
+    fn down() -> CheckView {
+        CheckView {
+            state: CheckState::Down,
+            state_age_ms: 12_400,
+            reason: Some("HTTP 503 instead of 200-399".into()),
+            failed_row: 7,
+            rise: 2,
+            fall: 3,
+            ..CheckView::default()
+        }
+    }
+
+    #[test]
+    fn down_from_here_is_told_apart_from_down() {
+        let why = "HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
+        let told = |elsewhere: Vec<Elsewhere>| {
+            let view = CheckView { elsewhere, ..down() };
+            (view.describe(), view.remedy())
+        };
+        assert_eq!(told(vec![]), (format!("down: {why}"), "look at the server".into()));
+        let one_sided =
+            (format!("down from here, up from lb2: {why}"), "look at this node's way to the server".into());
+        assert_eq!(told(vec![elsewhere("lb2", true)]), one_sided);
+        let both = (format!("down, from lb2 too: {why}"), "look at the server".into());
+        assert_eq!(told(vec![elsewhere("lb2", false)]), both);
+        let rising = CheckView { passed_row: 1, failed_row: 0, ..down() };
+        assert!(rising.describe().ends_with("for 12s, 1 of 2 passed"), "{}", rising.describe());
+        let up = CheckView {
+            state: CheckState::Up,
+            elsewhere: vec![elsewhere("lb2", false)],
+            ..CheckView::default()
+        };
+        assert_eq!(up.describe(), "up from here, down from lb2");
+        assert_eq!(up.remedy(), "look at the way from lb2 to the server");
+    }
+
+    #[test]
+    fn a_report_says_of_each_server_what_is_known() {
+        let not_up = [("web", "s1", true), ("web", "s2", false), ("dns", "s1", true)];
+        let report = HealthReport::of(not_up.into_iter());
+        assert_eq!(report.says("web", "s1"), Some(false));
+        assert_eq!(report.says("web", "s2"), None, "not known yet there");
+        assert_eq!(report.says("web", "s3"), Some(true));
+        assert_eq!(report.says("dns", "s1"), Some(false));
+    }
+
+    #[test]
+    fn a_node_that_does_not_report_its_doubts_is_not_relied_on() {
+        let all = |text| {
+            let report: HealthReport = serde_json::from_str(text).unwrap();
+            ["s1", "s2", "s3"].map(|server| report.heard("web", server))
+        };
+        assert_eq!(all(r#"{"down":{"web":["s1"]},"cut":false}"#), [Heard::Nothing; 3]);
+        let heard = all(r#"{"down":{"web":["s1"]},"wavering":[["web","s2"]]}"#);
+        assert_eq!(heard, [Heard::Down, Heard::Wavering, Heard::Up]);
+    }
+
+    #[test]
+    fn the_last_results_of_thousands_of_servers_are_reported_for_the_same_list_only() {
+        let passing = Passing::new(7, (0..2_001).map(|n| n % 3 == 0)).unwrap();
+        assert!((0..2_001).all(|n| passing.has(7, n) == Some(n % 3 == 0)));
+        assert_eq!((passing.has(8, 0), passing.has(7, 2_004)), (None, None));
+    }
+
+    #[test]
+    fn a_report_is_bounded_and_says_nothing_of_what_it_leaves_out() {
+        let names: Vec<String> = (0..1000).map(|n| format!("{n:0>63}")).collect();
+        // The last ones are down, and must take precedence all the same.
+        let not_up = names.iter().enumerate().map(|(n, name)| (name.as_str(), name.as_str(), n >= 990));
+        let report = HealthReport::of(not_up);
+        assert_eq!(report.says(&names[995], &names[995]), Some(false));
+        assert_eq!(report.says(&names[989], &names[989]), None);
+        assert_eq!(report.says("web", "s1"), None);
+        let named = |list: &BTreeMap<String, Vec<String>>| list.values().map(Vec::len).sum::<usize>();
+        assert_eq!(named(&report.down) + named(&report.unknown), SERVERS_REPORTED);
+        assert!(serde_json::to_vec(&report).unwrap().len() < crate::status::REPORT_BYTES_MAX * 2 / 3);
+    }
+}

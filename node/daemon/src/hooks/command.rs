@@ -1,0 +1,100 @@
+//! Runs the command of a hook.
+
+use std::io;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
+use tokio::process::{Child, Command};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::Answer;
+use super::message::Message;
+
+/// The last bytes that are kept of what a command writes.
+const OUTPUT_BYTES: usize = 2048;
+/// How long a killed command may take to end, and what has left its group to give the output free.
+const END_PATIENCE: Duration = Duration::from_secs(2);
+
+/// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
+const OUTPUT_DELAY: Duration = Duration::from_millis(200);
+
+/// Runs a command, and kills it after `limit` or when this future is dropped.
+pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Answer {
+    let mut child = match start(command, message) {
+        Ok(child) => child,
+        Err(error) => return Answer::failed(format!("cannot be started: {error}")),
+    };
+    // The command lives until this is dropped.
+    let mut input = child.stdin.take();
+    let (out, err) = (child.stdout.take(), child.stderr.take());
+    let ((out_tail, out_read), (err_tail, err_read)) =
+        (watch::channel(Vec::new()), watch::channel(Vec::new()));
+    // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
+    let reading = tokio::spawn(async move { tokio::join!(drain(out, out_tail), drain(err, err_tail)) });
+    let event = [message.json().as_slice(), b"\n"].concat();
+    let work = async {
+        if let Some(input) = &mut input {
+            input.write_all(&event).await?;
+        }
+        child.wait().await
+    };
+    let ended = timeout(limit, work).await;
+    drop(input);
+    if ended.is_err() {
+        // Its supervisor kills it now. If that one hangs, it is reaped later.
+        let _ = timeout(END_PATIENCE, child.wait()).await;
+    }
+    let has_passed = matches!(&ended, Ok(Ok(status)) if status.success());
+    let _ = timeout(if has_passed { OUTPUT_DELAY } else { END_PATIENCE }, reading).await;
+    let [out, err] = [out_read, err_read].map(|tail| String::from_utf8_lossy(&tail.borrow()).into_owned());
+    let complaint = last_line(&err).or(last_line(&out));
+    let failed = match ended {
+        Ok(Ok(status)) if status.success() => None,
+        Ok(Ok(status)) => Some(with(told(status), complaint)),
+        Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
+        Err(_) => Some(with(format!("was killed after {limit:?}"), complaint)),
+    };
+    Answer { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
+}
+
+fn start(command: &[String], message: &Message) -> io::Result<Child> {
+    Command::new("/proc/self/exe")
+        .args(["supervise", "--"])
+        .args(command)
+        .envs(message.environment())
+        // Whoever has this could speak to systemd in the node's name.
+        .env_remove("NOTIFY_SOCKET")
+        .current_dir("/")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        // A signal from the terminal is the node's.
+        .process_group(0)
+        .spawn()
+}
+
+fn told(status: ExitStatus) -> String {
+    status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
+}
+
+fn with(what: String, complaint: Option<&str>) -> String {
+    complaint.map_or_else(|| what.clone(), |line| format!("{what}: {line}"))
+}
+
+fn last_line(text: &str) -> Option<&str> {
+    text.lines().rev().map(str::trim).find(|line| !line.is_empty())
+}
+
+/// Reads to the end, so that the command can go on, and keeps the last bytes.
+async fn drain(stream: Option<impl AsyncRead + Unpin>, tail: watch::Sender<Vec<u8>>) {
+    let Some(mut stream) = stream else { return };
+    let mut buffer = [0; OUTPUT_BYTES];
+    while let Ok(read @ 1..) = stream.read(&mut buffer).await {
+        tail.send_modify(|kept| {
+            kept.extend_from_slice(&buffer[..read]);
+            kept.drain(..kept.len().saturating_sub(OUTPUT_BYTES));
+        });
+    }
+}

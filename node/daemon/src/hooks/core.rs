@@ -1,0 +1,499 @@
+//! Decides which event's hook runs on this node, and when. Pure: the events, what the other nodes tell, and `now` go in,
+//! [`Action`]s come out.
+//!
+//! The nodes share their events in an agreed order ([`Chronicle`]), and each node has all that a hook is still to run for in
+//! that order. The first of them runs, on the node on which it happened: that is the one which has just got an address.
+//! Each node tells the others how far it knows each hook to be done ([`Progress`]); they strike out the same. What a node
+//! has not done when it dies, another one does.
+//!
+//! | the nodes | what runs here |
+//! |---|---|
+//! | hear each other | the own events, each after all that was agreed on before it |
+//! | are parted, or one is dead | the own events at once, agreed on or not; after [`SETTLE`] those of the silent node too |
+//! | hear each other, and this one stops | the own events, after [`ORDER_WITHIN`] ahead of all others |
+//!
+//! So an event is handled at least once, by one node as long as the nodes hear each other, and in order.
+//!
+//! Two kinds of hooks differ. A local one has only the own events in its queue. One that follows the holder of an address
+//! takes its `active` events out of the queue ([`followers`]).
+
+mod followers;
+mod queue;
+mod retry;
+mod twins;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{ClusterConfig, HOOK, Hook};
+use cygnet_ha::events::{Event, Severity};
+use cygnet_ha::state::{Chronicle, Remembered};
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+use serde::{Deserialize, Serialize};
+
+use super::types::{HooksReport, Progress};
+use followers::{Followers, StoredFollowers};
+use queue::{Id, Queue, StoredQueue, Waiting, Whose};
+pub(super) use retry::Failure;
+
+/// When a node has come or gone, nobody takes over the events of others for so long: until then all know who is there, and
+/// what is running. Longer than a report takes, and than a silent node counts as heard.
+pub(super) const SETTLE: Duration = Duration::from_secs(2);
+
+/// An own event waits so long for its place in the agreed order, while the nodes hear each other. Usually it takes 0.1 s.
+const AGREE_WITHIN: Duration = Duration::from_millis(500);
+
+/// A node that stops keeps the agreed order for this long. After that its own events do not wait for those of others.
+const ORDER_WITHIN: Duration = Duration::from_secs(1);
+
+/// What is to be done.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Action {
+    /// Run this hook for this event. [`Core::ended`] hears how it went.
+    Run(Run),
+    /// Record an event about a hook.
+    Record { hook: String, severity: Severity, kind: &'static str, what: String, why: String },
+}
+
+/// One attempt.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Run {
+    pub(super) hook: Arc<Hook>,
+    /// The node on which it happened, and its life.
+    pub(super) node: u64,
+    life: u64,
+    pub(super) event: Event,
+    /// Counts from 1.
+    pub(super) attempt: u32,
+    /// The run is a follower's, not that of a queue.
+    follows: bool,
+    /// Set if a follower runs without a new event. It distinguishes such runs for receivers that drop duplicates.
+    pub(super) repetition: Option<u64>,
+}
+
+impl Run {
+    /// The identity of its event.
+    pub(super) fn id(&self) -> Id {
+        (self.node, self.life, self.event.sequence)
+    }
+}
+
+/// Another node that carries traffic.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Peer {
+    pub(super) connected: bool,
+    /// Whether it ran the same configuration as this node at its last report.
+    pub(super) in_sync: bool,
+    /// Its last report, however old.
+    pub(super) report: Option<HooksReport>,
+}
+
+/// What the node sees at this moment.
+pub(super) struct View<'v> {
+    /// The events that the nodes have agreed on.
+    pub(super) chronicle: &'v Chronicle,
+    /// The own events after [`Core::seen`]. To be read after the chronicle, so that all own events in there are known.
+    pub(super) own: &'v [Event],
+    pub(super) peers: &'v BTreeMap<u64, Peer>,
+    /// The virtual addresses that this node holds, and whether another speaker advertises them too.
+    pub(super) held: &'v BTreeMap<String, bool>,
+    /// Whether the nodes can agree on anything.
+    pub(super) quorum: bool,
+    /// The life of the log; another one may count differently.
+    pub(super) epoch: u64,
+    /// The time of day, as events have it.
+    pub(super) unix_ms: u64,
+}
+
+/// An orderly end of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum End {
+    Stop,
+    Upgrade,
+}
+
+/// What outlives the process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Stored {
+    epoch: u64,
+    /// The last agreed event that was looked at.
+    number: u64,
+    hooks: BTreeMap<String, StoredQueue>,
+    /// Written at an orderly end alone: until then the file may lag behind the runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    end: Option<(End, StoredFollowers)>,
+}
+
+/// The state of one hook on this node, for operators.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct HookState<'c> {
+    pub(super) waiting: usize,
+    pub(super) running_for: Option<Duration>,
+    /// For how long runs have been failing, and the last reason.
+    pub(super) failing: Option<(Duration, &'c str)>,
+    /// Time until a failed run is retried.
+    pub(super) again: Option<Duration>,
+}
+
+/// All hooks of a node.
+pub(super) struct Core {
+    /// This node, and its life.
+    own: (u64, u64),
+    epoch: u64,
+    number: u64,
+    seen: u64,
+    queues: BTreeMap<String, Queue>,
+    followers: Followers,
+    /// From before the start, until the hooks are configured.
+    stored: BTreeMap<String, StoredQueue>,
+    is_upgrade: bool,
+    /// The reports of the connected nodes that run the same configuration.
+    heard: BTreeMap<u64, HooksReport>,
+    /// Since when the same nodes are heard.
+    same_since: Time,
+    quorum: bool,
+    stopping_since: Option<Time>,
+    end: Option<End>,
+    changes: u64,
+}
+
+impl Core {
+    /// `own`: this node's number, and its life.
+    pub(super) fn new(own: (u64, u64), stored: Stored, now: Time) -> Self {
+        let (end, followers) = stored.end.unzip();
+        Self {
+            own,
+            epoch: stored.epoch,
+            number: stored.number,
+            seen: 0,
+            queues: BTreeMap::new(),
+            followers: Followers::new(own, followers),
+            stored: stored.hooks,
+            is_upgrade: end == Some(End::Upgrade),
+            heard: BTreeMap::new(),
+            same_since: now,
+            quorum: false,
+            stopping_since: None,
+            end: None,
+            changes: 0,
+        }
+    }
+
+    /// The last own event that was looked at.
+    pub(super) fn seen(&self) -> u64 {
+        self.seen
+    }
+
+    /// The last agreed event that was looked at.
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
+    /// Grows with each change of what is to be stored and told.
+    pub(super) fn changes(&self) -> u64 {
+        self.changes
+    }
+
+    /// Takes the hooks of a configuration. A new one begins with the events that come from now on, and with `early`: the
+    /// own roles for addresses that came with this configuration, whose elections may have been quicker.
+    pub(super) fn configure(&mut self, config: &ClusterConfig, early: &[Event], view: &View<'_>, now: Time) {
+        let (newest, last) =
+            (view.chronicle.newest(), view.own.last().map_or(self.seen, |last| last.sequence));
+        if self.queues.is_empty() && self.stored.is_empty() {
+            // Nobody has counted until now.
+            (self.epoch, self.number, self.seen) = (view.epoch, newest, last);
+        }
+        let mut before = std::mem::take(&mut self.queues);
+        for hook in &config.hooks {
+            let queue = match (before.remove(&hook.name), self.stored.remove(&hook.name)) {
+                (Some(mut queue), _) => {
+                    queue.configure(hook, self.own.0, newest, last);
+                    queue
+                }
+                (None, Some(stored)) => Queue::restored(hook, stored, self.is_upgrade, now),
+                (None, None) => {
+                    let mut queue = Queue::new(hook, newest, last);
+                    for event in early.iter().filter(|event| event.sequence <= last) {
+                        queue.push(self.own, event, now);
+                    }
+                    queue
+                }
+            };
+            self.queues.insert(hook.name.clone(), queue);
+        }
+        self.followers.configure(config, now);
+        self.stored.clear();
+        self.changes += 1;
+    }
+
+    /// Takes in what is new.
+    pub(super) fn look(&mut self, view: &View<'_>, now: Time) {
+        if view.epoch != self.epoch {
+            // The numbers of another log mean other events.
+            (self.epoch, self.number) = (view.epoch, view.chronicle.newest());
+            self.queues.values_mut().for_each(|queue| queue.begin_anew(self.number));
+            self.changes += 1;
+        }
+        for event in view.own.iter().filter(|event| event.sequence > self.seen) {
+            for queue in self.queues.values_mut() {
+                self.changes += u64::from(queue.happened_here(self.own, event, now));
+            }
+            self.changes += u64::from(self.followers.happened(event, now));
+        }
+        self.seen = view.own.last().map_or(self.seen, |last| last.sequence.max(self.seen));
+        for remembered in view.chronicle.after(self.number) {
+            self.agreed(view, remembered, now);
+        }
+        self.number = self.number.max(view.chronicle.newest());
+        self.hear(view, now);
+        self.followers.look(view, now);
+    }
+
+    fn hear(&mut self, view: &View<'_>, now: Time) {
+        // The last report of a node that has gone counts too: it says what that node finished before it stopped.
+        for (id, _, report) in reports(view) {
+            for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
+                let Some(progress) = report.hooks.get(name) else { continue };
+                self.changes += u64::from(queue.strike((id, report.life), progress));
+                let before = self.heard.get(&id).and_then(|before| before.hooks.get(name));
+                if before.is_some_and(|before| before.passed < progress.passed) {
+                    queue.has_recovered();
+                }
+            }
+        }
+        let connected = reports(view).filter(|(_, connected, _)| *connected);
+        let heard: BTreeMap<_, _> = connected.map(|(id, _, report)| (id, report.clone())).collect();
+        let who = |heard: &BTreeMap<u64, HooksReport>| -> Vec<(u64, u64)> {
+            heard.iter().map(|(id, report)| (*id, report.life)).collect()
+        };
+        if who(&heard) != who(&self.heard) {
+            self.same_since = now;
+        }
+        (self.heard, self.quorum) = (heard, view.quorum);
+    }
+
+    fn agreed(&mut self, view: &View<'_>, remembered: &Remembered, now: Time) {
+        let is_twin = twins::is_known(view.chronicle, remembered);
+        let age = Duration::from_millis(view.unix_ms.saturating_sub(remembered.event.unix_ms));
+        let report = view.peers.get(&remembered.node).and_then(|peer| peer.report.as_ref());
+        let counts_no_runs = report.is_some_and(|report| report.claims.is_none());
+        for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
+            let covers = |report: &HooksReport| {
+                report.hooks.get(name).is_some_and(|done| done.covers(remembered.number))
+            };
+            let is_done = is_twin || reports(view).any(|(.., report)| covers(report));
+            self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
+            if counts_no_runs && remembered.event.subject == subject_of_hook(name) {
+                self.followers.ran_elsewhere(name, now);
+            }
+        }
+    }
+
+    /// What is to be done now.
+    pub(super) fn turn(&mut self, now: Time) -> Vec<Action> {
+        let mut actions = Vec::new();
+        let mut queues = std::mem::take(&mut self.queues);
+        for queue in queues.values_mut() {
+            self.advance(queue, &mut actions, now);
+        }
+        // The roles of one node for one address reach a hook one after the other.
+        let must_wait = |hook: &str, subject: &str| {
+            queues.get(hook).is_some_and(|queue| queue.runs_for_role(self.own.0, subject))
+        };
+        actions.extend(self.followers.begin(must_wait, now).into_iter().map(Action::Run));
+        self.queues = queues;
+        self.changes += actions.len() as u64;
+        actions
+    }
+
+    /// Passes over the outdated events of a queue, and begins the next run if it is this node's.
+    fn advance(&mut self, queue: &mut Queue, actions: &mut Vec<Action>, now: Time) {
+        let is_hurried = self.stopping_since.is_some_and(|since| now.since(since) >= ORDER_WITHIN);
+        if is_hurried {
+            queue.prefer(self.own);
+        }
+        let mut is_theirs = false;
+        while let Some(first) = queue.first() {
+            let name = &queue.hook().name;
+            let whose = self.whose(name, queue, first, now);
+            is_theirs = whose == Whose::Theirs;
+            if !is_theirs && queue.is_outdated() {
+                queue.leave_out();
+                self.changes += 1;
+                continue;
+            }
+            let runs_elsewhere = !is_hurried && told(&self.heard, name).any(|progress| progress.running);
+            let runs_here =
+                role_of(&first.event).is_some() && self.followers.is_running(name, &first.event.subject);
+            if whose == Whose::Ours && !runs_elsewhere && !runs_here {
+                actions.extend(queue.begin(now).map(Action::Run));
+            }
+            break;
+        }
+        actions.extend(queue.tell_lost(now, is_theirs));
+    }
+
+    /// Who runs the hook for an event.
+    fn whose(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Whose {
+        if queue.hook().local {
+            return Whose::Ours;
+        }
+        // A node that stops takes over nothing.
+        let is_settled = now.since(self.same_since) >= SETTLE && self.stopping_since.is_none();
+        let later = |is_ours| if is_ours { Whose::Ours } else { Whose::Nobodys };
+        let of_this_life = waiting.is_of(self.own);
+        let Some(number) = waiting.number else {
+            let is_alone = self.heard.is_empty() || !self.quorum;
+            return later(if of_this_life {
+                is_alone || queue.waits(waiting, now) >= AGREE_WITHIN
+            } else {
+                is_settled
+            });
+        };
+        if of_this_life {
+            return Whose::Ours;
+        }
+        // Who has begun with this hook later knows nothing of the event.
+        let knows =
+            |report: &HooksReport| report.hooks.get(name).is_some_and(|progress| progress.from < number);
+        if self.heard.get(&waiting.node).is_some_and(|report| report.life == waiting.life && knows(report)) {
+            return Whose::Theirs;
+        }
+        let mut others = self.heard.iter().filter(|(_, report)| knows(report) && !report.stopping);
+        match others.any(|(id, _)| *id < self.own.0) {
+            true => Whose::Theirs,
+            false => later(is_settled),
+        }
+    }
+
+    /// Takes the result of an attempt, and returns the event to record.
+    pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
+        self.changes += 1;
+        let queue = self.queues.get_mut(&run.hook.name)?;
+        if !run.follows {
+            return queue.ended(run, result, self.stopping_since.is_some(), now);
+        }
+        if result.is_ok() {
+            queue.has_recovered();
+        }
+        self.followers.ended(run, result, now)
+    }
+
+    /// An operator has run a hook on this node as a test.
+    pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
+        self.changes += 1;
+        self.followers.tested(hook, now);
+        if let Some(queue) = self.queues.get_mut(hook).filter(|_| passed) {
+            queue.has_recovered();
+        }
+    }
+
+    /// The node is being stopped, and has given up its addresses. Failed runs get one more attempt.
+    pub(super) fn stop(&mut self, now: Time) {
+        self.stopping_since = Some(now);
+        self.queues.values_mut().for_each(|queue| queue.retry.hurry());
+        self.changes += 1;
+    }
+
+    /// Whether a node that stops has nothing left to wait for: its own events are done, or wait behind a failure.
+    pub(super) fn has_finished(&self, now: Time) -> bool {
+        let has_finished = |queue: &Queue| {
+            let is_own = |waiting: &Waiting| queue.hook().local || waiting.is_of(self.own);
+            let is_stuck = !queue.retry.pause(now).is_zero();
+            queue.running_since().is_none() && (is_stuck || !queue.waiting().any(is_own))
+        };
+        !self.followers.is_busy() && self.queues.values().all(has_finished)
+    }
+
+    /// The process ends in order, and begins no further run. `standby`: the addresses for which this node stands by. The next
+    /// process reports that role as new, also to hooks that are younger than the role.
+    pub(super) fn close(&mut self, end: End, standby: &[String]) {
+        self.queues.values_mut().for_each(|queue| queue.assume(Role::Standby, standby));
+        self.end = Some(end);
+    }
+
+    /// Whether any run is in progress or still to come.
+    pub(super) fn is_busy(&self) -> bool {
+        self.followers.is_busy() || self.queues.values().any(|queue| queue.waiting().len() > 0)
+    }
+
+    /// The report for the other nodes; `None`: there are no hooks.
+    pub(super) fn report(&self) -> Option<HooksReport> {
+        let progress = |(name, queue): (&String, &Queue)| {
+            (name.clone(), queue.progress(self.own, self.number, self.seen))
+        };
+        (!self.queues.is_empty()).then(|| HooksReport {
+            life: self.own.1,
+            epoch: self.epoch,
+            hooks: self.queues.iter().map(progress).collect(),
+            claims: Some(self.followers.claims()),
+            stopping: self.stopping_since.is_some(),
+        })
+    }
+
+    /// What is to be stored.
+    pub(super) fn stored(&self) -> Stored {
+        let hooks = self.queues.iter().map(|(name, queue)| (name.clone(), queue.stored())).collect();
+        let end = self.end.map(|end| (end, self.followers.stored()));
+        Stored { epoch: self.epoch, number: self.number, hooks, end }
+    }
+
+    /// The state of each hook, by its name.
+    pub(super) fn states(&self, now: Time) -> impl Iterator<Item = (&str, HookState<'_>)> {
+        self.queues.iter().map(move |(name, queue)| {
+            let mut state = HookState { waiting: queue.waiting().len(), ..HookState::default() };
+            state.include(queue.running_since(), &queue.retry, queue.retried().is_some(), now);
+            for (is_due, running_since, retry) in self.followers.of(name) {
+                state.waiting += usize::from(is_due || running_since.is_some());
+                state.include(running_since, retry, retry.is_retrying(), now);
+            }
+            (name.as_str(), state)
+        })
+    }
+}
+
+impl<'c> HookState<'c> {
+    /// Adds a queue or a follower. The longest run and the oldest failure are shown.
+    fn include(&mut self, running_since: Option<Time>, retry: &'c retry::Retry, is_retried: bool, now: Time) {
+        self.running_for = self.running_for.max(running_since.map(|began| now.since(began)));
+        let failing = retry.failing.as_ref().map(|(since, why)| (now.since(*since), why.as_str()));
+        if failing > self.failing {
+            (self.failing, self.again) = (failing, is_retried.then(|| retry.pause(now)));
+        }
+    }
+}
+
+/// The role that a node has got by this event.
+pub(super) fn role_of(event: &Event) -> Option<Role> {
+    [Role::Active, Role::Standby, Role::Down].into_iter().find(|role| role.word() == event.kind)
+}
+
+/// The subject of the events about a virtual address.
+pub(super) fn subject_of(vip: &str) -> String {
+    format!("vip {vip}")
+}
+
+/// The subject of the events about a hook.
+pub(super) fn subject_of_hook(hook: &str) -> String {
+    format!("{HOOK} {hook}")
+}
+
+/// The last reports that count the same events as this node, each with its node and whether that is connected.
+fn reports<'v>(view: &View<'v>) -> impl Iterator<Item = (u64, bool, &'v HooksReport)> + use<'v> {
+    let epoch = view.epoch;
+    view.peers.iter().filter_map(move |(id, peer)| {
+        let report = peer.report.as_ref().filter(|report| peer.in_sync && report.epoch == epoch)?;
+        Some((*id, peer.connected, report))
+    })
+}
+
+/// What the nodes that are heard tell of a hook.
+fn told<'h>(heard: &'h BTreeMap<u64, HooksReport>, hook: &str) -> impl Iterator<Item = &'h Progress> {
+    heard.values().filter_map(move |report| report.hooks.get(hook))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,402 @@
+//! The events for which one hook is still to run, the next one first.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::Hook;
+use cygnet_ha::events::{CLEARED, Event, Severity};
+use cygnet_ha::state::Remembered;
+use cygnet_ha::time::Time;
+use cygnet_ha::vip::Role;
+use serde::{Deserialize, Serialize};
+
+use super::retry::{Ended, Failure, PAUSE_MAX, Retry};
+use super::{Action, Run, role_of, subject_of};
+use crate::hooks::types::Progress;
+
+/// Maximum number of ordinary events that wait for one hook; beyond that the oldest are lost. At some 300 bytes each: 75 KiB.
+pub(super) const WAITING_MAX: usize = 256;
+/// The same for alerts, all-clears and changes of role, which ordinary events never displace. It allows several outages of all
+/// services, seen by two nodes.
+pub(super) const VITAL_MAX: usize = 4096;
+/// Lost events are told at most so often.
+const LOST_TOLD_EVERY: Duration = Duration::from_secs(60);
+
+/// What tells events apart: the node, its life, and its own count.
+pub(in crate::hooks) type Id = (u64, u64, u64);
+
+/// An event for which a hook is still to run.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct Waiting {
+    /// Its number in the agreed order; `None`: this node alone knows of it.
+    pub(super) number: Option<u64>,
+    pub(super) node: u64,
+    pub(super) life: u64,
+    pub(super) event: Event,
+    /// Since when it is known here.
+    #[serde(skip)]
+    since: Time,
+}
+
+impl Waiting {
+    fn id(&self) -> Id {
+        (self.node, self.life, self.event.sequence)
+    }
+
+    pub(super) fn is_of(&self, node: (u64, u64)) -> bool {
+        (self.node, self.life) == node
+    }
+
+    /// Whether the event counts against [`VITAL_MAX`].
+    fn is_vital(&self) -> bool {
+        let event = &self.event;
+        event.severity == Severity::Alert || event.kind.ends_with(CLEARED) || role_of(event).is_some()
+    }
+}
+
+/// A queue between two processes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct StoredQueue {
+    from: u64,
+    pub(super) waiting: Vec<Waiting>,
+    #[serde(default)]
+    roles: BTreeMap<String, Role>,
+}
+
+/// Whose turn an event is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Whose {
+    /// This node runs its hook.
+    Ours,
+    /// Another node that is heard does.
+    Theirs,
+    /// That is not clear yet.
+    Nobodys,
+}
+
+/// One hook.
+pub(super) struct Queue {
+    hook: Arc<Hook>,
+    /// What was agreed on up to this number is not known here.
+    from: u64,
+    /// The own events of this life up to this one are older than the hook.
+    began: u64,
+    waiting: VecDeque<Waiting>,
+    /// Of a local hook: this node's last role, by the subject of the address. An upgrade reports the same role again.
+    roles: BTreeMap<String, Role>,
+    running: Option<(Id, Time)>,
+    /// The event of the last attempt.
+    tried: Option<Id>,
+    pub(super) retry: Retry,
+    passed: u64,
+    lost: u64,
+    lost_told: Option<Time>,
+}
+
+impl Queue {
+    pub(super) fn new(hook: &Hook, from: u64, began: u64) -> Self {
+        Self {
+            hook: Arc::new(hook.clone()),
+            from,
+            began,
+            waiting: VecDeque::new(),
+            roles: BTreeMap::new(),
+            running: None,
+            tried: None,
+            retry: Retry::default(),
+            passed: 0,
+            lost: 0,
+            lost_told: None,
+        }
+    }
+
+    /// Continues the queue of the process before. A local hook does so only after an upgrade: after a restart, the roles in
+    /// its events are no longer those of the node.
+    pub(super) fn restored(hook: &Hook, stored: StoredQueue, is_upgrade: bool, now: Time) -> Self {
+        let mut queue = Self::new(hook, stored.from, 0);
+        if is_upgrade || !hook.local {
+            let wanted = stored.waiting.into_iter().filter(|waiting| hook.wants(&waiting.event));
+            queue.waiting = wanted.map(|waiting| Waiting { since: now, ..waiting }).collect();
+            queue.roles = stored.roles;
+        }
+        queue
+    }
+
+    pub(super) fn stored(&self) -> StoredQueue {
+        StoredQueue { from: self.from, waiting: self.waiting.clone().into(), roles: self.roles.clone() }
+    }
+
+    pub(super) fn hook(&self) -> &Hook {
+        &self.hook
+    }
+
+    /// Takes new settings. `number`: the newest agreed event; `last`: the newest own one.
+    pub(super) fn configure(&mut self, hook: &Hook, node: u64, number: u64, last: u64) {
+        if (&self.hook.events, &self.hook.about, self.hook.local) != (&hook.events, &hook.about, hook.local) {
+            // Other events may count now, which were passed over here.
+            (self.from, self.began) = (number, last);
+            self.waiting
+                .retain(|waiting| hook.wants(&waiting.event) && (!hook.local || waiting.node == node));
+            self.roles.clear();
+        }
+        if *self.hook != *hook {
+            // Perhaps this was the remedy.
+            self.retry = Retry::default();
+            self.hook = Arc::new(hook.clone());
+        }
+    }
+
+    /// The log is another one, whose events have other numbers.
+    pub(super) fn begin_anew(&mut self, number: u64) {
+        self.from = number;
+        self.waiting.iter_mut().for_each(|waiting| waiting.number = None);
+    }
+
+    /// An own event; whether that changes anything here.
+    pub(super) fn happened_here(&mut self, own: (u64, u64), event: &Event, now: Time) -> bool {
+        event.sequence > self.began && self.push(own, event, now)
+    }
+
+    /// The same for an own event that may be older than the hook.
+    pub(super) fn push(&mut self, (node, life): (u64, u64), event: &Event, now: Time) -> bool {
+        let role = role_of(event).filter(|_| self.hook.local);
+        if role.is_some_and(|role| self.roles.insert(event.subject.clone(), role) == Some(role)) {
+            return false;
+        }
+        if role.is_some() {
+            // A retry would act on a role that the node no longer has.
+            let retried = self.retried().filter(|id| !self.is_running(*id));
+            self.waiting
+                .retain(|waiting| Some(waiting.id()) != retried || !is_role_for(waiting, &event.subject));
+        }
+        let is_wanted = self.hook.wants(event);
+        if is_wanted {
+            self.waiting.push_back(Waiting { number: None, node, life, event: event.clone(), since: now });
+            self.make_room();
+        }
+        is_wanted || role.is_some()
+    }
+
+    /// Notes a role for those of these addresses that have had no event since the hook began.
+    pub(super) fn assume(&mut self, role: Role, vips: &[String]) {
+        for vip in vips.iter().filter(|_| self.hook.local) {
+            self.roles.entry(subject_of(vip)).or_insert(role);
+        }
+    }
+
+    /// The nodes have agreed on an event of this age; whether that changes anything here. `is_done`: the hook has run for it elsewhere.
+    pub(super) fn agreed(
+        &mut self,
+        own: (u64, u64),
+        (remembered, age): (&Remembered, Duration),
+        is_done: bool,
+        now: Time,
+    ) -> bool {
+        let Remembered { number, node, life, event } = remembered;
+        let id = (*node, *life, event.sequence);
+        if self.is_running(id)
+            && let Some(known) = self.waiting.iter_mut().find(|waiting| waiting.id() == id)
+        {
+            known.number = Some(*number);
+            return true;
+        }
+        let known = self.waiting.iter().position(|waiting| waiting.id() == id);
+        let known = known.and_then(|at| self.waiting.remove(at));
+        // Of the own ones all were known that are to be done still.
+        let is_new = (*node, *life) != own && self.hook.wants(event);
+        let since = known.as_ref().map_or(now, |known| known.since);
+        if is_done || known.is_none() && (!is_new || *number <= self.from || self.is_too_old(age)) {
+            return known.is_some();
+        }
+        // Before the own ones on which nobody has agreed yet.
+        let is_fresh = |waiting: &Waiting| waiting.number.is_none() && waiting.is_of(own);
+        let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
+        let waiting =
+            Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since };
+        self.waiting.insert(at, waiting);
+        self.make_room();
+        true
+    }
+
+    /// Whether an event that was agreed on so long ago is not begun any more: a node that comes back after a week finds all
+    /// that has happened meanwhile, and perhaps nobody who knows what is done.
+    fn is_too_old(&self, age: Duration) -> bool {
+        age > self.hook.retry_for.max(PAUSE_MAX)
+    }
+
+    /// Another node, in this life, reports what is done; whether that was news.
+    pub(super) fn strike(&mut self, node: (u64, u64), progress: &Progress) -> bool {
+        let (before, running) = (self.waiting.len(), self.running.map(|(id, _)| id));
+        self.waiting.retain(|waiting| {
+            let is_done = waiting.number.is_some_and(|number| progress.covers(number))
+                || waiting.is_of(node) && waiting.event.sequence <= progress.sequence;
+            running == Some(waiting.id()) || !is_done
+        });
+        self.waiting.len() != before
+    }
+
+    fn make_room(&mut self) {
+        if self.waiting.len() <= WAITING_MAX {
+            return;
+        }
+        let vital = self.waiting.iter().filter(|waiting| waiting.is_vital()).count();
+        for (is_vital, count, max) in
+            [(true, vital, VITAL_MAX), (false, self.waiting.len() - vital, WAITING_MAX)]
+        {
+            let may_go = |waiting: &Waiting| waiting.is_vital() == is_vital && !self.is_running(waiting.id());
+            if count > max
+                && let Some(oldest) = self.waiting.iter().position(may_go)
+            {
+                self.waiting.remove(oldest);
+                self.lost += 1;
+            }
+        }
+    }
+
+    /// Moves the events of this node to the front.
+    pub(super) fn prefer(&mut self, own: (u64, u64)) {
+        self.waiting.make_contiguous().sort_by_key(|waiting| !waiting.is_of(own));
+    }
+
+    /// The event whose turn it is, unless one is at it.
+    pub(super) fn first(&self) -> Option<&Waiting> {
+        self.waiting.front().filter(|_| self.running.is_none())
+    }
+
+    /// For how long an event is known here.
+    pub(super) fn waits(&self, waiting: &Waiting, now: Time) -> Duration {
+        now.since(waiting.since)
+    }
+
+    /// Whether the first event needs no run from this queue: a newer one has made it pointless, or the hook follows the holder.
+    pub(super) fn is_outdated(&self) -> bool {
+        let first = self.waiting.front().filter(|_| self.hook.latest_only);
+        first.is_some_and(|first| {
+            role_of(&first.event) == Some(Role::Active) && self.hook.follows_holder(&first.event.subject)
+                || self.waiting.iter().skip(1).any(|later| later.event.subject == first.event.subject)
+        })
+    }
+
+    /// Passes over the first event.
+    pub(super) fn leave_out(&mut self) {
+        self.waiting.pop_front();
+    }
+
+    /// Begins with the first event, if its pause is over.
+    pub(super) fn begin(&mut self, now: Time) -> Option<Run> {
+        let first = self.waiting.front().filter(|_| self.running.is_none())?;
+        if self.tried.replace(first.id()) != Some(first.id()) {
+            self.retry.restart();
+        }
+        let attempt = self.retry.attempt(now)?;
+        self.running = Some((first.id(), now));
+        let (hook, event) = (Arc::clone(&self.hook), first.event.clone());
+        Some(Run {
+            hook,
+            node: first.node,
+            life: first.life,
+            event,
+            attempt,
+            follows: false,
+            repetition: None,
+        })
+    }
+
+    /// Takes the result of an attempt, and returns the event to record.
+    pub(super) fn ended(
+        &mut self,
+        run: &Run,
+        result: Result<(), Failure>,
+        is_stopping: bool,
+        now: Time,
+    ) -> Option<Action> {
+        let (id, began) = self.running.take_if(|(running, _)| *running == run.id())?;
+        let at = self.waiting.iter().position(|waiting| waiting.id() == id)?;
+        // No other node can finish the events of a local hook, so a failure must not hold up the last or a newer role.
+        let has_new_role = role_of(&run.event)
+            .is_some_and(|role| self.roles.get(&run.event.subject).is_some_and(|new| *new != role));
+        let is_last_attempt = self.hook.local && (is_stopping || has_new_role);
+        let age = self.waiting.get(at).map(|waiting| now.since(waiting.since)).filter(|_| !is_last_attempt);
+        self.passed += u64::from(result.is_ok());
+        let record = self.retry.ended(Ended { run, result, took: now.since(began), age }, now);
+        if !self.retry.is_retrying() {
+            self.waiting.remove(at);
+        }
+        record
+    }
+
+    /// The event that waits for another attempt. Another node may be done with it meanwhile, or a newer one have replaced it.
+    pub(super) fn retried(&self) -> Option<Id> {
+        self.tried
+            .filter(|id| self.retry.is_retrying() && self.waiting.iter().any(|waiting| waiting.id() == *id))
+    }
+
+    /// The hook has succeeded on another node, or in a test.
+    pub(super) fn has_recovered(&mut self) {
+        if self.retried().is_none() {
+            self.retry.failing = None;
+        }
+    }
+
+    /// Tells of events that had no room. `is_theirs`: another node is at it, and tells it.
+    pub(super) fn tell_lost(&mut self, now: Time, is_theirs: bool) -> Option<Action> {
+        if is_theirs {
+            self.lost = 0;
+        }
+        let is_due = self.lost_told.is_none_or(|told| now.since(told) >= LOST_TOLD_EVERY);
+        if self.lost == 0 || !is_due {
+            return None;
+        }
+        let (late, lost) = (self.waiting.len(), std::mem::take(&mut self.lost));
+        self.lost_told = Some(now);
+        Some(Action::Record {
+            hook: self.hook.name.clone(),
+            severity: Severity::Alert,
+            kind: "hook-lost",
+            what: format!("is {late} events late, and {lost} older ones are lost"),
+            why: "`cygnet hook list` shows why it is late".to_owned(),
+        })
+    }
+
+    fn is_running(&self, id: Id) -> bool {
+        self.running.is_some_and(|(running, _)| running == id)
+    }
+
+    /// Whether the hook is running for a role that this node had for this subject.
+    pub(super) fn runs_for_role(&self, node: u64, subject: &str) -> bool {
+        let running = self.running.and_then(|(id, _)| self.waiting.iter().find(|waiting| waiting.id() == id));
+        running.is_some_and(|waiting| waiting.node == node && is_role_for(waiting, subject))
+    }
+
+    /// The progress for the other nodes. `number` and `seen`: the last agreed and the last own event that were looked at.
+    pub(super) fn progress(&self, own: (u64, u64), number: u64, seen: u64) -> Progress {
+        if self.hook.local {
+            return Progress::default();
+        }
+        let before = |first: Option<u64>, last| first.map_or(last, |first| first.saturating_sub(1));
+        let own = self.waiting.iter().filter(|waiting| waiting.is_of(own));
+        Progress {
+            from: self.from,
+            through: before(self.waiting.iter().filter_map(|waiting| waiting.number).min(), number),
+            sequence: before(own.map(|waiting| waiting.event.sequence).min(), seen),
+            running: self.running.is_some(),
+            passed: self.passed,
+        }
+    }
+
+    /// The events, the next one first.
+    pub(super) fn waiting(&self) -> impl ExactSizeIterator<Item = &Waiting> {
+        self.waiting.iter()
+    }
+
+    /// The start of the run in progress.
+    pub(super) fn running_since(&self) -> Option<Time> {
+        self.running.map(|(_, began)| began)
+    }
+}
+
+/// Whether an event is a change of role for this subject.
+fn is_role_for(waiting: &Waiting, subject: &str) -> bool {
+    waiting.event.subject == subject && role_of(&waiting.event).is_some()
+}

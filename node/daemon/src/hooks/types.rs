@@ -1,0 +1,166 @@
+//! Hooks: what the nodes tell each other of them, and the API.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::{get, post};
+use cygnet_ha::events::Event;
+use serde::{Deserialize, Serialize};
+
+use crate::api::audit::command;
+use crate::api::node_api::NodeApi;
+use crate::api::router::{Body, answer};
+
+/// How far a node is with its hooks. Part of its report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HooksReport {
+    /// The life of the node, as its events have it.
+    pub life: u64,
+    /// The life of the log in which the events are numbered.
+    pub epoch: u64,
+    /// By the name of the hook.
+    pub hooks: BTreeMap<String, Progress>,
+    /// Its runs of hooks that follow an address; `None`: its program is too old to count them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claims: Option<Claims>,
+    /// The node is being stopped, and takes no address any more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopping: bool,
+}
+
+/// A node's runs of hooks that follow an address. The holder compares them with what it knew before its own last run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claims {
+    /// The life in which counting began. A crash may lose counts, so they begin anew after one.
+    pub origin: u64,
+    /// By the name of the virtual address.
+    pub vips: BTreeMap<String, Claim>,
+}
+
+/// A node's runs for one virtual address.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Claim {
+    /// Grows when a run begins and when it ends.
+    pub steps: u64,
+    /// The node holds the address, or a run is still in progress.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub open: bool,
+}
+
+/// How far a node knows a hook to be done, by the numbers of the agreed events.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The node knows nothing of events up to this one.
+    pub from: u64,
+    /// After it, and up to this one, nothing is left to be done.
+    pub through: u64,
+    /// The hook is running there now.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub running: bool,
+    /// The hook is done for the node's own events up to this sequence, whether they are agreed on yet or not.
+    #[serde(default)]
+    pub sequence: u64,
+    /// Successful runs on that node since its start.
+    #[serde(default)]
+    pub passed: u64,
+}
+
+impl Progress {
+    /// Whether the hook is done for the event of this number.
+    #[must_use]
+    pub fn covers(&self, number: u64) -> bool {
+        self.from < number && number <= self.through
+    }
+}
+
+/// A hook whose last run on a node has failed, whether it is retried or was given up.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailingHook {
+    pub name: String,
+    /// Why the last run has failed.
+    pub reason: String,
+    /// Time since the first failure in a row.
+    pub for_ms: u64,
+}
+
+/// `GET /v1/hooks`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookList {
+    /// The node that answers.
+    pub node: String,
+    pub hooks: Vec<HookView>,
+}
+
+/// A hook, from the view of one node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookView {
+    pub name: String,
+    /// Its `events`.
+    pub events: Vec<String>,
+    /// The program that it runs, or the server that it calls.
+    pub runs: String,
+    /// Each node runs it for its own events alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub local: bool,
+    /// Events for which it is still to run, on whichever node.
+    pub waiting: usize,
+    /// For how long it has been running on this node; `None`: it is not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub running_ms: Option<u64>,
+    /// Why the last attempt on this node has failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<String>,
+    /// Time until it is repeated; `None`: it is not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub again_ms: Option<u64>,
+    /// The newest event about the hook, and the node that tells it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last: Option<HookNews>,
+}
+
+/// What was told of a hook.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookNews {
+    pub node: String,
+    #[serde(flatten)]
+    pub event: Event,
+}
+
+/// `POST /v1/hooks/test`: runs a hook on this node for an event that says that it is a test.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TestHook {
+    pub name: String,
+    #[serde(default)]
+    pub author: String,
+}
+
+/// The answer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HookTested {
+    /// The node on which it has run.
+    pub node: String,
+    pub hook: String,
+    pub took_ms: u64,
+    /// Why it has failed; `None`: it has not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed: Option<String>,
+    /// The end of what it has written, or of the server's answer.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub output: String,
+}
+
+pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
+    Router::new().route("/v1/hooks", get(list::<A>)).route("/v1/hooks/test", post(test::<A>))
+}
+
+async fn list<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
+    answer(api.hooks()).await
+}
+
+async fn test<A: NodeApi>(State(api): State<Arc<A>>, request: Body<TestHook>) -> Response {
+    command(request, async |wish: TestHook| api.test_hook(wish).await).await
+}

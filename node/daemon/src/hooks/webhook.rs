@@ -1,0 +1,278 @@
+//! Sends an event to the URL of a hook.
+
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::time::{Duration, SystemTime};
+
+use axum::http::header::{CONTENT_TYPE, HOST, RETRY_AFTER, USER_AGENT};
+use axum::http::{HeaderName, HeaderValue, Request, Uri};
+use cygnet_config::model::{Hook, TlsConnect};
+use cygnet_traffic::health::Password;
+use cygnet_traffic::tls::ClientContext;
+use http_body_util::{BodyExt, Collected, Full, Limited};
+use hyper::body::Bytes;
+use hyper::client::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_openssl::SslStream;
+
+use super::message::Message;
+use super::{Answer, Failure};
+
+/// The most of an answer that is read.
+const ANSWER_BYTES_MAX: usize = 2048;
+/// How long to wait for a connection before the next address is tried.
+const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// Sends the event, and gives up after the hook's time limit.
+pub(super) async fn send(hook: &Hook, secret: Option<Password>, message: &Message) -> Answer {
+    match timeout(hook.timeout, exchange(hook, secret, message)).await {
+        Ok(Ok(answer)) => answer,
+        Ok(Err(why)) => Answer::failed(why),
+        Err(_) => Answer::failed(format!("no answer within {:?}", hook.timeout)),
+    }
+}
+
+async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> Result<Answer, String> {
+    let url: Uri = hook.url.as_deref().unwrap_or_default().parse().map_err(|_| "it has no URL".to_owned())?;
+    let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
+    let is_secure = url.scheme_str() == Some("https");
+    let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+    let stream = connect(&host, port).await?;
+    let stream: Box<dyn Stream> =
+        if is_secure { Box::new(secure(stream, hook.tls.clone(), &host).await?) } else { Box::new(stream) };
+    let broken = |error: hyper::Error| format!("the connection to {host} broke: {error}");
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
+    let target = url.path_and_query().map_or("/", |target| target.as_str());
+    let authority = url.authority().map_or("", |authority| authority.as_str());
+    let mut request = Request::post(target)
+        .header(HOST, authority)
+        .header(CONTENT_TYPE, "application/json")
+        .header(USER_AGENT, concat!("cygnet/", env!("CARGO_PKG_VERSION")))
+        .body(Full::new(Bytes::from(message.json())))
+        .map_err(|error| error.to_string())?;
+    if let Some(secret) = secret {
+        let name: HeaderName = hook.header.parse().map_err(|_| "its header has no good name".to_owned())?;
+        let value = HeaderValue::from_bytes(secret.as_bytes());
+        let mut value = value.map_err(|_| "the secret has characters that no header can have".to_owned())?;
+        value.set_sensitive(true);
+        request.headers_mut().insert(name, value);
+    }
+    // It ends with the answer, or with this exchange.
+    let connection = tokio::spawn(connection);
+    let answer = async {
+        let response = sender.send_request(request).await.map_err(broken)?;
+        let status = response.status();
+        let retry_after =
+            response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
+        // An answer that is too long is one all the same.
+        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        let body = body.map(Collected::to_bytes).unwrap_or_default();
+        let failed =
+            (!status.is_success()).then(|| Failure { why: format!("{host} answers {status}"), retry_after });
+        Ok(Answer { failed, output: String::from_utf8_lossy(&body).trim_end().to_owned() })
+    };
+    let answer = answer.await;
+    connection.abort();
+    answer
+}
+
+/// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 section 10.2.3).
+fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
+    let text = value.to_str().ok()?.trim();
+    let until = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
+    text.parse().ok().map(Duration::from_secs).or_else(until)
+}
+
+/// Connects to the first address of the host that answers.
+async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
+    let found =
+        lookup_host((host, port)).await.map_err(|error| format!("{host} cannot be looked up: {error}"))?;
+    let mut failed = format!("{host} has no address");
+    for address in found.collect::<Vec<SocketAddr>>() {
+        match timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => failed = format!("no connection to {host} ({address}): {error}"),
+            Err(_) => failed = format!("no connection to {host} ({address}) within {CONNECT_PATIENCE:?}"),
+        }
+    }
+    Err(failed)
+}
+
+async fn secure(
+    stream: TcpStream,
+    tls: Option<TlsConnect>,
+    host: &str,
+) -> Result<SslStream<TcpStream>, String> {
+    // The authorities are in a file.
+    let context = tokio::task::spawn_blocking(move || ClientContext::new(&tls.unwrap_or_default())).await;
+    let context = context.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    let ssl = context.ssl(Some(host), None).map_err(|error| error.to_string())?;
+    let mut stream = SslStream::new(ssl, stream).map_err(|error| error.to_string())?;
+    let shaken = Pin::new(&mut stream).connect().await;
+    let refused = |error| match stream.ssl().verify_result().as_raw() {
+        0 => format!("no TLS with {host}: {error}"),
+        _ => format!("the certificate of {host} is refused: {}", stream.ssl().verify_result().error_string()),
+    };
+    shaken.map_err(refused)?;
+    Ok(stream)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use cygnet_config::model::{ClusterConfig, Occasion};
+    use cygnet_ha::events::{Event, Severity};
+    use openssl::asn1::Asn1Time;
+    use openssl::hash::MessageDigest;
+    use openssl::nid::Nid;
+    use openssl::pkey::PKey;
+    use openssl::rsa::Rsa;
+    use openssl::ssl::{Ssl, SslAcceptor, SslMethod};
+    use openssl::x509::extension::SubjectAlternativeName;
+    use openssl::x509::{X509, X509NameBuilder};
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+    use crate::hooks::message::Origin;
+
+    fn message() -> Message {
+        let text = |text: &str| text.to_owned();
+        let event = Event {
+            sequence: 1,
+            unix_ms: 0,
+            severity: Severity::Info,
+            subject: text("vip www"),
+            kind: text("active"),
+            what: text("active"),
+            why: String::new(),
+        };
+        let (hook, cluster, node, id) = (text("chat"), text("demo"), text("lb2"), text("1"));
+        Message::new(Origin { hook, cluster, node, id, attempt: 1 }, &event, &ClusterConfig::default())
+    }
+
+    fn hook(url: String) -> Hook {
+        let timeout = Duration::from_secs(5);
+        Hook { events: vec![Occasion::Active], url: Some(url), timeout, ..Hook::new("chat") }
+    }
+
+    /// Answers one request with this status, and returns it.
+    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: &str) -> String {
+        let (mut heard, mut buffer) = (Vec::new(), [0; 4096]);
+        while !heard.ends_with(b"}") {
+            match stream.read(&mut buffer).await {
+                Ok(count @ 1..) => heard.extend_from_slice(&buffer[..count]),
+                _ => break,
+            }
+        }
+        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 4\r\n\r\ntold");
+        stream.write_all(answer.as_bytes()).await.unwrap();
+        String::from_utf8(heard).unwrap()
+    }
+
+    #[tokio::test]
+    async fn the_event_goes_out_with_its_secret_and_the_status_decides() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let secret = Password::of_file(b"Bearer s3cret\n").unwrap();
+        for (status, failed) in
+            [("204 No Content", None), ("403 Forbidden", Some("127.0.0.1 answers 403 Forbidden"))]
+        {
+            let hook = hook(format!("http://{at}/hooks?to=us"));
+            let message = message();
+            let server = async { answer(listener.accept().await.unwrap().0, status).await };
+            let (heard, answer) = tokio::join!(server, send(&hook, Some(secret.clone()), &message));
+            assert_eq!(answer.failed.map(|failure| failure.why).as_deref(), failed);
+            let heard = heard.to_lowercase();
+            assert!(heard.starts_with("post /hooks?to=us http/1.1\r\n"), "{heard}");
+            assert!(
+                heard.contains("\r\nauthorization: bearer s3cret\r\n")
+                    && heard.contains("\"kind\":\"active\""),
+                "{heard}"
+            );
+        }
+        drop(listener);
+        let refused = send(&hook(format!("http://{at}/")), None, &message()).await;
+        assert!(refused.failed.unwrap().why.contains("Connection refused"));
+    }
+
+    #[tokio::test]
+    async fn retry_after_is_read_as_seconds_or_as_a_date() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (hook, message) = (hook(format!("http://{}/", listener.local_addr().unwrap())), message());
+        let server = async {
+            answer(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
+        };
+        let (_, answer) = tokio::join!(server, send(&hook, None, &message));
+        assert_eq!(answer.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
+        let read =
+            |text| delay(&HeaderValue::from_static(text), SystemTime::UNIX_EPOCH + Duration::from_secs(10));
+        assert_eq!(read("Thu, 01 Jan 1970 00:01:00 GMT"), Some(Duration::from_secs(50)));
+        assert_eq!(["Thu, 01 Jan 1970 00:00:01 GMT", "-1", "soon"].map(read), [None; 3]);
+    }
+
+    /// A certificate for 127.0.0.1 that nobody else has signed, in a file.
+    fn certificate(file: &Path) -> SslAcceptor {
+        let key = PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap();
+        let mut name = X509NameBuilder::new().unwrap();
+        name.append_entry_by_nid(Nid::COMMONNAME, "chat").unwrap();
+        let name = name.build();
+        let mut made = X509::builder().unwrap();
+        made.set_version(2).unwrap();
+        made.set_subject_name(&name).unwrap();
+        made.set_issuer_name(&name).unwrap();
+        made.set_pubkey(&key).unwrap();
+        made.set_not_before(&Asn1Time::days_from_now(0).unwrap()).unwrap();
+        made.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
+        let names =
+            SubjectAlternativeName::new().ip("127.0.0.1").build(&made.x509v3_context(None, None)).unwrap();
+        made.append_extension(names).unwrap();
+        made.sign(&key, MessageDigest::sha256()).unwrap();
+        let made = made.build();
+        std::fs::write(file, made.to_pem().unwrap()).unwrap();
+        let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls()).unwrap();
+        acceptor.set_certificate(&made).unwrap();
+        acceptor.set_private_key(&key).unwrap();
+        acceptor.build()
+    }
+
+    #[tokio::test]
+    async fn a_server_whose_certificate_nobody_vouches_for_is_told_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("chat.crt");
+        let acceptor = certificate(&file);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let at = listener.local_addr().unwrap();
+        let known = TlsConnect { authorities: Some(file), ..TlsConnect::default() };
+        for (tls, is_told) in [(None, false), (Some(known), true)] {
+            let hook = Hook { tls, ..hook(format!("https://{at}/")) };
+            let message = message();
+            let server = async {
+                let stream = listener.accept().await.unwrap().0;
+                let mut stream = SslStream::new(Ssl::new(acceptor.context()).unwrap(), stream).unwrap();
+                match Pin::new(&mut stream).accept().await {
+                    Ok(()) => answer(stream, "200 OK").await,
+                    Err(_) => String::new(),
+                }
+            };
+            let (heard, answer) = tokio::join!(server, send(&hook, None, &message));
+            assert_eq!(
+                (answer.failed.is_none(), heard.contains("active")),
+                (is_told, is_told),
+                "{:?}",
+                answer.failed
+            );
+            if let Some(Failure { why, .. }) = answer.failed {
+                assert!(why.contains("the certificate of 127.0.0.1 is refused"), "{why}");
+            }
+        }
+    }
+}

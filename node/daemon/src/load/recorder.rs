@@ -1,0 +1,266 @@
+//! What the services had to do in the last hours, and how long it took: a point a minute, in a ring for each service.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::get;
+use cygnet_traffic::plan::Spread;
+use cygnet_traffic::proxy::{ServerStats, ServiceCourse, Stats};
+use serde::{Deserialize, Serialize};
+
+use crate::api::node_api::NodeApi;
+use crate::api::router::{Params, answer, params};
+
+/// The time between two points.
+pub const STEP: Duration = Duration::from_secs(60);
+/// How many points are kept of each service: six hours, in 20 KiB.
+pub const POINTS_MAX: usize = 360;
+/// A point that is still growing is shown from this age on.
+const FIRST_LOOK: Duration = Duration::from_secs(3);
+/// How connections end if a server or this node fails them, in the words of the log.
+const FAILURES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
+
+/// `GET /v1/load`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LoadQuery {
+    /// Only this service; without it, all together.
+    pub service: Option<String>,
+}
+
+/// The answer to [`LoadQuery`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Load {
+    pub node: String,
+    /// The services of which there are figures.
+    pub services: Vec<String>,
+    /// Oldest first.
+    pub points: Vec<Point>,
+}
+
+/// What happened within some time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Point {
+    /// The end of that time, since 1970.
+    pub unix_ms: u64,
+    /// How long it was.
+    pub over_ms: u32,
+    /// Connections that have ended; those that the kernel forwards count when they begin.
+    pub connections: u32,
+    /// Those of them that ended because a server or this node failed.
+    pub failed: u32,
+    /// Bytes from clients, a second, and to them.
+    pub in_per_s: f32,
+    pub out_per_s: f32,
+    /// Half of the answers began within this time, and 99 of 100 within the other; `None`: there were none.
+    pub first_byte_ms: Option<f32>,
+    pub first_byte_99_ms: Option<f32>,
+    /// 99 of 100 connects to servers took no longer.
+    pub connect_99_ms: Option<f32>,
+}
+
+/// The figures of a service: since the start of the node, or since a point.
+#[derive(Clone, Debug, Default)]
+struct Sums {
+    connections: u64,
+    failed: u64,
+    from_clients: u64,
+    to_clients: u64,
+    connect: Spread,
+    first_byte: Spread,
+}
+
+/// The points of all services.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    /// The age of the process at the last point.
+    at: Duration,
+    services: BTreeMap<String, (Sums, Ring)>,
+    all: Ring,
+}
+
+#[derive(Debug, Default)]
+struct Ring(VecDeque<Point>);
+
+/// What is known at one moment.
+#[derive(Debug)]
+pub struct Moment<'m> {
+    /// The age of the process.
+    pub at: Duration,
+    pub unix_ms: u64,
+    pub stats: &'m Stats,
+    pub courses: &'m [ServiceCourse],
+}
+
+impl Recorder {
+    /// Makes a point for each service.
+    pub fn record(&mut self, moment: &Moment<'_>) {
+        let (over, unix_ms) = (moment.at.saturating_sub(self.at), moment.unix_ms);
+        let now = moment.sums();
+        // The ring of a service that was removed goes with it.
+        self.services.retain(|name, _| now.contains_key(name.as_str()));
+        let mut all = Sums::default();
+        for (name, sums) in now {
+            let (before, ring) = self.services.entry(name.to_owned()).or_default();
+            let new = sums.since(before);
+            ring.push(new.point(over, unix_ms));
+            all.add(&new);
+            *before = sums;
+        }
+        self.all.push(all.point(over, unix_ms));
+        self.at = moment.at;
+    }
+
+    /// The points of a service, or of all together, with one of what has happened since. `None`: there is no such service.
+    #[must_use]
+    pub fn show(&self, service: Option<&str>, moment: &Moment<'_>) -> Option<Vec<Point>> {
+        let mut now = moment.sums();
+        now.retain(|name, _| service.is_none_or(|service| service == *name));
+        if service.is_some() && now.is_empty() {
+            return None;
+        }
+        let ring = match service {
+            Some(service) => self.services.get(service).map(|(_, ring)| ring),
+            None => Some(&self.all),
+        };
+        let mut points: Vec<Point> = ring.into_iter().flat_map(|ring| &ring.0).copied().collect();
+        let over = moment.at.saturating_sub(self.at);
+        if over >= FIRST_LOOK {
+            let mut new = Sums::default();
+            for (name, sums) in &now {
+                let before = self.services.get(*name);
+                new.add(&before.map_or_else(|| sums.clone(), |(before, _)| sums.since(before)));
+            }
+            points.push(new.point(over, moment.unix_ms));
+        }
+        Some(points)
+    }
+}
+
+impl Ring {
+    fn push(&mut self, point: Point) {
+        if self.0.capacity() == 0 {
+            self.0.reserve_exact(POINTS_MAX);
+        }
+        if self.0.len() >= POINTS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(point);
+    }
+}
+
+impl Moment<'_> {
+    fn sums(&self) -> BTreeMap<&str, Sums> {
+        let sums = self.stats.services.iter().map(|service| {
+            let bytes = |of: fn(&ServerStats) -> u64| service.servers.iter().map(of).sum();
+            let mut sums = Sums {
+                connections: service.accepted,
+                from_clients: bytes(|server| server.to_server),
+                to_clients: bytes(|server| server.to_client),
+                ..Sums::default()
+            };
+            if let Some(course) = self.courses.iter().find(|course| course.service == service.name) {
+                let failures = course.ends.iter().filter(|(end, _)| FAILURES.contains(end));
+                // A client that was routed on by its name has ended in one service, and was accepted in two.
+                sums.connections = course.duration.counts.iter().sum();
+                sums.failed = failures.map(|(_, count)| count).sum();
+                (sums.connect, sums.first_byte) = (course.connect.clone(), course.first_byte.clone());
+            }
+            (service.name.as_str(), sums)
+        });
+        sums.collect()
+    }
+}
+
+impl Sums {
+    fn since(&self, before: &Self) -> Self {
+        Self {
+            connections: self.connections.saturating_sub(before.connections),
+            failed: self.failed.saturating_sub(before.failed),
+            from_clients: self.from_clients.saturating_sub(before.from_clients),
+            to_clients: self.to_clients.saturating_sub(before.to_clients),
+            connect: self.connect.since(&before.connect),
+            first_byte: self.first_byte.since(&before.first_byte),
+        }
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.connections += other.connections;
+        self.failed += other.failed;
+        self.from_clients += other.from_clients;
+        self.to_clients += other.to_clients;
+        self.connect.add(&other.connect);
+        self.first_byte.add(&other.first_byte);
+    }
+
+    fn point(&self, over: Duration, unix_ms: u64) -> Point {
+        let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
+        let rate = |bytes: u64| (bytes as f64 / over.as_secs_f64().max(0.001)) as f32;
+        let quantile = |of: &Spread, part| Some((of.quantile(part)?.as_secs_f64() * 1000.0) as f32);
+        Point {
+            unix_ms,
+            over_ms: u32::try_from(over.as_millis()).unwrap_or(u32::MAX),
+            connections: count(self.connections),
+            failed: count(self.failed),
+            in_per_s: rate(self.from_clients),
+            out_per_s: rate(self.to_clients),
+            first_byte_ms: quantile(&self.first_byte, 0.5),
+            first_byte_99_ms: quantile(&self.first_byte, 0.99),
+            connect_99_ms: quantile(&self.connect, 0.99),
+        }
+    }
+}
+
+pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
+    Router::new().route("/v1/load", get(load::<A>))
+}
+
+async fn load<A: NodeApi>(State(api): State<Arc<A>>, query: Params<LoadQuery>) -> Response {
+    answer(async { api.load(params(query)?).await }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::fake::course;
+    use crate::tests::stats::service_stats;
+
+    fn moment<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceCourse]) -> Moment<'m> {
+        Moment { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, courses }
+    }
+
+    #[test]
+    fn a_point_tells_of_its_own_time_and_the_ring_keeps_its_size() {
+        let mut stats = Stats { generation: 1, services: vec![service_stats("web")], workers: Vec::new() };
+        let mut recorder = Recorder::default();
+        let mut courses = [course()];
+        recorder.record(&moment(1, &stats, &courses));
+        stats.services[0].servers[0].to_client += 6_000;
+        courses[0].duration.counts[2] += 30;
+        courses[0].ends[1].1 += 3;
+        courses[0].first_byte.counts[2] += 30;
+        // Half a minute later, it is seen already.
+        let half = Moment { at: STEP + STEP / 2, ..moment(1, &stats, &courses) };
+        let points = recorder.show(Some("web"), &half).unwrap();
+        assert_eq!(points.iter().map(|point| point.connections).collect::<Vec<_>>(), [102, 30]);
+        recorder.record(&moment(2, &stats, &courses));
+        let last = *recorder.show(None, &moment(2, &stats, &courses)).unwrap().last().unwrap();
+        assert_eq!((last.unix_ms, last.connections, last.failed, last.out_per_s), (120_000, 30, 3, 100.0));
+        assert_eq!((last.first_byte_ms, last.connect_99_ms), (Some(1.75), None));
+        for minute in 3..1000 {
+            recorder.record(&moment(minute, &stats, &courses));
+        }
+        let points = recorder.show(Some("web"), &moment(999, &stats, &courses)).unwrap();
+        assert_eq!((points.len(), points[0].unix_ms), (POINTS_MAX, 60_000 * (1000 - POINTS_MAX as u64)));
+        let (_, ring) = &recorder.services["web"];
+        assert!(ring.0.capacity() * size_of::<Point>() <= 20 * 1024);
+        stats.services.clear();
+        recorder.record(&moment(1000, &stats, &[]));
+        assert!(recorder.services.is_empty());
+        assert_eq!(recorder.show(Some("web"), &moment(1000, &stats, &[])), None);
+    }
+}

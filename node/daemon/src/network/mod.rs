@@ -1,0 +1,159 @@
+//! The links and addresses of this machine as last read, and notifications of changes of them, of routes and
+//! of routing rules.
+
+pub(crate) mod address_check;
+pub(crate) mod sources;
+
+use std::io;
+use std::time::Duration;
+
+use anyhow::Context;
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_netlink::kernel::{Changes, Kernel, Snapshot};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use sources::NetworkView;
+
+/// The shortest time between two reads of the kernel's state. A routing daemon may change thousands of routes
+/// a second, and after each read the route to every server is looked up.
+const LOOK_GAP: Duration = Duration::from_millis(100);
+/// How often to read if there are no notifications, or after a failed read.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// After this time a read has failed. It is short, because changes from the log wait for it.
+const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
+
+/// The last read, and the sockets to the kernel.
+pub(crate) struct NetworkState {
+    kernel: Kernel,
+    /// Notifications of changes; `None` after an error, until they are opened again.
+    changes: Option<Changes>,
+    /// Whether the notifications have failed, and not worked since.
+    notifications_lost: bool,
+    /// Whether the last read has failed.
+    read_failed: bool,
+    looked: Instant,
+    network: NetworkView,
+    events: EventLog,
+}
+
+impl NetworkState {
+    /// Opens the sockets, and reads nothing yet.
+    ///
+    /// # Errors
+    /// The kernel provides no netlink socket.
+    pub(crate) fn open(events: EventLog) -> anyhow::Result<Self> {
+        Ok(Self {
+            kernel: Kernel::connect().context("cannot talk to the kernel (rtnetlink)")?,
+            changes: Some(Kernel::watch().context("cannot watch addresses and routes (rtnetlink)")?),
+            notifications_lost: false,
+            read_failed: false,
+            looked: Instant::now(),
+            network: Snapshot::default().into(),
+            events,
+        })
+    }
+
+    /// The last read.
+    pub(crate) fn snapshot(&self) -> &NetworkView {
+        &self.network
+    }
+
+    /// Waits until it is time to [`NetworkState::look`] again. Cancel-safe.
+    pub(crate) async fn stale(&mut self) {
+        if let Some(changes) = self.changes.as_mut().filter(|_| !self.read_failed) {
+            sleep_until(self.looked + LOOK_GAP).await;
+            match changes.changed().await {
+                Ok(()) => return self.notifications_lost = false,
+                Err(error) => self.lose_notifications(&error),
+            }
+        }
+        sleep_until(self.looked + LOOK_AGAIN).await;
+    }
+
+    fn lose_notifications(&mut self, error: &io::Error) {
+        self.changes = None;
+        if !std::mem::replace(&mut self.notifications_lost, true) {
+            let what = "the kernel does not tell of changes; addresses and routes are read every second";
+            self.events.record(Severity::Warning, "node", what, error.to_string());
+        }
+    }
+
+    /// Reads everything. If that fails, the last read stays valid.
+    pub(crate) async fn look(&mut self) {
+        // Before the read, so that no change is missed between the two.
+        if self.changes.is_none() {
+            self.changes = Kernel::watch().ok();
+        }
+        let read = timeout(KERNEL_PATIENCE, self.kernel.interfaces()).await;
+        self.looked = Instant::now();
+        match read.unwrap_or_else(|_| Err(io::Error::other("the kernel did not answer"))) {
+            Ok(snapshot) => {
+                self.network = snapshot.into();
+                if std::mem::take(&mut self.read_failed) {
+                    self.events.record(Severity::Info, "node", "addresses and routes can be read again", "");
+                }
+            }
+            Err(error) => self.fail_read(&error),
+        }
+    }
+
+    fn fail_read(&mut self, error: &io::Error) {
+        if !std::mem::replace(&mut self.read_failed, true) {
+            let what = "addresses and routes cannot be read; the last known ones are used";
+            self.events.record(Severity::Warning, "node", what, error.to_string());
+        }
+        // The connection may be the reason: the next try uses a new one.
+        if let Ok(kernel) = Kernel::connect() {
+            self.kernel = kernel;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Waits for the next read; it must not be due within a second.
+    async fn is_patient(network_state: &mut NetworkState) -> bool {
+        let looked = network_state.looked;
+        network_state.stale().await;
+        looked.elapsed() >= LOOK_AGAIN
+    }
+
+    #[tokio::test]
+    async fn the_addresses_of_this_machine_are_read() {
+        let mut network_state = NetworkState::open(EventLog::default()).unwrap();
+        network_state.look().await;
+        assert!(network_state.snapshot().links.iter().any(|link| link.name == "lo"));
+        assert!(!network_state.read_failed);
+    }
+
+    #[tokio::test]
+    async fn lost_notifications_are_reported_once_and_cost_one_attempt_a_second() {
+        let events = EventLog::default();
+        let mut network_state = NetworkState::open(events.clone()).unwrap();
+        network_state.look().await;
+        for _ in 0..2 {
+            network_state.lose_notifications(&io::ErrorKind::BrokenPipe.into());
+        }
+        assert!(is_patient(&mut network_state).await);
+        assert_eq!(events.after(0).len(), 1);
+        network_state.look().await;
+        assert!(network_state.changes.is_some(), "they are had again");
+    }
+
+    #[tokio::test]
+    async fn an_unreadable_kernel_state_is_reported_once_and_read_again_every_second() {
+        let events = EventLog::default();
+        let mut network_state = NetworkState::open(events.clone()).unwrap();
+        network_state.look().await;
+        for _ in 0..2 {
+            network_state.fail_read(&io::ErrorKind::BrokenPipe.into());
+        }
+        assert!(is_patient(&mut network_state).await);
+        network_state.look().await;
+        let told: Vec<String> = events.after(0).into_iter().map(|event| event.what).collect();
+        assert!(told[0].contains("cannot be read") && told[1].contains("can be read again"), "{told:?}");
+        assert!(!network_state.snapshot().links.is_empty());
+    }
+}

@@ -1,0 +1,45 @@
+//! Remembers, in a file of this node, which version of the configuration runs here. If the newest one does
+//! not run here, a restarted node continues with the version from before, as if it had never ended.
+//!
+//! It tries no other version of the history: that might have old keys, or ids of virtual routers that are
+//! used otherwise now.
+
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::drain::write;
+use crate::run::node::Node;
+
+/// The file's name in the state directory.
+const FILE: &str = "running";
+
+/// The version that ran here last, if that is known.
+pub(crate) fn version(state_dir: &Path) -> Option<u64> {
+    std::fs::read_to_string(state_dir.join(FILE)).ok()?.parse().ok()
+}
+
+/// Writes the running version to the file whenever it changes. Runs until it is dropped.
+pub(crate) async fn note(node: Arc<Node>) {
+    let mut running = node.running.clone();
+    loop {
+        let now = running.borrow_and_update().version;
+        let noting = Arc::clone(&node);
+        // The disk may be slow, and nothing waits for this.
+        let noted = tokio::task::spawn_blocking(move || set(&noting.config.state_dir, now)).await;
+        if let Ok(Err(error)) = noted {
+            tracing::warn!(%error, "which configuration runs here could not be written down");
+        }
+        if running.changed().await.is_err() {
+            // The reconciler has ended, and the node is about to.
+            return std::future::pending().await;
+        }
+    }
+}
+
+fn set(state_dir: &Path, now: u64) -> io::Result<()> {
+    if now == 0 || version(state_dir) == Some(now) {
+        return Ok(());
+    }
+    write(&state_dir.join(FILE), now.to_string().as_bytes())
+}

@@ -1,0 +1,448 @@
+//! The reconciler: turns the replicated configuration and the state of the network into a plan for the
+//! workers, settings for the elections, and readiness.
+//!
+//! It runs when the log has something new, when addresses, links or routes change, and once a second for
+//! conditions without a notification (a virtual address heard on the wire, a listener that could not be
+//! opened, a worker that hangs). Traffic never waits for it: the workers run the last plan, forever if need
+//! be (invariant 1).
+
+pub(crate) mod last_run;
+pub(crate) mod running;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::{Acl, Endpoint, Service, Source, Way};
+use cygnet_config::{host_names, resolved, unused_sections};
+use cygnet_ha::events::Severity;
+use cygnet_ha::vip::VipSettings;
+use cygnet_ha::vip::driver::{Cluster, VipHandle};
+use cygnet_traffic::access::geo::Countries;
+use cygnet_traffic::plan::{Admin, ListenAt, Registry, Start};
+use tokio::sync::watch;
+use tokio::time::{MissedTickBehavior, interval};
+
+use crate::cluster::catch_up::CATCHING_UP;
+use crate::cluster::membership;
+use crate::cluster::replica::Replicated;
+use crate::configuration::guard;
+use crate::drain::Drained;
+use crate::network::NetworkState;
+use crate::network::address_check::AddressCheck;
+use crate::network::sources::{all_sources, source_towards, virtual_addresses};
+use crate::run::node::{Node, Traffic};
+use crate::status::NO_ADDRESS;
+use crate::{certificates, machines};
+use running::{
+    Checked, ListenProblem, Running, Sources, Verdict, Watchdog, check, held_back, judge, lost, news,
+};
+
+/// How often conditions without a notification are checked.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// The state of the reconciler.
+pub(crate) struct Reconciler {
+    node: Arc<Node>,
+    network_state: NetworkState,
+    replicated: watch::Receiver<Arc<Replicated>>,
+    drained: watch::Receiver<Option<Drained>>,
+    caught_up: watch::Receiver<bool>,
+    /// Whether the log has ended, so that nothing new will come from it.
+    log_ended: bool,
+    publish: watch::Sender<Arc<Running>>,
+    running: Running,
+    /// The source addresses of the current plan; `None` before the first plan.
+    sources: Option<Sources>,
+    /// All addresses from which connections may start, if the node's file names them.
+    all_sources: Vec<IpAddr>,
+    watchdog: Watchdog,
+    /// The addresses of host names that this node had found itself.
+    found: Arc<BTreeMap<String, crate::dns::Pending>>,
+    /// The nodes that were last passed to the elections.
+    neighbours: Option<Cluster>,
+    /// Addresses that are listened on until the kernel forwards them.
+    lingering: Vec<ListenAt>,
+}
+
+impl Reconciler {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        network_state: NetworkState,
+        publish: watch::Sender<Arc<Running>>,
+        replicated: watch::Receiver<Arc<Replicated>>,
+    ) -> Self {
+        let (drained, caught_up) = (node.maintenance.wish(), node.caught_up.watch());
+        Self {
+            node,
+            network_state,
+            drained,
+            caught_up,
+            replicated,
+            log_ended: false,
+            publish,
+            running: Running::default(),
+            sources: None,
+            all_sources: Vec::new(),
+            watchdog: Watchdog::default(),
+            found: Arc::default(),
+            neighbours: None,
+            lingering: Vec::new(),
+        }
+    }
+
+    /// Runs until it is dropped.
+    pub(crate) async fn run(mut self) {
+        let mut tick = interval(LOOK_AGAIN);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        self.network_state.look().await;
+        let (mut forwarded, mut named) = (self.node.forward.changes(), self.node.names.changes());
+        loop {
+            self.reconcile();
+            tokio::select! {
+                new = self.replicated.changed(), if !self.log_ended => {
+                    if new.is_err() {
+                        self.log_has_ended();
+                    }
+                }
+                // The sender lives as long as the node.
+                _ = self.drained.changed() => {}
+                _ = self.caught_up.changed() => {}
+                _ = forwarded.changed() => {}
+                _ = named.changed() => {}
+                () = self.network_state.stale() => self.network_state.look().await,
+                _ = tick.tick() => {
+                    if let Some(traffic) = &self.node.traffic {
+                        self.watchdog.look(traffic.workers.turned());
+                    }
+                }
+            }
+        }
+    }
+
+    fn log_has_ended(&mut self) {
+        self.log_ended = true;
+        let what =
+            "the log has ended by a fault of this program; traffic goes on with the last configuration";
+        self.record(Severity::Alert, "cluster", what, "restart the node when that suits");
+    }
+
+    /// One round. Without relevant changes nothing happens.
+    fn reconcile(&mut self) {
+        // Read before the state, so that the state includes everything up to that moment.
+        let caught_up = *self.caught_up.borrow_and_update();
+        let replicated = Arc::clone(&self.replicated.borrow_and_update());
+        let from_log = !Arc::ptr_eq(&self.running.made_from, &replicated);
+        // The reason why a configuration does not run may be gone, for example a missing key file.
+        let judged = from_log || self.running.problem.is_some();
+        let vips = if judged { self.take_configuration(replicated) } else { None };
+        let new = from_log || vips.is_some();
+        let traffic = self.node.traffic.is_some();
+        let found = self.node.names.own();
+        let is_found = !Arc::ptr_eq(&found, &self.found);
+        self.found = found;
+        let named = (from_log || is_found) && self.take_names();
+        let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
+        let moved = traffic && self.check_addresses();
+        let handed_over = self.lingering.iter().any(|at| self.node.forward.leads(at));
+        let planned = traffic && (self.take_sources() || new || named || open_again || handed_over);
+        if planned {
+            self.make_plan();
+        }
+        let readied = traffic && self.take_readiness(caught_up);
+        self.take_members();
+        // After the listeners, because a new address must not be active before its listeners are open.
+        if let (Some(settings), Some(handle)) = (vips, &self.node.vips) {
+            handle.configure(settings);
+        }
+        if judged || planned || readied || moved {
+            self.publish.send_replace(Arc::new(self.running.clone()));
+        }
+    }
+
+    /// Applies the replicated configuration. Returns the virtual addresses if it is a new one.
+    fn take_configuration(&mut self, replicated: Arc<Replicated>) -> Option<Vec<VipSettings>> {
+        let verdict = judge(&self.node.config, &replicated, &self.running);
+        let version = replicated.version();
+        let by = author(&replicated);
+        let before = std::mem::replace(&mut self.running.made_from, replicated);
+        let configuration = &self.running.made_from.configuration;
+        if before.configuration.current() != configuration.current() {
+            self.running.digest = configuration.digest();
+        }
+        match verdict {
+            Verdict::Known => None,
+            Verdict::Runs(checked) => {
+                self.running.problem = None;
+                self.record(Severity::Info, "config", format!("configuration v{version} runs"), by);
+                Some(self.take_version(version, checked))
+            }
+            Verdict::Refused(problem) => {
+                let vips = if self.running.version == 0 { self.resume() } else { None };
+                let known = before.version() == version && self.running.problem.as_ref() == Some(&problem);
+                if !known || vips.is_some() {
+                    let so = match self.running.version {
+                        0 => "nothing is served".to_owned(),
+                        old => format!("v{old} goes on"),
+                    };
+                    let what = format!("configuration v{version} does not run here; {so}");
+                    self.record(Severity::Alert, "config", what, problem.clone());
+                }
+                self.running.problem = Some(problem);
+                vips
+            }
+        }
+    }
+
+    /// Makes a version the running one, and returns its virtual addresses.
+    fn take_version(&mut self, version: u64, mut checked: Checked) -> Vec<VipSettings> {
+        for problem in guard::own_files(&self.node.config, &checked.cluster) {
+            self.record(
+                Severity::Warning,
+                "config",
+                format!("{}: {}", problem.key, problem.what),
+                problem.remedy,
+            );
+        }
+        for service in guard::disarm(&self.node.config, &mut checked.cluster) {
+            let why = "its file could be one of the node's state".to_owned();
+            self.record(
+                Severity::Alert,
+                "config",
+                format!("the log of service {service} is not written"),
+                why,
+            );
+        }
+        let seals = |service: &Service| service.tls.is_some();
+        let wanted = self.node.traffic.is_some() && checked.cluster.services.iter().any(seals);
+        self.node.log.want_tickets(wanted);
+        self.running.version = version;
+        self.running.configured = Arc::new(checked.cluster);
+        self.take_names();
+        self.tell_unused_sections();
+        checked.vips
+    }
+
+    /// Puts the addresses of host names into the configuration; true if it is another one then.
+    fn take_names(&mut self) -> bool {
+        let configured = &self.running.configured;
+        let cluster = if host_names(configured).is_empty() {
+            Arc::clone(configured)
+        } else {
+            let agreed = &self.running.made_from.names;
+            Arc::new(resolved(configured, &|name| self.node.names.places(name, agreed)))
+        };
+        let changed = cluster != self.running.cluster;
+        if changed {
+            self.running.cluster = cluster;
+        }
+        changed
+    }
+
+    /// After a restart, continues with the version that ran before, if it is still valid.
+    fn resume(&mut self) -> Option<Vec<VipSettings>> {
+        let version = last_run::version(&self.node.config.state_dir)?;
+        let old = self.running.made_from.configuration.get(version)?;
+        let checked = check(&self.node.config, &old.text).ok()?;
+        Some(self.take_version(version, checked))
+    }
+
+    /// Unused sections do no harm, but their author may have expected an effect.
+    fn tell_unused_sections(&self) {
+        for problem in unused_sections(&self.node.config, &self.running.cluster) {
+            let what = format!("this node's file, {}: {}", problem.key, problem.what);
+            self.record(Severity::Warning, "config", what, problem.remedy);
+        }
+    }
+
+    /// Computes the source addresses towards the servers; true if they have changed.
+    fn take_sources(&mut self) -> bool {
+        let sources = self.work_out_sources();
+        let all = all_sources(&self.node.config.source, self.network_state.snapshot(), &self.known_virtual());
+        let same = std::mem::replace(&mut self.all_sources, all) == self.all_sources;
+        if self.sources.as_ref() == Some(&sources) {
+            return !same;
+        }
+        for (service, server, reason) in lost(self.sources.as_ref().unwrap_or(&Sources::new()), &sources) {
+            let what = format!("no connection to {server} can be made: no source address");
+            self.record(Severity::Warning, &format!("service {service}"), what, reason);
+        }
+        self.running.sources = Arc::new(sources.clone());
+        self.sources = Some(sources);
+        true
+    }
+
+    /// Checks whether the configured addresses exist where clients look for them; true if the result has
+    /// changed.
+    fn check_addresses(&mut self) -> bool {
+        let (cluster, snapshot) = (&self.running.cluster, self.network_state.snapshot());
+        let on_wire = self.node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+        let known = virtual_addresses(cluster, &on_wire, snapshot);
+        let config = &self.node.config;
+        let address_check = AddressCheck::look(cluster, snapshot, &known, |vip| {
+            let exception = config.per_vip.get(&vip.name).and_then(|exception| exception.interface.clone());
+            exception.or_else(|| config.interface.clone())
+        });
+        let changed = address_check != *self.running.address_check;
+        if changed {
+            self.running.address_check = Arc::new(address_check);
+        }
+        changed
+    }
+
+    fn known_virtual(&self) -> BTreeSet<IpAddr> {
+        let on_wire = self.node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+        virtual_addresses(&self.running.cluster, &on_wire, self.network_state.snapshot())
+    }
+
+    fn work_out_sources(&self) -> Sources {
+        let cluster = &self.running.cluster;
+        let (wish, snapshot) = (&self.node.config.source, self.network_state.snapshot());
+        let known = self.known_virtual();
+        let servers = cluster.services.iter().flat_map(|service| {
+            let all = service.servers.iter().chain(&service.emergency).chain(&service.abuse);
+            all.map(move |server| (service, server))
+        });
+        let sourced = servers.filter_map(|(service, server)| {
+            // With the kernel it is the virtual address that servers see, and only health checks start here.
+            let own = service.source.filter(|_| service.way() != Way::Kernel);
+            let own = own.map(|address| Source::Fixed(vec![address]));
+            let wish = own.as_ref().unwrap_or(wish);
+            let source = match &server.address {
+                Endpoint::Inet(address) => {
+                    source_towards(address.ip(), wish, snapshot, &known).map(Start::At)
+                }
+                Endpoint::Unix(_) => Ok(Start::Kernel),
+                // It is told of as a name.
+                Endpoint::Named(_) => return None,
+            };
+            Some(((service.name.clone(), server.name.clone()), source))
+        });
+        sourced.collect()
+    }
+
+    fn make_plan(&mut self) {
+        let Some(Traffic { registry, clients, workers }) = &self.node.traffic else { return };
+        self.take_countries(registry);
+        registry.use_sources(&self.all_sources);
+        let machines = machines::wishes(&self.running.cluster, &self.running.made_from.machines);
+        let mut plan = registry.plan(
+            &self.running.cluster,
+            clients,
+            &|service, server| match machines.get(&(service, server)) {
+                Some(wish) if wish.moves => Admin::Away,
+                Some(_) => Admin::Drain,
+                None => self.running.made_from.admin(service, server),
+            },
+            &|service, server| {
+                if let Some(host) = server.address.named() {
+                    return Err(format!("{} {NO_ADDRESS}", host.name));
+                }
+                let sources = self.sources.as_ref();
+                let source = sources.and_then(|all| all.get(&(service.name.clone(), server.name.clone())));
+                source.cloned().unwrap_or_else(|| Err("the source has not been worked out yet".to_owned()))
+            },
+        );
+        self.lingering = plan.keep_listeners(&workers.plan(), |at| self.node.forward.leads(at));
+        self.node.health.configure(&plan, &self.running.cluster, workers.now());
+        let plan = Arc::new(plan);
+        let failed = workers.apply(&plan).err().unwrap_or_default();
+        let before = &self.running.listen_problems;
+        let mut problems = held_back(&plan);
+        problems.extend(failed.into_iter().map(|failed| ListenProblem::new(failed, before)));
+        for fault in news(&self.running.faults, &plan.faults) {
+            certificates::reload::record(&self.node.events, fault);
+        }
+        self.running.faults.clone_from(&plan.faults);
+        self.take_listeners(problems);
+    }
+
+    /// Reads the country database, if access lists need one. `certificates::reload::watch` reads it again when its file has
+    /// changed.
+    fn take_countries(&self, registry: &Registry) {
+        let wanted = self.running.cluster.acls.iter().any(Acl::names_countries);
+        let Some(file) = self.node.config.countries.as_ref().filter(|_| wanted) else {
+            return registry.use_countries(None);
+        };
+        if registry.countries().is_none() {
+            let countries = Arc::new(Countries::of(file));
+            certificates::reload::look_at_countries(&self.node.events, &countries);
+            registry.use_countries(Some(countries));
+        }
+    }
+
+    fn take_listeners(&mut self, now: Vec<ListenProblem>) {
+        let before = std::mem::replace(&mut self.running.listen_problems, now);
+        let now = &self.running.listen_problems;
+        for problem in news(&before, now) {
+            let subject = format!("service {}", problem.service);
+            self.record(Severity::Warning, &subject, problem.text.as_str(), "tried again every second");
+        }
+        for problem in before {
+            let fails = now.iter().any(|other| other.address == problem.address);
+            if !fails && self.running.wants(&problem.address) {
+                let what = format!("listens on {} now", problem.address);
+                self.record(Severity::Info, &format!("service {}", problem.service), what, "");
+            }
+        }
+    }
+
+    /// Passes changes of the cluster's members to the elections.
+    fn take_members(&mut self) {
+        let Some(vips) = &self.node.vips else { return };
+        // None if this node was removed: it holds no addresses then, and needs no peers.
+        let Some(cluster) = membership::neighbours(&self.node.log.status()) else { return };
+        if self.neighbours.as_ref() != Some(&cluster) {
+            vips.set_cluster(cluster.clone());
+            self.neighbours = Some(cluster);
+        }
+    }
+
+    /// Tells the elections whether this node can serve; true if that, or the reason, has changed.
+    fn take_readiness(&mut self, caught_up: bool) -> bool {
+        let hung = self.watchdog.hung();
+        self.running.hangs = hung;
+        let drained = self.drained.borrow_and_update().as_ref().map(Drained::reason);
+        let (ready, reason) = if self.node.log.status().removed {
+            (false, "this node was removed from the cluster".to_owned())
+        } else {
+            drained.map_or_else(|| self.running.readiness(hung), |reason| (false, reason))
+        };
+        let (ready, reason) =
+            if ready && !caught_up { (false, CATCHING_UP.to_owned()) } else { (ready, reason) };
+        // The kernel would answer clients of a forwarded service itself, and reset them.
+        let (ready, reason) = match self.node.forward.is_late() {
+            true if ready => (false, "waits for the rules in the kernel".to_owned()),
+            _ => (ready, reason),
+        };
+        if let Some(vips) = &self.node.vips {
+            let has_rules = self.node.forward.has_followed(&self.running.cluster);
+            vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
+        }
+        if (ready, &reason) == (self.running.ready, &self.running.ready_reason) {
+            return false;
+        }
+        if self.running.ready && hung.is_some() {
+            let why = "its share of the clients is lost; the other node takes over";
+            self.record(Severity::Alert, "node", reason.as_str(), why);
+        }
+        if let Some(vips) = &self.node.vips {
+            vips.set_ready(ready, &reason);
+        }
+        (self.running.ready, self.running.ready_reason) = (ready, reason);
+        true
+    }
+
+    fn record(&self, severity: Severity, subject: &str, what: impl Into<String>, why: impl Into<String>) {
+        self.node.events.record(severity, subject, what, why);
+    }
+}
+
+fn author(replicated: &Replicated) -> String {
+    let current = replicated.configuration.current();
+    current.map_or_else(String::new, |version| match version.comment.as_str() {
+        "" => format!("applied by {}", version.author),
+        comment => format!("applied by {}: {comment}", version.author),
+    })
+}

@@ -1,0 +1,4 @@
+//! Reads keys and passwords.
+
+pub mod keys;
+pub(crate) mod passwords;

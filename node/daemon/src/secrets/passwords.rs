@@ -1,0 +1,156 @@
+//! The passwords of health checks, and the secrets of hooks: each is read before it is used, from a file of this node or from what the nodes
+//! keep together.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use cygnet_config::model::{ClusterConfig, PasswordPlace};
+use cygnet_config::{CLUSTER_FILE, Problem};
+use cygnet_ha::consensus::CertificateSet;
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_traffic::health::{PASSWORD_BYTES_MAX, Password};
+use cygnet_traffic::tls::KeptCertificates;
+
+use super::keys;
+
+/// Reads a password. Blocks on its file.
+pub(crate) fn read(place: &PasswordPlace, kept: &CertificateSet) -> Result<Password, String> {
+    match place {
+        PasswordPlace::File(path) => of_file(path).map_err(|why| format!("{}: {why}", path.display())),
+        PasswordPlace::Cluster(name) => match kept.get(name) {
+            None => Err(format!("the nodes keep no password {name}: add it with `cygnet certificate add`")),
+            Some(None) => Err(format!("this node cannot open {name}, which the nodes keep")),
+            Some(Some(text)) => {
+                Password::of_kept(text).ok_or_else(|| format!("{name} is a certificate, not a password"))
+            }
+        },
+    }
+}
+
+fn of_file(path: &Path) -> Result<Password, String> {
+    // With the end of the line.
+    Password::of_file(&keys::read_up_to(path, PASSWORD_BYTES_MAX + 2)?)
+}
+
+/// The passwords of a configuration that this node cannot read.
+pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<Problem> {
+    let kept = kept.watch().borrow().clone();
+    let of_services = cluster.services.iter().filter_map(|service| {
+        let place = service.check.as_ref()?.password.as_ref()?;
+        Some((format!("service[{}].check.password", service.name), place))
+    });
+    let of_vips = cluster.vips.iter().filter_map(|vip| {
+        Some((format!("vip[{}].check.password", vip.name), vip.check.as_ref()?.check.password.as_ref()?))
+    });
+    let of_hooks = cluster
+        .hooks
+        .iter()
+        .filter_map(|hook| Some((format!("hook[{}].secret", hook.name), hook.secret.as_ref()?)));
+    let problem = |(key, place)| {
+        let what = read(place, &kept).err()?;
+        Some(Problem::new(CLUSTER_FILE, key, what, ""))
+    };
+    of_services.chain(of_vips).chain(of_hooks).filter_map(problem).collect()
+}
+
+/// The passwords that were read last: they stay in use while their files cannot be read.
+#[derive(Debug, Default)]
+pub(crate) struct Passwords(Mutex<HashMap<PasswordPlace, Known>>);
+
+#[derive(Clone, Debug, Default)]
+struct Known {
+    password: Option<Password>,
+    /// Why it could not be read the last time.
+    problem: Option<String>,
+}
+
+impl Passwords {
+    /// Reads a password again, so that a new one is in use at once.
+    ///
+    /// # Errors
+    /// It cannot be read, and never could.
+    pub(crate) async fn get(
+        self: Arc<Self>,
+        place: PasswordPlace,
+        kept: Arc<CertificateSet>,
+        events: EventLog,
+    ) -> Result<Password, String> {
+        let look = move || self.look(&place, &kept, &events);
+        tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())?
+    }
+
+    fn look(
+        &self,
+        place: &PasswordPlace,
+        kept: &CertificateSet,
+        events: &EventLog,
+    ) -> Result<Password, String> {
+        let found = read(place, kept);
+        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = all.entry(place.clone()).or_default();
+        match found {
+            Ok(password) => *known = Known { password: Some(password), problem: None },
+            Err(problem) if known.problem.as_ref() == Some(&problem) => {}
+            Err(problem) => {
+                let so = match known.password {
+                    Some(_) => "the one before goes on",
+                    None => "until it can, the servers are not checked",
+                };
+                let what = format!("the password of health checks cannot be read; {so}");
+                events.record(Severity::Warning, "node", what, problem.as_str());
+                known.problem = Some(problem);
+            }
+        }
+        known.password.clone().ok_or_else(|| known.problem.clone().unwrap_or_default())
+    }
+
+    /// Forgets all that no check needs any more.
+    pub(crate) fn keep_only(&self, needed: &[PasswordPlace]) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|place, _| needed.contains(place));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{Permissions, set_permissions, write};
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn a_password_that_cannot_be_read_any_more_goes_on_and_is_told_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("password");
+        let (place, events) = (PasswordPlace::File(path.clone()), EventLog::default());
+        let passwords = Passwords::default();
+        let look = || passwords.look(&place, &CertificateSet::new(), &events);
+        assert!(look().unwrap_err().contains("No such file"));
+        write(&path, "old\n").unwrap();
+        set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
+        let old = look().unwrap();
+        write(&path, "new\n").unwrap();
+        assert_ne!(look().unwrap(), old, "it is read again");
+        write(&path, "two\nlines\n").unwrap();
+        let known = events.last();
+        assert_eq!(look(), look());
+        assert_eq!(events.last(), known + 1);
+        passwords.keep_only(&[]);
+        assert!(look().is_err());
+    }
+
+    #[test]
+    fn a_kept_password_is_found_and_a_certificate_is_none() {
+        let password = Password::of_file(b"s3cret").unwrap();
+        let kept = CertificateSet::from([
+            ("db".to_owned(), Some(password.to_kept())),
+            ("web".to_owned(), Some(cygnet_ha::consensus::PrivatePem::new(b"-----BEGIN".to_vec()))),
+            ("closed".to_owned(), None),
+        ]);
+        let find = |name: &str| read(&PasswordPlace::Cluster(name.to_owned()), &kept);
+        assert_eq!(find("db"), Ok(password));
+        for (name, why) in [("web", "certificate"), ("closed", "cannot open"), ("none", "keep no password")] {
+            assert!(find(name).unwrap_err().contains(why), "{name}");
+        }
+    }
+}

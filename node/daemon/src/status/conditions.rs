@@ -1,0 +1,67 @@
+//! Conditions: what is wrong now. The verdict, the metrics and the alerts derive from them.
+//!
+//! To add one, give it a [`ConditionKind`], put its cause into [`super::Facts`], and add it to the [`Findings`].
+
+use cygnet_ha::events::ConditionKind;
+use serde::{Deserialize, Serialize};
+
+use super::{Reason, Verdict};
+
+/// A problem that exists now. Its kind and subject identify it over time, and between the nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Condition {
+    /// The word of a [`ConditionKind`]. A newer node may have words that this version does not know.
+    pub kind: String,
+    /// As in events: `service web`, `vip www`, `node lb2`, `cluster`.
+    pub subject: String,
+    /// The verdict, the description and the remedy.
+    #[serde(flatten)]
+    pub reason: Reason,
+}
+
+/// Collects the conditions, and the lines that describe them to people.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    conditions: Vec<Condition>,
+    reasons: Vec<Reason>,
+}
+
+impl Findings {
+    /// Adds a condition with a line of its own.
+    pub(crate) fn add(&mut self, kind: ConditionKind, subject: &str, reason: Reason) {
+        self.add_grouped(kind, subject, reason.clone());
+        self.add_line(reason);
+    }
+
+    /// Adds a condition that shares its line with others.
+    pub(crate) fn add_grouped(&mut self, kind: ConditionKind, subject: &str, reason: Reason) {
+        self.conditions.push(Condition { kind: kind.word().to_owned(), subject: subject.to_owned(), reason });
+    }
+
+    /// Adds the line for a group of conditions.
+    pub(crate) fn add_line(&mut self, reason: Reason) {
+        self.reasons.push(reason);
+    }
+
+    /// The conditions and the lines, the worst first. Of conditions with the same kind and subject, the worst remains.
+    pub(crate) fn finish(mut self) -> (Vec<Condition>, Vec<Reason>) {
+        self.reasons.sort_by_key(|reason| std::cmp::Reverse(reason.verdict));
+        self.conditions.sort_by_key(|condition| std::cmp::Reverse(condition.reason.verdict));
+        let mut seen = std::collections::BTreeSet::new();
+        self.conditions.retain(|condition| seen.insert((condition.kind.clone(), condition.subject.clone())));
+        (self.conditions, self.reasons)
+    }
+}
+
+/// A reason that leaves the verdict OK.
+pub(crate) fn note(what: impl Into<String>, remedy: impl Into<String>) -> Reason {
+    Reason { verdict: Verdict::Ok, what: what.into(), remedy: remedy.into() }
+}
+
+pub(crate) fn degraded(what: impl Into<String>, remedy: impl Into<String>) -> Reason {
+    Reason { verdict: Verdict::Degraded, ..note(what, remedy) }
+}
+
+pub(crate) fn down(what: impl Into<String>, remedy: impl Into<String>) -> Reason {
+    Reason { verdict: Verdict::Down, ..note(what, remedy) }
+}

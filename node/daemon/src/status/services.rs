@@ -1,0 +1,381 @@
+//! The effect of services on the verdict: services that are unavailable here or elsewhere, and servers that
+//! are missing. One line per cause.
+
+use std::collections::BTreeMap;
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
+use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::tls::Stage;
+
+use super::ability::{NO_SERVER, Unable, VIP};
+use super::conditions::{Findings, degraded, down, note};
+use super::verdict::{node, renewal};
+use super::{CertificateFacts, Facts, MemberFacts, NodeReport, Reason, ServiceFacts, Trouble, Verdict, age};
+
+/// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
+const SAME_END_S: u64 = 60;
+
+/// Adds all problems of the services.
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    not_served(facts, found);
+    for service in &facts.services {
+        primaries(service, found);
+        unknown_addresses(facts, service, found);
+        certificates(service, found);
+    }
+    programs(facts, found);
+    troubles(facts, found);
+    for member in others(facts) {
+        elsewhere(facts, member, found);
+        other_certificates(facts, member, found);
+    }
+}
+
+/// The subject of conditions about a service, or about the program of a virtual address.
+pub(crate) fn subject(name: &str) -> String {
+    if name.starts_with(VIP) { name.to_owned() } else { format!("service {name}") }
+}
+
+/// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
+fn inability(why: &str, is_down: bool) -> Kind {
+    match is_down {
+        true if why == NO_SERVER => Kind::NoServer,
+        true => Kind::ServiceDown,
+        false => Kind::CannotServe,
+    }
+}
+
+/// `service web`, or `services web, shop and blog and 9 more`.
+pub(crate) fn named<T: AsRef<str>>(names: &[T]) -> String {
+    let word = if names.len() == 1 { "service" } else { "services" };
+    format!("{word} {}", FirstNames(names))
+}
+
+/// The other nodes with traffic whose latest report is about the configuration that runs here.
+fn others(facts: &Facts) -> impl Iterator<Item = &MemberFacts> {
+    facts
+        .members
+        .iter()
+        .filter(|member| !member.here && !member.witness && report_of(facts, member).is_some())
+}
+
+fn report_of<'f>(facts: &Facts, member: &'f MemberFacts) -> Option<&'f NodeReport> {
+    let report = member.report.as_ref().filter(|_| member.connected)?;
+    (report.config_version == facts.config.running).then_some(report)
+}
+
+/// Another node that holds the virtual addresses of a service and can serve it, according to its report.
+fn served_by<'f>(facts: &'f Facts, service: &ServiceFacts) -> Option<&'f str> {
+    let is_held_here =
+        facts.vips.iter().any(|vip| vip.role == Role::Active && service.vips.contains(&vip.name));
+    if is_held_here {
+        return None;
+    }
+    let serves = |member: &&MemberFacts| {
+        let report = report_of(facts, member);
+        report.is_some_and(|report| holds_any(report, &service.vips) && can_serve(report, &service.name))
+    };
+    let told = others(facts).find(serves).map(|member| member.name.as_str());
+    told.or_else(|| is_held_by_a_stranger(facts, service).then_some("another node"))
+}
+
+/// Whether nothing is known of the other nodes but that one of them holds an address of the service, and advertises so.
+fn is_held_by_a_stranger(facts: &Facts, service: &ServiceFacts) -> bool {
+    let is_heard = |vip: &&VipView| vip.role != Role::Active && vip.holder.is_some();
+    others(facts).next().is_none()
+        && facts.vips.iter().filter(is_heard).any(|vip| service.vips.contains(&vip.name))
+}
+
+fn holds_any(report: &NodeReport, vips: &[String]) -> bool {
+    vips.iter().any(|vip| report.roles.get(vip) == Some(&Role::Active))
+}
+
+/// Whether a node reports that it can serve a service. Without a report, it counts as unable.
+fn can_serve(report: &NodeReport, service: &str) -> bool {
+    report.unable.as_ref().is_some_and(|unable| unable.more == 0 && !unable.services.contains_key(service))
+}
+
+/// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
+/// serves them.
+fn not_served(facts: &Facts, found: &mut Findings) {
+    let mut causes: BTreeMap<(&str, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
+    for service in &facts.services {
+        if let Some(why) = &service.unable {
+            causes.entry((why, served_by(facts, service))).or_default().push(service);
+        } else {
+            // The service is available at its other addresses.
+            for problem in &service.listen_problems {
+                let what = format!("service {}: {problem}", service.name);
+                match served_by(facts, service) {
+                    Some(other) => found.add(
+                        Kind::CannotServe,
+                        &subject(&service.name),
+                        degraded(format!("{what}; {other} serves it"), "cygnet events"),
+                    ),
+                    None => {
+                        found.add(Kind::ServiceDown, &subject(&service.name), down(what, "cygnet events"));
+                    }
+                }
+            }
+        }
+    }
+    for ((why, other), services) in causes {
+        let is_down = other.is_none();
+        found.add_line(cannot_serve(facts, &services, why, is_down));
+        for service in services {
+            let reason = cannot_serve(facts, &[service], why, is_down);
+            found.add_grouped(inability(why, is_down), &subject(&service.name), reason);
+        }
+    }
+}
+
+/// Describes services that this node cannot serve for the same reason.
+fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: bool) -> Reason {
+    let names: Vec<&str> = services.iter().map(|service| service.name.as_str()).collect();
+    let counts = match services {
+        [one] if why == NO_SERVER => {
+            format!(" ({} drained, {} failed)", one.servers_drained, one.servers_failed.len())
+        }
+        _ => String::new(),
+    };
+    let drained = |service: &&ServiceFacts| service.servers_drained > 0 && service.servers_failed.is_empty();
+    let remedy = match why {
+        NO_SERVER if services.iter().all(drained) => "cygnet server ready",
+        NO_SERVER => "cygnet server list --failed",
+        _ => "cygnet events",
+    };
+    match is_down {
+        true => down(format!("{}: {why}{counts}", named(&names)), remedy),
+        // The same wording as in the reports of other nodes.
+        false => {
+            degraded(format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)), remedy)
+        }
+    }
+}
+
+/// Several primaries of a service that may have one. Writes that bypass the balancer make their data diverge.
+fn primaries(service: &ServiceFacts, found: &mut Findings) {
+    let [serving, others @ ..] = &service.primaries[..] else { return };
+    if others.is_empty() {
+        return;
+    }
+    let (subject, all) = (subject(&service.name), FirstNames(&service.primaries));
+    let what = format!("{subject}: several primaries ({all}); clients stay with {serving}");
+    let remedy = format!("stop or demote the wrong one; `cygnet why {}` shows their history", service.name);
+    found.add(Kind::TwoPrimaries, &subject, degraded(what, remedy));
+}
+
+/// Addresses in `listen` that no node has. An address of another node is correct there.
+fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
+    let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
+    // The addresses of an unreachable node count too, because it will return with them.
+    let told = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
+    let Some(elsewhere) = balancers().map(told).collect::<Option<Vec<_>>>() else { return };
+    let unknown =
+        service.missing.iter().filter(|address| !elsewhere.iter().flatten().any(|at| at == *address));
+    let unknown: Vec<String> = unknown.map(ToString::to_string).collect();
+    if unknown.is_empty() {
+        return;
+    }
+    let what = format!("service {} listens on {}, which no node has", service.name, FirstNames(&unknown));
+    let remedy = "correct `listen`, or add a [[vip]] with that address";
+    let all = unknown.len() >= service.listen.len();
+    match all {
+        true => found.add(Kind::ServiceDown, &subject(&service.name), down(what, remedy)),
+        false => found.add(Kind::AddressMisplaced, &subject(&service.name), degraded(what, remedy)),
+    }
+}
+
+fn certificates(service: &ServiceFacts, found: &mut Findings) {
+    if let Some(why) = &service.spoilt {
+        let what =
+            format!("service {}: the old certificate is in use, the new one cannot be: {why}", service.name);
+        found.add(
+            Kind::CertificateUnusable,
+            &subject(&service.name),
+            degraded(what, "correct it before this node is restarted"),
+        );
+    }
+    for certificate in &service.certificates {
+        let (verdict, text) = match certificate.stage {
+            Stage::Good => continue,
+            // Nothing is broken and there is time, so this does not change the verdict.
+            Stage::Soon => (Verdict::Ok, format!("ends in {}", left(certificate))),
+            Stage::Urgent => (Verdict::Degraded, format!("ends in {}", left(certificate))),
+            Stage::Ended => (Verdict::Down, "has ended: it is refused".to_owned()),
+        };
+        let what = format!("service {}: the certificate {} {text}", service.name, certificate.file);
+        let remedy = renewal(&certificate.file);
+        found.add(Kind::CertificateExpiry, &subject(&service.name), Reason { verdict, what, remedy });
+    }
+}
+
+fn left(certificate: &CertificateFacts) -> String {
+    age(u64::try_from(certificate.left_s).unwrap_or(0) * 1000)
+}
+
+/// Virtual addresses whose program fails its health check on this node. It matters most where the address is.
+fn programs(facts: &Facts, found: &mut Findings) {
+    for (name, why) in own_unable(facts).into_iter().flat_map(|unable| &unable.services) {
+        let Some(vip) = name.strip_prefix(VIP) else { continue };
+        let is_held = facts.vips.iter().any(|view| view.name == vip && view.role == Role::Active);
+        let what = format!("{} should not hold {name}: {why}", facts.node);
+        let reason = if is_held { down } else { degraded };
+        found.add(
+            inability(why, is_held),
+            name,
+            reason(what, format!("look at that program on {}", facts.node)),
+        );
+    }
+}
+
+/// What this node says itself that it cannot serve.
+fn own_unable(facts: &Facts) -> Option<&Unable> {
+    facts.members.iter().find(|member| member.here)?.report.as_ref()?.unable.as_ref()
+}
+
+fn lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+    let server = if trouble.spare { "spare server" } else { "server" };
+    format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
+}
+
+/// Missing servers of services that have fewer usable servers than needed, grouped by machine.
+fn troubles(facts: &Facts, found: &mut Findings) {
+    let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
+    for service in &facts.services {
+        let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
+        // If all servers are up from here, one that is down from another node only matters if all are needed.
+        let wants_all = service.servers_enough >= service.servers;
+        let counts = |trouble: &&Trouble| {
+            trouble.spare || trouble.failed || if trouble.here { lacks } else { lacks || wants_all }
+        };
+        let lost: Vec<&Trouble> = service.troubles.iter().filter(counts).collect();
+        if let [first, more @ ..] = &lost[..] {
+            let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
+            let reason = degraded(format!("{}{more}", lost_server(service, first)), &first.remedy);
+            found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
+        }
+        for trouble in lost {
+            hosts.entry((&trouble.host, trouble.here)).or_default().push((service, trouble));
+        }
+    }
+    let all = |service: &ServiceFacts| service.servers > 0 && service.unable.as_deref() == Some(NO_SERVER);
+    let whole = facts.services.iter().filter(|service| service.servers > 0).all(all);
+    if whole && hosts.len() > 2 {
+        let first = hosts.values().next().and_then(|lost| lost.first());
+        let why =
+            first.map_or_else(String::new, |(_, trouble)| format!(": {} is {}", trouble.host, trouble.what));
+        let what = format!("none of {} machines can be used from here{why}", hosts.len());
+        return found.add_line(degraded(what, "look at this node's way to the servers"));
+    }
+    for ((host, here), lost) in hosts {
+        let mut names: Vec<&str> = lost.iter().map(|(service, _)| service.name.as_str()).collect();
+        names.dedup();
+        let (service, trouble) = lost[0];
+        if names.len() == 1 {
+            for (_, trouble) in &lost {
+                found.add_line(degraded(lost_server(service, trouble), trouble.remedy.as_str()));
+            }
+            continue;
+        }
+        let whole = lost.iter().all(|(_, trouble)| trouble.whole_host);
+        let what = match (whole, here) {
+            (true, true) => format!("{host} is down: {} services ({})", names.len(), FirstNames(&names)),
+            (false, true) => {
+                format!("{host}: {} services lose a server there ({})", names.len(), FirstNames(&names))
+            }
+            (_, false) => {
+                format!("{host} is {}: {} services ({})", trouble.what, names.len(), FirstNames(&names))
+            }
+        };
+        found.add_line(degraded(what, trouble.remedy.as_str()));
+    }
+}
+
+/// Services that another node cannot serve, but this one can.
+fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    let Some(report) = report_of(facts, member) else { return };
+    let Some(unable) = &report.unable else { return };
+    let here = |name: &str| facts.services.iter().find(|service| service.name == name);
+    let mut causes: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
+    for (name, why) in &unable.services {
+        let holds = match here(name) {
+            // It is already listed for this node.
+            Some(service) if service.unable.is_some() => continue,
+            Some(service) => holds_any(report, &service.vips),
+            None => match name.strip_prefix(VIP) {
+                Some(vip) => report.roles.get(vip) == Some(&Role::Active),
+                None => report.roles.values().any(|role| *role == Role::Active),
+            },
+        };
+        causes.entry((holds, why)).or_default().push(name);
+    }
+    let remedy = format!("cygnet status on {}", member.name);
+    for ((holds, why), names) in causes {
+        let reason = |names: &[&str]| {
+            let what = format!("{} cannot serve {}: {why}", member.name, FirstNames(names));
+            if holds { down(what, &remedy) } else { degraded(what, &remedy) }
+        };
+        found.add_line(reason(&names));
+        for name in names {
+            found.add_grouped(inability(why, holds), &subject(name), reason(&[name]));
+        }
+    }
+    if unable.more > 0 {
+        let what = format!("{} cannot serve {} services in all", member.name, unable.count());
+        found.add(Kind::CannotServe, &node(&member.name), degraded(what, remedy));
+    }
+}
+
+/// Certificates that differ between the nodes, so that clients see another one when the address moves.
+/// Nothing is broken, so this does not change the verdict.
+fn other_certificates(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+    let Some(report) = report_of(facts, member) else { return };
+    for service in &facts.services {
+        let Some(here) = service.certificates.first() else { continue };
+        let Some(there) = report.certificates.get(&service.name) else { continue };
+        if here.not_after.abs_diff(*there) <= SAME_END_S {
+            continue;
+        }
+        let left_s = there.saturating_sub(here.not_after).saturating_add(here.left_s);
+        let ends = match u64::try_from(left_s) {
+            Ok(left) => format!("ends in {}", age(left.saturating_mul(1000))),
+            Err(_) => "has ended".to_owned(),
+        };
+        let what = format!("{} has another certificate for service {} ({ends})", member.name, service.name);
+        let remedy =
+            "give both nodes the new one, or keep it in the cluster: cygnet certificate add".to_owned();
+        found.add(Kind::CertificatesDiffer, &subject(&service.name), note(what, remedy));
+    }
+}
+
+/// Lists the services that each node cannot serve, this node first.
+pub(crate) fn unable(facts: &Facts) -> Vec<String> {
+    let line = |node: &str, service: &str, why: &str| format!("{node} cannot serve {service}: {why}");
+    let here = facts.services.iter().flat_map(|service| {
+        // A service that is available as a whole may still lack some of its addresses.
+        let whole = service.unable.iter();
+        let part = service.listen_problems.iter().filter(|_| service.unable.is_none());
+        whole.chain(part).map(|why| line(&facts.node, &service.name, why))
+    });
+    let there = others(facts).flat_map(|member| {
+        let unable = report_of(facts, member).and_then(|report| report.unable.as_ref());
+        let services = unable.into_iter().flat_map(|unable| &unable.services);
+        services.map(|(service, why)| line(&member.name, service, why))
+    });
+    here.chain(there).collect()
+}
+
+/// The services that become unavailable when the addresses move to `member`, because this node can serve them
+/// and that one cannot, with the reason. `None`: there are none, or that node does not report it.
+pub(crate) fn lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
+    let unable = member.report.as_ref().filter(|_| member.connected)?.unable.as_ref()?;
+    let serves = |name: &&String| match name.starts_with(VIP) {
+        true => own_unable(facts).is_none_or(|own| !own.services.contains_key(*name)),
+        false => facts.services.iter().any(|service| service.name == **name && service.unable.is_none()),
+    };
+    let lost: Vec<&String> = unable.services.keys().filter(serves).collect();
+    let why = unable.services.get(*lost.first()?)?;
+    Some(format!("{} cannot serve {}: {why}", member.name, FirstNames(&lost)))
+}

@@ -1,0 +1,239 @@
+//! The effect of virtual addresses on the verdict. The holder of an address is known from advertisements on
+//! the wire, and from the nodes' reports over their own links.
+
+use std::net::IpAddr;
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::vip::{Mode, Role, VipView, shown};
+
+use super::conditions::{Findings, degraded, down, note};
+use super::{DRAINED, Facts, MemberFacts, age};
+
+/// How long after a move another node's last report may still name it as the holder, ms.
+const SETTLED_MS: u64 = 2_000;
+
+/// How long an anomaly on the wire is shown, ms.
+const RECENT_MS: u64 = 60_000;
+
+/// The anomaly of an advertisement with our identifier and other addresses.
+const SAME_ID: &str = "address-mismatch";
+
+/// Adds all problems of the virtual addresses.
+pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
+    for vip in &facts.vips {
+        of_vip(facts, vip, found);
+    }
+    for far in &facts.far_vips {
+        if let Some(right) = &far.right {
+            let what = format!(
+                "vip {}: {} is on {}, and belongs to the network of {right}",
+                far.vip, far.address, far.interface
+            );
+            found.add(
+                Kind::AddressMisplaced,
+                &subject(&far.vip),
+                degraded(
+                    what,
+                    format!(
+                        "write interface = \"{right}\" below [vip.{}] in node.toml, and restart this node",
+                        far.vip
+                    ),
+                ),
+            );
+            continue;
+        }
+        let what = format!("vip {}: {} is in no network of {}", far.vip, far.address, far.interface);
+        let remedy = "it is found only where a route leads to it; is the address right?".to_owned();
+        found.add(Kind::AddressMisplaced, &subject(&far.vip), note(what, remedy));
+    }
+}
+
+/// The subject of conditions about a virtual address.
+fn subject(vip: &str) -> String {
+    format!("vip {vip}")
+}
+
+/// The other nodes that hold the address, according to their reports.
+fn holders<'f>(facts: &'f Facts, vip: &VipView) -> Vec<&'f str> {
+    let holds = |member: &&MemberFacts| {
+        let report = member.report.as_ref().filter(|_| !member.here && member.connected);
+        report.is_some_and(|report| report.roles.get(&vip.name) == Some(&Role::Active))
+    };
+    facts.members.iter().filter(holds).map(|member| member.name.as_str()).collect()
+}
+
+fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
+    let name = format!("vip {} ({})", vip.name, shown(&vip.addresses));
+    let (subject, holders) = (subject(&vip.name), holders(facts, vip));
+    let is_split = vip.role == Role::Active && vip.role_age_ms >= SETTLED_MS && !holders.is_empty();
+    if !vip.rivals.is_empty() {
+        let rivals: Vec<String> = vip.rivals.iter().map(ToString::to_string).collect();
+        found.add(
+            Kind::TwoHolders,
+            &subject,
+            down(format!("{name} has several holders: {}", rivals.join(", ")), "cygnet events"),
+        );
+    } else if is_split {
+        let what = format!("{name} has several holders: {}, {}", facts.node, holders.join(", "));
+        let remedy = format!(
+            "they do not hear each other on {}: look at the switch between them, and at `interface` in both node files",
+            vip.interface
+        );
+        found.add(Kind::TwoHolders, &subject, down(what, remedy));
+    }
+    match vip.role {
+        Role::Active if !vip.address_present => {
+            found.add(
+                Kind::NoHolder,
+                &subject,
+                down(
+                    format!("{name} is active here, but the address is not on {}", vip.interface),
+                    "cygnet events",
+                ),
+            );
+        }
+        Role::Down => found.add(
+            Kind::VipDown,
+            &subject,
+            degraded(format!("{name} is down here: {}", vip.reason), "cygnet vip"),
+        ),
+        _ => {}
+    }
+    let is_held = vip.role == Role::Active || vip.holder.is_some() || !holders.is_empty();
+    let group =
+        facts.vips.iter().filter(|other| vip.sync_group.is_some() && other.sync_group == vip.sync_group);
+    let elsewhere =
+        group.filter(|other| other.role != Role::Active).find_map(|other| Some((other, other.holder?)));
+    if let (false, Some((other, holder))) = (is_held, elsewhere) {
+        let what =
+            format!("{name}: no holder is heard on {}, but {holder} holds {}", vip.interface, other.name);
+        found.add(
+            Kind::VipDown,
+            &subject,
+            degraded(what, format!("they move together; look at the link of {}", vip.interface)),
+        );
+    } else if !is_held {
+        found.add(Kind::NoHolder, &subject, down(format!("{name} has no holder"), "cygnet vip"));
+    } else if vip.mode == Mode::Hold && !is_split && !has_standby(facts, vip) {
+        found.add(
+            Kind::NoStandby,
+            &subject,
+            degraded(format!("{name} has no standby that is ready"), why_no_standby(facts)),
+        );
+    }
+    for stray in &vip.strays {
+        let place = format!("{}/{} is on {} of {}", stray.address, stray.prefix, stray.interface, facts.node);
+        let so = match vip.role {
+            Role::Active => "it stays there when the address moves",
+            _ => "which does not hold it: two nodes answer for it",
+        };
+        found.add(Kind::AddressMisplaced, &subject, degraded(format!("{place}, {so}"), stray.removal()));
+    }
+    foreign_routers(facts, vip, found);
+}
+
+/// Routers outside of this cluster. They may well belong there, so they do not change the verdict.
+fn foreign_routers(facts: &Facts, vip: &VipView, found: &mut Findings) {
+    let mut tell =
+        |what: String, remedy: &str| found.add(Kind::ForeignRouter, &subject(&vip.name), note(what, remedy));
+    if let Some(holder) = vip.holder.filter(|holder| vip.role == Role::Standby && is_foreign(facts, *holder))
+    {
+        let what = format!("vip {}: {holder} holds it, and is no member of this cluster", vip.name);
+        tell(what, "if it should be one: `cygnet cluster join` there");
+    }
+    let recent =
+        |name: &str| vip.wire.anomalies.iter().find(|known| known.name == name && known.last_ms < RECENT_MS);
+    if let Some(other) = recent(SAME_ID) {
+        let what = format!("vip {}: {} ({} ago)", vip.name, other.what, age(other.last_ms));
+        tell(what, "if that is another virtual router: give one of them another `id`");
+    }
+}
+
+/// Whether an address is known to belong to no node. A node that does not report its addresses may have any,
+/// and link-local ones are never reported.
+fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
+    let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
+    !is_link_local
+        && facts.members.iter().filter(|member| !member.here && !member.witness).all(|member| {
+            let told = member.report.as_ref().and_then(|report| report.addresses.as_ref());
+            told.is_some_and(|own| !own.contains(&address)) && member.address.ip() != address
+        })
+}
+
+/// What keeps the other nodes from standing by, as far as they say so, with the remedy.
+fn why_no_standby(facts: &Facts) -> String {
+    let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
+    let said = others.filter_map(|member| {
+        let why = &member.report.as_ref().filter(|report| !report.ready)?.ready_reason;
+        let remedy = if why.starts_with(DRAINED) { "cygnet node ready" } else { "cygnet events" };
+        Some(format!("{} is not ready: {why}; `{remedy}` there", member.name))
+    });
+    let said: Vec<String> = said.collect();
+    if said.is_empty() { "cygnet status on the other nodes".to_owned() } else { said.join("; ") }
+}
+
+/// Whether another node could take the address over. A cluster of one node is not expected to have a standby.
+pub(crate) fn has_standby(facts: &Facts, vip: &VipView) -> bool {
+    if facts.members.iter().filter(|member| !member.witness).count() < 2 {
+        return true;
+    }
+    let elsewhere = facts.members.iter().filter(|member| !member.here && member.connected).any(|member| {
+        let report = member.report.as_ref();
+        report.is_some_and(|report| report.ready && report.roles.get(&vip.name) == Some(&Role::Standby))
+    });
+    elsewhere || (vip.role == Role::Standby && facts.ready)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::status::{FarVip, Status, Verdict};
+    use crate::tests::fake::{facts, vip};
+
+    /// The holder of `www` is heard, but not that of `inside`, and the link between the nodes is cut.
+    fn cut_off() -> Facts {
+        let mut cut = facts();
+        let group = Some("edge".to_owned());
+        cut.vips[0] = VipView { role: Role::Standby, sync_group: group.clone(), ..vip() };
+        let inside =
+            VipView { name: "inside".into(), interface: "eth1".into(), holder: None, ..cut.vips[0].clone() };
+        cut.vips.push(inside);
+        cut.members[1].connected = false;
+        cut.services[0].unable = Some("no usable server".to_owned());
+        cut
+    }
+
+    #[test]
+    fn a_node_that_is_cut_off_says_that_another_one_holds_the_addresses() {
+        let status = Status::of(cut_off());
+        let told: Vec<&str> = status.reasons.iter().map(|reason| reason.what.as_str()).collect();
+        assert_eq!(status.verdict, Verdict::Degraded, "{told:?}");
+        let inside = "vip inside (192.0.2.100): no holder is heard on eth1, but 10.0.0.1 holds www";
+        assert!(
+            told.contains(&inside) && told.iter().any(|told| told.contains("lb1 cannot serve web")),
+            "{told:?}"
+        );
+        let mut alone = cut_off();
+        alone.vips.iter_mut().for_each(|vip| vip.holder = None);
+        assert_eq!(Status::of(alone).verdict, Verdict::Down);
+    }
+
+    #[test]
+    fn an_address_beside_its_network_is_named_with_the_line_that_helps() {
+        let far = |right: Option<&str>| FarVip {
+            vip: "inside".into(),
+            address: IpAddr::from([10, 1, 0, 100]),
+            interface: "eth0".into(),
+            right: right.map(str::to_owned),
+        };
+        let found = Status::of(Facts { far_vips: vec![far(Some("eth1")), far(None)], ..facts() }).reasons;
+        assert_eq!(
+            found.iter().map(|reason| reason.verdict).collect::<Vec<_>>(),
+            [Verdict::Degraded, Verdict::Ok]
+        );
+        assert_eq!(
+            found[0].remedy,
+            "write interface = \"eth1\" below [vip.inside] in node.toml, and restart this node"
+        );
+    }
+}

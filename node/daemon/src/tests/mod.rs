@@ -1,0 +1,5 @@
+//! Tests of the verdict, the socket and the JSON, and a fake node for the tests of both sides.
+
+pub(crate) mod fake;
+mod shapes;
+pub(crate) mod stats;

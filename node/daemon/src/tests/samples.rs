@@ -1,0 +1,255 @@
+//! What a fake node says of itself.
+
+use std::time::Duration;
+
+use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
+use cygnet_traffic::plan::Spread;
+use cygnet_traffic::proxy::{Open, ServiceCourse};
+
+use cygnet_daemon::api::types::{Admin, ServerView};
+use cygnet_daemon::drill::types::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::status::{
+    ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
+};
+
+pub(crate) const NODE: &str = r#"name = "lb1"
+interface = "eth0"
+[cluster]
+name = "demo"
+insecure = true
+[[cluster.member]]
+id = 1
+name = "lb1"
+address = "10.0.0.1:7300"
+[[cluster.member]]
+id = 2
+name = "lb2"
+address = "10.0.0.2:7300"
+"#;
+
+pub(crate) const CLUSTER: &str = r#"[[vip]]
+name = "www"
+address = "192.0.2.100"
+protocol = "vrrp3"
+id = 51
+mode = "hold"
+[[service]]
+name = "web"
+listen = ["192.0.2.100:80"]
+[[service.server]]
+name = "s1"
+address = "10.1.0.11:8080"
+[[service.server]]
+name = "s2"
+address = "10.1.0.12:8080"
+"#;
+
+/// A drill there and back, observed by a witness.
+pub(crate) fn drilled() -> Drilled {
+    let one = |leg, from: &str, to: &str| DrillMove {
+        leg,
+        vip: "www".into(),
+        from: from.into(),
+        to: to.into(),
+        took_ms: Some(12),
+        connections: Some(312),
+        broken: None,
+        stays: None,
+    };
+    let seen = |leg| ProbeResult {
+        node: "w1".into(),
+        leg,
+        vantage: Vantage::Outside,
+        attempts: 50,
+        over_network: 50,
+        failed: 0,
+        gap_ms: 21,
+        error: None,
+    };
+    Drilled {
+        node: "lb1".into(),
+        other: "lb2".into(),
+        author: String::new(),
+        began_ms: 1_764_331_200_000,
+        took_ms: 2_400,
+        verdict: Some(DrillVerdict::Passed),
+        reasons: Vec::new(),
+        moves: vec![one(Leg::There, "lb1", "lb2"), one(Leg::Back, "lb2", "lb1")],
+        seen: vec![seen(Leg::There), seen(Leg::Back)],
+    }
+}
+
+/// A virtual address that this node holds and the other one stands by for.
+pub(crate) fn vip() -> VipView {
+    VipView {
+        name: "www".into(),
+        address: "192.0.2.100".parse().unwrap(),
+        addresses: vec!["192.0.2.100".parse().unwrap()],
+        interface: "eth0".into(),
+        protocol: Protocol::Vrrp3,
+        mode: Mode::Hold,
+        id: 51,
+        sync_group: None,
+        virtual_mac: None,
+        role: Role::Active,
+        reason: "no other speaker".into(),
+        role_age_ms: 62_000,
+        priority: 150,
+        holder: Some("10.0.0.1".parse().unwrap()),
+        holder_priority: Some(150),
+        holder_heard_ms: None,
+        rivals: Vec::new(),
+        address_present: true,
+        adverts_heard: 4,
+        adverts_sent: 62,
+        discarded: vec![("checksum".into(), 2)],
+        wire: WireView::default(),
+        moved: MovedView::default(),
+        strays: Vec::new(),
+    }
+}
+
+fn member(id: u64, here: bool) -> MemberFacts {
+    let report = NodeReport {
+        ready: true,
+        ready_reason: "all listeners are up".into(),
+        config_version: 41,
+        roles: [("www".to_owned(), Role::Standby)].into(),
+        servers_usable: 2,
+        ..NodeReport::default()
+    };
+    MemberFacts {
+        id,
+        name: format!("lb{id}"),
+        address: format!("10.0.0.{id}:7300").parse().unwrap(),
+        witness: false,
+        here,
+        connected: true,
+        via: None,
+        heard_age_ms: (!here).then_some(120),
+        report: (!here).then_some(report),
+        report_age_ms: (!here).then_some(300),
+        refusal: None,
+    }
+}
+
+/// A pair without problems.
+pub(crate) fn facts() -> Facts {
+    Facts {
+        node: "lb1".into(),
+        cluster: "demo".into(),
+        program: "0.1.0".into(),
+        uptime_ms: 3_723_000,
+        ready: true,
+        ready_reason: "all listeners are up".into(),
+        config: ConfigFacts { running: 41, committed: 41, problem: None, confirmation: None },
+        quorum: QuorumFacts {
+            reached: true,
+            connected: 2,
+            voters: 2,
+            needed: 2,
+            leader: Some("lb1".into()),
+            term: 3,
+            stopped: None,
+        },
+        insecure: false,
+        tickets: None,
+        contradictions: Vec::new(),
+        unusable: Vec::new(),
+        members: vec![member(1, true), member(2, false)],
+        vips: vec![vip()],
+        services: vec![ServiceFacts {
+            primaries: Vec::new(),
+            name: "web".into(),
+            listen: vec!["192.0.2.100:80".parse().unwrap()],
+            listen_problems: Vec::new(),
+            connections: 12,
+            total: 3456,
+            waiting: 0,
+            failed: 1,
+            unlogged: 0,
+            servers: 2,
+            servers_usable: 2,
+            servers_drained: 0,
+            servers_failed: Vec::new(),
+            direct: None,
+            unable: None,
+            servers_enough: 2,
+            vips: vec!["www".into()],
+            missing: Vec::new(),
+            troubles: Vec::new(),
+            checks: Vec::new(),
+            certificates: Vec::new(),
+            spoilt: None,
+        }],
+        far_vips: Vec::new(),
+        countries_problem: None,
+        failing_hooks: Vec::new(),
+        names: Vec::new(),
+        machines: Vec::new(),
+        remembered: Vec::new(),
+        soft: SoftFacts {
+            clients: 7,
+            clients_max: 65_536,
+            queued: 0,
+            queued_max: 4096,
+            ..SoftFacts::default()
+        },
+        forward: None,
+        before: Vec::new(),
+        faults: cygnet_daemon::status::TrafficFaults::default(),
+    }
+}
+
+pub(crate) fn server(name: &str, last: u8) -> ServerView {
+    ServerView {
+        service: "web".into(),
+        name: name.into(),
+        address: format!("10.1.0.{last}:8080").parse().unwrap(),
+        host: None,
+        target: None,
+        weight: 1,
+        max: 0,
+        admin: Admin::Ready,
+        starting: None,
+        waiting: 0,
+        blacklisted_ms: None,
+        source: Some("10.1.0.1".parse().unwrap()),
+        source_problem: None,
+        connections: 6,
+        total: 1728,
+        failed: 0,
+        to_server: 2_000,
+        to_client: 50_000,
+        check: None,
+        silence: None,
+        health: None,
+        backup: false,
+        machine: None,
+    }
+}
+
+/// 100 connections that took 5 ms, and 2 that a server broke off.
+pub(crate) fn course() -> ServiceCourse {
+    let mut spread = Spread { total: Duration::from_millis(510), ..Spread::default() };
+    spread.counts[3] = 102;
+    let [connect, first_byte, duration] = [spread.clone(), spread.clone(), spread];
+    let ends = vec![("done", 100), ("server", 2)];
+    ServiceCourse { service: "web".into(), connect, first_byte, duration, ends }
+}
+
+pub(crate) fn open((id, last, port): (u64, u8, u16)) -> Open {
+    Open {
+        id: Some(id),
+        client: ([192, 0, 2, last], port).into(),
+        service: "web".into(),
+        server: Some("s1".into()),
+        age: Duration::from_secs(id),
+        idle: Duration::from_millis(300),
+        from_client: 100 * id,
+        to_client: 10_000 * id,
+        by_kernel: false,
+        front: None,
+        process: None,
+    }
+}

@@ -1,0 +1,396 @@
+//! The old processes of this node, which keep their connections after an upgrade.
+//!
+//! Each has a task that polls its number of connections to each server, so that counting is a look-up, and that passes
+//! requests on to it, one at a time (`query.rs`).
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use cygnet_traffic::plan::Plan;
+use cygnet_traffic::proxy::{Open, Stats, Which};
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+
+use super::channel::{Channel, send_now};
+use super::message::{Message, Name, Program};
+use super::query::{Count, Filter, Link, Request, Response, listener};
+use super::taker::{Step, Taker};
+use super::types::ProcessBefore;
+use crate::connections::counts::Upstream;
+use crate::run::facts::millis;
+use crate::run::node::Node;
+
+/// The most old processes of a node. Each has its memory and its threads.
+pub(super) const OLD_PROCESSES_MAX: usize = 32;
+/// The interval at which an old process is polled for its counts.
+const COUNT_INTERVAL: Duration = Duration::from_millis(500);
+/// The time limit for a response. A process that has just handed over takes up to a second to finish its last commands.
+const TIMEOUT: Duration = Duration::from_secs(3);
+/// The most requests that wait for one old process.
+const REQUESTS_QUEUED: usize = 16;
+
+/// An old process whose connections are missing from a result: its id, and the reason.
+pub(crate) type Missing = (u32, String);
+
+/// An old process, as the hand-over describes it.
+pub(super) struct Handed {
+    pub(super) program: Program,
+    pub(super) connections: u64,
+    /// Whether it serves queries.
+    pub(super) queries: bool,
+}
+
+/// The connections of an old process, by the current names of their servers.
+type Sessions = BTreeMap<Upstream, Vec<Count>>;
+
+/// A request, with the channel for its response.
+type Call = (Request, oneshot::Sender<Response>);
+
+struct Process {
+    program: Program,
+    since: Instant,
+    /// The socket of the hand-over.
+    socket: OwnedFd,
+    connections: AtomicU64,
+    /// `None`: its version serves no queries.
+    calls: Option<mpsc::Sender<Call>>,
+    /// Its latest counts, and when they arrived.
+    counts: watch::Sender<Option<(Instant, Sessions)>>,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(crate) struct OldProcesses {
+    processes: Mutex<BTreeMap<u32, Arc<Process>>>,
+    tasks: Mutex<JoinSet<()>>,
+    /// False while this process takes over, and does not know its predecessors yet.
+    complete: watch::Sender<bool>,
+}
+
+/// Why the connections of an old process are out of reach, with the remedy.
+pub(super) fn too_old(pid: u32) -> String {
+    format!("its version is too old for commands and on_down to reach them (`kill {pid}` ends them all)")
+}
+
+fn no_response() -> String {
+    format!("it does not respond within {} s", TIMEOUT.as_secs())
+}
+
+/// Keeps track of an old process until it has ended.
+pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut taker: Taker) {
+    let Ok(socket) = channel.copy() else { return };
+    let (calls, mut queue) = mpsc::channel(REQUESTS_QUEUED);
+    let process = Arc::new(Process {
+        program: handed.program,
+        since: Instant::now(),
+        socket,
+        connections: AtomicU64::new(handed.connections),
+        calls: handed.queries.then_some(calls),
+        counts: watch::Sender::default(),
+    });
+    let old = &node.upgrade.old;
+    old.processes().insert(process.program.pid, Arc::clone(&process));
+    let node = Arc::clone(node);
+    let task = async move {
+        let listen = async {
+            loop {
+                let step = match channel.receive().await {
+                    Ok(Some(received)) => taker.received(received.message),
+                    // A message that cannot be decoded is treated like the end.
+                    Ok(None) | Err(_) => taker.closed(),
+                };
+                match step {
+                    Step::Left(Some(connections)) => {
+                        process.connections.store(connections, Ordering::Relaxed);
+                    }
+                    Step::Left(None) => return,
+                    _ => {}
+                }
+            }
+        };
+        let query = async {
+            if handed.queries
+                && let Err(error) = process.query(&node, &mut queue).await
+            {
+                tracing::debug!(%error, program = %process.program, "no more queries to an old process");
+            }
+        };
+        tokio::pin!(listen, query);
+        let is_querying = tokio::select! { () = &mut listen => true, () = &mut query => false };
+        if !is_querying {
+            // Requests time out from now on, unless the process ends.
+            listen.await;
+        }
+        node.upgrade.old.processes().remove(&process.program.pid);
+        process.counts.send_replace(Some((Instant::now(), Sessions::new())));
+        if is_querying {
+            // The response to the request that ended its last connection may still be in the socket.
+            let _ = timeout(TIMEOUT, query).await;
+        }
+    };
+    old.tasks.lock().unwrap_or_else(PoisonError::into_inner).spawn(task);
+}
+
+impl Process {
+    /// Attaches a socket for queries, and uses it until it fails.
+    async fn query(&self, node: &Node, queue: &mut mpsc::Receiver<Call>) -> io::Result<()> {
+        let (ours, theirs) = UnixStream::pair()?;
+        send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
+        drop(theirs);
+        let mut link = Link::new(ours)?;
+        let mut tick = interval(COUNT_INTERVAL);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                _ = tick.tick() => {}
+                Some((request, caller)) = queue.recv() => {
+                    // A caller that has timed out was told that nothing happened. The sessions of a server that was
+                    // taken out must end even so, because the checks request that only once.
+                    if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
+                        continue;
+                    }
+                    let is_list = matches!(request, Request::List { .. });
+                    let _ = caller.send(link.call(&request).await?);
+                    if is_list {
+                        continue;
+                    }
+                }
+            }
+            if let (Response::Counts(counts), Some(traffic)) =
+                (link.call(&Request::Count).await?, &node.traffic)
+            {
+                let sessions = by_current_names(&traffic.workers.plan(), counts);
+                self.counts.send_replace(Some((Instant::now(), sessions)));
+            }
+        }
+    }
+
+    /// `None`: the process has ended, or has no connections to miss.
+    async fn call(&self, request: Request) -> Result<Option<Response>, String> {
+        let Some(calls) = &self.calls else { return self.out_of_reach().map(|()| None) };
+        let (caller, response) = oneshot::channel();
+        let call = async {
+            calls.send((request, caller)).await.ok()?;
+            response.await.ok()
+        };
+        timeout(TIMEOUT, call).await.map_err(|_| no_response())
+    }
+
+    /// The error for a process that serves no queries, if it has connections.
+    fn out_of_reach(&self) -> Result<(), String> {
+        match self.connections.load(Ordering::Relaxed) {
+            0 => Ok(()),
+            some => Err(format!("it has {some} in all, and {}", too_old(self.program.pid))),
+        }
+    }
+
+    /// Waits for its first counts; an error if there are no recent ones.
+    async fn counted(&self) -> Result<(), String> {
+        if self.calls.is_none() {
+            return self.out_of_reach();
+        }
+        let mut counts = self.counts.subscribe();
+        let _ = timeout(TIMEOUT.saturating_sub(self.since.elapsed()), counts.wait_for(Option::is_some)).await;
+        let is_recent = self.counts.borrow().as_ref().is_some_and(|(at, _)| at.elapsed() < TIMEOUT);
+        if is_recent { Ok(()) } else { Err(no_response()) }
+    }
+
+    /// Reads its latest counts.
+    fn sessions<T>(&self, read: impl FnOnce(&Sessions) -> Option<T>) -> Option<T> {
+        self.counts.borrow().as_ref().and_then(|(_, sessions)| read(sessions))
+    }
+}
+
+/// Servers and services may have been renamed since the hand-over. A server is recognised by its address, and a service
+/// by its listener. Those that the plan lacks keep their names.
+fn by_current_names(plan: &Plan, counts: Vec<Count>) -> Sessions {
+    let by_name: HashMap<&str, _> = plan.services.iter().map(|service| (&*service.name, service)).collect();
+    let by_listener: HashMap<String, _> =
+        plan.services.iter().filter_map(|service| Some((listener(service)?, service))).collect();
+    let current = |Count { upstream, listener, .. }: &Count| {
+        let service = by_name.get(&*upstream.service).or_else(|| by_listener.get(listener.as_ref()?))?;
+        let named = service.servers.iter().filter(|server| *server.name == upstream.server);
+        let server =
+            named.chain(&service.servers).find(|server| server.address.to_string() == upstream.address)?;
+        Some(Upstream::new(&service.name, &server.name, &upstream.address))
+    };
+    let mut sessions = Sessions::new();
+    for count in counts {
+        sessions.entry(current(&count).unwrap_or_else(|| count.upstream.clone())).or_default().push(count);
+    }
+    sessions
+}
+
+fn sum(counts: &[Count]) -> u64 {
+    counts.iter().map(|count| count.connections).sum()
+}
+
+impl OldProcesses {
+    fn processes(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Process>>> {
+        // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
+        self.processes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records that the start is over, and all old processes are known.
+    pub(crate) fn set_complete(&self) {
+        self.complete.send_replace(true);
+    }
+
+    /// All of them. During a take-over it waits for its end, because the old process accepts clients until then.
+    async fn all(&self) -> Vec<Arc<Process>> {
+        let _ = timeout(TIMEOUT, self.complete.subscribe().wait_for(|complete| *complete)).await;
+        self.processes().values().cloned().collect()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.processes().is_empty()
+    }
+
+    pub(crate) fn views(&self) -> Vec<ProcessBefore> {
+        let view = |process: &Arc<Process>| ProcessBefore {
+            pid: process.program.pid,
+            version: process.program.version.clone(),
+            connections: process.connections.load(Ordering::Relaxed),
+            since_ms: millis(process.since.elapsed()),
+        };
+        self.processes().values().map(view).collect()
+    }
+
+    /// Their connections to a server, by their latest counts.
+    pub(crate) fn connections_to(&self, upstream: &Upstream) -> u64 {
+        let of = |process: &Arc<Process>| process.sessions(|sessions| Some(sum(sessions.get(upstream)?)));
+        self.processes().values().filter_map(of).sum()
+    }
+
+    /// Adds their connections to the figures of this process.
+    pub(crate) fn add_to(&self, stats: &mut Stats) {
+        if self.is_empty() {
+            return;
+        }
+        for service in &mut stats.services {
+            for server in &mut service.servers {
+                let old = self.connections_to(&Upstream::new(&service.name, &server.name, &server.address));
+                server.connections = server.connections.saturating_add(old.try_into().unwrap_or(u32::MAX));
+            }
+        }
+    }
+
+    /// Their connections to each server. A server may appear once for each process.
+    pub(crate) async fn counts(&self) -> (Vec<(Upstream, u64)>, Vec<Missing>) {
+        let (mut counts, mut missing) = (Vec::new(), Vec::new());
+        for process in self.all().await {
+            missing.extend(process.counted().await.err().map(|why| (process.program.pid, why)));
+            process.sessions(|sessions| {
+                counts.extend(sessions.iter().map(|(upstream, counts)| (upstream.clone(), sum(counts))));
+                Some(())
+            });
+        }
+        (counts, missing)
+    }
+
+    /// Ends their sessions of a server, and returns how many there were.
+    pub(crate) async fn close_server(&self, upstream: &Upstream) -> usize {
+        let mut calls = Vec::new();
+        for process in self.all().await {
+            // Counts that are out of date still name the servers.
+            let _ = process.counted().await;
+            let names = |sessions: &Sessions| {
+                Some(sessions.get(upstream)?.iter().map(|count| count.upstream.clone()).collect())
+            };
+            calls.extend(process.sessions(names).map(|names| (process, Request::CloseServers(names))));
+        }
+        ended(call_all(calls).await).0
+    }
+
+    /// At most `limit` of their connections. `only`: of this process alone.
+    pub(crate) async fn list(
+        &self,
+        which: &Which,
+        only: Option<u32>,
+        limit: usize,
+    ) -> (Vec<Open>, Vec<Missing>) {
+        let (mut open, mut missing) = (Vec::new(), Vec::new());
+        for (pid, response) in self.broadcast(only, Request::List { filter: Filter::new(which), limit }).await
+        {
+            match response {
+                Ok(Response::Connections(all)) => open.extend(all.into_iter().map(|one| one.into_open(pid))),
+                other => missing.push(failure(pid, other)),
+            }
+        }
+        open.truncate(limit);
+        (open, missing)
+    }
+
+    /// Resets connections, and returns how many there were. `only`: in this process alone.
+    pub(crate) async fn end(&self, which: &Which, only: Option<u32>) -> (usize, Vec<Missing>) {
+        ended(self.broadcast(only, Request::End(Filter::new(which))).await)
+    }
+
+    async fn broadcast(&self, only: Option<u32>, request: Request) -> Responses {
+        let mut processes = self.all().await;
+        processes.retain(|process| only.is_none_or(|pid| pid == process.program.pid));
+        call_all(processes.into_iter().map(|process| (process, request.clone())).collect()).await
+    }
+
+    /// Copies of the sockets to them, for the next process.
+    pub(super) fn sockets(&self) -> io::Result<Vec<(Name, OwnedFd)>> {
+        let socket = |process: &Arc<Process>| {
+            let name = Name::Earlier {
+                program: process.program.clone(),
+                connections: process.connections.load(Ordering::Relaxed),
+                queries: process.calls.is_some(),
+            };
+            Ok((name, process.socket.try_clone()?))
+        };
+        self.processes().values().map(socket).collect()
+    }
+
+    /// Stops tracking them, because the next process does from now on.
+    pub(super) fn leave_off(&self) {
+        self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
+        self.processes().clear();
+    }
+
+    /// Makes them end within this time, because the node stops.
+    pub(crate) fn end_all(&self, within: Duration) {
+        let message = Message::End { within_ms: millis(within) };
+        for process in self.processes().values() {
+            if let Err(error) = send_now(&process.socket, &message, &[]) {
+                tracing::debug!(%error, program = %process.program, "not notified of the stop");
+            }
+        }
+    }
+}
+
+/// By the id of the process.
+type Responses = BTreeMap<u32, Result<Response, String>>;
+
+/// Sends the requests at the same time, so that a process that hangs delays no other.
+async fn call_all(calls: Vec<(Arc<Process>, Request)>) -> Responses {
+    let mut running = JoinSet::new();
+    for (process, request) in calls {
+        running.spawn(async move { Some((process.program.pid, process.call(request).await.transpose()?)) });
+    }
+    running.join_all().await.into_iter().flatten().collect()
+}
+
+fn failure(pid: u32, response: Result<Response, String>) -> Missing {
+    (pid, response.err().unwrap_or_else(|| "it does not support the request".to_owned()))
+}
+
+fn ended(responses: Responses) -> (usize, Vec<Missing>) {
+    let (mut ended, mut missing) = (0, Vec::new());
+    for (pid, response) in responses {
+        match response {
+            Ok(Response::Ended(count)) => ended += count,
+            other => missing.push(failure(pid, other)),
+        }
+    }
+    (ended, missing)
+}
