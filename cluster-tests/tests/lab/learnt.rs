@@ -47,10 +47,10 @@ fn lb2_is_told(all: &CygnetPair, what: &str, says: impl Fn(&Value) -> bool) -> R
     })
 }
 
-fn blacklisted(all: &CygnetPair, node: &str, server: &str) -> Result<bool> {
+fn server_view(all: &CygnetPair, node: &str, server: &str) -> Result<Value> {
     let shown = all.node(node)?.get("/v1/servers")?;
-    let servers = shown["servers"].as_array().cloned().unwrap_or_default();
-    Ok(servers.iter().any(|known| known["name"] == server && !known["blacklisted_ms"].is_null()))
+    let mut servers = shown["servers"].as_array().context("no servers")?.iter();
+    servers.find(|known| known["name"] == server).cloned().context("no such server")
 }
 
 #[test]
@@ -87,17 +87,15 @@ fn a_server_that_is_silent_keeps_no_client_waiting_at_the_next_holder_and_one_th
             let lost = format!("neigh replace {ip} lladdr 02:00:00:00:00:99 dev {BACK} nud permanent");
             all.pair.lab.ip(node, &lost).map(drop)
         };
-        let is_blacklisted = |all: &CygnetPair, node: &str| {
-            let what = format!("{node} to leave {server} alone");
-            until(LIMIT, &what, || Ok(blacklisted(all, node, server)?.then_some(())))
-        };
+        let is_down_at_lb2 =
+            |all: &CygnetPair| server_view(all, "lb2", server).map(|view| view["health"] == "down");
         loses(&all, "lb1")?;
         (0..4).try_for_each(|_| ask(CLIENT, SERVICE, None).map(drop))?;
-        is_blacklisted(&all, "lb1")?;
+
         lb2_is_told(&all, "the server", |learnt| !learnt["left_alone"]["web"][server].is_null())?;
-        ensure!(!blacklisted(&all, "lb2", server)?, "it answers there");
+        ensure!(!is_down_at_lb2(&all)?, "it answers there");
         loses(&all, "lb2")?;
-        is_blacklisted(&all, "lb2")?;
+        until(LIMIT, "lb2 to find the server down", || Ok(is_down_at_lb2(&all)?.then_some(())))?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
         let slowest = (0..6).map(|_| {

@@ -6,7 +6,7 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Shown, Table};
-use cygnet_daemon::api::types::{CLIENTS_PAGE_MAX, ClientView, Clients};
+use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients};
 use cygnet_daemon::status::age;
 
 /// Default number of listed clients on a terminal, and in JSON, which has a cursor.

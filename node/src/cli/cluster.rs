@@ -17,9 +17,9 @@ use super::config::AS_ROOT;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Shown, Table, or_dash};
 use super::token::{TTL_DEFAULT, how_to_join};
-use cygnet_daemon::api::types::{
-    ApiError, ErrorCode, MemberAction, MemberChange, MemberChanged, MemberView, Members, RecoveryOutlook,
-};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::cluster::types::RecoveryOutlook;
+use cygnet_daemon::cluster::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members};
 
 /// `cygnet cluster`.
 #[derive(Debug, Args)]

@@ -11,7 +11,7 @@ use super::exit::{Exit, Outcome, Stop};
 use super::output::{Cell, Screen, Shown, Table, or_dash};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::connections::counts::plural;
-use cygnet_daemon::connections::routes::{
+use cygnet_daemon::connections::types::{
     By, Connections, ConnectionsEnded, EndConnections, Gap, ROWS_MAX, Row, SilentNode, Sort,
 };
 use cygnet_daemon::status::age;

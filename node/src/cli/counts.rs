@@ -11,7 +11,7 @@ use super::exit::Stop;
 use super::output::Screen;
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::connections::counts::{Counts, CountsQuery};
-use cygnet_daemon::connections::routes::{Gap, SilentNode};
+use cygnet_daemon::connections::types::{Gap, SilentNode};
 use cygnet_daemon::status::{Reason, Status, Verdict};
 
 /// The interval at which `--wait` polls.

@@ -8,7 +8,7 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Shown, Table, or_dash};
-use cygnet_daemon::api::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
+use cygnet_daemon::drain::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 use cygnet_daemon::status::age;
 
 /// Default number of connections on a terminal: one screen.

@@ -15,7 +15,7 @@ use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{moment, printable};
 use super::when::{When, now};
-use cygnet_daemon::api::types::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
+use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
 
 /// Polling interval of `--follow`.
 const FOLLOW_EVERY: Duration = Duration::from_millis(500);

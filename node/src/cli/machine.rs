@@ -7,9 +7,10 @@ use super::Session;
 use super::counts::Drain;
 use super::exit::{Exit, Outcome};
 use super::server::SetArgs;
-use cygnet_daemon::api::types::{Admin, ServerView, Servers};
+use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::connections::counts::CountsQuery;
 use cygnet_daemon::machines::types::{MachineSet, SetMachine};
+use cygnet_daemon::servers::types::{ServerList, ServerView};
 
 pub(super) fn drain(
     which: &SetArgs,
@@ -43,7 +44,7 @@ pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     if wish.dry_run || session.screen.is_json() {
         return Ok(exit);
     }
-    let Servers { servers } = session.client.get("/v1/servers")?;
+    let ServerList { servers } = session.client.get("/v1/servers")?;
     let is_left = |server: &&ServerView| {
         let is_there = |one: &cygnet_daemon::machines::types::MachineServer| {
             (&one.service, &one.server) == (&server.service, &server.name)

@@ -6,7 +6,8 @@ use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table, or_dash};
 use super::switchover::fate;
-use cygnet_daemon::api::types::{Admin, NodeSet, SetNode};
+use cygnet_daemon::api::types::Admin;
+use cygnet_daemon::drain::types::{NodeSet, SetNode};
 use cygnet_daemon::status::{MemberFacts, Status, age};
 
 /// `cygnet node`.

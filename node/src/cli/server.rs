@@ -13,10 +13,11 @@ use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Screen, Shown, Table, or_dash};
 use super::{Session, machine};
-use cygnet_daemon::api::known_server;
-use cygnet_daemon::api::types::{Admin, ServerView, Servers, SetServer};
+use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::connections::counts::{CountsQuery, Upstream};
 use cygnet_daemon::health::types::CheckView;
+use cygnet_daemon::servers::routes::known_server;
+use cygnet_daemon::servers::types::{ServerList, ServerView, SetServer};
 use cygnet_daemon::status::{NO_ADDRESS, age};
 
 /// With more servers than this, a terminal only shows those with problems and the busiest, [`SERVERS_SHOWN`]
@@ -112,7 +113,7 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
 
 fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outcome {
     let path = with_query("/v1/servers", &[("service", service.map(str::to_owned))]);
-    let mut answer: Servers = session.client.get(&path)?;
+    let mut answer: ServerList = session.client.get(&path)?;
     let total = answer.servers.len();
     if failed {
         answer.servers.retain(|server| trouble(server).is_some());
@@ -151,7 +152,7 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
 }
 
 /// The lines below the table: drained machines, and why servers get no clients.
-fn print_notes(answer: &Servers, screen: &mut Screen<'_>) -> Outcome {
+fn print_notes(answer: &ServerList, screen: &mut Screen<'_>) -> Outcome {
     let machines = machine::drained(&answer.servers);
     if !machines.is_empty() {
         screen.line("")?;
@@ -301,7 +302,7 @@ fn set(
     wait: Option<Duration>,
     session: &mut Session<'_>,
 ) -> Outcome {
-    let Servers { servers } = session.client.get("/v1/servers")?;
+    let ServerList { servers } = session.client.get("/v1/servers")?;
     let word = if admin == Admin::Drain { "drain" } else { "ready" };
     let change = SetServer {
         service: service.to_owned(),

@@ -7,8 +7,8 @@ use cygnet_ha::vip::driver::Moved;
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Table};
-use cygnet_daemon::api::types::{SwitchOver, SwitchedOver};
 use cygnet_daemon::status::{MemberFacts, Status, age};
+use cygnet_daemon::switchover::types::{SwitchOver, SwitchedOver};
 
 /// `cygnet switchover`.
 #[derive(Debug, Args)]

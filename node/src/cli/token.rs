@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use cygnet_daemon::api::types::{NewToken, TokenMade};
+use cygnet_daemon::cluster::types::{NewToken, TokenMade};
 
 /// Default lifetime of a token: enough to set up a machine.
 pub(super) const TTL_DEFAULT: &str = "1h";

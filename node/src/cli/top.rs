@@ -13,8 +13,9 @@ use super::exit::{Exit, Outcome, Stop};
 use super::keyboard::Keyboard;
 use super::output::{Format, Screen, moment, printable};
 use super::{Session, counts, status};
-use cygnet_daemon::api::types::{ApiError, ErrorCode, Events};
-use cygnet_daemon::connections::routes::{By, Connections};
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::connections::types::{By, Connections};
+use cygnet_daemon::events::types::Events;
 use cygnet_daemon::status::Status;
 
 /// The size of a terminal that does not say it.

@@ -9,10 +9,10 @@ use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Screen, Shown, Table, moment, or_dash};
-use cygnet_daemon::api::types::Why;
 use cygnet_daemon::status::age;
+use cygnet_daemon::why::Why;
+use cygnet_daemon::why::moves::{ReportedEvent, Story};
 use cygnet_daemon::why::periods::{Period, ServiceHistory};
-use cygnet_daemon::why::{ReportedEvent, Story};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]

@@ -38,10 +38,21 @@ const PURE: &[&str] = &[
     "node/daemon/src/drain/consequences.rs",
     "node/daemon/src/drill/verdict.rs",
     "node/daemon/src/health/types.rs",
-    "node/daemon/src/status/",
+    "node/daemon/src/cluster/status.rs",
+    "node/daemon/src/configuration/status.rs",
+    "node/daemon/src/dns/status.rs",
+    "node/daemon/src/hooks/status.rs",
+    "node/daemon/src/machines/status.rs",
+    "node/daemon/src/status/ability.rs",
+    "node/daemon/src/status/conditions.rs",
+    "node/daemon/src/status/local.rs",
+    "node/daemon/src/status/services.rs",
+    "node/daemon/src/status/summary.rs",
+    "node/daemon/src/status/verdict.rs",
+    "node/daemon/src/status/vips.rs",
     "node/daemon/src/forward/status.rs",
-    "node/daemon/src/switchover/mod.rs",
-    "node/daemon/src/why/mod.rs",
+    "node/daemon/src/switchover/checks.rs",
+    "node/daemon/src/why/moves.rs",
     "node/traffic/src/health/checks",
     "node/traffic/src/health/event_limit.rs",
     "node/traffic/src/health/pool/",
@@ -185,8 +196,11 @@ fn pure_cores_see_neither_clock_nor_socket() {
         "tokio::",
         "thread::spawn",
     ];
-    let mut broken = Vec::new();
-    for (path, text) in files(".rs") {
+    let sources = files(".rs");
+    let is_gone = |prefix: &&&str| !sources.iter().any(|(path, _)| path.starts_with(**prefix));
+    let mut broken: Vec<_> =
+        PURE.iter().filter(is_gone).map(|prefix| format!("{prefix}: no such file")).collect();
+    for (path, text) in sources {
         if !PURE.iter().any(|room| path.starts_with(room)) || is_test_file(&path) {
             continue;
         }
@@ -217,6 +231,17 @@ fn no_module_uses_one_above_it() {
         }
     }
     report("imports go one way", &broken);
+}
+
+#[test]
+fn only_the_composition_root_sees_the_whole_node() {
+    let features = files(".rs").into_iter().filter(|(path, _)| {
+        path.strip_prefix("node/daemon/src/")
+            .is_some_and(|path| !path.starts_with("run/") && !path.starts_with("forward/"))
+    });
+    let broken: Vec<_> =
+        features.filter(|(_, text)| text.contains("crate::run")).map(|(path, _)| path).collect();
+    report("a feature gets its handles from run/node.rs, and uses nothing of run/", &broken);
 }
 
 #[test]

@@ -7,14 +7,14 @@ use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN};
 use axum::middleware::Next;
 use axum::response::Response;
 
-use super::router::refuse;
+use super::handler::error_response;
 use super::types::{ApiError, ErrorCode};
 
 /// Browsers send requests in the name of any page that their user opens. So none may change anything here.
 pub(super) async fn only_look(request: Request, next: Next) -> Response {
     if !request.method().is_safe() && request.headers().contains_key(ORIGIN) {
         let error = ApiError::new(ErrorCode::Forbidden, "browsers may only look", "use the command line");
-        return refuse(error);
+        return error_response(error);
     }
     next.run(request).await
 }
@@ -25,7 +25,7 @@ pub(super) async fn by_own_name(request: Request, next: Next) -> Response {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     if headers.contains_key(ACCEPT_LANGUAGE) && !is_own(host) {
         let remedy = "open http://localhost with the port that leads here";
-        return refuse(ApiError::new(ErrorCode::Forbidden, "browsers may not use this name", remedy));
+        return error_response(ApiError::new(ErrorCode::Forbidden, "browsers may not use this name", remedy));
     }
     next.run(request).await
 }

@@ -1,26 +1,30 @@
-//! The API: JSON over HTTP on a Unix socket. [`router()`] calls a [`NodeApi`]; [`bind`] and [`serve`] own the
-//! socket.
+//! The API server: JSON over HTTP, on a Unix socket and over TLS. The routes belong to the features.
 //!
-//! Everybody who may open the socket may change the cluster, unless the node file defines [`roles`]. Other
-//! machines use [`serve_remote`], over TLS with certificates on both sides.
+//! A request passes these steps:
+//!
+//! 1. `socket` or `remote` identifies the caller, by its Unix credentials or its client certificate. `pool` limits the connections.
+//! 2. `roles` checks the caller's permission. Without roles in the node file, the mode of the socket decides alone.
+//! 3. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that changes something
+//!    uses [`command`] instead, so that `audit` records it.
+//!
+//! To add a route, write it in `routes.rs` of its feature, and describe it in docs/api.md. A new feature adds its router to
+//! `run/node.rs`.
 
 pub(crate) mod accounts;
 pub(crate) mod audit;
 mod browser;
-pub(crate) mod node_api;
+pub(crate) mod handler;
+pub(crate) mod listen;
 pub(crate) mod pool;
 mod remote;
 pub mod roles;
-pub mod router;
 mod socket;
 #[cfg(test)]
 mod tests;
 pub mod types;
 
-pub use node_api::NodeApi;
-
+pub use audit::{AuditEntry, Command, command};
+pub use handler::{ApiResult, BODY_BYTES_MAX, Body, Params, REQUEST_TIME_MAX, params, respond, router};
 pub use pool::CONNECTION_TIME_MAX;
 pub use remote::{REMOTE_CONNECTIONS_MAX, serve_remote};
-pub use router::known_server;
-pub use router::{BODY_BYTES_MAX, REQUEST_TIME_MAX, router};
 pub use socket::{CONNECTIONS_MAX, admit, bind, serve};

@@ -14,7 +14,7 @@ use axum::serve::IncomingStream;
 use cygnet_netlink::account;
 use tokio::net::UnixStream;
 
-use super::router::refuse;
+use super::handler::error_response;
 use super::socket::Limited;
 use super::types::{ApiError, ErrorCode};
 
@@ -181,7 +181,7 @@ pub(crate) async fn check(
     }
     if caller == Some(Caller::Node) {
         let error = "the API's socket cannot be the server of a service or a check";
-        return refuse(ApiError::new(ErrorCode::Forbidden, error, "use [remote] in the node file"));
+        return error_response(ApiError::new(ErrorCode::Forbidden, error, "use [remote] in the node file"));
     }
     let who = caller.as_ref().map_or_else(|| "whoever this is".to_owned(), ToString::to_string);
     let (what, list) = match role {
@@ -189,7 +189,11 @@ pub(crate) async fn check(
         Role::Reader => ("look, but change nothing", "operators"),
         Role::Operator | Role::Host => {
             let error = format!("{who} may not give access to others");
-            return refuse(ApiError::new(ErrorCode::Forbidden, error, "run the command on the node itself"));
+            return error_response(ApiError::new(
+                ErrorCode::Forbidden,
+                error,
+                "run the command on the node itself",
+            ));
         }
     };
     let place = match caller {
@@ -197,7 +201,7 @@ pub(crate) async fn check(
         _ => format!("add the user or a group of it to `{list}` in [roles]"),
     };
     let remedy = format!("ask an operator, or {place} of the node file");
-    refuse(ApiError::new(ErrorCode::Forbidden, format!("{who} may {what}"), remedy))
+    error_response(ApiError::new(ErrorCode::Forbidden, format!("{who} may {what}"), remedy))
 }
 
 #[cfg(test)]

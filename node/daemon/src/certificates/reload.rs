@@ -5,23 +5,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::events::{EventLog, Severity};
-use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::Fault;
-use cygnet_traffic::tls::TICKET_ROTATION;
+use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::run::node::Node;
+use super::expiry::Certificates;
+use crate::context::{NodeContext, Traffic};
+use crate::countries;
 
 /// How often the files are checked, and so how soon a renewed certificate is in use. A check costs a few
 /// `stat` calls per certificate.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Keeps certificates, OCSP responses, the country database and ticket keys up to date, forever.
-pub(crate) async fn watch(node: Arc<Node>) {
+pub(crate) async fn watch(
+    node: Arc<NodeContext>,
+    traffic: Arc<Traffic>,
+    kept: Arc<KeptCertificates>,
+    expiry: Arc<Certificates>,
+) {
     let mut tick = interval(LOOK_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut rotated = Instant::now();
-    let mut kept = node.kept.watch();
+    let mut kept = kept.watch();
     loop {
         tokio::select! {
             _ = tick.tick() => {}
@@ -33,26 +39,25 @@ pub(crate) async fn watch(node: Arc<Node>) {
         if rotate {
             rotated = Instant::now();
         }
-        let looked = Arc::clone(&node);
+        let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
         // Files may be on a slow disk, or on another machine.
-        let look = tokio::task::spawn_blocking(move || look(&looked, rotate));
+        let look = tokio::task::spawn_blocking(move || look(&node, &traffic, &expiry, rotate));
         if look.await.is_err() {
             tracing::error!("looking at the node's files has failed by a fault of this program");
         }
     }
 }
 
-fn look(node: &Node, rotate: bool) {
-    let Some(traffic) = &node.traffic else { return };
+fn look(node: &NodeContext, traffic: &Traffic, expiry: &Certificates, rotate: bool) {
     let looked = traffic.registry.refresh_files();
-    node.certificates.look(&node.events, traffic.registry.certificates());
+    expiry.look(&node.events, traffic.registry.certificates());
     looked.faults.iter().for_each(|fault| record(&node.events, fault));
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
     let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
-    node.certificates.take_unusable(kept.chain(looked.unusable).collect());
+    expiry.take_unusable(kept.chain(looked.unusable).collect());
     if let Some(countries) = traffic.registry.countries() {
-        look_at_countries(&node.events, &countries);
+        countries::reload(&node.events, &countries);
     }
     if looked.changed > 0 {
         let what = format!("{} certificates or OCSP responses were renewed and are in use", looked.changed);
@@ -67,31 +72,6 @@ fn look(node: &Node, rotate: bool) {
         let what = "the keys of session tickets could not be renewed; the old ones go on";
         node.events.record(Severity::Warning, "node", what, error.to_string());
     }
-}
-
-/// Reads the country database if its file has changed, and reports the result.
-pub(crate) fn look_at_countries(events: &EventLog, countries: &Countries) {
-    if !countries.refresh() {
-        return;
-    }
-    match problem_of(countries) {
-        None => {
-            let what = format!("the country database {} is in use", countries.file().display());
-            events.record(Severity::Info, "node", what, "it is new, or its file has changed");
-        }
-        Some((what, remedy)) => events.record(Severity::Alert, "node", what, remedy),
-    }
-}
-
-/// Why the file of the country database cannot be used, with the consequence; and the remedy.
-pub(crate) fn problem_of(countries: &Countries) -> Option<(String, &'static str)> {
-    let error = countries.problem()?;
-    let so = if countries.is_known() {
-        "the one before goes on"
-    } else {
-        "until it can, entries of access lists with countries fit nobody"
-    };
-    Some((format!("{}; {so}", error.what()), error.remedy()))
 }
 
 /// Reports something that could not be loaded from a file.

@@ -1,4 +1,4 @@
-//! The routes for certificates: those that the cluster stores, and client certificates for remote access.
+//! The routes for the certificates and passwords that the cluster stores.
 
 use std::sync::Arc;
 
@@ -6,59 +6,48 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
-use cygnet_config::name_problem;
+use cygnet_config::shortened;
 
+use super::store::CertificateStore;
 use super::types::{PutCertificate, RemoveCertificate};
-use crate::access::types::{ACCESS_DAYS_MAX, NewAccess};
-use crate::api::audit::command;
-use crate::api::node_api::NodeApi;
-use crate::api::router::{Answer, Body, answer};
-use crate::api::types::{ApiError, ErrorCode};
+use crate::api::audit::{Command, command};
+use crate::api::handler::check_name;
+use crate::api::{ApiResult, AuditEntry, Body, respond};
 
-/// The routes below `/v1/certificates`.
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
+pub(crate) fn routes(store: Arc<CertificateStore>) -> Router {
     Router::new()
-        .route("/v1/certificates", get(list::<A>).post(put::<A>))
-        .route("/v1/certificates/remove", post(remove::<A>))
-        .route("/v1/access", post(give_access::<A>))
+        .route("/v1/certificates", get(list).post(put))
+        .route("/v1/certificates/remove", post(remove))
+        .with_state(store)
 }
 
-async fn list<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
-    answer(async { api.certificates().await }).await
+async fn list(State(store): State<Arc<CertificateStore>>) -> Response {
+    respond(async { Ok(store.list()) }).await
 }
 
-async fn put<A: NodeApi>(State(api): State<Arc<A>>, request: Body<PutCertificate>) -> Response {
-    command(request, async |new: PutCertificate| {
-        good_name(&new.name)?;
-        api.put_certificate(new).await
-    })
-    .await
+async fn put(State(store): State<Arc<CertificateStore>>, request: Body<PutCertificate>) -> Response {
+    command(request, async |new| store.put(new).await).await
 }
 
-async fn remove<A: NodeApi>(State(api): State<Arc<A>>, request: Body<RemoveCertificate>) -> Response {
-    command(request, async |which: RemoveCertificate| {
-        api.remove_certificate(which.clone()).await?;
-        Ok(which)
-    })
-    .await
+async fn remove(State(store): State<Arc<CertificateStore>>, request: Body<RemoveCertificate>) -> Response {
+    command(request, async |which| store.remove(&which).await.map(|()| which)).await
 }
 
-async fn give_access<A: NodeApi>(State(api): State<Arc<A>>, request: Body<NewAccess>) -> Response {
-    command(request, async |new: NewAccess| {
-        good_name(&new.name)?;
-        if !(1..=ACCESS_DAYS_MAX).contains(&new.days) {
-            let error = format!("access is given for 1 to {ACCESS_DAYS_MAX} days, not {}", new.days);
-            return Err(ApiError::new(ErrorCode::Usage, error, "choose other --days"));
-        }
-        api.give_access(new).await
-    })
-    .await
+impl Command for PutCertificate {
+    fn audit(&self) -> AuditEntry<'_> {
+        let verb = if self.replace { "replace" } else { "add" };
+        let command_line = format!("certificate {verb} {}", shortened(&self.name));
+        AuditEntry { command_line: Some(command_line), author: &self.author, comment: "" }
+    }
+
+    fn validate(&self) -> ApiResult<()> {
+        check_name(&self.name)
+    }
 }
 
-/// The name must be usable as a file name.
-fn good_name(name: &str) -> Answer<()> {
-    match name_problem(name) {
-        None => Ok(()),
-        Some((what, remedy)) => Err(ApiError::new(ErrorCode::Usage, what, remedy)),
+impl Command for RemoveCertificate {
+    fn audit(&self) -> AuditEntry<'_> {
+        let command_line = format!("certificate remove {}", shortened(&self.name));
+        AuditEntry { command_line: Some(command_line), author: &self.author, comment: "" }
     }
 }

@@ -1,5 +1,7 @@
 //! State about clients that the nodes share: sticky sessions, and connection rates.
 
+pub(crate) mod rates;
 pub mod report;
+pub(crate) mod routes;
 pub(crate) mod sticky;
-pub(crate) mod traffic_sync;
+pub mod types;

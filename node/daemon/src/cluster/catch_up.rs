@@ -9,8 +9,8 @@ use cygnet_config::model::NodeConfig;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::context::NodeContext;
 use crate::reconciler::running::Running;
-use crate::run::node::Node;
 
 /// How long after its start a node waits for the log. The others connect within a second, and need another
 /// one to elect a leader.
@@ -25,24 +25,10 @@ const OWNER: u8 = 255;
 /// The reason why the node is not ready meanwhile.
 pub(crate) const CATCHING_UP: &str = "waits for what the nodes have agreed on meanwhile";
 
-/// Whether the log has caught up since the start, or is no longer waited for.
-pub(crate) struct CaughtUp(watch::Sender<bool>);
-
-impl CaughtUp {
-    /// `succeeds`: another process of this node has followed the log until now.
-    pub(crate) fn new(succeeds: bool) -> Self {
-        Self(watch::Sender::new(succeeds))
-    }
-
-    pub(crate) fn watch(&self) -> watch::Receiver<bool> {
-        self.0.subscribe()
-    }
-}
-
-/// Waits for the log. Runs until it is dropped.
-pub(crate) async fn wait(node: Arc<Node>) {
+/// Sets `caught_up` when the log is up to date, or is no longer waited for. Runs until it is dropped.
+pub(crate) async fn wait(node: Arc<NodeContext>, caught_up: watch::Sender<bool>) {
     let mut asked = Box::pin(node.log.agreed());
-    while !*node.caught_up.0.borrow() && node.started.elapsed() < patience(&node) {
+    while !*caught_up.borrow() && node.started.elapsed() < patience(&node) {
         tokio::select! {
             answer = &mut asked => {
                 if answer.is_ok() {
@@ -54,11 +40,11 @@ pub(crate) async fn wait(node: Arc<Node>) {
             () = sleep(LOOK) => {}
         }
     }
-    node.caught_up.0.send_replace(true);
+    caught_up.send_replace(true);
     std::future::pending::<()>().await;
 }
 
-fn patience(node: &Node) -> Duration {
+fn patience(node: &NodeContext) -> Duration {
     let others = node.log.status().members.into_iter().filter(|member| member.name != node.config.name);
     let connected: Vec<bool> = others.map(|member| member.connected).collect();
     match (connected.is_empty(), connected.contains(&true)) {

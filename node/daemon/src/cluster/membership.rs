@@ -9,10 +9,8 @@ use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::peers::PeerNode;
 use tokio::time::{Instant, sleep};
 
-use crate::api::types::{
-    ApiError, ErrorCode, MemberAction, MemberChange, MemberChanged, MemberView, Members, NewToken, TokenMade,
-};
-use crate::run::api::refused;
+use super::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members, NewToken, TokenMade};
+use crate::api::types::{ApiError, ErrorCode};
 
 /// How long a transfer of leadership may take.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(5);
@@ -66,7 +64,7 @@ pub(crate) async fn change(
         return recover(log, &change).await;
     }
     if change.action == MemberAction::Rotate {
-        log.rotate_tickets(&change.author).await.map_err(refused)?;
+        log.rotate_tickets(&change.author).await?;
         let done =
             "a new key is on its way to all nodes, and seals session tickets in some seconds".to_owned();
         return Ok(MemberChanged { done });
@@ -83,12 +81,12 @@ pub(crate) async fn change(
             if member.id == status.id && log.status().removed {
                 format!("{name}, this node, is no member any more, and gives its virtual addresses up")
             } else {
-                removed.map_err(refused)?;
+                removed?;
                 format!("{name} is no member any more; it stops when it hears of it")
             }
         }
         MemberAction::Promote => {
-            log.promote_member(member.id).await.map_err(refused)?;
+            log.promote_member(member.id).await?;
             format!("{name} is a voter now")
         }
         MemberAction::Transfer | MemberAction::Recover | MemberAction::Rotate => {
@@ -127,7 +125,7 @@ async fn recover(log: &Handle, change: &MemberChange) -> Result<MemberChanged, A
         let error = format!("the cluster is called {}, not {}", outlook.cluster, change.name);
         return Err(ApiError::new(ErrorCode::Refused, error, "type its name to confirm"));
     }
-    let epoch = log.recover().await.map_err(refused)?;
+    let epoch = log.recover().await?;
     let done =
         format!("this node is the only voter now, in epoch {epoch}; the others follow when they come back");
     Ok(MemberChanged { done })
@@ -140,7 +138,7 @@ pub(crate) async fn create_token(
     new: NewToken,
 ) -> Result<TokenMade, ApiError> {
     let ttl = Duration::from_secs(new.ttl_s);
-    let token = log.create_token(new.witness, new.learner, ttl, &new.author).await.map_err(refused)?;
+    let token = log.create_token(new.witness, new.learner, ttl, &new.author).await?;
     let status = log.status();
     let own = status.members.iter().find(|member| member.id == status.id);
     let Some(address) = own.map(|own| own.address) else {

@@ -4,3 +4,6 @@ pub(crate) mod catch_up;
 pub(crate) mod identity;
 pub(crate) mod membership;
 pub(crate) mod replica;
+pub(crate) mod routes;
+pub(crate) mod status;
+pub mod types;

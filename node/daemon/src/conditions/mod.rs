@@ -14,17 +14,14 @@ use cygnet_ha::events::{CLEARED, ConditionKind, EventLog, Severity};
 use cygnet_ha::state::Chronicle;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Role;
-use cygnet_traffic::plan::{LastTime, ServiceState};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
-use crate::drain::write;
-use crate::run::facts;
-use crate::run::node::Node;
-use crate::status::{
-    Condition, ConditionsReport, Facts, MemberFacts, REFUSALS_SHOWN_FOR, Status, TrafficFaults,
-};
+use crate::context::NodeContext;
+use crate::state_file;
+use crate::status::collect::StatusCollector;
+use crate::status::{Condition, ConditionsReport, Facts, MemberFacts, Status};
 use marks::{Key, Marks};
 use tracker::{Announcement, Description, Record, Sighting, Tracker, View};
 
@@ -47,51 +44,37 @@ const BOOT: Duration = Duration::from_secs(27);
 /// The grace of an address without a holder, in advertisement intervals: an election takes between three and four.
 const ELECTION: u32 = 4;
 
-/// The part of the node's state that belongs to conditions.
-#[derive(Default)]
-pub(crate) struct ConditionsState {
-    begun: watch::Sender<bool>,
+/// Announces conditions, and publishes their part of the node's report in `report`. `health` notifies of changes of servers.
+/// Runs until it is dropped.
+pub(crate) async fn announce(
+    node: Arc<NodeContext>,
+    status: Arc<StatusCollector>,
+    mut health: watch::Receiver<u64>,
     report: watch::Sender<Option<ConditionsReport>>,
-}
-
-impl ConditionsState {
-    /// The node belongs to this process: no earlier one announces conditions any more.
-    pub(crate) fn begin(&self) {
-        self.begun.send_replace(true);
-    }
-
-    /// For the node's report; `None`: the tracker does not run yet.
-    pub(crate) fn report(&self) -> Option<ConditionsReport> {
-        self.report.borrow().clone()
-    }
-}
-
-/// Announces conditions until it is dropped.
-pub(crate) async fn announce(node: Arc<Node>) {
-    // The sender lives as long as the node.
-    let _ = node.conditions.begun.subscribe().wait_for(|begun| *begun).await;
+) {
     let file = node.config.state_dir.join(FILE);
     let reading = file.clone();
     let mut stored = spawn_blocking(move || read(&reading)).await.unwrap_or_default();
     let now = || Time::ZERO + node.started.elapsed();
     let mut tracker = Tracker::new(node.log.status().id, stored.clone(), now());
-    let (mut health, mut running) = (node.health.changes(), node.running.clone());
+    let mut running = node.running.clone();
     loop {
-        let (began, judged) = (Instant::now(), Arc::clone(&node));
+        let (began, collector) = (Instant::now(), Arc::clone(&status));
         // With thousands of servers this takes too long for the threads that serve the links between the nodes.
-        let status = spawn_blocking(move || Status::of(facts::facts(&judged))).await;
+        let status = spawn_blocking(move || Status::of(collector.facts())).await;
         let took = began.elapsed();
         if let Ok(status) = status
             && !node.log.status().removed
         {
-            turn(&node, &mut tracker, status, now());
+            report.send_replace(Some(turn(&node, &mut tracker, status, now())));
         }
         // After the events: a crash in between repeats an announcement, and loses none.
         let records = tracker.records();
         if records != stored {
             stored.clone_from(&records);
             let file = file.clone();
-            let written = spawn_blocking(move || write(&file, &serde_json::to_vec(&records)?)).await;
+            let written =
+                spawn_blocking(move || state_file::write(&file, &serde_json::to_vec(&records)?)).await;
             if let Ok(Err(error)) = written {
                 tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");
             }
@@ -112,7 +95,7 @@ fn read(file: &Path) -> Vec<(Key, Record)> {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-fn turn(node: &Node, tracker: &mut Tracker, status: Status, now: Time) {
+fn turn(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) -> ConditionsReport {
     let Status { conditions, facts, .. } = status;
     let sighting = |condition: Condition| {
         let grace = grace(node, &facts, &condition);
@@ -130,7 +113,7 @@ fn turn(node: &Node, tracker: &mut Tracker, status: Status, now: Time) {
     for announcement in tracker.turn(view, now) {
         record(&node.events, announcement);
     }
-    node.conditions.report.send_replace(Some(ConditionsReport::new(&facts, tracker.marks())));
+    ConditionsReport::new(&facts, tracker.marks())
 }
 
 fn describe(Condition { kind, subject, reason }: Condition) -> Description {
@@ -140,7 +123,7 @@ fn describe(Condition { kind, subject, reason }: Condition) -> Description {
 }
 
 /// How much longer than others a condition may last in normal operation.
-fn grace(node: &Node, facts: &Facts, condition: &Condition) -> Duration {
+fn grace(node: &NodeContext, facts: &Facts, condition: &Condition) -> Duration {
     let name = condition.subject.split_once(' ').map_or("", |(_, name)| name);
     match ConditionKind::from_word(&condition.kind) {
         Some(ConditionKind::NodeLost) => {
@@ -196,22 +179,5 @@ fn record(events: &EventLog, announcement: Announcement) {
                 "",
             );
         }
-    }
-}
-
-/// The faults that this node's data path has now.
-pub(crate) fn traffic_faults(node: &Node) -> TrafficFaults {
-    let Some(traffic) = &node.traffic else { return TrafficFaults::default() };
-    let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
-    let refusing = |last: fn(&ServiceState) -> &LastTime| {
-        let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
-        recent.map(|service| service.name.to_string()).collect()
-    };
-    let mut logs = traffic.workers.log_faults();
-    logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
-    TrafficFaults {
-        full: refusing(|state| &state.refused_full),
-        cannot_connect: refusing(|state| &state.refused_locally),
-        logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
     }
 }

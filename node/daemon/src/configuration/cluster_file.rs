@@ -12,7 +12,7 @@ use cygnet_config::{parse_cluster, text_of};
 use cygnet_ha::events::Severity;
 use tokio::time::sleep;
 
-use crate::run::node::Node;
+use crate::context::NodeContext;
 
 /// Its usual name.
 const FILE: &str = "cluster.toml";
@@ -28,7 +28,7 @@ pub(crate) fn beside(node_file: &Path) -> PathBuf {
 
 /// Reports a difference between the file and the running configuration, some time `after` a start or an
 /// upgrade.
-pub(crate) async fn look(node: Arc<Node>, file: PathBuf, after: Duration) {
+pub(crate) async fn look(node: Arc<NodeContext>, file: PathBuf, after: Duration) {
     sleep(after).await;
     if let Some((what, why)) = difference(&node, file).await {
         node.events.record(Severity::Warning, "node", what, why);
@@ -36,7 +36,7 @@ pub(crate) async fn look(node: Arc<Node>, file: PathBuf, after: Duration) {
 }
 
 /// The difference between the file and the running configuration, and the commands that help.
-pub(crate) async fn difference(node: &Node, file: PathBuf) -> Option<(String, String)> {
+pub(crate) async fn difference(node: &NodeContext, file: PathBuf) -> Option<(String, String)> {
     let agreed = Arc::clone(&node.replicated.borrow());
     let (version, text) = (agreed.version(), agreed.text());
     if version == 0 {

@@ -8,26 +8,73 @@ use axum::extract::connect_info::ConnectInfo;
 use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_config::diff::{ChangeSize, diff};
-use cygnet_config::model::ClusterConfig;
+use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive};
+use cygnet_config::shortened;
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use serde::Deserialize;
 
 use super::guard;
+use super::trial::findings::{self, Trial};
 use super::types::{
     Applied, ApplyConfig, CONFIRM_WITHIN_MIN_MS, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigEntry,
     ConfigHistory, ConfigText, ConfigVersion, ConfirmConfig, NodeApplied, PeerCheck, RollBack, RolledBack,
 };
-use crate::api::audit::command;
-use crate::api::node_api::NodeApi;
+use crate::api::audit::{Command, command};
+use crate::api::handler::body;
 use crate::api::roles::{ConnectedCaller, Role};
-use crate::api::router::{Answer, Body, Params, answer, body, params};
 use crate::api::types::{ApiError, ErrorCode};
-use crate::health;
+use crate::api::{ApiResult, AuditEntry, Body, Params, params, respond};
+use crate::connections::types::SilentNode;
 use crate::status::Facts;
 
-/// The routes below `/v1/config`.
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
+/// The versions of the configuration, as the routes need them. The tests of the commands use a fake.
+pub trait ConfigApi: Send + Sync + 'static {
+    /// The current status, with the version that each node runs.
+    fn facts(&self) -> Facts;
+
+    /// The file of this node, against which a cluster configuration is checked.
+    fn node_config(&self) -> Arc<NodeConfig>;
+
+    /// A version of the cluster's configuration; `None`: the last committed one. Version 0 is the empty
+    /// configuration before the first. A version that is no longer kept is
+    /// [`ErrorCode::NotFound`].
+    fn config(&self, version: Option<u64>) -> impl Future<Output = ApiResult<ConfigVersion>> + Send;
+
+    /// Waits, with a time limit, until this node has applied everything that was committed before the call. A
+    /// quorum confirms what that is.
+    fn agreed(&self) -> impl Future<Output = ApiResult<()>> + Send;
+
+    /// The kept versions, newest first.
+    fn history(&self) -> impl Future<Output = ApiResult<Vec<ConfigVersion>>> + Send;
+
+    /// Asks all nodes whether they could run this text.
+    fn preflight(&self, text: &str) -> impl Future<Output = ApiResult<Vec<PeerCheck>>> + Send;
+
+    /// Tries the new and changed health checks of this text once, on each node that carries traffic. The router has
+    /// checked that the caller may apply it: the checks send passwords.
+    fn try_checks(&self, text: &str) -> impl Future<Output = Vec<Result<Trial, SilentNode>>> + Send;
+
+    /// Commits a configuration that has passed the checks here and on the peers, and waits, with a time
+    /// limit, until this node runs it. If a version other than `if_version` is running, the result is
+    /// [`ErrorCode::Refused`].
+    fn apply(&self, change: ApplyConfig) -> impl Future<Output = ApiResult<Applied>> + Send;
+
+    /// Confirms the version that waits for its confirmation, and returns it. For another version, or if none
+    /// waits, the result is [`ErrorCode::Refused`].
+    fn confirm_config(&self, version: u64, author: &str) -> impl Future<Output = ApiResult<u64>> + Send;
+
+    /// Restores the configuration from before `version`, which waits for its confirmation, and waits, with a
+    /// time limit, until this node runs it.
+    fn return_config(
+        &self,
+        version: u64,
+        author: &str,
+        comment: &str,
+    ) -> impl Future<Output = ApiResult<Applied>> + Send;
+}
+
+pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
     Router::new()
         .route("/v1/config", get(show::<A>))
         .route("/v1/config/history", get(history::<A>))
@@ -36,6 +83,7 @@ pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
         .route("/v1/config/apply", post(apply_change::<A>))
         .route("/v1/config/rollback", post(rollback::<A>))
         .route("/v1/config/confirm", post(confirm::<A>))
+        .with_state(api)
 }
 
 #[derive(Deserialize)]
@@ -47,12 +95,12 @@ struct WhichVersion {
     agreed: bool,
 }
 
-async fn show<A: NodeApi>(
+async fn show<A: ConfigApi>(
     State(api): State<Arc<A>>,
     ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     which: Params<WhichVersion>,
 ) -> Response {
-    answer(async {
+    respond(async {
         let WhichVersion { version, agreed } = params(which)?;
         if agreed {
             api.agreed().await?;
@@ -66,10 +114,10 @@ async fn show<A: NodeApi>(
     .await
 }
 
-async fn history<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
-    answer(async {
+async fn history<A: ConfigApi>(State(api): State<Arc<A>>) -> Response {
+    respond(async {
         let versions = api.history().await?;
-        let confirmation = api.facts().await?.config.confirmation;
+        let confirmation = api.facts().config.confirmation;
         // Parsing all versions again may take long.
         let sized = tokio::task::spawn_blocking(move || with_sizes(versions)).await;
         let versions = sized.map_err(|error| ApiError::new(ErrorCode::Error, error.to_string(), ""))?;
@@ -95,8 +143,8 @@ fn with_sizes(versions: Vec<ConfigVersion>) -> Vec<ConfigEntry> {
     versions.into_iter().enumerate().map(entry).collect()
 }
 
-async fn check<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
-    answer(async {
+async fn check<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    respond(async {
         let ConfigText { text, file } = body(request)?;
         check_here(api.as_ref(), &text, &file)?;
         let peers = api.preflight(&text).await?;
@@ -105,8 +153,8 @@ async fn check<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>)
     .await
 }
 
-async fn differ<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
-    answer(async {
+async fn differ<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+    respond(async {
         let ConfigText { text, file } = body(request)?;
         let new = check_here(api.as_ref(), &text, &file)?;
         Ok(difference(&api.config(None).await?, &new, &text))
@@ -115,7 +163,7 @@ async fn differ<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfigText>
 }
 
 /// Checks a text from the view of this node.
-fn check_here<A: NodeApi>(api: &A, text: &str, file: &str) -> Answer<ClusterConfig> {
+fn check_here<A: ConfigApi>(api: &A, text: &str, file: &str) -> ApiResult<ClusterConfig> {
     cygnet_config::parse_cluster_for(&api.node_config(), text, file).map_err(ApiError::invalid)
 }
 
@@ -131,7 +179,7 @@ fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> C
     }
 }
 
-async fn apply_change<A: NodeApi>(
+async fn apply_change<A: ConfigApi>(
     State(api): State<Arc<A>>,
     ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     request: Body<ApplyConfig>,
@@ -141,13 +189,13 @@ async fn apply_change<A: NodeApi>(
 
 /// Checks that a caller may replace the running configuration by this text. Every command that changes the configuration
 /// passes here, and commits only if `running` is still the current version.
-fn admit<A: NodeApi>(
+fn admit<A: ConfigApi>(
     api: &A,
     role: Role,
     running: &ConfigVersion,
     text: &str,
     file: &str,
-) -> Answer<ClusterConfig> {
+) -> ApiResult<ClusterConfig> {
     let new = check_here(api, text, file)?;
     if cygnet_config::lacks_secrets(text) {
         let error = format!("{file} is a reader's copy, in which secrets are hidden");
@@ -165,7 +213,7 @@ fn admit<A: NodeApi>(
     Ok(new)
 }
 
-async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answer<Applied> {
+async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> ApiResult<Applied> {
     time_to_confirm(change.confirm_within_ms)?;
     let running = api.config(None).await?;
     let new = admit(api, role, &running, &change.text, &change.file)?;
@@ -173,7 +221,7 @@ async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answ
     same_version(change.if_version, version)?;
     let difference = difference(&running, &new, &change.text);
     if !difference.changed {
-        let facts = api.facts().await?;
+        let facts = api.facts();
         let (nodes, confirmation) = (nodes(&facts), facts.config.confirmation);
         return Ok(Applied {
             version,
@@ -188,17 +236,13 @@ async fn apply<A: NodeApi>(api: &A, role: Role, mut change: ApplyConfig) -> Answ
         not_too_much(&difference.excessive)?;
     }
     let unasked = ask_all(api, &change.text).await?;
-    let notes = if change.force {
-        Vec::new()
-    } else {
-        health::trial::findings::decide(api.try_checks(&change.text).await)?
-    };
+    let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
     // The log refuses the change if another one was committed since the comparison and the checks.
     change.if_version = Some(version);
     Ok(Applied { unasked, notes, ..api.apply(change).await? })
 }
 
-fn time_to_confirm(within_ms: Option<u64>) -> Answer<()> {
+fn time_to_confirm(within_ms: Option<u64>) -> ApiResult<()> {
     let allowed = CONFIRM_WITHIN_MIN_MS..=CONFIRM_WITHIN_MAX_MS;
     if within_ms.is_none_or(|ms| allowed.contains(&ms)) {
         return Ok(());
@@ -211,14 +255,14 @@ fn time_to_confirm(within_ms: Option<u64>) -> Answer<()> {
     Err(ApiError::new(ErrorCode::Usage, error, "choose another --confirm-within"))
 }
 
-fn same_version(expected: Option<u64>, version: u64) -> Answer<()> {
+fn same_version(expected: Option<u64>, version: u64) -> ApiResult<()> {
     let Some(expected) = expected.filter(|expected| *expected != version) else { return Ok(()) };
     let error = format!("version {version} is running, not {expected}");
     Err(ApiError::new(ErrorCode::Refused, error, "look at `cygnet config diff FILE` and apply again"))
 }
 
 /// Refuses a change that removes too much, as found by [`excessive`].
-pub fn not_too_much(excessive: &[String]) -> Answer<()> {
+pub fn not_too_much(excessive: &[String]) -> ApiResult<()> {
     if excessive.is_empty() {
         return Ok(());
     }
@@ -230,7 +274,7 @@ pub fn not_too_much(excessive: &[String]) -> Answer<()> {
 
 /// Asks every node before a change is proposed. One objection is enough to refuse it. Nodes that cannot be
 /// reached are returned by name and do not block the change: the log decides whether there is a quorum.
-async fn ask_all<A: NodeApi>(api: &A, text: &str) -> Answer<Vec<String>> {
+async fn ask_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<String>> {
     let checks = api.preflight(text).await?;
     let objections = objections(&checks);
     if objections.is_empty() {
@@ -272,7 +316,7 @@ pub fn nodes(facts: &Facts) -> Vec<NodeApplied> {
     node.collect()
 }
 
-async fn rollback<A: NodeApi>(
+async fn rollback<A: ConfigApi>(
     State(api): State<Arc<A>>,
     ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     request: Body<RollBack>,
@@ -280,8 +324,8 @@ async fn rollback<A: NodeApi>(
     command(request, async |wish| roll_back(api.as_ref(), caller.role, wish).await).await
 }
 
-async fn roll_back<A: NodeApi>(api: &A, role: Role, wish: RollBack) -> Answer<RolledBack> {
-    let confirmation = api.facts().await?.config.confirmation;
+async fn roll_back<A: ConfigApi>(api: &A, role: Role, wish: RollBack) -> ApiResult<RolledBack> {
+    let confirmation = api.facts().config.confirmation;
     let running = api.config(None).await?;
     same_version(wish.if_version, running.entry.version)?;
     let waiting = confirmation.filter(|waiting| waiting.version == running.entry.version);
@@ -321,7 +365,7 @@ async fn roll_back<A: NodeApi>(api: &A, role: Role, wish: RollBack) -> Answer<Ro
     Ok(RolledBack { back_to, difference, applied: Some(applied) })
 }
 
-async fn version_before<A: NodeApi>(api: &A, version: u64) -> Answer<u64> {
+async fn version_before<A: ConfigApi>(api: &A, version: u64) -> ApiResult<u64> {
     let versions = api.history().await?;
     let older = versions.iter().map(|kept| kept.entry.version).find(|kept| *kept < version);
     older.ok_or_else(|| {
@@ -330,9 +374,9 @@ async fn version_before<A: NodeApi>(api: &A, version: u64) -> Answer<u64> {
     })
 }
 
-async fn confirm<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfirmConfig>) -> Response {
+async fn confirm<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfirmConfig>) -> Response {
     command(request, async |ConfirmConfig { version, author }| {
-        let waiting = api.facts().await?.config.confirmation.map(|waiting| waiting.version);
+        let waiting = api.facts().config.confirmation.map(|waiting| waiting.version);
         let Some(version) = version.or(waiting) else {
             let remedy = "see `cygnet config history`";
             return Err(ApiError::new(ErrorCode::Refused, "nothing waits for a confirmation", remedy));
@@ -340,6 +384,28 @@ async fn confirm<A: NodeApi>(State(api): State<Arc<A>>, request: Body<ConfirmCon
         Ok(ConfigConfirmed { version: api.confirm_config(version, &author).await? })
     })
     .await
+}
+
+impl Command for ApplyConfig {
+    fn audit(&self) -> AuditEntry<'_> {
+        let force = if self.force { " --force" } else { "" };
+        let command_line = format!("config apply {}{force}", shortened(&self.file));
+        AuditEntry { command_line: Some(command_line), author: &self.author, comment: &self.comment }
+    }
+}
+
+impl Command for RollBack {
+    fn audit(&self) -> AuditEntry<'_> {
+        let to = self.version.map_or_else(String::new, |version| format!(" {version}"));
+        let command_line = (!self.dry_run).then(|| format!("config rollback{to}"));
+        AuditEntry { command_line, author: &self.author, comment: &self.comment }
+    }
+}
+
+impl Command for ConfirmConfig {
+    fn audit(&self) -> AuditEntry<'_> {
+        AuditEntry { command_line: Some("config confirm".to_owned()), author: &self.author, comment: "" }
+    }
 }
 
 #[cfg(test)]

@@ -2,18 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::get;
 use serde::{Deserialize, Serialize};
 
-use super::routes::SilentNode;
-use crate::api::node_api::NodeApi;
-use crate::api::router::{Answer, Params, answer, params};
-use crate::status::Facts;
+use super::types::SilentNode;
 
 /// A server of a service, at one address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -127,26 +119,4 @@ impl Counts {
 #[must_use]
 pub fn plural(connections: u64) -> String {
     if connections == 1 { "1 connection".to_owned() } else { format!("{connections} connections") }
-}
-
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
-    Router::new().route("/v1/connections/counts", get(counts::<A>))
-}
-
-async fn counts<A: NodeApi>(State(api): State<Arc<A>>, query: Params<CountsQuery>) -> Response {
-    answer(async { Ok(api.counts(params(query)?).await) }).await
-}
-
-/// The facts of the node, with the connections to drained machines counted over all nodes.
-pub(crate) async fn facts<A: NodeApi>(api: &A) -> Answer<Facts> {
-    let mut facts = api.facts().await?;
-    if !facts.machines.is_empty() {
-        let counts = api.counts(CountsQuery::default()).await;
-        let sums = counts.sums(|count| count.upstream.machine());
-        for machine in &mut facts.machines {
-            machine.connections = sums.get(&Some(machine.address)).copied().unwrap_or(0);
-            machine.silent.clone_from(&counts.silent);
-        }
-    }
-    Ok(facts)
 }

@@ -1,4 +1,4 @@
-//! The open connections: who has them, and how much they carry. And ending them.
+//! The routes that list, count and end connections: they group and sort the rows, and merge the results of the nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -9,219 +9,26 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
-use clap::ValueEnum;
+use cygnet_config::shortened;
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::proxy::{Open, Which};
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 
-use crate::api::audit::command;
-use crate::api::node_api::NodeApi;
-use crate::api::router::{Answer, Body, Params, answer, params};
+use super::counts::{Counts, CountsQuery};
+use super::types::{
+    By, Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, LOOKED_AT_MAX, ROWS_MAX, Row,
+    Selection, SilentNode, Sort,
+};
+use crate::api::audit::{Command, command};
 use crate::api::types::{ApiError, ErrorCode};
+use crate::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 
-/// The most connections that are looked through, because the workers answer between their turns.
-pub const LOOKED_AT_MAX: usize = 200_000;
-/// The most rows of a response, and their number if the query sets none.
-pub const ROWS_MAX: usize = 50_000;
 const ROWS_DEFAULT: usize = 1000;
 /// For how long rates are measured at most.
 const OVER_MAX_MS: u64 = 10_000;
 
-/// What a row stands for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum By {
-    /// One connection.
-    #[default]
-    Connection,
-    /// All connections of a client's address.
-    Client,
-    /// All connections to a server of a service.
-    Server,
-    /// All connections of a service.
-    Service,
-}
-
-/// What comes first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Sort {
-    /// The most bytes a second.
-    #[default]
-    Rate,
-    /// The most bytes so far.
-    Bytes,
-    /// The most connections.
-    Connections,
-    /// The oldest.
-    Age,
-    /// Those that were silent for the longest time.
-    Idle,
-}
-
-/// `GET /v1/connections`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ConnectionsQuery {
-    #[serde(default)]
-    pub by: By,
-    #[serde(default)]
-    pub sort: Sort,
-    /// Only those of this client: an address, or a network.
-    pub client: Option<String>,
-    pub service: Option<String>,
-    pub server: Option<String>,
-    /// Maximum number of rows, up to [`ROWS_MAX`].
-    pub limit: Option<usize>,
-    /// For how long rates are measured, up to 10 s; 0 (the default): there are none.
-    #[serde(default)]
-    pub over_ms: u64,
-    /// Also those through the other nodes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cluster: bool,
-}
-
-/// The answer to [`ConnectionsQuery`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Connections {
-    pub node: String,
-    /// The nodes whose connections these are, if several were to be asked.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub nodes: Vec<String>,
-    /// How many connections are meant.
-    pub total: u64,
-    /// There are more than that, which were not looked at.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub more: bool,
-    /// How many rows there would be without a limit.
-    pub rows_total: u64,
-    pub rows: Vec<Row>,
-    /// Nodes and old processes whose connections are missing.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent: Vec<SilentNode>,
-}
-
-/// A node, or a part of one, whose connections a command could not reach.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SilentNode {
-    pub node: String,
-    #[serde(default)]
-    pub gap: Gap,
-    pub why: String,
-}
-
-/// The part of a node that a command could not reach.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Gap {
-    /// All of a node that is connected.
-    #[default]
-    Node,
-    /// All of a node that is down or cut off.
-    Disconnected,
-    /// The old process with this id.
-    OldProcess(u32),
-    /// Its old processes, if it has any.
-    OldProcesses,
-}
-
-impl SilentNode {
-    /// `through lb2`, `in old process 811 of lb1`.
-    #[must_use]
-    pub fn place(&self) -> String {
-        let node = &self.node;
-        match self.gap {
-            Gap::Node | Gap::Disconnected => format!("through {node}"),
-            Gap::OldProcess(pid) => format!("in old process {pid} of {node}"),
-            Gap::OldProcesses => format!("in old processes of {node}"),
-        }
-    }
-
-    #[must_use]
-    pub fn describe(&self) -> String {
-        format!("connections {} are not known: {}", self.place(), self.why)
-    }
-}
-
-/// The connections of a node that a command refers to.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Selection {
-    pub which: Which,
-    /// The old process that has given out `which.id`. Each process numbers its own connections.
-    pub process: Option<u32>,
-}
-
-/// A connection, or several together.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Row {
-    /// The node through which it goes, if several were asked.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub node: Option<String>,
-    /// Of one connection: the `id` that its lines in a log have, too, followed by `@` and the id of the process if
-    /// that is an old one. Datagrams have none.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub id: Option<String>,
-    /// The client, with its port if this is one connection.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub client: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub service: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub server: Option<String>,
-    pub connections: u64,
-    /// Of the oldest one.
-    pub age_ms: u64,
-    /// Since bytes have moved in one of them.
-    pub idle_ms: u64,
-    /// Bytes so far, from the client and to it.
-    pub bytes_in: u64,
-    pub bytes_out: u64,
-    /// The same, a second.
-    pub in_per_s: u64,
-    pub out_per_s: u64,
-    /// The kernel forwards it (all of them): ages and bytes are 0 unless the kernel counts them.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub kernel: bool,
-}
-
-/// `POST /v1/connections`: ends those that have all of this.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct EndConnections {
-    /// [`Row::id`]; after the name of a node and a slash if it goes through another one.
-    pub id: Option<String>,
-    /// An address, or a network.
-    pub client: Option<String>,
-    pub service: Option<String>,
-    pub server: Option<String>,
-    pub author: String,
-    #[serde(default)]
-    pub comment: String,
-    /// Only count them.
-    #[serde(default)]
-    pub dry_run: bool,
-    /// Also those through the other nodes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub cluster: bool,
-}
-
-/// The answer to [`EndConnections`].
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ConnectionsEnded {
-    pub node: String,
-    /// How many were ended, or would be.
-    pub ended: u64,
-    /// The same for each node that was reached.
-    #[serde(default)]
-    pub nodes: BTreeMap<String, u64>,
-    /// Nodes and old processes that were not.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub silent: Vec<SilentNode>,
-}
-
 impl EndConnections {
-    fn selection(&self) -> Answer<Selection> {
+    fn selection(&self) -> ApiResult<Selection> {
         let id = self.id.as_deref().map(number).transpose()?;
         let which = Which {
             id: id.map(|(number, _)| number),
@@ -237,7 +44,7 @@ impl EndConnections {
     }
 
     /// As they are written on the command line.
-    pub(crate) fn options(&self) -> String {
+    fn options(&self) -> String {
         let id = self.id.iter().map(|id| format!(" {id}"));
         let named = [("client", &self.client), ("service", &self.service), ("server", &self.server)];
         let named =
@@ -246,10 +53,10 @@ impl EndConnections {
     }
 }
 
-fn network(text: &str) -> Answer<IpNet> {
+fn network(text: &str) -> ApiResult<IpNet> {
     let address = || text.parse().ok().map(|address: IpAddr| IpNet::from(address.to_canonical()));
     text.parse().ok().or_else(address).ok_or_else(|| {
-        let what = format!("{} is no address", cygnet_config::shortened(text));
+        let what = format!("{} is no address", shortened(text));
         ApiError::new(
             ErrorCode::Usage,
             what,
@@ -259,22 +66,64 @@ fn network(text: &str) -> Answer<IpNet> {
 }
 
 /// Parses `1a3` or `1a3@811`: the number of a connection, and its old process.
-fn number(id: &str) -> Answer<(u64, Option<u32>)> {
+fn number(id: &str) -> ApiResult<(u64, Option<u32>)> {
     let (number, process) = id.split_once('@').map_or((id, None), |(number, pid)| (number, Some(pid)));
     u64::from_str_radix(number, 16)
         .and_then(|number| Ok((number, process.map(str::parse).transpose()?)))
         .map_err(|_| {
-            let what = format!("{} is no number of a connection", cygnet_config::shortened(id));
+            let what = format!("{} is no number of a connection", shortened(id));
             ApiError::new(ErrorCode::Usage, what, "see `cygnet connections list`")
         })
 }
 
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
-    Router::new().route("/v1/connections", get(list::<A>).post(end::<A>))
+/// The connections of the cluster, as the routes need them. The tests of the commands use a fake.
+pub trait ConnectionsApi: Send + Sync + 'static {
+    fn node_name(&self) -> String;
+
+    /// The selected connections of this node, at most [`crate::connections::routes::LOOKED_AT_MAX`], and the old processes that
+    /// could not be queried.
+    fn connections(
+        &self,
+        selection: Selection,
+    ) -> impl Future<Output = ApiResult<(Vec<Open>, Vec<SilentNode>)>> + Send;
+
+    /// The connections through each other node that carries traffic. `query.cluster` does not matter. Takes little longer
+    /// than `query.over_ms`.
+    fn connections_elsewhere(
+        &self,
+        query: &ConnectionsQuery,
+    ) -> impl Future<Output = Vec<Result<Connections, SilentNode>>> + Send;
+
+    /// Ends the selected connections of this node. Returns their number, and the old processes that could not be reached.
+    fn end_connections(
+        &self,
+        selection: Selection,
+    ) -> impl Future<Output = ApiResult<(u64, Vec<SilentNode>)>> + Send;
+
+    /// The same on each other node that carries traffic, or `only` on one.
+    fn end_connections_elsewhere(
+        &self,
+        only: Option<&str>,
+        wish: &EndConnections,
+    ) -> impl Future<Output = Vec<Result<ConnectionsEnded, SilentNode>>> + Send;
+
+    /// The number of connections to each server, through all nodes.
+    fn counts(&self, query: CountsQuery) -> impl Future<Output = Counts> + Send;
 }
 
-async fn list<A: NodeApi>(State(api): State<Arc<A>>, query: Params<ConnectionsQuery>) -> Response {
-    answer(async {
+pub fn routes<A: ConnectionsApi>(api: Arc<A>) -> Router {
+    Router::new()
+        .route("/v1/connections", get(list::<A>).post(end::<A>))
+        .route("/v1/connections/counts", get(counts::<A>))
+        .with_state(api)
+}
+
+async fn counts<A: ConnectionsApi>(State(api): State<Arc<A>>, query: Params<CountsQuery>) -> Response {
+    respond(async { Ok(api.counts(params(query)?).await) }).await
+}
+
+async fn list<A: ConnectionsApi>(State(api): State<Arc<A>>, query: Params<ConnectionsQuery>) -> Response {
+    respond(async {
         let query = params(query)?;
         let query = ConnectionsQuery { over_ms: query.over_ms.min(OVER_MAX_MS), ..query };
         if !query.cluster {
@@ -291,7 +140,7 @@ async fn list<A: NodeApi>(State(api): State<Arc<A>>, query: Params<ConnectionsQu
 ///
 /// # Errors
 /// What is asked for makes no sense, or this node is a witness.
-pub async fn here<A: NodeApi>(api: &A, query: &ConnectionsQuery) -> Answer<Connections> {
+pub(crate) async fn here<A: ConnectionsApi>(api: &A, query: &ConnectionsQuery) -> ApiResult<Connections> {
     let ConnectionsQuery { client, service, server, .. } = query.clone();
     let client = client.as_deref().map(network).transpose()?;
     let selection = Selection { which: Which { id: None, client, service, server }, process: None };
@@ -305,7 +154,7 @@ pub async fn here<A: NodeApi>(api: &A, query: &ConnectionsQuery) -> Answer<Conne
     let measured = before.map(|before| (before, since.elapsed()));
     let rows = rows(&now, measured.as_ref(), query.by);
     let (total, more, rows_total) = (now.len() as u64, now.len() >= LOOKED_AT_MAX, rows.len() as u64);
-    let node = api.node_config().name.clone();
+    let node = api.node_name();
     let rows = first(rows, query);
     Ok(Connections { node, total, more, rows_total, rows, silent, ..Connections::default() })
 }
@@ -341,12 +190,12 @@ fn together(
     Connections { rows: first(all.rows, query), ..all }
 }
 
-async fn end<A: NodeApi>(State(api): State<Arc<A>>, request: Body<EndConnections>) -> Response {
+async fn end<A: ConnectionsApi>(State(api): State<Arc<A>>, request: Body<EndConnections>) -> Response {
     command(request, async |wish| end_everywhere(&*api, wish).await).await
 }
 
-async fn end_everywhere<A: NodeApi>(api: &A, mut wish: EndConnections) -> Answer<ConnectionsEnded> {
-    let here = api.node_config().name.clone();
+async fn end_everywhere<A: ConnectionsApi>(api: &A, mut wish: EndConnections) -> ApiResult<ConnectionsEnded> {
+    let here = api.node_name();
     // A number belongs to one node: this one, unless it names another.
     let mut only = (wish.id.is_some() || !wish.cluster).then(|| here.clone());
     if let Some((node, id)) = wish.id.as_deref().and_then(|id| id.split_once('/')) {
@@ -358,7 +207,7 @@ async fn end_everywhere<A: NodeApi>(api: &A, mut wish: EndConnections) -> Answer
         Some(node) => {
             let results = api.end_connections_elsewhere(Some(&node), &wish).await;
             if results.is_empty() {
-                let what = format!("no node {} carries traffic", cygnet_config::shortened(&node));
+                let what = format!("no node {} carries traffic", shortened(&node));
                 return Err(ApiError::new(ErrorCode::NotFound, what, "see `cygnet connections list`"));
             }
             results
@@ -387,13 +236,16 @@ async fn end_everywhere<A: NodeApi>(api: &A, mut wish: EndConnections) -> Answer
 ///
 /// # Errors
 /// The request makes no sense, this node is a witness, or its kernel fails.
-pub async fn end_here<A: NodeApi>(api: &A, wish: &EndConnections) -> Answer<ConnectionsEnded> {
+pub(crate) async fn end_here<A: ConnectionsApi>(
+    api: &A,
+    wish: &EndConnections,
+) -> ApiResult<ConnectionsEnded> {
     let selection = wish.selection()?;
     let (ended, silent) = match wish.dry_run {
         true => api.connections(selection).await.map(|(open, silent)| (open.len() as u64, silent))?,
         false => api.end_connections(selection).await?,
     };
-    let node = api.node_config().name.clone();
+    let node = api.node_name();
     Ok(ConnectionsEnded { nodes: [(node.clone(), ended)].into(), node, ended, silent })
 }
 
@@ -485,6 +337,14 @@ fn sort(rows: &mut [Row], by: Sort) {
         Sort::Idle => (row.idle_ms, row.connections),
     };
     rows.sort_by_key(|row| std::cmp::Reverse(worth(row)));
+}
+
+impl Command for EndConnections {
+    fn audit(&self) -> AuditEntry<'_> {
+        let command_line =
+            (!self.dry_run).then(|| format!("connections close{}", shortened(&self.options())));
+        AuditEntry { command_line, author: &self.author, comment: &self.comment }
+    }
 }
 
 #[cfg(test)]

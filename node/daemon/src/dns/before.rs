@@ -11,11 +11,9 @@ use cygnet_ha::state::Places;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
 
-use super::{accept, known, lock, propose, resolver, uses};
+use super::{HostNames, accept, known, lock, propose, resolver, uses};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::reconciler::running::{FILE, told};
-use crate::run::api::refused;
-use crate::run::node::Node;
 
 /// How long the operator waits for the last name server.
 const TIMEOUT: Duration = Duration::from_millis(2500);
@@ -27,13 +25,13 @@ const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// Another node does not know host names.
-pub(crate) async fn objection(node: &Node, text: &str) -> Result<Option<String>, ApiError> {
+pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<String>, ApiError> {
     // What cannot be read is told elsewhere.
     let Ok(config) = parse_cluster(text, FILE) else { return Ok(None) };
     if host_names(&config).is_empty() {
         return Ok(None);
     }
-    let older = node.log.older_than(NAMES_LEVEL);
+    let older = hosts.node.log.older_than(NAMES_LEVEL);
     if !older.is_empty() {
         let what = format!("{} may be too old for host names of servers", older.join(", "));
         let remedy = "update all nodes first, and have each connected once; or write the servers' addresses";
@@ -41,20 +39,20 @@ pub(crate) async fn objection(node: &Node, text: &str) -> Result<Option<String>,
     }
     let mut problems = mistyped_addresses(&config, text, FILE);
     if problems.is_empty() {
-        problems = look_up(node, &config, text).await;
+        problems = look_up(hosts, &config, text).await;
     }
     Ok((!problems.is_empty()).then(|| told(&problems)))
 }
 
 /// Returns the names that lead nowhere, and keeps the addresses of the others for [`agree_on_found`].
-async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem> {
-    let state = Arc::clone(&node.replicated.borrow());
+async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<Problem> {
+    let state = Arc::clone(&hosts.node.replicated.borrow());
     let mut new = uses::by_name(config);
-    new.retain(|name, _| node.names.places(name, &state.names).is_none());
+    new.retain(|name, _| hosts.places(name, &state.names).is_none());
     if new.is_empty() {
         return Vec::new();
     }
-    let (resolver, known) = (Arc::new(resolver(node, config).await), known(node, config).await);
+    let (resolver, known) = (Arc::new(resolver(&hosts.node, config).await), known(&hosts.node, config).await);
     let timeout = resolver.failover_time().min(FAILOVER_TIME_MAX) + TIMEOUT;
     let mut lookups = JoinSet::new();
     for name in new.keys() {
@@ -66,7 +64,7 @@ async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem
     for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
         let uses = &new[name.as_str()];
         let places = match found {
-            Ok(found) => accept(node, &found, &Places::default(), uses, &known),
+            Ok(found) => accept(&hosts.node, &found, &Places::default(), uses, &known),
             Err(failure) if failure.is_temporary() => continue,
             Err(failure) => Err(failure.reason()),
         };
@@ -81,7 +79,7 @@ async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem
             }
         }
     }
-    *lock(&node.names.found) = all;
+    *lock(&hosts.found) = all;
     problems
 }
 
@@ -89,11 +87,11 @@ async fn look_up(node: &Node, config: &ClusterConfig, text: &str) -> Vec<Problem
 ///
 /// # Errors
 /// The nodes cannot agree on anything now.
-pub(crate) async fn agree_on_found(node: &Node, config: &ClusterConfig) -> Result<(), ApiError> {
-    let found = std::mem::take(&mut *lock(&node.names.found));
-    let agreed = node.replicated.borrow().names.clone();
+pub(crate) async fn agree_on_found(hosts: &HostNames, config: &ClusterConfig) -> Result<(), ApiError> {
+    let found = std::mem::take(&mut *lock(&hosts.found));
+    let agreed = hosts.node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name).is_none();
     let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));
     let places = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
-    propose(node, &places.collect()).await.map_err(refused)
+    propose(&hosts.node, &places.collect()).await.map_err(ApiError::from)
 }

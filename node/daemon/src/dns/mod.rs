@@ -9,12 +9,13 @@ mod failover;
 mod judge;
 mod resolver;
 mod schedule;
+pub(crate) mod status;
 mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use cygnet_config::model::{ClusterConfig, Dns, Endpoint};
 use cygnet_ha::consensus::Status;
@@ -23,23 +24,23 @@ use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX, PLACES_MAX};
 use cygnet_ha::state::{LARGE_POOLS_LEVEL, Names, Places, SetNames};
 use cygnet_ha::time::{Time, milliseconds};
-use cygnet_ha::vip::driver::VipHandle;
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::health::Health;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::context::NodeContext;
+use crate::health::Monitor;
 use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
-use crate::run::facts;
-use crate::run::node::Node;
 use crate::status::{NameFacts, UNRESOLVED_REPORTED};
-pub(crate) use before::{agree_on_found, objection};
 use failover::Failover;
 use judge::{Known, judge};
 use resolver::{Failure, Found, Resolver};
 use schedule::{News, Schedule};
 use uses::Uses;
+
+pub(crate) use before::{agree_on_found, objection};
 
 /// How many names are looked up at once.
 const AT_ONCE: usize = 32;
@@ -66,22 +67,19 @@ impl Pending {
 }
 
 /// What this node found itself, and the log does not have (yet).
-pub(crate) struct NamesState {
-    started: Instant,
+pub(crate) struct HostNames {
+    node: Arc<NodeContext>,
     own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
     /// For a configuration that is about to be applied.
     found: Mutex<BTreeMap<String, Places>>,
     failing: Mutex<Vec<(String, Time, String)>>,
 }
 
-impl Default for NamesState {
-    fn default() -> Self {
-        let own = watch::Sender::new(Arc::default());
-        Self { started: Instant::now(), own, found: Mutex::default(), failing: Mutex::default() }
+impl HostNames {
+    pub(crate) fn new(node: Arc<NodeContext>) -> Self {
+        Self { node, own: watch::Sender::default(), found: Mutex::default(), failing: Mutex::default() }
     }
-}
 
-impl NamesState {
     /// What a name leads to. `agreed`: what the log says.
     pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
         let agreed = agreed.get(name);
@@ -116,7 +114,7 @@ impl NamesState {
     }
 
     fn now(&self) -> Time {
-        Time::ZERO + self.started.elapsed()
+        Time::ZERO + self.node.started.elapsed()
     }
 }
 
@@ -142,7 +140,9 @@ fn is_first(own: u64, leader: Option<u64>, carries: &[u64]) -> bool {
 }
 
 struct Driver {
-    node: Arc<Node>,
+    node: Arc<NodeContext>,
+    hosts: Arc<HostNames>,
+    health: Arc<Monitor>,
     schedule: Schedule,
     lookups: JoinSet<(String, Result<Found, Failure>)>,
     failovers: BTreeMap<String, Failover>,
@@ -152,10 +152,12 @@ struct Driver {
 }
 
 /// Looks names up as long as the node runs.
-pub(crate) async fn watch(node: Arc<Node>) {
-    let mut running = node.running.clone();
+pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
+    let mut running = hosts.node.running.clone();
     let mut driver = Driver {
-        node: Arc::clone(&node),
+        node: Arc::clone(&hosts.node),
+        hosts,
+        health,
         schedule: Schedule::default(),
         lookups: JoinSet::new(),
         failovers: BTreeMap::new(),
@@ -194,12 +196,12 @@ impl Driver {
         let status = self.node.log.status();
         let is_first = is_asker(&status);
         // The first node may have lost its name servers alone.
-        let others = if is_first { Vec::new() } else { facts::others(&self.node) };
+        let others = if is_first { Vec::new() } else { self.node.peer_reports() };
         let is_ours = |name: &str| {
             let lacks = |unresolved: &[String]| {
                 unresolved.len() >= UNRESOLVED_REPORTED || unresolved.iter().any(|other| other == name)
             };
-            is_first || others.iter().any(|(.., report)| lacks(&report.unresolved))
+            is_first || others.iter().any(|peer| lacks(&peer.report.unresolved))
         };
         let names: BTreeMap<&str, &Uses<'_>> =
             names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
@@ -209,26 +211,26 @@ impl Driver {
             self.dns.clone_from(&configured.dns);
             self.schedule = Schedule::default();
         }
-        if status.quorum && !self.node.names.own.borrow().is_empty() {
+        if status.quorum && !self.hosts.own.borrow().is_empty() {
             self.agree(BTreeMap::new()).await;
         }
         if !is_asker {
-            lock(&self.node.names.failing).clear();
+            lock(&self.hosts.failing).clear();
             return;
         }
         self.schedule.want(&names.keys().copied().collect());
         self.failovers.retain(|name, _| names.contains_key(name.as_str()));
-        lock(&self.node.names.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
+        lock(&self.hosts.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
         for (name, uses) in names {
             // A pool has replicas all the time.
-            let is_down = |(service, server): (&str, String)| self.node.health.is_down(service, &server);
+            let is_down = |(service, server): (&str, String)| self.health.is_down(service, &server);
             if uses.singles().any(|(service, server)| self.is_misplaced(service, server))
                 || uses.numbered(&self.places(name)).any(is_down)
             {
                 self.schedule.hurry(name);
             }
         }
-        let due = self.schedule.due(self.node.names.now(), AT_ONCE.saturating_sub(self.lookups.len()));
+        let due = self.schedule.due(self.hosts.now(), AT_ONCE.saturating_sub(self.lookups.len()));
         if due.is_empty() {
             return;
         }
@@ -244,12 +246,12 @@ impl Driver {
 
     fn places(&self, name: &str) -> Places {
         let agreed = Arc::clone(&self.node.replicated.borrow().names);
-        self.node.names.places(name, &agreed).unwrap_or_default()
+        self.hosts.places(name, &agreed).unwrap_or_default()
     }
 
     /// Whether a server is down from this node, or has another role: the name of a primary follows a promotion.
     fn is_misplaced(&self, service: &str, server: &str) -> bool {
-        matches!(self.node.health.decision(service, server).health, Health::Down | Health::OtherRole)
+        matches!(self.health.decision(service, server).health, Health::Down | Health::OtherRole)
     }
 
     /// Applies the results of look-ups.
@@ -259,7 +261,7 @@ impl Driver {
         names: &BTreeMap<&str, Uses<'_>>,
         configured: &ClusterConfig,
     ) {
-        let (known, now) = (known(&self.node, configured).await, self.node.names.now());
+        let (known, now) = (known(&self.node, configured).await, self.hosts.now());
         let (mut renewed, mut news) = (BTreeMap::new(), Vec::new());
         for (name, found) in ended {
             let Some(uses) = names.get(name.as_str()) else { continue };
@@ -292,7 +294,7 @@ impl Driver {
         let state = Arc::clone(&self.node.replicated.borrow());
         let is_drained = |address: IpAddr| state.machines.get(address).is_some();
         let is_up_elsewhere = |service: &str, server: &str| {
-            let view = facts::check_view(&self.node, &facts::others(&self.node), service, server);
+            let view = self.health.cluster_view(&self.node.peer_reports(), service, server);
             view.is_some_and(|view| view.elsewhere.iter().any(|other| other.up))
         };
         let is_lost = |(service, server): (&str, &str)| {
@@ -302,7 +304,7 @@ impl Driver {
             return;
         }
         let failover = self.failovers.entry(name.to_owned()).or_default();
-        let Some(step) = failover.next(self.node.names.now(), places, is_drained) else { return };
+        let Some(step) = failover.next(self.hosts.now(), places, is_drained) else { return };
         places.first = step.to;
         if let Some(next) = places.first().filter(|_| !step.is_retry) {
             let what = format!("{name} does not serve at {dead}; its servers move to {}", next.address);
@@ -317,7 +319,7 @@ impl Driver {
 
     /// Has the nodes agree on what is new, and on what this node found while they could not. As long as they cannot, it counts here.
     async fn agree(&self, renewed: BTreeMap<String, Places>) {
-        let (own, agreed) = (&self.node.names.own, Arc::clone(&self.node.replicated.borrow().names));
+        let (own, agreed) = (&self.hosts.own, Arc::clone(&self.node.replicated.borrow().names));
         let current =
             |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
         let mut all: BTreeMap<String, Places> = own.borrow().iter().filter_map(current).collect();
@@ -368,11 +370,17 @@ impl Driver {
             let what = format!("usable answers again for {}", FirstNames(&recover));
             self.node.events.record(Severity::Info, "names", what, "");
         }
-        *lock(&self.node.names.failing) = failing
+        *lock(&self.hosts.failing) = failing
             .into_iter()
             .map(|(name, failing)| (name.to_owned(), failing.since, failing.reason.clone()))
             .collect();
     }
+}
+
+async fn network() -> NetworkView {
+    let read = async { Kernel::connect()?.interfaces().await };
+    let read = timeout(KERNEL_PATIENCE, read).await;
+    read.ok().and_then(Result::ok).unwrap_or_else(Snapshot::default).into()
 }
 
 /// The addresses of a name after a response.
@@ -380,7 +388,7 @@ impl Driver {
 /// # Errors
 /// Why the response cannot be used.
 fn accept(
-    node: &Node,
+    node: &NodeContext,
     found: &Found,
     before: &Places,
     uses: &Uses<'_>,
@@ -408,7 +416,7 @@ fn accept(
 
 /// Proposes addresses of names, in entries of a bounded size.
 async fn propose(
-    node: &Node,
+    node: &NodeContext,
     names: &BTreeMap<String, Places>,
 ) -> Result<(), cygnet_ha::consensus::ProposeError> {
     let all: Vec<(&str, &Places)> = names.iter().map(|(name, places)| (name.as_str(), places)).collect();
@@ -420,24 +428,18 @@ async fn propose(
 }
 
 /// A resolver whose queries start from an address that stays on this node.
-async fn resolver(node: &Node, cluster: &ClusterConfig) -> Resolver {
+async fn resolver(node: &NodeContext, cluster: &ClusterConfig) -> Resolver {
     let network = network().await;
-    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
-    let (known, wish) = (virtual_addresses(cluster, &on_wire, &network), node.config.source.clone());
+
+    let (known, wish) =
+        (virtual_addresses(cluster, &node.known_virtual(), &network), node.config.source.clone());
     Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &wish, &network, &known).ok()))
 }
 
-async fn network() -> NetworkView {
-    let read = async { Kernel::connect()?.interfaces().await };
-    let read = timeout(KERNEL_PATIENCE, read).await;
-    read.ok().and_then(Result::ok).unwrap_or_else(Snapshot::default).into()
-}
-
-async fn known(node: &Node, configured: &ClusterConfig) -> Known {
-    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
+async fn known(node: &NodeContext, configured: &ClusterConfig) -> Known {
     let listen = configured.services.iter().flat_map(|service| &service.listen);
     Known {
-        virtual_addresses: virtual_addresses(configured, &on_wire, &*network().await),
+        virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*network().await),
         listeners: listen.filter_map(Endpoint::inet).collect(),
     }
 }

@@ -2,9 +2,11 @@
 
 use cygnet_ha::vip::{Mode, Role, VipView};
 
-use crate::api::types::{Admin, ApiError, ErrorCode, NodeSet, SetNode, SwitchOver, SwitchedOver};
-use crate::status::{DRAINED, Facts, has_standby};
-use crate::switchover;
+use super::types::{NodeSet, SetNode};
+use crate::api::types::{Admin, ApiError, ErrorCode};
+use crate::status::{Facts, has_standby};
+use crate::switchover::checks;
+use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
 /// link may be well, and receive the advertisements.
@@ -30,7 +32,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         let error = format!("{} is a witness and holds no address", facts.node);
         return Err(ApiError::new(ErrorCode::NotFound, error, "ask one of the balancers"));
     }
-    let drained = facts.ready_reason.starts_with(DRAINED);
+
     let drains = change.admin == Admin::Drain;
     let names = |wanted: &dyn Fn(&&VipView) -> bool| {
         facts.vips.iter().filter(wanted).map(|vip| vip.name.clone()).collect::<Vec<_>>()
@@ -42,7 +44,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
         return Err(ApiError::new(ErrorCode::Refused, error, way_out(facts)));
     }
     let gives_up = names(&held);
-    let lost = if gives_up.is_empty() { Vec::new() } else { switchover::lost(facts, None) };
+    let lost = if gives_up.is_empty() { Vec::new() } else { checks::lost(facts, None) };
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
     if !lost.is_empty() && lost.len() >= others.count() && !change.force {
         let remedy = "see `cygnet status`; --force drains nevertheless, and those clients are turned away";
@@ -51,7 +53,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     Ok(NodeSet {
         node: facts.node.clone(),
         admin: change.admin,
-        changed: drained != drains,
+        changed: facts.drained != drains,
         gives_up,
         without_standby,
         watched: names(&|vip| drains && vip.mode == Mode::Watch && vip.role == Role::Active),

@@ -3,25 +3,24 @@
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
 
 use cygnet_ha::vip::driver::{Leftover, VipHandle};
 use cygnet_netlink::flows::{self, Idle};
 use cygnet_traffic::proxy::Open;
 
-use crate::api::types::{Drain, LeftConnection};
-use crate::connections;
-use crate::connections::routes::Selection;
-use crate::run::node::Node;
+use super::types::{Drain, LeftConnection};
+use crate::connections::OpenConnections;
+use crate::connections::routes::ConnectionsApi as _;
+use crate::connections::types::Selection;
 
 /// Lists at most `limit` connections individually.
-pub(crate) async fn drains(node: &Arc<Node>, vips: &VipHandle, limit: usize) -> Vec<Drain> {
+pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limit: usize) -> Vec<Drain> {
     let left = vips.left(limit).await;
     if left.is_empty() {
         return Vec::new();
     }
     // Connections that this list lacks are shown without service and server.
-    let (open, _) = connections::list(node, Selection::default()).await.unwrap_or_default();
+    let (open, _) = connections.connections(Selection::default()).await.unwrap_or_default();
     let known = tokio::task::spawn_blocking(move || {
         let known = by_client(open);
         left.into_iter().map(|one| drain(one, &known)).collect()

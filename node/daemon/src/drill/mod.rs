@@ -3,30 +3,36 @@
 //!
 //! It runs as a task of the node, so that the addresses return even if the client of the API goes away.
 
-pub(crate) mod probe;
+mod probe;
+pub mod routes;
 pub mod types;
-pub(crate) mod verdict;
+mod verdict;
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use cygnet_config::model::{Endpoint, Transport};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::time::milliseconds;
 use cygnet_ha::vip::Role;
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use cygnet_config::model::{Endpoint, Transport};
-
-use crate::api::NodeApi;
-use crate::api::types::{ApiError, ErrorCode, SwitchOver, SwitchedOver};
-use crate::peer::{self, Done, Errand, ask};
-use crate::run::api::Api;
-use crate::run::node::Node;
+use crate::api::ApiResult;
+use crate::api::types::{ApiError, ErrorCode};
+use crate::context::NodeContext;
+use crate::peer::message::{Done, Errand};
+use crate::peer::{self, Peers};
+use crate::switchover::types::{SwitchOver, SwitchedOver};
+use crate::switchover::{Switchover, SwitchoverApi as _};
+use crate::upgrade::UpgradeState;
 use types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
-use verdict::judge;
+use verdict::{judge, summarize};
 
 /// How long the probes run before a move, and after it: by then, neighbours that have not learnt of the move
 /// have shown up.
@@ -47,9 +53,59 @@ const AGAIN: Duration = Duration::from_millis(200);
 /// How long to wait for the probes' results, which wait for their last connections.
 const SEEN_PATIENCE: Duration = Duration::from_secs(4);
 
+/// The drills of this node, and its probes for those of other nodes.
+pub(crate) struct Drills {
+    node: Arc<NodeContext>,
+    switchover: Arc<Switchover>,
+    peers: Arc<Peers>,
+    upgrade: Arc<UpgradeState>,
+    /// Locked during a drill, so that there is one at a time.
+    in_progress: tokio::sync::Mutex<()>,
+    /// The running probes, by the id of their drill. Dropping a sender ends its probe.
+    probes: Mutex<BTreeMap<u64, oneshot::Sender<()>>>,
+}
+
+impl Drills {
+    pub(crate) fn new(
+        node: Arc<NodeContext>,
+        switchover: Arc<Switchover>,
+        peers: Arc<Peers>,
+        upgrade: Arc<UpgradeState>,
+    ) -> Self {
+        Self {
+            node,
+            switchover,
+            peers,
+            upgrade,
+            in_progress: tokio::sync::Mutex::default(),
+            probes: Mutex::default(),
+        }
+    }
+
+    /// Probes `targets` until [`Self::stop_probe`] is called.
+    pub(crate) async fn probe(
+        &self,
+        drill: u64,
+        leg: Leg,
+        vantage: Vantage,
+        targets: &[SocketAddr],
+    ) -> ProbeResult {
+        let (stop, stopped) = oneshot::channel();
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(drill, stop);
+        let attempts = probe::look(targets, async { drop(stopped.await) }).await;
+        self.stop_probe(drill);
+        summarize(&self.node.config.name, leg, vantage, attempts)
+    }
+
+    pub(crate) fn stop_probe(&self, drill: u64) {
+        self.probes.lock().unwrap_or_else(PoisonError::into_inner).remove(&drill);
+    }
+}
+
 /// The addresses of a drill, and the node that they move to.
 struct Course {
-    node: Arc<Node>,
+    node: Arc<NodeContext>,
+    drills: Arc<Drills>,
     vips: Vec<String>,
     other: (u64, String),
     author: String,
@@ -61,16 +117,16 @@ struct Course {
 /// # Errors
 /// The drill is refused, and nothing has moved: no node can take the addresses, or another drill is in
 /// progress.
-pub(crate) async fn drill(node: Arc<Node>, wish: Drill) -> Result<Drilled, ApiError> {
+async fn drill(drills: Arc<Drills>, wish: Drill) -> Result<Drilled, ApiError> {
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
-    let errands = Arc::clone(&node.errands);
-    let Ok(_one) = errands.drill.try_lock() else {
+    let node = &drills.node;
+    let Ok(_one) = drills.in_progress.try_lock() else {
         return Err(refused(
             "another drill is under way".to_owned(),
             "wait for its end: half a minute at most",
         ));
     };
-    let mut course = plan(&node, &wish).await?;
+    let mut course = plan(&drills, &wish).await?;
     let mut report = course.report();
     if wish.dry_run {
         report.moves = course.all(Leg::There, &course.vips, None);
@@ -104,7 +160,8 @@ pub(crate) async fn drill(node: Arc<Node>, wish: Drill) -> Result<Drilled, ApiEr
 }
 
 /// Determines what would move, and to which node. The elections decide whether anything prevents it.
-async fn plan(node: &Arc<Node>, wish: &Drill) -> Result<Course, ApiError> {
+async fn plan(drills: &Arc<Drills>, wish: &Drill) -> ApiResult<Course> {
+    let node = &drills.node;
     let look = |to: Option<String>| SwitchOver {
         to,
         vips: wish.vips.clone(),
@@ -113,7 +170,7 @@ async fn plan(node: &Arc<Node>, wish: &Drill) -> Result<Course, ApiError> {
         author: wish.author.clone(),
     };
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
-    let planned = Api(Arc::clone(node)).switch_over(look(wish.to.clone())).await?;
+    let planned = drills.switchover.switch_over(look(wish.to.clone())).await?;
     if let Some(kept) = planned.refused.first() {
         let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
         return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));
@@ -132,11 +189,11 @@ async fn plan(node: &Arc<Node>, wish: &Drill) -> Result<Course, ApiError> {
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
     let targets = listeners(node, &vips);
     let (node, author) = (Arc::clone(node), wish.author.clone());
-    Ok(Course { node, vips, other: (id, other), author, targets })
+    Ok(Course { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
 }
 
 /// The addresses on which TCP services listen, among those that move.
-fn listeners(node: &Node, vips: &[String]) -> Vec<SocketAddr> {
+fn listeners(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
     let running = node.running.borrow();
     let services = running.cluster.services.iter();
     let services = services.filter(|service| service.transport == Transport::Tcp && service.dsr.is_none());
@@ -177,19 +234,20 @@ impl Course {
                 true if gives => Vantage::Giver,
                 true => Vantage::Taker,
             };
-            let look = Errand::Look { drill, leg, vantage, targets: self.targets.clone() };
-            let (node, here) = (Arc::clone(&self.node), member.name == *own);
+            let (drills, targets, is_here) =
+                (Arc::clone(&self.drills), self.targets.clone(), member.name == *own);
             probes.spawn(async move {
-                match here {
-                    true => peer::run(&node, look).await,
-                    false => ask(&node, member.id, look, probe::LOOK_MAX + SEEN_PATIENCE).await,
+                if is_here {
+                    return Ok(Done::Seen(drills.probe(drill, leg, vantage, &targets).await));
                 }
+                let request = Errand::Look { drill, leg, vantage, targets };
+                drills.peers.ask(member.id, request, probe::LOOK_MAX + SEEN_PATIENCE).await
             });
         }
         sleep(BEFORE).await;
         let moves = if leg == Leg::There { self.there().await } else { self.back().await };
         sleep(AFTER).await;
-        self.enough(drill).await;
+        self.stop_probes(drill).await;
         let mut seen = Vec::new();
         let gather = async {
             while let Some(done) = probes.join_next().await {
@@ -204,25 +262,17 @@ impl Course {
         (moves, seen)
     }
 
-    async fn enough(&self, drill: u64) {
-        let mut told = JoinSet::new();
-        for member in self.node.log.status().members {
-            let node = Arc::clone(&self.node);
-            told.spawn(async move {
-                let here = member.name == node.config.name;
-                let enough = Errand::Enough { drill };
-                let _ = match here {
-                    true => peer::run(&node, enough).await,
-                    false => ask(&node, member.id, enough, AFTER).await,
-                };
-            });
-        }
-        told.join_all().await;
+    async fn stop_probes(&self, drill: u64) {
+        self.drills.stop_probe(drill);
+        let status = self.node.log.status();
+        let others = status.members.iter().filter(|member| member.id != status.id);
+        join_all(others.map(|member| self.drills.peers.ask(member.id, Errand::Enough { drill }, AFTER)))
+            .await;
     }
 
     async fn there(&self) -> Vec<DrillMove> {
         let wish = self.wish(&self.other.1, self.vips.clone());
-        match Api(Arc::clone(&self.node)).switch_over(wish).await {
+        match self.drills.switchover.switch_over(wish).await {
             Ok(done) => self.moved(Leg::There, done),
             Err(error) => self.all(Leg::There, &self.vips, Some(&error.to_string())),
         }
@@ -246,7 +296,7 @@ impl Course {
                 return moves;
             }
             let errand = Errand::SwitchOver(self.wish(&self.node.config.name, missing));
-            match ask(&self.node, self.other.0, errand, MOVE_PATIENCE).await {
+            match self.drills.peers.ask(self.other.0, errand, MOVE_PATIENCE).await {
                 Ok(Done::SwitchedOver(done)) => {
                     why = done.refused.first().map_or(why, |kept| kept.why.clone());
                     let moved = self.moved(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
@@ -262,7 +312,7 @@ impl Course {
 
     /// The addresses that this node does not hold.
     fn missing(&self) -> Vec<String> {
-        let views = self.node.vips.as_ref().map(|vips| vips.views().borrow().clone()).unwrap_or_default();
+        let views = self.node.vip_views();
         let held = |name: &&String| views.iter().any(|vip| vip.name == **name && vip.role == Role::Active);
         self.vips.iter().filter(|name| !held(name)).cloned().collect()
     }

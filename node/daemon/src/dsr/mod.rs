@@ -16,7 +16,7 @@ use cygnet_traffic::plan::{DirectPlan, Plan, ServicePlan};
 use cygnet_traffic::proxy::dsr::{self, Clock, Dsr, Settings};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::run::node::{Node, Traffic};
+use crate::context::{NodeContext, Traffic};
 use crate::status::DirectFacts;
 
 /// How often to retry an interface that could not be opened, and to check whether other nodes have joined.
@@ -71,8 +71,8 @@ impl DirectState {
 }
 
 /// Starts and stops services according to the plan and the roles. Runs until it is dropped.
-pub(crate) async fn serve(node: Arc<Node>) {
-    let (Some(traffic), Some(mut views)) = (&node.traffic, node.vips.as_ref().map(VipHandle::views)) else {
+pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DirectState>) {
+    let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };
     let mut running = node.running.clone();
@@ -80,7 +80,7 @@ pub(crate) async fn serve(node: Arc<Node>) {
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let seen = Arc::clone(&views.borrow_and_update());
-        turn(&node, traffic, &seen);
+        turn(&node, &traffic, &state, &seen);
         let alive = tokio::select! {
             new = running.changed() => new.is_ok(),
             new = views.changed() => new.is_ok(),
@@ -93,9 +93,9 @@ pub(crate) async fn serve(node: Arc<Node>) {
     }
 }
 
-fn turn(node: &Node, traffic: &Traffic, views: &[VipView]) {
+fn turn(node: &NodeContext, traffic: &Traffic, state: &DirectState, views: &[VipView]) {
     let plan = traffic.workers.plan();
-    let mut entries = node.direct.entries();
+    let mut entries = state.entries();
     let gone: Vec<Arc<str>> = entries.keys().filter(|name| !is_direct(&plan, name)).cloned().collect();
     gone.iter().filter_map(|name| entries.remove(name)).for_each(end);
     let direct = plan.services.iter().filter_map(|service| Some((service, service.direct.as_ref()?)));

@@ -1,4 +1,10 @@
-//! Reads the event history that all nodes share, for `cygnet events --cluster` and `cygnet why`.
+//! The event history, for `cygnet events` and `cygnet why`.
+//!
+//! A node records an event in its own ring first (`cygnet_ha::events`). The thread of the replicated log then proposes it, at a
+//! limited rate, and all nodes keep the newest events of the cluster.
+
+pub(crate) mod routes;
+pub mod types;
 
 use std::sync::Arc;
 
@@ -6,24 +12,13 @@ use cygnet_ha::consensus::Status;
 use cygnet_ha::events::Event;
 use cygnet_ha::state::Remembered;
 
-use crate::api::types::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, EventsQuery};
-use crate::run::node::Node;
-
-/// A page of the history.
-pub(crate) fn page(node: &Node, query: &EventsQuery) -> ClusterEvents {
-    let (chronicle, status) = (node.log.chronicle(), node.log.status());
-    let named = |remembered: &Arc<Remembered>| {
-        let Remembered { number, node, event, .. } = remembered.as_ref();
-        ClusterEvent { number: *number, node: name(&status, *node), event: event.clone() }
-    };
-    let events = chronicle.after(query.after).take(query.limit.unwrap_or(EVENTS_PAGE_MAX)).map(named);
-    ClusterEvents { events: events.collect(), last: chronicle.newest(), waiting: node.log.events_waiting() }
-}
+use crate::context::NodeContext;
+use types::{ClusterEvent, ClusterEvents, Events};
 
 /// The newest events that match `wanted`, at most `count` from each node, oldest first, with the names of
 /// their nodes.
 pub(crate) fn newest(
-    node: &Node,
+    node: &NodeContext,
     status: &Status,
     count: usize,
     wanted: impl Fn(&Event) -> bool,
@@ -48,4 +43,31 @@ pub(crate) fn newest(
 fn name(status: &Status, id: u64) -> String {
     let member = status.members.iter().find(|member| member.id == id);
     member.map_or_else(|| format!("node {id}"), |member| member.name.clone())
+}
+
+/// At most `limit` events of this node after a sequence number.
+fn local(node: &NodeContext, after: u64, limit: usize) -> Events {
+    Events {
+        node: node.config.name.clone(),
+        events: node.events.next(after, limit),
+        last: node.events.last(),
+    }
+}
+
+/// At most `limit` events of all nodes after a number in the shared history.
+fn shared(node: &NodeContext, after: u64, limit: usize) -> ClusterEvents {
+    let (chronicle, status) = (node.log.chronicle(), node.log.status());
+    let named = |remembered: &Arc<Remembered>| {
+        let Remembered { number, node, event, .. } = remembered.as_ref();
+        ClusterEvent { number: *number, node: name(&status, *node), event: event.clone() }
+    };
+    let events = chronicle.after(after).take(limit).map(named).collect();
+    ClusterEvents { events, last: chronicle.newest(), waiting: node.log.events_waiting() }
+}
+
+/// The shared history, followed by this node's events, which are missing from it while there is no quorum. Each event comes
+/// with the name of its node, and may come twice.
+pub(crate) fn all(node: &NodeContext) -> Vec<(String, Event)> {
+    let shared = shared(node, 0, usize::MAX).events.into_iter().map(|shared| (shared.node, shared.event));
+    shared.chain(node.events.after(0).into_iter().map(|event| (node.config.name.clone(), event))).collect()
 }

@@ -18,8 +18,9 @@ use super::LOOK_AGAIN;
 use super::rules::{self, Dead};
 use super::state::Task;
 use super::telling::held;
+use crate::context::Traffic;
 use crate::machines;
-use crate::run::node::{Node, Traffic};
+use crate::run::node::Node;
 
 /// The kernels of a connection remember its end for up to two minutes, and answer meanwhile as if it was alive. Somewhat more.
 const REMEMBERED: Duration = Duration::from_secs(150);

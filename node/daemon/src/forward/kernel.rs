@@ -22,8 +22,9 @@ use super::rules::{self, Drops, Serving};
 use super::state::{Known, Listen};
 use super::status::{BLOCKED, REACHABLE, UNANSWERED};
 use super::unanswered::Unanswered;
+use crate::context::Traffic;
 use crate::reconciler::running::Running;
-use crate::run::node::{Node, Traffic};
+use crate::run::node::Node;
 
 /// How often it is tried again after an error, and how often routes and counters are looked at.
 const EVERY: Duration = Duration::from_secs(1);

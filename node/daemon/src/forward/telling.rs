@@ -266,7 +266,7 @@ impl<'n> Teller<'n> {
 }
 
 /// The virtual addresses that are on this node, or about to be.
-pub(crate) fn held(node: &Node) -> BTreeSet<IpAddr> {
+pub(crate) fn held(node: &crate::context::NodeContext) -> BTreeSet<IpAddr> {
     let views = node.vips.as_ref().map(VipHandle::views);
     let views = views.map(|views| std::sync::Arc::clone(&views.borrow())).unwrap_or_default();
     let held = views.iter().filter(|view| view.role == Role::Active || view.address_present);

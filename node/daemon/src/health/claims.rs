@@ -5,7 +5,7 @@ use std::path::Path;
 
 use cygnet_traffic::health::Claim;
 
-use crate::drain;
+use crate::state_file;
 
 /// The file's name in the state directory.
 const FILE: &str = "primaries.json";
@@ -18,7 +18,7 @@ pub(super) fn read(state_dir: &Path) -> BTreeMap<String, Claim> {
 
 pub(super) fn write(state_dir: &Path, claims: &BTreeMap<String, Claim>) {
     let bytes = serde_json::to_vec(claims).map_err(std::io::Error::from);
-    if let Err(error) = bytes.and_then(|bytes| drain::write(&state_dir.join(FILE), &bytes)) {
+    if let Err(error) = bytes.and_then(|bytes| state_file::write(&state_dir.join(FILE), &bytes)) {
         tracing::warn!(%error, "the primaries of the services cannot be stored");
     }
 }

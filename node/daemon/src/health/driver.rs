@@ -7,15 +7,17 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::{Target, probe};
 use cygnet_traffic::health::{Claim, EventLimit, Flip, Outcome, Ticket};
+use cygnet_traffic::tls::KeptCertificates;
 use tokio::task::{Id, JoinError, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until};
 
 use super::peers::Reports;
 use super::primary::History;
 use super::servers::Upstream;
-use super::{Key, claims, events};
-use crate::connections::{close_sessions, counts, has_old_sessions};
-use crate::run::node::{Node, Traffic};
+use super::{Key, Monitor, claims, events};
+use crate::connections::counts;
+use crate::connections::sessions::Sessions;
+use crate::context::{NodeContext, Traffic};
 use crate::secrets::passwords::Passwords;
 
 /// How often the reports of the other nodes are read.
@@ -24,7 +26,10 @@ const READ_EVERY: Duration = Duration::from_millis(250);
 const DECISION_GAP: Duration = Duration::from_millis(20);
 
 struct Driver {
-    node: Arc<Node>,
+    node: Arc<NodeContext>,
+    monitor: Arc<Monitor>,
+    kept: Arc<KeptCertificates>,
+    sessions: Arc<Sessions>,
     in_progress: JoinSet<Outcome>,
     tickets: HashMap<Id, Ticket>,
     passwords: Arc<Passwords>,
@@ -42,11 +47,19 @@ struct Driver {
 }
 
 /// Runs checks forever.
-pub(crate) async fn watch(node: Arc<Node>) {
-    let Some(traffic) = &node.traffic else { return std::future::pending().await };
+pub(crate) async fn watch(
+    node: Arc<NodeContext>,
+    monitor: Arc<Monitor>,
+    traffic: Arc<Traffic>,
+    kept: Arc<KeptCertificates>,
+    sessions: Arc<Sessions>,
+) {
     let (in_progress, tickets, passwords, event_limit, history, flips, due) = Default::default();
     let mut driver = Driver {
         node: Arc::clone(&node),
+        monitor: Arc::clone(&monitor),
+        kept,
+        sessions,
         in_progress,
         tickets,
         passwords,
@@ -62,13 +75,13 @@ pub(crate) async fn watch(node: Arc<Node>) {
     let mut tick = interval(READ_EVERY);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        if driver.decision_due().is_some_and(|due| due <= node.health.now()) {
-            driver.decide(traffic);
+        if driver.decision_due().is_some_and(|due| due <= monitor.now()) {
+            driver.decide(&traffic);
         }
         driver.start();
-        let wake = driver.next().map(|next| Instant::from_std(node.health.started) + next.since(Time::ZERO));
+        let wake = driver.next().map(|next| Instant::from_std(monitor.started) + next.since(Time::ZERO));
         tokio::select! {
-            () = node.health.wake.notified() => {
+            () = monitor.wake.notified() => {
                 driver.forget_passwords();
                 driver.all_due = true;
             }
@@ -76,7 +89,7 @@ pub(crate) async fn watch(node: Arc<Node>) {
             _ = tick.tick() => driver.read_reports(),
             Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.take(ended),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
-                events::suppressed(&node.events, &mut driver.event_limit, node.health.now());
+                events::suppressed(&node.events, &mut driver.event_limit, monitor.now());
             }
         }
     }
@@ -88,17 +101,17 @@ impl Driver {
     }
 
     fn next(&self) -> Option<Time> {
-        let check = self.node.health.servers().checks.next();
+        let check = self.monitor.servers().checks.next();
         [check, self.event_limit.ends(), self.decision_due()].into_iter().flatten().min()
     }
 
     fn start(&mut self) {
-        let mut servers = self.node.health.servers();
-        for ticket in servers.checks.start(self.node.health.now()) {
+        let mut servers = self.monitor.servers();
+        for ticket in servers.checks.start(self.monitor.now()) {
             let target =
                 servers.targets.get(&(Arc::clone(&ticket.service), Arc::clone(&ticket.server))).cloned();
             let password = target.as_ref().and_then(|target| target.check.password.clone()).map(|place| {
-                let (kept, events) = (self.node.kept.watch().borrow().clone(), self.node.events.clone());
+                let (kept, events) = (self.kept.watch().borrow().clone(), self.node.events.clone());
                 Arc::clone(&self.passwords).get(place, kept, events)
             });
             let task = self.in_progress.spawn(async move {
@@ -116,7 +129,7 @@ impl Driver {
     }
 
     fn forget_passwords(&self) {
-        let servers = self.node.health.servers();
+        let servers = self.monitor.servers();
         let used: HashSet<_> =
             servers.targets.values().filter_map(|target| target.check.password.clone()).collect();
         self.passwords.keep_only(&Vec::from_iter(used));
@@ -135,8 +148,8 @@ impl Driver {
                 "a check could not be made"
             );
         }
-        let mut servers = self.node.health.servers();
-        let flip = servers.checks.result(self.node.health.now(), &ticket, outcome);
+        let mut servers = self.monitor.servers();
+        let flip = servers.checks.result(self.monitor.now(), &ticket, outcome);
         let key = (ticket.service, ticket.server);
         if flip.is_some() || servers.checks.is_watched(&key) {
             self.due.insert(Arc::clone(&key.0));
@@ -145,22 +158,22 @@ impl Driver {
     }
 
     fn read_reports(&mut self) {
-        let node = &self.node;
-        let before = node.health.servers().reports.link;
-        let reports = Reports::read(node, before, node.health.now());
-        let mut servers = node.health.servers();
+        let (node, monitor) = (&self.node, &self.monitor);
+        let before = monitor.servers().reports.link;
+        let reports = Reports::read(node, before, monitor.now());
+        let mut servers = monitor.servers();
         servers.reports = reports;
-        let has_old = |(service, server): &Key, address: &_| has_old_sessions(node, service, server, address);
-        self.flips.extend(servers.follow(node.health.now(), has_old));
-        self.history.record(&node.events, &servers, node.health.now());
+        let has_old = |(service, server): &Key, address: &_| self.sessions.has_old(service, server, address);
+        self.flips.extend(servers.follow(monitor.now(), has_old));
+        self.history.record(&node.events, &servers, monitor.now());
         self.all_due = true;
     }
 
     fn decide(&mut self, traffic: &Traffic) {
-        let node = Arc::clone(&self.node);
-        self.decided = node.health.now();
+        let (node, monitor) = (Arc::clone(&self.node), Arc::clone(&self.monitor));
+        self.decided = monitor.now();
         let (all, due) = (std::mem::take(&mut self.all_due), std::mem::take(&mut self.due));
-        let mut servers = node.health.servers();
+        let mut servers = monitor.servers();
         servers.decide(self.decided, traffic.workers.now(), |service| all || due.contains(service));
         let has_changed = std::mem::take(&mut servers.has_changed) || !self.flips.is_empty();
         for (key, flip) in self.flips.drain(..) {
@@ -169,11 +182,9 @@ impl Driver {
         for (Upstream { key: (service, server), address, state }, health) in
             std::mem::take(&mut servers.ending)
         {
-            let node = Arc::clone(&node);
+            let (node, sessions) = (Arc::clone(&node), Arc::clone(&self.sessions));
             tokio::spawn(async move {
-                let state = state.filter(|state| state.connections() > 0);
-                let closed =
-                    close_sessions(&node, state, &counts::Upstream::new(&service, &server, &address)).await;
+                let closed = sessions.close(state, &counts::Upstream::new(&service, &server, &address)).await;
                 events::closed(&node.events, (&service, &server), closed, health);
             });
         }
@@ -181,7 +192,7 @@ impl Driver {
         drop(servers);
         claims.into_iter().for_each(|claims| self.store(claims));
         if has_changed {
-            node.health.has_changed();
+            monitor.has_changed();
         }
     }
 

@@ -3,15 +3,14 @@
 //! addresses are checked beside the servers ([`local`]).
 
 mod claims;
+pub(crate) mod connect_test;
 mod driver;
 mod events;
-mod local;
+pub(crate) mod local;
 mod peers;
 mod primary;
-pub(crate) mod reach;
 mod servers;
-mod target;
-pub mod trial;
+pub(crate) mod target;
 pub mod types;
 
 use std::collections::BTreeMap;
@@ -22,16 +21,17 @@ use std::time::Instant;
 
 use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig};
 use cygnet_ha::clock::utc;
-use cygnet_ha::time::Time;
+use cygnet_ha::time::{Time, milliseconds};
 use cygnet_traffic::health::{Checks, Decision, Health, State};
 use cygnet_traffic::plan::Plan;
 use tokio::sync::{Notify, watch};
 
-use crate::api::types::Silence;
-use crate::run::facts::millis;
-pub(crate) use driver::watch;
+use crate::context::PeerReport;
+use crate::servers::types::Silence;
 use servers::Servers;
-use types::{CheckState, CheckView, HealthReport};
+use types::{CheckState, CheckView, Elsewhere, HealthReport};
+
+pub(crate) use driver::watch;
 
 /// A server within its service.
 type Key = (Arc<str>, Arc<str>);
@@ -153,7 +153,10 @@ impl Monitor {
         let servers = self.servers();
         let test =
             servers.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;
-        Some(Silence { for_ms: millis(self.now().since(test.row().first)), why: test.reason()?.to_string() })
+        Some(Silence {
+            for_ms: milliseconds(self.now().since(test.row().first)),
+            why: test.reason()?.to_string(),
+        })
     }
 
     /// The checked servers that are not up: service, name and state.
@@ -170,7 +173,21 @@ impl Monitor {
         self.servers().report()
     }
 
-    /// The results of a server's health check; `None` if it has none.
+    /// The results of a server's health check on this node and on the others; `None` if it has none.
+    pub(crate) fn cluster_view(
+        &self,
+        peers: &[PeerReport],
+        service: &str,
+        server: &str,
+    ) -> Option<CheckView> {
+        let elsewhere = peers.iter().filter_map(|peer| {
+            let up = peer.report.health.as_ref()?.says(service, server)?;
+            Some(Elsewhere { node: peer.node.clone(), up, age_ms: peer.age_ms })
+        });
+        self.view(service, server).map(|view| CheckView { elsewhere: elsewhere.collect(), ..view })
+    }
+
+    /// The results of a server's health check on this node; `None` if it has none.
     pub(crate) fn view(&self, service: &str, server: &str) -> Option<CheckView> {
         let figures = self.servers().checks.figures(service, server, self.now())?;
         Some(CheckView {
@@ -179,7 +196,7 @@ impl Monitor {
                 State::Up | State::Full => CheckState::Up,
                 State::OtherRole | State::Starting | State::Down => CheckState::Down,
             },
-            state_age_ms: millis(figures.lasted),
+            state_age_ms: milliseconds(figures.lasted),
             reason: figures.reason,
             passed_row: figures.passed_row,
             failed_row: figures.failed_row,

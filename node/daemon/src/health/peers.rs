@@ -7,8 +7,7 @@ use cygnet_ha::time::Time;
 use cygnet_traffic::health::Link;
 
 use super::types::HealthReport;
-use crate::clients::traffic_sync::holds;
-use crate::run::node::Node;
+use crate::context::NodeContext;
 use crate::status::NodeReport;
 
 /// A node that has been silent for this long is not heard any more. Nodes send ten messages a second.
@@ -49,7 +48,7 @@ impl Reports {
     }
 
     /// Reads the latest reports. `before` is the link of the last reading.
-    pub(super) fn read(node: &Node, before: Link, now: Time) -> Self {
+    pub(super) fn read(node: &NodeContext, before: Link, now: Time) -> Self {
         let (status, version) = (node.log.status(), node.running.borrow().version);
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
@@ -59,7 +58,7 @@ impl Reports {
             let report = NodeReport::decode(&bytes)?;
             Some(Peer {
                 is_comparable: report.config_version == version,
-                is_active: age_ms < STALE_MS && holds(report.roles.values()),
+                is_active: age_ms < STALE_MS && report.is_active(),
                 health: report.health.unwrap_or(HealthReport { cut: true, ..HealthReport::default() }),
             })
         });
@@ -71,8 +70,7 @@ impl Reports {
         } else {
             Link::Lost
         };
-        let is_active =
-            node.vips.as_ref().is_some_and(|vips| holds(vips.views().borrow().iter().map(|view| &view.role)));
+        let is_active = node.is_active();
         Self { link, is_alone: others().next().is_some() && others().all(is_silent), is_active, peers }
     }
 

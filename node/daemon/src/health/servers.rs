@@ -17,7 +17,7 @@ use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServerState, Serv
 use super::peers::Reports;
 use super::target::target;
 use super::types::{CLAIMS_REPORTED, HealthReport, Passing, WAVERING_REPORTED};
-use super::{Key, local, reach};
+use super::{Key, connect_test, local};
 use crate::status::ability::vips_of;
 
 /// A connect test counts as `rise = 1` and `fall = 2`.
@@ -412,7 +412,7 @@ impl Service {
                     || plan.blacklisted_until(position, worker_time).is_some(),
                 verdict,
                 refuses: plan.check.is_none()
-                    && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *reach::REFUSED),
+                    && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
                 passes_elsewhere: is_shared(server) && reports.comparable().any(passes),
             }
         });

@@ -6,26 +6,25 @@
 mod command;
 mod core;
 mod message;
+pub(crate) mod routes;
+pub(crate) mod status;
 pub mod supervise;
 pub mod types;
 mod webhook;
-
-pub(crate) use self::core::End;
-pub use supervise::{SuperviseArgs, supervise};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::CLUSTER_FILE;
-use cygnet_config::Problem;
 use cygnet_config::model::{ClusterConfig, Hook};
+use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{MemberStatus, Status};
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::tls::KeptCertificates;
 use rustix::fs::{Access, access};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -34,14 +33,17 @@ use tokio::time::{sleep, timeout};
 use self::core::{
     Action, Core, Failure, HookState, Peer, Run, Stored, View, role_of, subject_of, subject_of_hook,
 };
-use crate::api::types::{ApiError, ErrorCode};
-use crate::drain::write;
+use crate::api::ApiResult;
+use crate::api::types::{ApiError, ErrorCode, on_a_witness};
+use crate::context::NodeContext;
 use crate::events;
-use crate::run::node::Node;
 use crate::secrets::passwords;
-use crate::status::NodeReport;
+use crate::state_file;
 use message::{Message, Origin};
 use types::{FailingHook, HookList, HookNews, HookTested, HookView, HooksReport, TestHook};
+
+pub(crate) use self::core::End;
+pub use supervise::{SuperviseArgs, supervise};
 
 /// The file with what is still to be done, in the state directory.
 const FILE: &str = "hooks";
@@ -68,14 +70,16 @@ pub(crate) const STOP_TIME_MAX: Duration =
     FINISH_TIMEOUT.saturating_add(REPORT_DELAY).saturating_add(CLOSE_TIMEOUT);
 
 /// The hooks of this node.
-pub(crate) struct HooksState {
-    started: Instant,
+pub(crate) struct Hooks {
+    node: Arc<NodeContext>,
+    /// The secrets that the cluster stores.
+    kept: Arc<KeptCertificates>,
+
     core: Mutex<Option<Core>>,
     /// Held while the file is written, so that an older state cannot replace a newer one.
     file: Mutex<()>,
     /// Changes with what the others are to be told, and what is to be stored.
     changed: watch::Sender<u64>,
-    begun: watch::Sender<bool>,
 }
 
 /// What became of an attempt.
@@ -92,25 +96,17 @@ impl Answer {
     }
 }
 
-impl Default for HooksState {
-    fn default() -> Self {
-        let (changed, begun) = (watch::Sender::new(0), watch::Sender::new(false));
-        Self { started: Instant::now(), core: Mutex::default(), file: Mutex::default(), changed, begun }
+impl Hooks {
+    pub(crate) fn new(node: Arc<NodeContext>, kept: Arc<KeptCertificates>) -> Self {
+        Self { node, kept, core: Mutex::default(), file: Mutex::default(), changed: watch::Sender::new(0) }
     }
-}
 
-impl HooksState {
     fn now(&self) -> Time {
-        Time::ZERO + self.started.elapsed()
+        Time::ZERO + self.node.started.elapsed()
     }
 
     fn core(&self) -> MutexGuard<'_, Option<Core>> {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The node belongs to this process: no other one runs its hooks any more.
-    pub(crate) fn begin(&self) {
-        self.begun.send_replace(true);
     }
 
     /// Notifies when the others should be told.
@@ -133,6 +129,71 @@ impl HooksState {
         self.core().iter().flat_map(|core| core.states(self.now())).filter_map(failing).collect()
     }
 
+    /// The hooks as the API shows them.
+    pub(crate) fn list(&self) -> HookList {
+        let (status, now) = (self.node.log.status(), self.now());
+        let configured = Arc::clone(&self.node.running.borrow().configured);
+        let core = self.core();
+        let (states, idle): (BTreeMap<_, _>, _) =
+            (core.iter().flat_map(|core| core.states(now)).collect(), HookState::default());
+        let view = |hook: &Hook| {
+            let state = states.get(hook.name.as_str()).unwrap_or(&idle);
+            HookView {
+                name: hook.name.clone(),
+                events: hook.events.iter().map(|occasion| occasion.name().to_owned()).collect(),
+                runs: runs(hook),
+                local: hook.local,
+                waiting: state.waiting,
+                running_ms: state.running_for.map(milliseconds),
+                failed: state.failing.map(|(_, why)| why.to_owned()),
+                again_ms: state.again.map(milliseconds),
+                last: last(&self.node, &status, &subject_of_hook(&hook.name)),
+            }
+        };
+        HookList { node: self.node.config.name.clone(), hooks: configured.hooks.iter().map(view).collect() }
+    }
+
+    /// Runs a hook on this node for a test, beside its events.
+    ///
+    /// # Errors
+    /// There is no such hook.
+    pub(crate) async fn test(&self, wish: TestHook) -> ApiResult<HookTested> {
+        if self.node.vips.is_none() {
+            return Err(on_a_witness());
+        }
+        let configured = Arc::clone(&self.node.running.borrow().configured);
+        let Some(hook) = configured.hooks.iter().find(|hook| hook.name == wish.name) else {
+            let names: BTreeSet<&str> = configured.hooks.iter().map(|hook| hook.name.as_str()).collect();
+            let error = format!("no hook {}", cygnet_config::shortened(&wish.name));
+            let names = names.into_iter().collect::<Vec<_>>().join(", ");
+            return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
+        };
+        let hook = Hook { timeout: hook.timeout.min(TEST_TIME_MAX), ..hook.clone() };
+        let event = Event {
+            sequence: 0,
+            unix_ms: unix_ms(),
+            severity: Severity::Info,
+            subject: hook.about.first().cloned().unwrap_or_else(|| subject_of_hook(&hook.name)),
+            kind: "test".to_owned(),
+            what: "this is a test".to_owned(),
+            why: format!("by {}", wish.author),
+        };
+        let origin = Origin {
+            hook: hook.name.clone(),
+            cluster: self.node.config.cluster.clone(),
+            node: self.node.config.name.clone(),
+            id: format!("test-{}", event.unix_ms),
+            attempt: 1,
+        };
+        let (began, message) = (Instant::now(), Message::new(origin, &event, &configured));
+        let Answer { failed, output } = attempt(self, &hook, &message).await;
+        let (took_ms, failed) = (milliseconds(began.elapsed()), failed.map(|failure| failure.why));
+        if let Some(core) = self.core().as_mut() {
+            core.tested(&hook.name, failed.is_none(), self.now());
+        }
+        Ok(HookTested { node: self.node.config.name.clone(), hook: hook.name, took_ms, failed, output })
+    }
+
     fn tell_changes(&self) {
         let changes = self.core().as_ref().map_or(0, Core::changes);
         self.changed.send_if_modified(|known| std::mem::replace(known, changes) != changes);
@@ -143,12 +204,10 @@ impl HooksState {
 type Ended = (Run, Result<(), Failure>);
 
 /// Runs the hooks forever.
-pub(crate) async fn watch(node: Arc<Node>) {
-    let (mut begun, mut caught_up) = (node.hooks.begun.subscribe(), node.caught_up.watch());
-    // The senders live as long as the node.
-    let _ = begun.wait_for(|begun| *begun).await;
+pub(crate) async fn watch(hooks: Arc<Hooks>, mut caught_up: watch::Receiver<bool>) {
+    // The sender lives as long as the node.
     let _ = caught_up.wait_for(|caught_up| *caught_up).await;
-    let (mut runs, mut attempts) = (node.running.clone(), JoinSet::<Ended>::new());
+    let (mut runs, mut attempts) = (hooks.node.running.clone(), JoinSet::<Ended>::new());
     let mut configured: Option<Arc<ClusterConfig>> = None;
     let (mut heard_at, mut configured_at) = (None, 0);
     loop {
@@ -156,20 +215,20 @@ pub(crate) async fn watch(node: Arc<Node>) {
         let is_new = running.version > 0
             && !configured.as_ref().is_some_and(|known| Arc::ptr_eq(known, &running.configured));
         if is_new {
-            configure(&node, &running.configured, configured.as_deref(), configured_at).await;
-            configured_at = node.events.last();
+            configure(&hooks, &running.configured, configured.as_deref(), configured_at).await;
+            configured_at = hooks.node.events.last();
             configured = Some(Arc::clone(&running.configured));
         }
         let has_hooks = !running.configured.hooks.is_empty();
         if has_hooks
-            && (is_new || is_busy(&node) || heard_at.is_none_or(|at: Instant| at.elapsed() >= HEAR_EVERY))
+            && (is_new || is_busy(&hooks) || heard_at.is_none_or(|at: Instant| at.elapsed() >= HEAR_EVERY))
         {
             heard_at = Some(Instant::now());
-            for action in turn(&node) {
-                carry_out(&node, &mut attempts, action);
+            for action in turn(&hooks) {
+                carry_out(&hooks, &mut attempts, action);
             }
         }
-        node.hooks.tell_changes();
+        hooks.tell_changes();
         tokio::select! {
             changed = runs.changed() => {
                 if changed.is_err() {
@@ -179,9 +238,9 @@ pub(crate) async fn watch(node: Arc<Node>) {
             }
             Some(ended) = attempts.join_next(), if !attempts.is_empty() => {
                 if let Ok((run, result)) = ended {
-                    let now = node.hooks.now();
-                    let told = node.hooks.core().as_mut().and_then(|core| core.ended(&run, result, now));
-                    told.into_iter().for_each(|told| carry_out(&node, &mut attempts, told));
+                    let now = hooks.now();
+                    let told = hooks.core().as_mut().and_then(|core| core.ended(&run, result, now));
+                    told.into_iter().for_each(|told| carry_out(&hooks, &mut attempts, told));
                 }
             }
             () = sleep(LOOK_EVERY), if has_hooks => {}
@@ -190,21 +249,21 @@ pub(crate) async fn watch(node: Arc<Node>) {
 }
 
 /// Writes down what is still to be done, whenever that changes. Runs until it is dropped.
-pub(crate) async fn store(node: Arc<Node>) {
-    let mut changes = node.hooks.changes();
+pub(crate) async fn store(hooks: Arc<Hooks>) {
+    let mut changes = hooks.changes();
     while changes.changed().await.is_ok() {
-        save(&node).await;
+        save(&hooks).await;
     }
     std::future::pending::<()>().await;
 }
 
-async fn save(node: &Arc<Node>) {
-    let node = Arc::clone(node);
+async fn save(hooks: &Arc<Hooks>) {
+    let hooks = Arc::clone(hooks);
     // The disk may be slow, and no hook waits for it.
     let saved = tokio::task::spawn_blocking(move || {
-        let _writing = node.hooks.file.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(stored) = node.hooks.core().as_ref().map(Core::stored) else { return Ok(()) };
-        write(&node.config.state_dir.join(FILE), &serde_json::to_vec(&stored)?)
+        let _writing = hooks.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(stored) = hooks.core().as_ref().map(Core::stored) else { return Ok(()) };
+        state_file::write(&hooks.node.config.state_dir.join(FILE), &serde_json::to_vec(&stored)?)
     });
     if let Ok(Err(error)) = saved.await {
         tracing::warn!(%error, "the queues of the hooks could not be saved");
@@ -213,8 +272,8 @@ async fn save(node: &Arc<Node>) {
 
 /// Waits until a node that stops has run the hooks for its own events, and has reported that. To be called after the
 /// elections have ended, while [`watch`] still runs.
-pub(crate) async fn finish(node: &Node) {
-    let has_hooks = with_view(node, |core, view, now| {
+pub(crate) async fn finish(hooks: &Hooks) {
+    let has_hooks = with_view(hooks, |core, view, now| {
         core.look(view, now);
         core.stop(now);
         core.report().is_some()
@@ -222,7 +281,7 @@ pub(crate) async fn finish(node: &Node) {
     if has_hooks != Some(true) {
         return;
     }
-    let is_done = || node.hooks.core().as_ref().is_none_or(|core| core.has_finished(node.hooks.now()));
+    let is_done = || hooks.core().as_ref().is_none_or(|core| core.has_finished(hooks.now()));
     let done = async {
         while !is_done() {
             sleep(LOOK_EVERY).await;
@@ -230,23 +289,23 @@ pub(crate) async fn finish(node: &Node) {
     };
     if timeout(FINISH_TIMEOUT, done).await.is_err() {
         let what = format!("stops although its hooks have not finished within {FINISH_TIMEOUT:?}");
-        node.events.record(Severity::Warning, "node", what, "commands that still run are killed");
+        hooks.node.events.record(Severity::Warning, "node", what, "commands that still run are killed");
     }
-    node.hooks.tell_changes();
+    hooks.tell_changes();
     sleep(REPORT_DELAY).await;
 }
 
 /// Saves the state for the next process. To be called after [`watch`] has ended.
-pub(crate) async fn close(node: &Arc<Node>, end: End) {
-    let views = vip_views(node);
+pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
+    let views = hooks.node.vip_views();
     let standby: Vec<String> =
         views.iter().filter(|view| view.role == Role::Standby).map(|view| view.name.clone()).collect();
-    with_view(node, |core, view, now| {
+    with_view(hooks, |core, view, now| {
         core.look(view, now);
         core.close(end, &standby);
     });
     // Without the file, the next process repeats what it cannot know to be done.
-    let _ = timeout(CLOSE_TIMEOUT, save(node)).await;
+    let _ = timeout(CLOSE_TIMEOUT, save(hooks)).await;
 }
 
 fn read(state_dir: &Path) -> Stored {
@@ -258,36 +317,44 @@ fn read(state_dir: &Path) -> Stored {
 }
 
 /// `before` is the configuration until now, and `since` the last own event at the time when that was taken.
-async fn configure(node: &Arc<Node>, configured: &ClusterConfig, before: Option<&ClusterConfig>, since: u64) {
-    if node.hooks.core().is_none() {
+async fn configure(
+    hooks: &Arc<Hooks>,
+    configured: &ClusterConfig,
+    before: Option<&ClusterConfig>,
+    since: u64,
+) {
+    if hooks.core().is_none() {
         if configured.hooks.is_empty() {
             return;
         }
-        let reading = Arc::clone(node);
-        let stored =
-            tokio::task::spawn_blocking(move || read(&reading.config.state_dir)).await.unwrap_or_default();
-        let own = (node.log.status().id, node.events.life());
-        *node.hooks.core() = Some(Core::new(own, stored, node.hooks.now()));
+        let reading = Arc::clone(hooks);
+        let stored = tokio::task::spawn_blocking(move || read(&reading.node.config.state_dir))
+            .await
+            .unwrap_or_default();
+        let own = (hooks.node.log.status().id, hooks.node.events.life());
+        *hooks.core() = Some(Core::new(own, stored, hooks.now()));
     }
     let known: BTreeSet<String> =
         before.iter().flat_map(|before| &before.vips).map(|vip| subject_of(&vip.name)).collect();
-    with_view(node, |core, view, now| {
-        let mut early = node.events.after(since);
+    with_view(hooks, |core, view, now| {
+        let mut early = hooks.node.events.after(since);
         early.retain(|event| role_of(event).is_some() && !known.contains(&event.subject));
         core.configure(configured, &early, view, now);
     });
 }
 
 /// Whether there is anything to be done, or to be looked at.
-fn is_busy(node: &Node) -> bool {
-    let core = node.hooks.core();
+fn is_busy(hooks: &Hooks) -> bool {
+    let core = hooks.core();
     core.as_ref().is_some_and(|core| {
-        core.seen() < node.events.last() || core.number() < node.log.chronicle().newest() || core.is_busy()
+        core.seen() < hooks.node.events.last()
+            || core.number() < hooks.node.log.chronicle().newest()
+            || core.is_busy()
     })
 }
 
-fn turn(node: &Node) -> Vec<Action> {
-    let actions = with_view(node, |core, view, now| {
+fn turn(hooks: &Hooks) -> Vec<Action> {
+    let actions = with_view(hooks, |core, view, now| {
         core.look(view, now);
         core.turn(now)
     });
@@ -295,17 +362,17 @@ fn turn(node: &Node) -> Vec<Action> {
 }
 
 /// Shows the core what this node sees now. `None`: there is no core, or the cluster has removed this node.
-fn with_view<T>(node: &Node, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T) -> Option<T> {
-    let status = node.log.status();
+fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T) -> Option<T> {
+    let status = hooks.node.log.status();
     if status.removed {
         return None;
     }
-    let (peers, held) = (peers(node, &status), held(node));
-    let mut core = node.hooks.core();
+    let (peers, held) = (peers(&hooks.node, &status), held(&hooks.node));
+    let mut core = hooks.core();
     let core = core.as_mut()?;
     // In this order: what is in the history is among the own events then.
-    let chronicle = node.log.chronicle();
-    let own = node.events.next(core.seen(), EVENTS);
+    let chronicle = hooks.node.log.chronicle();
+    let own = hooks.node.events.next(core.seen(), EVENTS);
     let view = View {
         chronicle: &chronicle,
         own: &own,
@@ -315,69 +382,30 @@ fn with_view<T>(node: &Node, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T)
         epoch: status.epoch,
         unix_ms: unix_ms(),
     };
-    Some(work(core, &view, node.hooks.now()))
+    Some(work(core, &view, hooks.now()))
 }
 
-/// The other nodes that carry traffic, with their last reports.
-fn peers(node: &Node, status: &Status) -> BTreeMap<u64, Peer> {
-    let (version, reports) = (node.running.borrow().version, node.log.reports());
-    let peer = |member: &MemberStatus| {
-        let report = reports.iter().find(|(id, ..)| *id == member.id);
-        let report = report.and_then(|(_, bytes, _)| NodeReport::decode(bytes));
-        let in_sync = report.as_ref().is_some_and(|report| report.config_version == version);
-        (
-            member.id,
-            Peer { connected: member.connected, in_sync, report: report.and_then(|report| report.hooks) },
-        )
-    };
-    status.members.iter().filter(|member| member.id != status.id && !member.witness).map(peer).collect()
-}
-
-fn vip_views(node: &Node) -> Arc<Vec<VipView>> {
-    node.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
-}
-
-/// For [`View::held`].
-fn held(node: &Node) -> BTreeMap<String, bool> {
-    let held = |view: &VipView| (view.name.clone(), !view.rivals.is_empty());
-    vip_views(node).iter().filter(|view| view.role == Role::Active).map(held).collect()
-}
-
-fn carry_out(node: &Arc<Node>, attempts: &mut JoinSet<Ended>, action: Action) {
+fn carry_out(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) {
     match action {
         Action::Record { hook, severity, kind, what, why } => {
-            node.events.record_kind(severity, &subject_of_hook(&hook), kind, what, why);
+            hooks.node.events.record_kind(severity, &subject_of_hook(&hook), kind, what, why);
         }
         Action::Run(run) => {
-            let node = Arc::clone(node);
+            let hooks = Arc::clone(hooks);
             attempts.spawn(async move {
-                let status = node.log.status();
-                let answer = attempt(&node, &run.hook, &message(&node, &status, &run)).await;
+                let status = hooks.node.log.status();
+                let answer = attempt(&hooks, &run.hook, &message(&hooks.node, &status, &run)).await;
                 (run, answer.failed.map_or(Ok(()), Err))
             });
         }
     }
 }
 
-fn message(node: &Node, status: &Status, run: &Run) -> Message {
-    let (of, life, sequence) = run.id();
-    let member = status.members.iter().find(|member| member.id == of);
-    let repetition = run.repetition.map(|count| format!(".{count}")).unwrap_or_default();
-    let origin = Origin {
-        hook: run.hook.name.clone(),
-        cluster: node.config.cluster.clone(),
-        node: member.map_or_else(|| format!("node {of}"), |member| member.name.clone()),
-        id: format!("{of}-{life:x}-{sequence}{repetition}"),
-        attempt: run.attempt,
-    };
-    Message::new(origin, &run.event, &node.running.borrow().cluster)
-}
-
-async fn attempt(node: &Arc<Node>, hook: &Hook, message: &Message) -> Answer {
+async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Answer {
     if hook.url.is_none() {
         return command::run(&hook.command, message, hook.timeout).await;
     }
-    let (place, kept) = (hook.secret.clone(), node.kept.watch().borrow().clone());
+    let (place, kept) = (hook.secret.clone(), hooks.kept.watch().borrow().clone());
     let secret =
         tokio::task::spawn_blocking(move || place.map(|place| passwords::read(&place, &kept)).transpose());
     match secret.await {
@@ -403,30 +431,6 @@ pub(crate) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
     cluster.hooks.iter().filter_map(problem).collect()
 }
 
-/// The hooks as the API shows them.
-pub(crate) fn list(node: &Node) -> HookList {
-    let (status, now) = (node.log.status(), node.hooks.now());
-    let configured = Arc::clone(&node.running.borrow().configured);
-    let core = node.hooks.core();
-    let (states, idle): (BTreeMap<_, _>, _) =
-        (core.iter().flat_map(|core| core.states(now)).collect(), HookState::default());
-    let view = |hook: &Hook| {
-        let state = states.get(hook.name.as_str()).unwrap_or(&idle);
-        HookView {
-            name: hook.name.clone(),
-            events: hook.events.iter().map(|occasion| occasion.name().to_owned()).collect(),
-            runs: runs(hook),
-            local: hook.local,
-            waiting: state.waiting,
-            running_ms: state.running_for.map(milliseconds),
-            failed: state.failing.map(|(_, why)| why.to_owned()),
-            again_ms: state.again.map(milliseconds),
-            last: last(node, &status, &subject_of_hook(&hook.name)),
-        }
-    };
-    HookList { node: node.config.name.clone(), hooks: configured.hooks.iter().map(view).collect() }
-}
-
 /// The program, or the server: the rest of a URL may be a secret.
 fn runs(hook: &Hook) -> String {
     let url: Option<axum::http::Uri> = hook.url.as_ref().and_then(|url| url.parse().ok());
@@ -434,49 +438,45 @@ fn runs(hook: &Hook) -> String {
     server.or_else(|| hook.command.first().cloned()).unwrap_or_default()
 }
 
+/// The other nodes that carry traffic, with their last reports.
+fn peers(node: &NodeContext, status: &Status) -> BTreeMap<u64, Peer> {
+    let version = node.running.borrow().version;
+    let peer = |member: &MemberStatus| {
+        let report = node.report_of(member.id);
+        let in_sync = report.as_ref().is_some_and(|report| report.config_version == version);
+        (
+            member.id,
+            Peer { connected: member.connected, in_sync, report: report.and_then(|report| report.hooks) },
+        )
+    };
+    status.members.iter().filter(|member| member.id != status.id && !member.witness).map(peer).collect()
+}
+
+/// For [`View::held`].
+fn held(node: &NodeContext) -> BTreeMap<String, bool> {
+    let held = |view: &VipView| (view.name.clone(), !view.rivals.is_empty());
+    node.vip_views().iter().filter(|view| view.role == Role::Active).map(held).collect()
+}
+
+fn message(node: &NodeContext, status: &Status, run: &Run) -> Message {
+    let (of, life, sequence) = run.id();
+    let member = status.members.iter().find(|member| member.id == of);
+    let repetition = run.repetition.map(|count| format!(".{count}")).unwrap_or_default();
+    let origin = Origin {
+        hook: run.hook.name.clone(),
+        cluster: node.config.cluster.clone(),
+        node: member.map_or_else(|| format!("node {of}"), |member| member.name.clone()),
+        id: format!("{of}-{life:x}-{sequence}{repetition}"),
+        attempt: run.attempt,
+    };
+    Message::new(origin, &run.event, &node.running.borrow().cluster)
+}
+
 /// The newest event about a hook, of all nodes.
-fn last(node: &Node, status: &Status, subject: &str) -> Option<HookNews> {
+fn last(node: &NodeContext, status: &Status, subject: &str) -> Option<HookNews> {
     let is_meant = |event: &Event| event.subject == subject;
     let shared = events::newest(node, status, 1, is_meant);
     let own = node.events.newest(1, is_meant).into_iter().map(|event| (node.config.name.clone(), event));
     let newest = shared.into_iter().chain(own).max_by_key(|(_, event)| event.unix_ms);
     newest.map(|(node, event)| HookNews { node, event })
-}
-
-/// Runs a hook on this node for a test, beside its events.
-///
-/// # Errors
-/// There is no such hook.
-pub(crate) async fn test(node: &Arc<Node>, wish: TestHook) -> Result<HookTested, ApiError> {
-    let configured = Arc::clone(&node.running.borrow().configured);
-    let Some(hook) = configured.hooks.iter().find(|hook| hook.name == wish.name) else {
-        let names: BTreeSet<&str> = configured.hooks.iter().map(|hook| hook.name.as_str()).collect();
-        let error = format!("no hook {}", cygnet_config::shortened(&wish.name));
-        let names = names.into_iter().collect::<Vec<_>>().join(", ");
-        return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
-    };
-    let hook = Hook { timeout: hook.timeout.min(TEST_TIME_MAX), ..hook.clone() };
-    let event = Event {
-        sequence: 0,
-        unix_ms: unix_ms(),
-        severity: Severity::Info,
-        subject: hook.about.first().cloned().unwrap_or_else(|| subject_of_hook(&hook.name)),
-        kind: "test".to_owned(),
-        what: "this is a test".to_owned(),
-        why: format!("by {}", wish.author),
-    };
-    let origin = Origin {
-        hook: hook.name.clone(),
-        cluster: node.config.cluster.clone(),
-        node: node.config.name.clone(),
-        id: format!("test-{}", event.unix_ms),
-        attempt: 1,
-    };
-    let (began, message) = (Instant::now(), Message::new(origin, &event, &configured));
-    let Answer { failed, output } = attempt(node, &hook, &message).await;
-    let (took_ms, failed) = (milliseconds(began.elapsed()), failed.map(|failure| failure.why));
-    if let Some(core) = node.hooks.core().as_mut() {
-        core.tested(&hook.name, failed.is_none(), node.hooks.now());
-    }
-    Ok(HookTested { node: node.config.name.clone(), hook: hook.name, took_ms, failed, output })
 }

@@ -1,18 +1,9 @@
-//! Hooks: what the nodes tell each other of them, and the API.
+//! The JSON types of hooks: their part of a node's report, and `/v1/hooks`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{get, post};
 use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
-
-use crate::api::audit::command;
-use crate::api::node_api::NodeApi;
-use crate::api::router::{Body, answer};
 
 /// How far a node is with its hooks. Part of its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -151,16 +142,4 @@ pub struct HookTested {
     /// The end of what it has written, or of the server's answer.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
-}
-
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
-    Router::new().route("/v1/hooks", get(list::<A>)).route("/v1/hooks/test", post(test::<A>))
-}
-
-async fn list<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
-    answer(api.hooks()).await
-}
-
-async fn test<A: NodeApi>(State(api): State<Arc<A>>, request: Body<TestHook>) -> Response {
-    command(request, async |wish: TestHook| api.test_hook(wish).await).await
 }

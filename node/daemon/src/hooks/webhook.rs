@@ -18,8 +18,9 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
+use super::Answer;
+use super::core::Failure;
 use super::message::Message;
-use super::{Answer, Failure};
 
 /// The most of an answer that is read.
 const ANSWER_BYTES_MAX: usize = 2048;

@@ -1,49 +1,64 @@
-//! Keeps what the services had to do in the last hours, and tells the API.
+//! The load of the services in the last hours, for the graphs of the dashboard.
 
-pub mod recorder;
+mod recorder;
+pub(crate) mod routes;
+pub mod types;
 
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cygnet_ha::clock::unix_ms;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::api::types::{ApiError, ErrorCode};
-use crate::run::node::Node;
-use recorder::{Load, LoadQuery, Moment, Recorder, STEP};
+use crate::api::ApiResult;
+use crate::api::types::{ApiError, ErrorCode, on_a_witness};
+use crate::context::{NodeContext, Traffic};
+use crate::servers::Servers;
+use recorder::{Moment, Recorder, STEP};
+use types::Load;
 
-#[derive(Debug, Default)]
-pub(crate) struct LoadState(Mutex<Recorder>);
+pub(crate) struct LoadHistory {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) recorder: Mutex<Recorder>,
+}
 
-/// Makes a point a minute. Runs until it is dropped.
-pub(crate) async fn record(node: Arc<Node>) {
-    let mut tick = interval(STEP);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first tick comes at once, and there is nothing yet.
-    tick.tick().await;
-    loop {
+impl LoadHistory {
+    /// Records a point every minute. Runs until it is dropped.
+    pub(crate) async fn record(self: Arc<Self>) {
+        let mut tick = interval(STEP);
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // The first tick comes at once, when there is nothing to record.
         tick.tick().await;
-        at_this_moment(&node, Recorder::record);
+        loop {
+            tick.tick().await;
+            self.with_sample(Recorder::record);
+        }
     }
-}
 
-/// `None`: a witness has no traffic.
-fn at_this_moment<T>(node: &Node, work: impl FnOnce(&mut Recorder, &Moment<'_>) -> T) -> Option<T> {
-    let (stats, courses) = (node.stats()?, node.traffic.as_ref()?.workers.courses());
-    // A point that a panic has left half made is wrong for a minute at most.
-    let mut recorder = node.load.0.lock().unwrap_or_else(PoisonError::into_inner);
-    let moment = Moment { at: node.started.elapsed(), unix_ms: unix_ms(), stats: &stats, courses: &courses };
-    Some(work(&mut recorder, &moment))
-}
+    /// Calls `work` with the current counters; `None` on a witness.
+    fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Moment<'_>) -> T) -> Option<T> {
+        let (stats, courses) = (self.servers.stats()?, self.traffic.as_ref()?.workers.courses());
+        // A poisoned lock spoils one point at most.
+        let mut recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
+        let moment =
+            Moment { at: self.node.started.elapsed(), unix_ms: unix_ms(), stats: &stats, courses: &courses };
+        Some(work(&mut recorder, &moment))
+    }
 
-pub(crate) fn answer(node: &Node, query: &LoadQuery) -> Result<Load, ApiError> {
-    let service = query.service.as_deref();
-    let shown = at_this_moment(node, |recorder, moment| {
-        let services = moment.stats.services.iter().map(|service| service.name.clone()).collect();
-        Some(Load { node: node.config.name.clone(), services, points: recorder.show(service, moment)? })
-    });
-    let missing = || {
-        let named = cygnet_config::shortened(service.unwrap_or_default());
-        ApiError::new(ErrorCode::NotFound, format!("no service {named}"), "see `cygnet status`")
-    };
-    shown.ok_or_else(crate::run::api::on_a_witness)?.ok_or_else(missing)
+    /// The points of one service, or of all together.
+    fn load(&self, service: Option<&str>) -> ApiResult<Load> {
+        let load = self.with_sample(|recorder, moment| {
+            let services = moment.stats.services.iter().map(|service| service.name.clone()).collect();
+            Some(Load {
+                node: self.node.config.name.clone(),
+                services,
+                points: recorder.show(service, moment)?,
+            })
+        });
+        load.ok_or_else(on_a_witness)?.ok_or_else(|| {
+            let name = cygnet_config::shortened(service.unwrap_or_default());
+            ApiError::new(ErrorCode::NotFound, format!("no service {name}"), "see `cygnet status`")
+        })
+    }
 }

@@ -1,67 +1,21 @@
 //! What the services had to do in the last hours, and how long it took: a point a minute, in a ring for each service.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::get;
 use cygnet_traffic::plan::Spread;
 use cygnet_traffic::proxy::{ServerStats, ServiceCourse, Stats};
-use serde::{Deserialize, Serialize};
 
-use crate::api::node_api::NodeApi;
-use crate::api::router::{Params, answer, params};
+use super::types::Point;
 
 /// The time between two points.
-pub const STEP: Duration = Duration::from_secs(60);
+pub(super) const STEP: Duration = Duration::from_secs(60);
 /// How many points are kept of each service: six hours, in 20 KiB.
-pub const POINTS_MAX: usize = 360;
+pub(super) const POINTS_MAX: usize = 360;
 /// A point that is still growing is shown from this age on.
 const FIRST_LOOK: Duration = Duration::from_secs(3);
 /// How connections end if a server or this node fails them, in the words of the log.
 const FAILURES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
-
-/// `GET /v1/load`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LoadQuery {
-    /// Only this service; without it, all together.
-    pub service: Option<String>,
-}
-
-/// The answer to [`LoadQuery`].
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Load {
-    pub node: String,
-    /// The services of which there are figures.
-    pub services: Vec<String>,
-    /// Oldest first.
-    pub points: Vec<Point>,
-}
-
-/// What happened within some time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Point {
-    /// The end of that time, since 1970.
-    pub unix_ms: u64,
-    /// How long it was.
-    pub over_ms: u32,
-    /// Connections that have ended; those that the kernel forwards count when they begin.
-    pub connections: u32,
-    /// Those of them that ended because a server or this node failed.
-    pub failed: u32,
-    /// Bytes from clients, a second, and to them.
-    pub in_per_s: f32,
-    pub out_per_s: f32,
-    /// Half of the answers began within this time, and 99 of 100 within the other; `None`: there were none.
-    pub first_byte_ms: Option<f32>,
-    pub first_byte_99_ms: Option<f32>,
-    /// 99 of 100 connects to servers took no longer.
-    pub connect_99_ms: Option<f32>,
-}
 
 /// The figures of a service: since the start of the node, or since a point.
 #[derive(Clone, Debug, Default)]
@@ -76,7 +30,7 @@ struct Sums {
 
 /// The points of all services.
 #[derive(Debug, Default)]
-pub struct Recorder {
+pub(crate) struct Recorder {
     /// The age of the process at the last point.
     at: Duration,
     services: BTreeMap<String, (Sums, Ring)>,
@@ -88,17 +42,17 @@ struct Ring(VecDeque<Point>);
 
 /// What is known at one moment.
 #[derive(Debug)]
-pub struct Moment<'m> {
+pub(super) struct Moment<'m> {
     /// The age of the process.
-    pub at: Duration,
-    pub unix_ms: u64,
-    pub stats: &'m Stats,
-    pub courses: &'m [ServiceCourse],
+    pub(super) at: Duration,
+    pub(super) unix_ms: u64,
+    pub(super) stats: &'m Stats,
+    pub(super) courses: &'m [ServiceCourse],
 }
 
 impl Recorder {
     /// Makes a point for each service.
-    pub fn record(&mut self, moment: &Moment<'_>) {
+    pub(super) fn record(&mut self, moment: &Moment<'_>) {
         let (over, unix_ms) = (moment.at.saturating_sub(self.at), moment.unix_ms);
         let now = moment.sums();
         // The ring of a service that was removed goes with it.
@@ -117,7 +71,7 @@ impl Recorder {
 
     /// The points of a service, or of all together, with one of what has happened since. `None`: there is no such service.
     #[must_use]
-    pub fn show(&self, service: Option<&str>, moment: &Moment<'_>) -> Option<Vec<Point>> {
+    pub(super) fn show(&self, service: Option<&str>, moment: &Moment<'_>) -> Option<Vec<Point>> {
         let mut now = moment.sums();
         now.retain(|name, _| service.is_none_or(|service| service == *name));
         if service.is_some() && now.is_empty() {
@@ -213,14 +167,6 @@ impl Sums {
             connect_99_ms: quantile(&self.connect, 0.99),
         }
     }
-}
-
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
-    Router::new().route("/v1/load", get(load::<A>))
-}
-
-async fn load<A: NodeApi>(State(api): State<Arc<A>>, query: Params<LoadQuery>) -> Response {
-    answer(async { api.load(params(query)?).await }).await
 }
 
 #[cfg(test)]

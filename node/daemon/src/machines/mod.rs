@@ -1,5 +1,7 @@
 //! Machines that the operator has drained in all services at once: the servers that this concerns, and the clients that are to leave them.
 
+pub mod routes;
+pub(crate) mod status;
 pub mod types;
 
 use std::collections::HashMap;
@@ -8,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, Endpoint, Server, Service};
+use cygnet_config::model::{ClusterConfig, Server, Service};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::events::Severity;
 use cygnet_ha::state::command::MACHINES_LEVEL;
@@ -17,10 +19,10 @@ use cygnet_traffic::plan::Admin as PlanAdmin;
 use tokio::task::JoinSet;
 
 use crate::api::types::{Admin, ApiError, ErrorCode};
-use crate::connections::close_server;
+use crate::connections::counts::Counts;
+use crate::connections::sessions::Sessions;
+use crate::context::{NodeContext, Traffic};
 use crate::reconciler::running::Running;
-use crate::run::api::refused;
-use crate::run::node::Node;
 use types::{MachineDrain, MachineFacts, SetMachine};
 
 /// Why connections end.
@@ -86,7 +88,7 @@ pub(crate) fn facts(running: &Running) -> Vec<MachineFacts> {
 ///
 /// # Errors
 /// A node does not know drained machines, or there is no quorum.
-pub(crate) async fn set(node: &Node, address: IpAddr, wish: &SetMachine) -> Result<(), ApiError> {
+pub(crate) async fn set(node: &NodeContext, address: IpAddr, wish: &SetMachine) -> Result<(), ApiError> {
     let older = node.log.older_than(MACHINES_LEVEL);
     if wish.admin == Admin::Drain && !older.is_empty() {
         let what = format!("{} may be too old to drain a whole machine", older.join(", "));
@@ -101,38 +103,46 @@ pub(crate) async fn set(node: &Node, address: IpAddr, wish: &SetMachine) -> Resu
             Entry::drain(address, DrainedMachine { name, author, comment, unix_ms: unix_ms(), moves })
         }
     };
-    node.log.set_machine(entry).await.map_err(refused)?;
+    node.log.set_machine(entry).await?;
+    let expected = (wish.admin == Admin::Drain).then_some(moves);
+    node.wait_until(|running| running.made_from.machines.get(address).map(|known| known.moves) == expected)
+        .await;
     Ok(())
 }
 
-/// Ends the connections to servers whose clients are to go elsewhere. Does not end.
-pub(crate) async fn watch(node: Arc<Node>) {
+/// Sets the number of connections of each drained machine, from the counts of all nodes.
+pub fn add_connections(machines: &mut [MachineFacts], counts: &Counts) {
+    let sums = counts.sums(|count| count.upstream.machine());
+    for machine in machines {
+        machine.connections = sums.get(&Some(machine.address)).copied().unwrap_or(0);
+        machine.silent.clone_from(&counts.silent);
+    }
+}
+
+/// Ends the connections to machines that were drained with `--move`. Runs until it is dropped.
+pub(crate) async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>, sessions: Arc<Sessions>) {
     let mut running = node.running.clone();
     loop {
         let mut closing = JoinSet::new();
-        if let Some(traffic) = &node.traffic {
-            for service in &traffic.workers.plan().services {
-                for server in service.servers.iter().filter(|server| server.admin == PlanAdmin::Away) {
-                    let (service, name) = (Arc::clone(&service.name), Arc::clone(&server.name));
-                    closing.spawn(close(Arc::clone(&node), service, name, server.address.clone()));
-                }
+        for service in &traffic.workers.plan().services {
+            for server in service.servers.iter().filter(|server| server.admin == PlanAdmin::Away) {
+                let (service, name, address) =
+                    (Arc::clone(&service.name), Arc::clone(&server.name), server.address.clone());
+                let (events, sessions) = (node.events.clone(), Arc::clone(&sessions));
+                closing.spawn(async move {
+                    let closed = sessions.close_server(&service, &name, &address).await;
+                    if closed > 0 {
+                        let what = format!("{closed} connections to server {name} were closed");
+                        events.record(Severity::Info, &format!("service {service}"), what, MOVED);
+                    }
+                });
             }
         }
         let is_done = closing.join_all().await.is_empty();
         tokio::select! {
-            changed = running.changed() => if changed.is_err() {
-                // The reconciler has ended, and the node is about to.
-                return std::future::pending().await;
-            },
+            Ok(()) = running.changed() => {}
             () = tokio::time::sleep(LOOK_AGAIN), if !is_done => {}
+            else => return std::future::pending().await,
         }
-    }
-}
-
-async fn close(node: Arc<Node>, service: Arc<str>, server: Arc<str>, address: Endpoint) {
-    let closed = close_server(&node, &service, &server, &address).await;
-    if closed > 0 {
-        let what = format!("{closed} connections to server {server} were closed");
-        node.events.record(Severity::Info, &format!("service {service}"), what, MOVED);
     }
 }

@@ -12,21 +12,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::serve::Listener;
+use cygnet_ha::events::Severity;
 use prometheus_client::encoding::prometheus_text;
 use prometheus_client::registry::Registry;
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::api::node_api::NodeApi;
+use crate::api::ApiResult;
+use crate::api::handler::respond_with;
+use crate::api::listen::listen;
 use crate::api::pool::{Bounded, Pool};
-use crate::api::router::{Answer, answer_with};
 use crate::api::types::{ApiError, ErrorCode};
+use crate::context::{NodeContext, Traffic};
+use crate::hooks::Hooks;
+use crate::servers::Servers;
 use crate::status::Status;
+use crate::status::collect::StatusCollector;
 use snapshot::Snapshot;
 
 /// Maximum number of connections; further ones wait. A collector keeps one or two open.
@@ -34,45 +39,56 @@ const CONNECTIONS_MAX: usize = 32;
 /// A connection that has been idle this long gives way to one that waits.
 const GRACE: Duration = Duration::from_millis(100);
 
-/// `GET /metrics`.
-pub(crate) fn routes<A: NodeApi>() -> Router<Arc<A>> {
-    Router::new().route("/metrics", get(metrics::<A>))
+/// The features that have metrics.
+pub(crate) struct Metrics {
+    pub(crate) status: Arc<StatusCollector>,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) hooks: Arc<Hooks>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
 }
 
-async fn metrics<A: NodeApi>(State(api): State<Arc<A>>) -> Response {
+impl Metrics {
+    /// `GET /metrics`.
+    pub(crate) fn routes(self: Arc<Self>) -> Router {
+        routes(move || Snapshot {
+            status: Status::of(self.status.facts()),
+            servers: self.servers.list().unwrap_or_default(),
+            courses: self.traffic.as_ref().map(|traffic| traffic.workers.courses()).unwrap_or_default(),
+            hooks: self.hooks.list().hooks,
+        })
+    }
+}
+
+fn routes(snapshot: impl Fn() -> Snapshot + Clone + Send + Sync + 'static) -> Router {
     let write = |text: String| ([(CONTENT_TYPE, prometheus_text::CONTENT_TYPE)], text).into_response();
-    answer_with(write, text(&*api)).await
+    Router::new().route("/metrics", get(move || respond_with(write, async move { encode(snapshot()) })))
 }
 
 /// Writes the metrics in the text format 0.0.4, which every collector supports.
-async fn text<A: NodeApi>(api: &A) -> Answer<String> {
-    let status = Status::of(api.facts().await?);
-    let (servers, courses) = (or_none(api.servers().await)?, or_none(api.courses().await)?);
-    let hooks = or_none(api.hooks().await.map(|list| list.hooks))?;
+fn encode(snapshot: Snapshot) -> ApiResult<String> {
     let mut registry = Registry::with_prefix("cygnet");
-    registry.register_collector(Box::new(Snapshot { status, servers, courses, hooks }));
+    registry.register_collector(Box::new(snapshot));
     let mut text = String::new();
     prometheus_text::encode(&mut text, &registry)
         .map_err(|error| ApiError::new(ErrorCode::Error, format!("cannot write the metrics: {error}"), ""))?;
     Ok(text)
 }
 
-/// A witness has no traffic.
-fn or_none<T>(all: Answer<Vec<T>>) -> Answer<Vec<T>> {
-    match all {
-        Err(error) if error.code == ErrorCode::NotFound => Ok(Vec::new()),
-        all => all,
+/// Serves `routes` on the address `metrics` of the node file, if it has one. Runs until it is dropped.
+pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
+    if let Some(address) = node.config.metrics {
+        let listener = listen(&node.events, "the metrics", address, "`metrics`").await;
+        if let Err(error) = serve_on(listener, routes).await {
+            let why = format!("{error}; restart the node when that suits");
+            node.events.record(Severity::Warning, "node", "the metrics are not served any more", why);
+        }
     }
+    std::future::pending::<()>().await;
 }
 
-/// Serves the metrics, and nothing else, on `listener` until the future is dropped.
-///
-/// # Errors
-/// Those of the server. Errors of single connections do not end it.
-pub(crate) async fn serve_metrics<A: NodeApi>(listener: TcpListener, api: Arc<A>) -> io::Result<()> {
-    let collectors = Collectors { listener, pool: Pool::new(CONNECTIONS_MAX) };
-    let router = routes::<A>().fallback(async || (StatusCode::NOT_FOUND, "the metrics are at /metrics\n"));
-    axum::serve(collectors, router.with_state(api)).await
+async fn serve_on(listener: TcpListener, routes: Router) -> io::Result<()> {
+    let routes = routes.fallback(async || (StatusCode::NOT_FOUND, "the metrics are at /metrics\n"));
+    axum::serve(Collectors { listener, pool: Pool::new(CONNECTIONS_MAX) }, routes).await
 }
 
 /// A listener that accepts at most [`CONNECTIONS_MAX`] connections.

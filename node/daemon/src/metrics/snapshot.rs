@@ -13,9 +13,10 @@ use prometheus_client::encoding::{
 };
 use prometheus_client::metrics::MetricType;
 
-use crate::api::types::{Admin, ServerView};
+use crate::api::types::Admin;
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
+use crate::servers::types::ServerView;
 use crate::status::{Condition, Facts, ServiceFacts, SoftFacts, Status, Verdict};
 
 /// The data for one response.

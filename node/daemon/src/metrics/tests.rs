@@ -1,7 +1,6 @@
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
-use std::sync::Arc;
 
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::events::Severity;
@@ -9,61 +8,54 @@ use cygnet_ha::vip::AnomalyView;
 use cygnet_traffic::tls::Stage;
 use tokio::net::TcpListener;
 
-use super::serve_metrics;
+use super::snapshot::Snapshot;
+use super::{routes, serve_on};
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
-use crate::status::{CertificateFacts, NameFacts};
-use crate::tests::fake::{FakeNode, Served};
+use crate::status::{CertificateFacts, NameFacts, Status};
+use crate::tests::fake::{course, facts, server};
 
-/// A fake node with data for every metric, and its listener for collectors.
-fn listener() -> (Served, SocketAddr) {
-    let served = Served::start();
-    {
-        let facts = &mut served.node.world().facts;
-        let anomaly = AnomalyView {
-            name: "replay".into(),
-            what: String::new(),
-            severity: Severity::Warning,
-            count: 3,
-            last_ms: 9,
-        };
-        facts.vips[0].wire.anomalies.push(anomaly);
-        let certificate = CertificateFacts {
-            file: "a\"b.pem".into(),
-            not_after: 1_800_000_000,
-            left_s: 1,
-            stage: Stage::Good,
-        };
-        facts.services[0].certificates.push(certificate);
-        facts.names.push(NameFacts {
-            name: "db.example.org".into(),
-            for_ms: 61_000,
-            reason: "SERVFAIL".into(),
-        });
-        let node = NodeFigures {
-            node: facts.members[0].id,
-            connected: true,
-            knows: 7,
-            knows_all: true,
-            ..NodeFigures::default()
-        };
-        let connections = Figures { own: 7, nodes: vec![node], ..Figures::default() };
-        facts.forward = Some(ForwardFacts { connections, ..ForwardFacts::default() });
+/// Data for every metric.
+fn snapshot() -> Snapshot {
+    let mut facts = facts();
+    let anomaly = AnomalyView {
+        name: "replay".into(),
+        what: String::new(),
+        severity: Severity::Warning,
+        count: 3,
+        last_ms: 9,
+    };
+    facts.vips[0].wire.anomalies.push(anomaly);
+    let certificate =
+        CertificateFacts { file: "a\"b.pem".into(), not_after: 1_800_000_000, left_s: 1, stage: Stage::Good };
+    facts.services[0].certificates.push(certificate);
+    facts.names.push(NameFacts { name: "db.example.org".into(), for_ms: 61_000, reason: "SERVFAIL".into() });
+    let node = NodeFigures {
+        node: facts.members[0].id,
+        connected: true,
+        knows: 7,
+        knows_all: true,
+        ..NodeFigures::default()
+    };
+    let connections = Figures { own: 7, nodes: vec![node], ..Figures::default() };
+    facts.forward = Some(ForwardFacts { connections, ..ForwardFacts::default() });
+    Snapshot {
+        status: Status::of(facts),
+        servers: vec![server("s1", 11), server("s2", 12)],
+        courses: vec![course()],
+        hooks: vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }],
     }
-    served.node.world().hooks = vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }];
-    let address = serve(Arc::clone(&served.node));
-    (served, address)
 }
 
-/// Serves until the test ends.
-fn serve(node: Arc<FakeNode>) -> SocketAddr {
+/// Serves the metrics until the test ends.
+fn listener() -> SocketAddr {
     let (tell, told) = std::sync::mpsc::sync_channel(1);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             tell.send(listener.local_addr().unwrap()).unwrap();
-            serve_metrics(listener, node).await
+            serve_on(listener, routes(snapshot)).await
         })
     });
     told.recv().unwrap()
@@ -97,7 +89,7 @@ fn rows(text: &str) -> Vec<String> {
 
 #[test]
 fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
-    let (_served, address) = listener();
+    let address = listener();
     let (head, text) = ask(address, "GET /metrics");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("text/plain; version=0.0.4"), "{head}");
     let documented =
@@ -133,7 +125,7 @@ fn the_names_keep_the_rules_of_prometheus() {
         eprintln!("skipped: promtool is not installed (Debian: prometheus)");
         return;
     };
-    let (_served, address) = listener();
+    let address = listener();
     let (_, text) = ask(address, "GET /metrics");
     check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let said = String::from_utf8(check.wait_with_output().unwrap().stderr).unwrap();
@@ -145,7 +137,7 @@ fn the_names_keep_the_rules_of_prometheus() {
 
 #[test]
 fn whoever_reaches_the_metrics_reaches_nothing_else_of_the_api() {
-    let (_served, address) = listener();
+    let address = listener();
     assert!(ask(address, "GET /v1/status").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /v1/switchover").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /metrics").0.starts_with("HTTP/1.1 405 "));

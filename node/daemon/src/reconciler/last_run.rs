@@ -8,8 +8,8 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::drain::write;
-use crate::run::node::Node;
+use crate::context::NodeContext;
+use crate::state_file;
 
 /// The file's name in the state directory.
 const FILE: &str = "running";
@@ -20,7 +20,7 @@ pub(crate) fn version(state_dir: &Path) -> Option<u64> {
 }
 
 /// Writes the running version to the file whenever it changes. Runs until it is dropped.
-pub(crate) async fn note(node: Arc<Node>) {
+pub(crate) async fn note(node: Arc<NodeContext>) {
     let mut running = node.running.clone();
     loop {
         let now = running.borrow_and_update().version;
@@ -41,5 +41,5 @@ fn set(state_dir: &Path, now: u64) -> io::Result<()> {
     if now == 0 || version(state_dir) == Some(now) {
         return Ok(());
     }
-    write(&state_dir.join(FILE), now.to_string().as_bytes())
+    state_file::write(&state_dir.join(FILE), now.to_string().as_bytes())
 }

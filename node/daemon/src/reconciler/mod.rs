@@ -18,7 +18,7 @@ use cygnet_config::model::{Acl, Endpoint, Service, Source, Way};
 use cygnet_config::{host_names, resolved, unused_sections};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipSettings;
-use cygnet_ha::vip::driver::{Cluster, VipHandle};
+use cygnet_ha::vip::driver::Cluster;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::plan::{Admin, ListenAt, Registry, Start};
 use tokio::sync::watch;
@@ -28,13 +28,16 @@ use crate::cluster::catch_up::CATCHING_UP;
 use crate::cluster::membership;
 use crate::cluster::replica::Replicated;
 use crate::configuration::guard;
-use crate::drain::Drained;
+use crate::context::{NodeContext, Traffic};
+use crate::dns::HostNames;
+use crate::drain::file::Drained;
+use crate::forward::ForwardState;
+use crate::health::Monitor;
 use crate::network::NetworkState;
 use crate::network::address_check::AddressCheck;
 use crate::network::sources::{all_sources, source_towards, virtual_addresses};
-use crate::run::node::{Node, Traffic};
 use crate::status::NO_ADDRESS;
-use crate::{certificates, machines};
+use crate::{certificates, countries, machines};
 use running::{
     Checked, ListenProblem, Running, Sources, Verdict, Watchdog, check, held_back, judge, lost, news,
 };
@@ -42,9 +45,23 @@ use running::{
 /// How often conditions without a notification are checked.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
-/// The state of the reconciler.
+/// The parts of the node that the reconciler reads or configures.
+pub(crate) struct Inputs {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) names: Arc<HostNames>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) drained: watch::Receiver<Option<Drained>>,
+    pub(crate) caught_up: watch::Receiver<bool>,
+}
+
 pub(crate) struct Reconciler {
-    node: Arc<Node>,
+    node: Arc<NodeContext>,
+    traffic: Option<Arc<Traffic>>,
+    health: Arc<Monitor>,
+    names: Arc<HostNames>,
+    forward: Arc<ForwardState>,
     network_state: NetworkState,
     replicated: watch::Receiver<Arc<Replicated>>,
     drained: watch::Receiver<Option<Drained>>,
@@ -68,18 +85,21 @@ pub(crate) struct Reconciler {
 
 impl Reconciler {
     pub(crate) fn new(
-        node: Arc<Node>,
+        inputs: Inputs,
         network_state: NetworkState,
         publish: watch::Sender<Arc<Running>>,
-        replicated: watch::Receiver<Arc<Replicated>>,
     ) -> Self {
-        let (drained, caught_up) = (node.maintenance.wish(), node.caught_up.watch());
+        let Inputs { node, traffic, health, names, forward, drained, caught_up } = inputs;
         Self {
+            replicated: node.replicated.clone(),
             node,
+            traffic,
+            health,
+            names,
+            forward,
             network_state,
             drained,
             caught_up,
-            replicated,
             log_ended: false,
             publish,
             running: Running::default(),
@@ -97,7 +117,7 @@ impl Reconciler {
         let mut tick = interval(LOOK_AGAIN);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.network_state.look().await;
-        let (mut forwarded, mut named) = (self.node.forward.changes(), self.node.names.changes());
+        let (mut forwarded, mut named) = (self.forward.changes(), self.names.changes());
         loop {
             self.reconcile();
             tokio::select! {
@@ -113,7 +133,7 @@ impl Reconciler {
                 _ = named.changed() => {}
                 () = self.network_state.stale() => self.network_state.look().await,
                 _ = tick.tick() => {
-                    if let Some(traffic) = &self.node.traffic {
+                    if let Some(traffic) = &self.traffic {
                         self.watchdog.look(traffic.workers.turned());
                     }
                 }
@@ -138,14 +158,14 @@ impl Reconciler {
         let judged = from_log || self.running.problem.is_some();
         let vips = if judged { self.take_configuration(replicated) } else { None };
         let new = from_log || vips.is_some();
-        let traffic = self.node.traffic.is_some();
-        let found = self.node.names.own();
+        let traffic = self.traffic.is_some();
+        let found = self.names.own();
         let is_found = !Arc::ptr_eq(&found, &self.found);
         self.found = found;
         let named = (from_log || is_found) && self.take_names();
         let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
         let moved = traffic && self.check_addresses();
-        let handed_over = self.lingering.iter().any(|at| self.node.forward.leads(at));
+        let handed_over = self.lingering.iter().any(|at| self.forward.leads(at));
         let planned = traffic && (self.take_sources() || new || named || open_again || handed_over);
         if planned {
             self.make_plan();
@@ -215,7 +235,7 @@ impl Reconciler {
             );
         }
         let seals = |service: &Service| service.tls.is_some();
-        let wanted = self.node.traffic.is_some() && checked.cluster.services.iter().any(seals);
+        let wanted = self.traffic.is_some() && checked.cluster.services.iter().any(seals);
         self.node.log.want_tickets(wanted);
         self.running.version = version;
         self.running.configured = Arc::new(checked.cluster);
@@ -231,7 +251,7 @@ impl Reconciler {
             Arc::clone(configured)
         } else {
             let agreed = &self.running.made_from.names;
-            Arc::new(resolved(configured, &|name| self.node.names.places(name, agreed)))
+            Arc::new(resolved(configured, &|name| self.names.places(name, agreed)))
         };
         let changed = cluster != self.running.cluster;
         if changed {
@@ -277,8 +297,7 @@ impl Reconciler {
     /// changed.
     fn check_addresses(&mut self) -> bool {
         let (cluster, snapshot) = (&self.running.cluster, self.network_state.snapshot());
-        let on_wire = self.node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
-        let known = virtual_addresses(cluster, &on_wire, snapshot);
+        let known = self.known_virtual();
         let config = &self.node.config;
         let address_check = AddressCheck::look(cluster, snapshot, &known, |vip| {
             let exception = config.per_vip.get(&vip.name).and_then(|exception| exception.interface.clone());
@@ -292,8 +311,7 @@ impl Reconciler {
     }
 
     fn known_virtual(&self) -> BTreeSet<IpAddr> {
-        let on_wire = self.node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
-        virtual_addresses(&self.running.cluster, &on_wire, self.network_state.snapshot())
+        virtual_addresses(&self.running.cluster, &self.node.known_virtual(), self.network_state.snapshot())
     }
 
     fn work_out_sources(&self) -> Sources {
@@ -323,7 +341,7 @@ impl Reconciler {
     }
 
     fn make_plan(&mut self) {
-        let Some(Traffic { registry, clients, workers }) = &self.node.traffic else { return };
+        let Some(Traffic { registry, clients, workers }) = self.traffic.as_deref() else { return };
         self.take_countries(registry);
         registry.use_sources(&self.all_sources);
         let machines = machines::wishes(&self.running.cluster, &self.running.made_from.machines);
@@ -344,8 +362,8 @@ impl Reconciler {
                 source.cloned().unwrap_or_else(|| Err("the source has not been worked out yet".to_owned()))
             },
         );
-        self.lingering = plan.keep_listeners(&workers.plan(), |at| self.node.forward.leads(at));
-        self.node.health.configure(&plan, &self.running.cluster, workers.now());
+        self.lingering = plan.keep_listeners(&workers.plan(), |at| self.forward.leads(at));
+        self.health.configure(&plan, &self.running.cluster, workers.now());
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
         let before = &self.running.listen_problems;
@@ -367,7 +385,7 @@ impl Reconciler {
         };
         if registry.countries().is_none() {
             let countries = Arc::new(Countries::of(file));
-            certificates::reload::look_at_countries(&self.node.events, &countries);
+            countries::reload(&self.node.events, &countries);
             registry.use_countries(Some(countries));
         }
     }
@@ -404,7 +422,9 @@ impl Reconciler {
         let hung = self.watchdog.hung();
         self.running.hangs = hung;
         let drained = self.drained.borrow_and_update().as_ref().map(Drained::reason);
-        let (ready, reason) = if self.node.log.status().removed {
+        let is_removed = self.node.log.status().removed;
+        self.running.drained = drained.is_some() && !is_removed;
+        let (ready, reason) = if is_removed {
             (false, "this node was removed from the cluster".to_owned())
         } else {
             drained.map_or_else(|| self.running.readiness(hung), |reason| (false, reason))
@@ -412,12 +432,12 @@ impl Reconciler {
         let (ready, reason) =
             if ready && !caught_up { (false, CATCHING_UP.to_owned()) } else { (ready, reason) };
         // The kernel would answer clients of a forwarded service itself, and reset them.
-        let (ready, reason) = match self.node.forward.is_late() {
+        let (ready, reason) = match self.forward.is_late() {
             true if ready => (false, "waits for the rules in the kernel".to_owned()),
             _ => (ready, reason),
         };
         if let Some(vips) = &self.node.vips {
-            let has_rules = self.node.forward.has_followed(&self.running.cluster);
+            let has_rules = self.forward.has_followed(&self.running.cluster);
             vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
         }
         if (ready, &reason) == (self.running.ready, &self.running.ready_reason) {

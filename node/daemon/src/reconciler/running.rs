@@ -1,5 +1,7 @@
 //! What runs on this node, and the decisions that lead to it. Without I/O, except that [`check`] reads keys.
 
+mod listen_problem;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -12,8 +14,6 @@ use cygnet_traffic::plan::{Fault, ListenAt, Plan, Start};
 use crate::cluster::replica::Replicated;
 use crate::network::address_check::AddressCheck;
 use crate::secrets::keys;
-
-mod listen_problem;
 
 pub(crate) use listen_problem::ListenProblem;
 
@@ -50,6 +50,8 @@ pub(crate) struct Running {
     pub(crate) ready: bool,
     /// Why, in one line.
     pub(crate) ready_reason: String,
+    /// Whether it is not ready because the operator has drained it.
+    pub(crate) drained: bool,
 }
 
 /// The source addresses towards all servers, by (service, server).

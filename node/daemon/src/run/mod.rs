@@ -5,14 +5,8 @@
 //! addresses first, so that the standby takes over while connections still run here; then the hooks for that,
 //! the data path, and the log.
 
-pub(crate) mod api;
 mod args;
-mod descriptors;
-mod exit_status;
-pub(crate) mod facts;
-mod logging;
 pub(crate) mod node;
-pub(crate) mod notify;
 mod start;
 
 use std::fs;
@@ -27,22 +21,20 @@ use cygnet_config::model::NodeConfig;
 use cygnet_config::{parse_node, text_of};
 use cygnet_ha::events::{EventLog, Severity};
 use tokio::net::UnixListener;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use crate::clients::{self, traffic_sync};
-use crate::cluster::{self, identity};
+use crate::cluster::identity;
 use crate::configuration::cluster_file;
+use crate::context::Traffic;
 use crate::exit::Exit;
-use crate::health::{self, reach};
 use crate::network::NetworkState;
+use crate::process::signals::Signals;
+use crate::process::{exit_status, logging, systemd};
 use crate::reconciler::running::Running;
-use crate::reconciler::{Reconciler, last_run};
-use crate::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, retire, settle};
-use crate::why::move_costs;
-use crate::{access, certificates, conditions, dns, dsr, forward, hooks, load, machines, peer};
+use crate::upgrade::{self, Retirement, Settled, Started, Succession, UpgradeState, settle};
+use crate::{api, hooks};
 use node::Node;
 
 pub use args::{RunArgs, Stage};
@@ -60,17 +52,14 @@ const RESIGN_PATIENCE: Duration = Duration::from_secs(8);
 /// How long a stop waits for the end of an upgrade in progress: a second for the other process to end before
 /// it is killed, and the time to open the log again.
 const CALL_OFF_PATIENCE: Duration = Duration::from_secs(2);
+/// How long the elections may take to end without a resignation, including a second for their guard.
+const CEDE_PATIENCE: Duration = Duration::from_secs(3);
 /// How long commands that are being answered may still take.
 pub(crate) const API_PATIENCE: Duration = Duration::from_secs(1);
 /// How long tasks that have not ended by then may take.
 const END_PATIENCE: Duration = Duration::from_secs(1);
 /// Why a process ends that was about to take over.
 const ORPHANED: &str = "the process before has died, and the service manager starts the node anew";
-/// How often this node sends its report to the others.
-const REPORT_EVERY: Duration = Duration::from_millis(500);
-/// How long to wait after a server has changed its state, so that servers that go down together are in one
-/// report.
-const REPORT_GAP: Duration = Duration::from_millis(50);
 
 /// Runs a node until it is stopped.
 ///
@@ -140,32 +129,6 @@ fn unreadable(file: &Path, why: ErrorKind) -> String {
     }
 }
 
-/// The signals that end a node.
-pub(crate) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-    /// Ignored: a closed terminal, or the habit of reloading with SIGHUP, must not end a balancer.
-    _hangup: Signal,
-}
-
-impl Signals {
-    fn listen() -> io::Result<Self> {
-        Ok(Self {
-            terminate: signal(SignalKind::terminate())?,
-            interrupt: signal(SignalKind::interrupt())?,
-            _hangup: signal(SignalKind::hangup())?,
-        })
-    }
-
-    /// Waits for a signal, and returns its description.
-    pub(crate) async fn end(&mut self) -> &'static str {
-        tokio::select! {
-            _ = self.terminate.recv() => "told to by SIGTERM",
-            _ = self.interrupt.recv() => "told to by SIGINT",
-        }
-    }
-}
-
 async fn run_node(
     config: Arc<NodeConfig>,
     succession: Option<Succession>,
@@ -178,14 +141,14 @@ async fn run_node(
     let mut succession = succession;
     let listener = match &mut succession {
         Some(succession) => succession.api(&config),
-        None => crate::api::bind(&config.api, config.roles.is_some()),
+        None => api::bind(&config.api, config.roles.is_some()),
     }?;
     let started = Started::by(std::env::args_os());
     let (upgrades, retirement) =
         UpgradeState::new(started, cluster_file.clone(), listener.as_fd().try_clone_to_owned()?);
     let (running, running_seen) = watch::channel(Arc::new(Running::default()));
     let inheritance = succession.as_mut().map(Succession::inheritance).unwrap_or_default();
-    let opening = start::node(&config, events, running_seen, upgrades, inheritance);
+    let opening = start::open(&config, events, running_seen, inheritance);
     let started = tokio::select! {
         started = opening => started.map(Some),
         why = signals.end() => {
@@ -194,7 +157,7 @@ async fn run_node(
         }
     };
     let node = match started {
-        Ok(Some(node)) => Arc::new(node),
+        Ok(Some(parts)) => Arc::new(Node::new(parts, Arc::new(upgrades))),
         failed => {
             let why = failed
                 .as_ref()
@@ -208,10 +171,7 @@ async fn run_node(
             return failed.map(drop);
         }
     };
-    let tasks = spawn_tasks(
-        &node,
-        Reconciler::new(Arc::clone(&node), network_state, running, node.replicated.clone()),
-    );
+    let tasks = node.spawn_tasks(network_state, running);
     let serving = serve_api(&node, listener);
     let settling = tokio::spawn(settled(Arc::clone(&node), succession, cluster_file));
     run_until_stopped(&node, tasks, serving, settling, retirement, signals).await
@@ -238,7 +198,7 @@ async fn run_until_stopped(
             outcome = &mut settling, if settled.is_none() => {
                 match *settled.insert(outcome.unwrap_or(Settled::Undone)) {
                     Settled::Done => {
-                        notify::ready();
+                        systemd::ready();
                         drop(open.take());
                     }
                     Settled::Undone => break ("the process before goes on".to_owned(), false),
@@ -248,7 +208,7 @@ async fn run_until_stopped(
         }
     };
     // First of all, because a new process that is taking over would continue alone.
-    node.upgrade.call_off(CALL_OFF_PATIENCE).await;
+    node.upgrader.state.call_off(CALL_OFF_PATIENCE).await;
     // After that, the outcome is known at once or with the other process's next message: whether the node
     // belongs to this process.
     if settled.is_none()
@@ -279,68 +239,16 @@ struct Serving {
 fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
     let (end, ended) = oneshot::channel::<()>();
     let (open, opened) = oneshot::channel::<()>();
-    let api = crate::api::router(Arc::new(api::Api(Arc::clone(node))));
-    let roles = node.config.roles.as_ref().map(|roles| crate::api::accounts::resolve(roles, &node.events));
-    let (events, node) = (node.events.clone(), Arc::clone(node));
+    let api = node.router();
+    let roles = node.config.roles.as_ref().map(|roles| api::accounts::resolve(roles, &node.events));
+    let (events, upgrade) = (node.events.clone(), Arc::clone(&node.upgrader.state));
     let task = tokio::spawn(async move {
         // Nothing is ever sent; it only ends.
         let _ = opened.await;
-        let is_node = move |pid| is_process_of(&node, pid);
-        crate::api::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
+        let is_node = move |pid| upgrade.is_own_process(pid);
+        api::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
     });
     Serving { end, open, task }
-}
-
-/// Whether a process carries traffic for this node: this one, one before an upgrade, or the one that is taking over.
-fn is_process_of(node: &Node, pid: u32) -> bool {
-    let is_successor = || {
-        let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        arguments.split(|byte| *byte == 0).any(|argument| argument.starts_with(b"--successor"))
-    };
-    pid == std::process::id()
-        || node.upgrade.old.views().iter().any(|process| process.pid == pid)
-        || node.upgrade.is_busy() && is_successor()
-}
-
-/// Starts the tasks of a node. None of them ends by itself.
-fn spawn_tasks(node: &Arc<Node>, reconciler: Reconciler) -> JoinSet<()> {
-    let mut tasks = JoinSet::new();
-    tasks.spawn(reconciler.run());
-    tasks.spawn(report(Arc::clone(node)));
-    if let Some(mut words) = node.log.words() {
-        let node = Arc::clone(node);
-        tasks.spawn(async move {
-            // Does not end while the log runs.
-            while let Some((from, word)) = words.recv().await {
-                if !peer::hear(&node, from, &word)
-                    && let Some(vips) = &node.vips
-                {
-                    vips.hear(from, word);
-                }
-            }
-        });
-    }
-    tasks.spawn(move_costs::note(Arc::clone(node)));
-    tasks.spawn(last_run::note(Arc::clone(node)));
-    tasks.spawn(cluster::catch_up::wait(Arc::clone(node)));
-    tasks.spawn(access::serve(Arc::clone(node)));
-    tasks.spawn(access::metrics(Arc::clone(node)));
-    if let Some(traffic) = &node.traffic {
-        tasks.spawn(health::watch(Arc::clone(node)));
-        tasks.spawn(conditions::announce(Arc::clone(node)));
-        tasks.spawn(dsr::serve(Arc::clone(node)));
-        forward::serve(&mut tasks, node);
-        tasks.spawn(certificates::reload::watch(Arc::clone(node)));
-        tasks.spawn(load::record(Arc::clone(node)));
-        tasks.spawn(reach::watch(Arc::clone(node)));
-        tasks.spawn(dns::watch(Arc::clone(node)));
-        tasks.spawn(hooks::watch(Arc::clone(node)));
-        tasks.spawn(hooks::store(Arc::clone(node)));
-        tasks.spawn(machines::watch(Arc::clone(node)));
-        tasks.spawn(traffic_sync::take_over(Arc::clone(node)));
-        tasks.spawn(clients::sticky::share_clients(Arc::clone(&traffic.clients), node.log.clone()));
-    }
-    tasks
 }
 
 /// Completes the start: the node is up, or another process of this node has handed over to this one.
@@ -348,15 +256,15 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
     let what = format!("{} {} has started", node.config.name, env!("CARGO_PKG_VERSION"));
     node.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
-        Some(succession) => (settle(Arc::clone(&node), succession).await, Duration::ZERO),
+        Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
         None => (Settled::Done, cluster_file::CAUGHT_UP),
     };
     if settled == Settled::Done {
-        node.upgrade.old.set_complete();
-        node.conditions.begin();
+        node.upgrader.state.old.set_complete();
+        node.in_charge.send_replace(true);
         node.forward.begin();
-        node.hooks.begin();
-        tokio::spawn(cluster_file::look(node, cluster_file, known_after));
+
+        tokio::spawn(cluster_file::look(Arc::clone(&**node), cluster_file, known_after));
     }
     settled
 }
@@ -369,9 +277,7 @@ async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle
     tasks.shutdown().await;
     serving.abort();
     node.log.stop().await;
-    let data_path = Arc::clone(node);
-    let cut = move || data_path.traffic.as_ref().map(|traffic| traffic.workers.stop(STOP_PATIENCE));
-    let _ = tokio::task::spawn_blocking(cut).await;
+    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_PATIENCE)).await;
 }
 
 /// Describes the failure of a part that has ended by itself. The node then stops and lets the other one take
@@ -384,47 +290,21 @@ fn fault_of(fault: Option<Result<(), JoinError>>) -> String {
     format!("a part of the node has failed, and the other node is to take over: {how}")
 }
 
-/// Sends this node's report to the others, soon after a change and at regular intervals.
-async fn report(node: Arc<Node>) {
-    let mut running = node.running.clone();
-    let (mut health, mut hooks) = (node.health.changes(), node.hooks.changes());
-    loop {
-        let report = facts::report(&node);
-        // The node that holds the address should lead the log, if it can: a change then needs one message
-        // less.
-        node.log.set_active(traffic_sync::holds(report.roles.values()));
-        node.log.publish_report(report.encode());
-        tokio::select! {
-            changed = running.changed() => {
-                if changed.is_err() {
-                    // The reconciler has ended, and the node is about to.
-                    sleep(REPORT_EVERY).await;
-                }
-            }
-            // The sender lives as long as the node.
-            _ = health.changed() => sleep(REPORT_GAP).await,
-            // Another node may wait for it with the next event.
-            _ = hooks.changed() => {}
-            () = sleep(REPORT_EVERY) => {}
-        }
-    }
-}
-
 async fn stop(
     node: &Arc<Node>,
     mut tasks: JoinSet<()>,
     end: oneshot::Sender<()>,
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
-    node.upgrade.old.end_all(STOP_PATIENCE);
+    node.upgrader.state.old.end_all(STOP_PATIENCE);
     if let Some(vips) = &node.vips
         && timeout(RESIGN_PATIENCE, vips.stop()).await.is_err()
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
-    tokio::join!(node.forward.farewell(), hooks::finish(node));
+    tokio::join!(node.forward.farewell(), hooks::finish(&node.hooks));
     tasks.shutdown().await;
-    hooks::close(node, hooks::End::Stop).await;
+    hooks::close(&node.hooks, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
     if timeout(API_PATIENCE, &mut *serving).await.is_err() {
@@ -433,11 +313,8 @@ async fn stop(
     }
     // The file may have been removed already.
     let _ = fs::remove_file(&node.config.api);
-    let data_path = Arc::clone(node);
-    let stopped = tokio::task::spawn_blocking(move || {
-        data_path.traffic.as_ref().map(|traffic| traffic.workers.stop(STOP_PATIENCE))
-    });
-    if let Ok(Some(report)) = stopped.await
+    if let Some(report) =
+        Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_PATIENCE)).await
         && report.cut > 0
     {
         tracing::warn!("{} connections had not ended after {STOP_PATIENCE:?} and were cut", report.cut);
@@ -445,11 +322,42 @@ async fn stop(
     node.log.stop().await;
 }
 
+/// Leaves everything to the new process except the connections, and waits for their end.
+async fn retire(
+    node: &Node,
+    mut tasks: JoinSet<()>,
+    end: oneshot::Sender<()>,
+    mut serving: JoinHandle<io::Result<()>>,
+    mut retirement: Retirement,
+    signals: &mut Signals,
+) {
+    tasks.shutdown().await;
+    hooks::close(&node.hooks, hooks::End::Upgrade).await;
+    if let Some(vips) = &node.vips
+        && timeout(CEDE_PATIENCE, vips.cede()).await.is_err()
+    {
+        tracing::error!("the elections did not end; they end with this process");
+    }
+    node.dsr.end();
+    node.upgrader.state.let_go();
+    // The API accepts no further request, but still responds to the upgrade.
+    let _ = end.send(());
+    tokio::task::yield_now().await;
+    retirement.release(node.traffic.as_ref()).await;
+    if timeout(API_PATIENCE, &mut serving).await.is_err() {
+        serving.abort();
+    }
+    // The log is closed already, so its thread is not needed.
+    node.log.stop().await;
+    retirement.outlive(node.traffic.as_ref(), signals, STOP_PATIENCE).await;
+}
+
 #[cfg(test)]
 mod tests {
     use cygnet_config::parse_cluster;
 
     use super::*;
+    use crate::forward;
 
     #[test]
     fn the_readme_shows_the_files_of_the_example() {

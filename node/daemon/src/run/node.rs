@@ -1,103 +1,316 @@
-//! The state that the parts of a running node share.
+//! Builds the features of a node, each with the handles that it needs, and lists their tasks and routes.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex};
 
-use cygnet_config::model::NodeConfig;
-use cygnet_ha::consensus;
-use cygnet_ha::events::EventLog;
-use cygnet_ha::vip::driver::VipHandle;
-use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::Registry;
-use cygnet_traffic::proxy::{Stats, Workers};
+use axum::Router;
+use cygnet_ha::consensus::Security;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
+use super::start::Parts;
 use crate::certificates::expiry::Certificates;
-use crate::cluster::catch_up::CaughtUp;
-use crate::cluster::replica::Replicated;
-use crate::conditions::ConditionsState;
-use crate::dns::NamesState;
-use crate::drain::Maintenance;
-use crate::dsr::DirectState;
-use crate::forward::ForwardState;
-use crate::health::Monitor;
-use crate::hooks::HooksState;
-use crate::load::LoadState;
-use crate::peer::Errands;
+use crate::certificates::store::CertificateStore;
+use crate::configuration::{self, ConfigManager};
+use crate::connections::sessions::Sessions;
+use crate::connections::{self, OpenConnections};
+use crate::context::{NodeContext, Traffic};
+use crate::dns::{self, HostNames};
+use crate::drain::file::DrainFile;
+use crate::drain::{self, NodeDrain};
+use crate::drill::{self, Drills};
+use crate::dsr::{self, DirectState};
+use crate::forward::{self, ForwardState};
+use crate::health::{self, Monitor};
+use crate::hooks::{self, Hooks};
+use crate::load::{self, LoadHistory};
+use crate::metrics::{self, Metrics};
+use crate::network::NetworkState;
+use crate::peer::Peers;
+use crate::peer::message::{Done, Errand};
 use crate::reconciler::running::Running;
-use crate::upgrade;
+use crate::reconciler::{self, Reconciler};
+use crate::servers::{self, Servers};
+use crate::status::collect::StatusCollector;
+use crate::status::{self, ConditionsReport};
+use crate::switchover::{self, Switchover, SwitchoverApi as _};
+use crate::upgrade::{self, UpgradeState, Upgrader};
+use crate::{access, api, certificates, clients, cluster, conditions, dashboard, events, machines, why};
 
+/// All parts of a running node.
 pub(crate) struct Node {
-    /// The node's own file.
-    pub(crate) config: Arc<NodeConfig>,
-    /// When the process started.
-    pub(crate) started: Instant,
-    pub(crate) events: EventLog,
-    /// The node's certificate and key for connections to others; `None` if they are unencrypted.
-    pub(crate) security: Option<Arc<consensus::Security>>,
-    /// The replicated log.
-    pub(crate) log: consensus::Handle,
-    /// Whether the log has caught up since the start.
-    pub(crate) caught_up: CaughtUp,
-    /// The replicated state.
-    pub(crate) replicated: watch::Receiver<Arc<Replicated>>,
-    /// What runs on this node.
-    pub(crate) running: watch::Receiver<Arc<Running>>,
-    /// Whether the operator has drained this node.
-    pub(crate) maintenance: Maintenance,
-    /// The state of each server.
-    pub(crate) health: Monitor,
-    /// The services' certificates, as of the last check.
-    pub(crate) certificates: Certificates,
-    /// The certificates that the cluster stores with their keys.
-    pub(crate) kept: Arc<KeptCertificates>,
-    /// The host names of servers that this node looks up.
-    pub(crate) names: NamesState,
-    /// The hooks of this node.
-    pub(crate) hooks: HooksState,
-    /// The announcement of conditions.
-    pub(crate) conditions: ConditionsState,
-    /// Direct server return on this node.
-    pub(crate) direct: DirectState,
-    /// The services that the kernel forwards.
-    pub(crate) forward: ForwardState,
-    /// What the services had to do in the last hours.
-    pub(crate) load: LoadState,
-    /// The data path; none on a witness.
-    pub(crate) traffic: Option<Traffic>,
-    /// The virtual addresses; none on a witness.
-    pub(crate) vips: Option<VipHandle>,
-    /// The requests between nodes.
-    pub(crate) errands: Arc<Errands>,
-    /// Upgrades to a new program.
-    pub(crate) upgrade: Arc<upgrade::UpgradeState>,
+    context: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    /// The node's certificate and key for connections to other nodes; `None` if they are unencrypted.
+    security: Option<Arc<Security>>,
+    kept: Arc<KeptCertificates>,
+    /// True once the replicated log is up to date.
+    caught_up: watch::Sender<bool>,
+    /// True once no earlier process of this node acts for it any more.
+    pub(super) in_charge: watch::Sender<bool>,
+    conditions: watch::Sender<Option<ConditionsReport>>,
+    configuration: Arc<ConfigManager>,
+    connections: Arc<OpenConnections>,
+    drain: Arc<NodeDrain>,
+    drills: Arc<Drills>,
+    pub(super) dsr: Arc<DirectState>,
+    expiry: Arc<Certificates>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) health: Arc<Monitor>,
+    pub(super) hooks: Arc<Hooks>,
+    load: Arc<LoadHistory>,
+    metrics: Arc<Metrics>,
+    names: Arc<HostNames>,
+    peers: Arc<Peers>,
+    servers: Arc<Servers>,
+    status: Arc<StatusCollector>,
+    switchover: Arc<Switchover>,
+    pub(super) upgrader: Arc<Upgrader>,
+}
+
+impl Deref for Node {
+    type Target = Arc<NodeContext>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.context
+    }
 }
 
 impl Node {
-    /// The figures of all services; `None` on a witness.
-    pub(crate) fn stats(&self) -> Option<Stats> {
-        let mut stats = self.traffic.as_ref()?.workers.stats();
-        self.forward.complete(&mut stats);
-        self.upgrade.old.add_to(&mut stats);
-        Some(stats)
+    pub(super) fn new(parts: Parts, upgrade: Arc<UpgradeState>) -> Self {
+        let Parts { node, traffic, security, kept, health, is_upgrade } = parts;
+        let (node, old) = (Arc::new(node), upgrade.old.clone());
+        let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
+        let (dsr, expiry) = (Arc::<DirectState>::default(), Arc::<Certificates>::default());
+        let conditions = watch::Sender::default();
+        let peers = Arc::new(Peers::new(node.clone()));
+        let names = Arc::new(HostNames::new(node.clone()));
+        let hooks = Arc::new(Hooks::new(node.clone(), kept.clone()));
+        let connections = Arc::new(OpenConnections {
+            node: node.clone(),
+            traffic: traffic.clone(),
+            forward: forward.clone(),
+            old: old.clone(),
+            peers: peers.clone(),
+        });
+        let servers = Arc::new(Servers {
+            node: node.clone(),
+            traffic: traffic.clone(),
+            health: health.clone(),
+            forward: forward.clone(),
+            dsr: dsr.clone(),
+            expiry: expiry.clone(),
+            old: old.clone(),
+        });
+        let status = Arc::new(StatusCollector {
+            node: node.clone(),
+            traffic: traffic.clone(),
+            servers: servers.clone(),
+            health: health.clone(),
+            expiry: expiry.clone(),
+            names: names.clone(),
+            hooks: hooks.clone(),
+            forward: forward.clone(),
+            connections: connections.clone(),
+            old,
+            conditions: conditions.subscribe(),
+        });
+        let switchover = Arc::new(Switchover {
+            node: node.clone(),
+            status: status.clone(),
+            forward: forward.clone(),
+            upgrade: upgrade.clone(),
+        });
+        Self {
+            configuration: Arc::new(ConfigManager {
+                node: node.clone(),
+                traffic: traffic.clone(),
+                kept: kept.clone(),
+                names: names.clone(),
+                forward: forward.clone(),
+                status: status.clone(),
+                peers: peers.clone(),
+            }),
+            drain: Arc::new(NodeDrain {
+                node: node.clone(),
+                file: Arc::new(DrainFile::open(&node.config.state_dir)),
+                switchover: switchover.clone(),
+                connections: connections.clone(),
+                upgrade: upgrade.clone(),
+            }),
+            drills: Arc::new(Drills::new(node.clone(), switchover.clone(), peers.clone(), upgrade.clone())),
+            load: Arc::new(LoadHistory {
+                node: node.clone(),
+                traffic: traffic.clone(),
+                servers: servers.clone(),
+                recorder: Mutex::default(),
+            }),
+            metrics: Arc::new(Metrics {
+                status: status.clone(),
+                servers: servers.clone(),
+                hooks: hooks.clone(),
+                traffic: traffic.clone(),
+            }),
+            upgrader: Arc::new(Upgrader {
+                node: node.clone(),
+                traffic: traffic.clone(),
+                health: health.clone(),
+                state: upgrade,
+            }),
+            context: node,
+            // After an upgrade, the process before has followed the log until now.
+            caught_up: watch::Sender::new(is_upgrade),
+            in_charge: watch::Sender::new(false),
+            traffic,
+            security,
+            kept,
+            conditions,
+            connections,
+            dsr,
+            expiry,
+            forward,
+            health,
+            hooks,
+            names,
+            peers,
+            servers,
+            status,
+            switchover,
+        }
     }
 
-    /// Runs `work` on a thread that may block, as calls of the workers do; `None` on a witness.
-    pub(crate) async fn with_traffic<T: Send + 'static>(
+    /// The API, with the routes of all features.
+    pub(super) fn router(&self) -> Router {
+        let (node, upgrader) = (&self.context, self.upgrader.clone());
+        api::router([
+            access::routes::routes(node.config.clone(), self.security.clone()),
+            certificates::routes::routes(Arc::new(CertificateStore {
+                node: node.clone(),
+                kept: self.kept.clone(),
+            })),
+            clients::routes::routes(self.traffic.as_ref().map(|traffic| traffic.clients.clone())),
+            cluster::routes::routes(node.clone()),
+            configuration::routes::routes(self.configuration.clone()),
+            connections::routes::routes(self.connections.clone()),
+            dashboard::routes(),
+            drain::routes::routes(self.drain.clone()),
+            drill::routes::routes(self.drills.clone()),
+            events::routes::routes(node.clone()),
+            hooks::routes::routes(self.hooks.clone()),
+            load::routes::routes(self.load.clone()),
+            machines::routes::routes(self.servers.clone()),
+            self.metrics.clone().routes(),
+            servers::routes::routes(self.servers.clone()),
+            status::routes::routes(self.status.clone()),
+            switchover::routes::routes(self.switchover.clone()),
+            upgrade::routes::routes(move |request| upgrade::upgrade(upgrader.clone(), request)),
+            why::routes::routes(self.status.clone()),
+        ])
+    }
+
+    /// Starts the tasks of all features. None of them ends by itself.
+    pub(super) fn spawn_tasks(
         self: &Arc<Self>,
-        work: impl FnOnce(&Traffic) -> T + Send + 'static,
-    ) -> Option<T> {
-        let node = Arc::clone(self);
-        tokio::task::spawn_blocking(move || node.traffic.as_ref().map(work)).await.ok().flatten()
-    }
-}
+        network: NetworkState,
+        running: watch::Sender<Arc<Running>>,
+    ) -> JoinSet<()> {
+        let node = || self.context.clone();
+        let inputs = reconciler::Inputs {
+            node: node(),
+            traffic: self.traffic.clone(),
+            health: self.health.clone(),
+            names: self.names.clone(),
+            forward: self.forward.clone(),
+            drained: self.drain.file.wish(),
+            caught_up: self.caught_up.subscribe(),
+        };
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Reconciler::new(inputs, network, running).run());
+        tasks.spawn(self.status.clone().publish_reports());
+        tasks.spawn(self.clone().receive_messages());
+        tasks.spawn(why::move_costs::note(node(), self.status.clone()));
+        tasks.spawn(reconciler::last_run::note(node()));
+        tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
+        tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
+        tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
+        let Some(traffic) = &self.traffic else { return tasks };
 
-pub(crate) struct Traffic {
-    /// Makes plans, and keeps the counters.
-    pub(crate) registry: Registry,
-    /// Sticky clients and their servers.
-    pub(crate) clients: Arc<ClientTable>,
-    /// The threads that move bytes.
-    pub(crate) workers: Workers,
+        let sessions = Arc::new(Sessions { traffic: traffic.clone(), old: self.upgrader.state.old.clone() });
+        tasks.spawn(health::watch(
+            node(),
+            self.health.clone(),
+            traffic.clone(),
+            self.kept.clone(),
+            sessions.clone(),
+        ));
+        tasks.spawn(self.when_in_charge(conditions::announce(
+            node(),
+            self.status.clone(),
+            self.health.changes(),
+            self.conditions.clone(),
+        )));
+        tasks.spawn(dsr::serve(node(), traffic.clone(), self.dsr.clone()));
+        forward::serve(&mut tasks, self);
+        tasks.spawn(certificates::reload::watch(
+            node(),
+            traffic.clone(),
+            self.kept.clone(),
+            self.expiry.clone(),
+        ));
+        tasks.spawn(self.load.clone().record());
+        tasks.spawn(self.servers.clone().report_fitness());
+        tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
+        tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
+        tasks.spawn(hooks::store(self.hooks.clone()));
+        tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions));
+        tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
+        tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.log.clone()));
+        tasks
+    }
+
+    /// Delays a task that only one process of the node may run until an upgrade has ended.
+    fn when_in_charge<F: Future<Output = ()>>(&self, task: F) -> impl Future<Output = ()> + use<F> {
+        let mut in_charge = self.in_charge.subscribe();
+        async move {
+            if in_charge.wait_for(|in_charge| *in_charge).await.is_ok() {
+                task.await;
+            }
+        }
+    }
+
+    /// Passes the messages of other nodes to the features or to the elections.
+    async fn receive_messages(self: Arc<Self>) {
+        let Some(mut messages) = self.log.words() else { return std::future::pending().await };
+        while let Some((from, message)) = messages.recv().await {
+            let is_request = self.peers.receive(from, &message, |request| self.clone().serve_peer(request));
+            if let Some(vips) = self.vips.as_ref().filter(|_| !is_request) {
+                vips.hear(from, message);
+            }
+        }
+    }
+
+    async fn serve_peer(self: Arc<Self>, request: Errand) -> Result<Done, String> {
+        let response = match request {
+            Errand::Look { drill, leg, vantage, targets } => {
+                Ok(Done::Seen(self.drills.probe(drill, leg, vantage, &targets).await))
+            }
+            Errand::Enough { drill } => {
+                self.drills.stop_probe(drill);
+                Ok(Done::Ended)
+            }
+            Errand::SwitchOver(request) => self.switchover.switch_over(request).await.map(Done::SwitchedOver),
+            Errand::Connections(query) => {
+                connections::routes::here(&*self.connections, &query).await.map(Done::Connections)
+            }
+            Errand::Counts(query) => Ok(Done::Counts(self.connections.count_here(&query).await)),
+            Errand::EndConnections(request) => {
+                connections::routes::end_here(&*self.connections, &request).await.map(Done::ConnectionsEnded)
+            }
+            Errand::TryChecks(text) => {
+                return configuration::trial::here(&self.configuration, text).await.map(Done::Trial);
+            }
+        };
+        response.map_err(|error| error.to_string())
+    }
 }

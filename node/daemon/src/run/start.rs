@@ -1,4 +1,4 @@
-//! Starts the parts of a node, in the order of their dependencies.
+//! Opens the replicated log, the data path and the elections, in this order.
 
 use std::collections::BTreeSet;
 use std::net::TcpListener;
@@ -21,35 +21,37 @@ use cygnet_traffic::tls::{KeptCertificates, Tickets};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::descriptors;
-use super::node::{Node, Traffic};
-use crate::certificates::expiry::Certificates;
-use crate::cluster::catch_up::CaughtUp;
 use crate::cluster::identity;
 use crate::cluster::replica::{Replica, Replicated};
-use crate::conditions::ConditionsState;
 use crate::configuration::preflight::answerer;
-use crate::dns::NamesState;
-use crate::drain::Maintenance;
-use crate::dsr;
-use crate::forward::ForwardState;
+use crate::context::{NodeContext, Traffic};
 use crate::health::Monitor;
-use crate::hooks::HooksState;
-use crate::load::LoadState;
+use crate::process::open_files;
 use crate::reconciler::running::Running;
-use crate::upgrade::{Inheritance, UpgradeState};
+use crate::upgrade::Inheritance;
 
 /// How long reading the stored state may take: a full client table takes about a second.
 const RESTORE_PATIENCE: Duration = Duration::from_secs(10);
 
+/// The parts on which the features are built.
+pub(super) struct Parts {
+    pub(super) node: NodeContext,
+    pub(super) traffic: Option<Arc<Traffic>>,
+    pub(super) security: Option<Arc<consensus::Security>>,
+    pub(super) kept: Arc<KeptCertificates>,
+    pub(super) health: Monitor,
+    /// This process takes over from another one.
+    pub(super) is_upgrade: bool,
+}
+
 /// Opens the log, the data path and the elections. If one fails, those that were opened are closed again.
-pub(super) async fn node(
+pub(super) async fn open(
     config: &Arc<NodeConfig>,
     events: EventLog,
     running: watch::Receiver<Arc<Running>>,
-    upgrades: UpgradeState,
+
     inheritance: Inheritance,
-) -> anyhow::Result<Node> {
+) -> anyhow::Result<Parts> {
     let Some(own) = config.members.iter().find(|member| member.name == config.name) else {
         bail!("{} is not among the members of the cluster", config.name);
     };
@@ -58,7 +60,7 @@ pub(super) async fn node(
     let kept: Arc<KeptCertificates> = Arc::default();
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let Inheritance { sockets, peers, held, servers, former_primaries, level } = inheritance;
-    let (caught_up, forward) = (CaughtUp::new(held.is_some()), ForwardState::new(held.is_some()));
+    let is_upgrade = held.is_some();
     let security = identity::security(config)?;
     let parts = (replica, answerer(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
@@ -83,35 +85,17 @@ pub(super) async fn node(
         }
     };
     let (traffic, vips) = parts.unzip();
-    // After the log, which creates the directory.
-    let maintenance = Maintenance::open(&config.state_dir);
-    let config = Arc::clone(config);
-    let health = Monitor::new(&config, servers).with_former_primaries(former_primaries);
-    let (certificates, direct) = (Certificates::default(), dsr::DirectState::default());
-    Ok(Node {
-        config,
+    let health = Monitor::new(config, servers).with_former_primaries(former_primaries);
+    let node = NodeContext {
+        config: Arc::clone(config),
         started: Instant::now(),
         events,
-        security,
         log,
-        caught_up,
         replicated,
         running,
-        maintenance,
-        health,
-        certificates,
-        kept,
-        names: NamesState::default(),
-        hooks: HooksState::default(),
-        conditions: ConditionsState::default(),
-        direct,
-        forward,
-        load: LoadState::default(),
-        traffic,
         vips,
-        errands: Arc::default(),
-        upgrade: Arc::new(upgrades),
-    })
+    };
+    Ok(Parts { node, traffic: traffic.map(Arc::new), security, kept, health, is_upgrade })
 }
 
 fn open_log(
@@ -167,7 +151,7 @@ fn open_traffic(
     log: &consensus::Handle,
     (sockets, held): (InheritedSockets, Option<BTreeSet<String>>),
 ) -> anyhow::Result<(Traffic, VipHandle)> {
-    descriptors::raise(events);
+    open_files::raise(events);
     let settings = proxy::Settings {
         workers: config.workers,
         events: events.clone(),

@@ -1,8 +1,15 @@
-//! The state of the pair, with a verdict. The node collects the facts, and this module judges them. Pure.
+//! `cygnet status`: the state of the cluster as one node sees it, with a verdict.
+//!
+//! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second. Reports
+//!    bypass the replicated log, so they need no quorum.
+//! 2. `verdict` derives the conditions from the facts. A feature adds its own in its `status.rs`. This step is pure.
+//! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
 
 pub mod ability;
+pub(crate) mod collect;
 pub(crate) mod conditions;
 mod local;
+pub(crate) mod routes;
 pub(crate) mod services;
 mod summary;
 #[cfg(test)]
@@ -20,14 +27,13 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
-use ability::Unable;
-
 use crate::clients::report::Learnt;
 use crate::forward::status::ForwardFacts;
 use crate::health::types::{HealthReport, ServerCheck};
 use crate::hooks::types::{FailingHook, HooksReport};
 use crate::machines::types::MachineFacts;
 use crate::upgrade::types::ProcessBefore;
+use ability::Unable;
 
 pub use conditions::Condition;
 pub use local::{ConditionsReport, REFUSALS_SHOWN_FOR, TrafficFaults};
@@ -119,6 +125,9 @@ pub struct Facts {
     pub ready: bool,
     /// The reason for `ready`, in one line.
     pub ready_reason: String,
+    /// Whether it is not ready because the operator has drained it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     pub config: ConfigFacts,
     pub quorum: QuorumFacts,
     /// The links between the nodes are not encrypted.
@@ -249,6 +258,9 @@ pub struct NodeReport {
     pub ready: bool,
     /// The reason for `ready`, in one line.
     pub ready_reason: String,
+    /// Whether it is not ready because the operator has drained it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     /// The configuration version that it runs.
     pub config_version: u64,
     /// A digest that distinguishes configurations with the same version; 0: not reported.
@@ -339,7 +351,19 @@ impl NodeReport {
     /// Parses another node's report; `None` if it is malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        if bytes.len() > REPORT_BYTES_MAX { None } else { serde_json::from_slice(bytes).ok() }
+        if bytes.len() > REPORT_BYTES_MAX {
+            return None;
+        }
+        let mut report: Self = serde_json::from_slice(bytes).ok()?;
+        // Older versions lack the field, and say it in the text alone.
+        report.drained |= report.ready_reason.starts_with(DRAINED);
+        Some(report)
+    }
+
+    /// Whether the node holds a virtual address.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.roles.values().any(|role| *role == Role::Active)
     }
 }
 
@@ -507,8 +531,8 @@ pub struct SoftFacts {
 /// Maximum number of servers of a service whose health checks are listed. `servers_failed` has all names.
 pub const CHECKS_SHOWN: usize = 8;
 
-/// Prefix of the reason when a node is not ready because the operator has drained it.
-pub const DRAINED: &str = "drained";
+/// The start of `ready_reason` on a drained node. Older versions rely on it.
+pub(crate) const DRAINED: &str = "drained";
 
 /// Formats an age with its two largest units.
 #[must_use]
@@ -522,4 +546,11 @@ pub fn age(ms: u64) -> String {
         () if hours < 24 => format!("{hours}h{}m", minutes % 60),
         () => format!("{days}d{}h", hours % 24),
     }
+}
+
+/// `GET /v1/vips`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Vips {
+    /// The virtual addresses from the view of this node.
+    pub vips: Vec<VipView>,
 }

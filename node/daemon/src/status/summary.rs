@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cygnet_ha::vip::Role;
 
-use super::verdict::{runs_another, version_behind};
 use super::{Facts, MemberFacts};
+use crate::cluster::status::{runs_another, version_behind};
 
 /// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`.
 pub(super) fn summary(facts: &Facts) -> String {

@@ -7,7 +7,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 use cygnet_ha::vip::{Mode, Role, VipView, shown};
 
 use super::conditions::{Findings, degraded, down, note};
-use super::{DRAINED, Facts, MemberFacts, age};
+use super::{Facts, MemberFacts, age};
 
 /// How long after a move another node's last report may still name it as the holder, ms.
 const SETTLED_MS: u64 = 2_000;
@@ -164,9 +164,9 @@ fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
 fn why_no_standby(facts: &Facts) -> String {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
     let said = others.filter_map(|member| {
-        let why = &member.report.as_ref().filter(|report| !report.ready)?.ready_reason;
-        let remedy = if why.starts_with(DRAINED) { "cygnet node ready" } else { "cygnet events" };
-        Some(format!("{} is not ready: {why}; `{remedy}` there", member.name))
+        let report = member.report.as_ref().filter(|report| !report.ready)?;
+        let remedy = if report.drained { "cygnet node ready" } else { "cygnet events" };
+        Some(format!("{} is not ready: {}; `{remedy}` there", member.name, report.ready_reason))
     });
     let said: Vec<String> = said.collect();
     if said.is_empty() { "cygnet status on the other nodes".to_owned() } else { said.join("; ") }

@@ -1,50 +1,66 @@
-//! A fake node without a network, behind the real router on a real socket.
+//! A fake node without a network, behind the real API server on a real socket.
+//!
+//! Features whose routes make decisions get a fake of their trait. The other routes have canned responses.
+
+#![allow(dead_code, reason = "the tests of the daemon and of the commands each use a part")]
 
 #[path = "samples.rs"]
 mod samples;
 
+use std::future::ready;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
+use axum::Router;
+use axum::extract::State;
+use axum::routing::{MethodRouter, get, post};
 use cygnet_config::model::NodeConfig;
 use cygnet_config::parse_node;
-use cygnet_ha::consensus::authority::Authority;
-use cygnet_ha::events::{Event, EventLog, Severity};
-use cygnet_ha::state::Standing;
-use cygnet_ha::vip::driver::{Kept, Moved};
-use cygnet_ha::vip::{Role, VipView};
-use cygnet_traffic::proxy::{Open, ServiceCourse};
-use cygnet_traffic::tls::Stage;
-use openssl::pkey::PKey;
-use openssl::x509::X509;
-use tokio::sync::oneshot;
-
 use cygnet_daemon::access::types::{AccessGiven, NewAccess};
-use cygnet_daemon::api::types::{
-    Admin, ApiError, ClientView, Clients, ClientsQuery, ClusterEvent, ClusterEvents, Drain, ErrorCode,
-    Events, EventsQuery, MemberChange, MemberChanged, MemberView, Members, NewToken, RecoveryOutlook,
-    ServerView, SetNode, SetServer, SwitchOver, SwitchedOver, TokenMade,
-};
-use cygnet_daemon::api::{NodeApi, bind, router, serve};
+use cygnet_daemon::api::types::{Admin, ApiError, ErrorCode};
+use cygnet_daemon::api::{self, ApiResult, Body, Command, Params, bind, command, params, respond, serve};
 use cygnet_daemon::certificates::types::{
     KeptCertificate, KeptContent, KeptList, PutCertificate, RemoveCertificate,
 };
+use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
+use cygnet_daemon::cluster::types::{MemberChange, MemberChanged, NewToken, TokenMade};
+use cygnet_daemon::configuration::routes::ConfigApi;
+use cygnet_daemon::configuration::trial::findings::Trial;
 use cygnet_daemon::configuration::types::{
     Applied, ApplyConfig, ConfigEntry, ConfigVersion, Confirmation, PeerCheck,
 };
 use cygnet_daemon::connections::counts::{Counts, CountsQuery, ServerCount, Upstream};
-use cygnet_daemon::connections::routes::{
+use cygnet_daemon::connections::routes::ConnectionsApi;
+use cygnet_daemon::connections::types::{
     Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Selection, SilentNode,
 };
+use cygnet_daemon::drain::types::{Drain, DrainQuery, Drains, NodeSet, SetNode};
 use cygnet_daemon::drill::types::{Drill, Drilled, Leg};
-use cygnet_daemon::health::trial::findings::Trial;
+use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, Events, EventsQuery};
 use cygnet_daemon::hooks::types::{HookList, HookTested, HookView, TestHook};
-use cygnet_daemon::load::recorder::{Load, LoadQuery};
 use cygnet_daemon::machines::types::{MachineDrain, MachineFacts, SetMachine};
-use cygnet_daemon::status::{DRAINED, Facts, MemberFacts};
+use cygnet_daemon::servers::routes::ServersApi;
+use cygnet_daemon::servers::types::{ServerView, SetServer};
+use cygnet_daemon::status::{Facts, Status, Vips};
+use cygnet_daemon::switchover::types::{SwitchOver, SwitchedOver};
+use cygnet_daemon::switchover::{self, SwitchoverApi};
 use cygnet_daemon::upgrade::types::{Program, Upgrade, Upgraded};
+use cygnet_daemon::why::{WhyQuery, explain};
+use cygnet_daemon::{configuration, connections, dashboard, drain, drill, machines, servers, upgrade};
+use cygnet_ha::consensus::authority::Authority;
+use cygnet_ha::events::{Event, EventLog, Severity};
+use cygnet_ha::vip::Role;
+use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_traffic::proxy::Open;
+use cygnet_traffic::tls::Stage;
+use openssl::pkey::PKey;
+use openssl::x509::X509;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
 pub(crate) use samples::*;
 
 /// The answers of the fake node, which tests can change.
@@ -65,10 +81,6 @@ pub(crate) struct World {
     pub(crate) refusal: Option<ApiError>,
     /// The queries for events, for tests that wait for one.
     pub(crate) asked_after: Vec<u64>,
-    /// How long connections take, and how they end.
-    pub(crate) courses: Vec<ServiceCourse>,
-    /// What the services had to do in the last hours.
-    pub(crate) load: Load,
     /// What other nodes say of their connections.
     pub(crate) elsewhere: Vec<Result<Connections, SilentNode>>,
     /// The open connections.
@@ -129,8 +141,6 @@ impl World {
             other_is_slow: false,
             refusal: None,
             asked_after: Vec::new(),
-            courses: vec![course()],
-            load: Load { node: "lb1".into(), services: vec!["web".into()], points: Vec::new() },
             elsewhere: Vec::new(),
             open: [(0x1a3, 7, 51234), (0x2b, 8, 40000)].map(open).into(),
             drains: Vec::new(),
@@ -161,24 +171,16 @@ impl FakeNode {
     }
 }
 
-impl NodeApi for FakeNode {
-    async fn facts(&self) -> Result<Facts, ApiError> {
-        Ok(self.world().facts.clone())
-    }
-
-    async fn facts_before_a_move(&self) -> Result<Facts, ApiError> {
-        self.facts().await
-    }
-
-    async fn vips(&self) -> Result<Vec<VipView>, ApiError> {
-        Ok(self.world().facts.vips.clone())
+impl ConfigApi for FakeNode {
+    fn facts(&self) -> Facts {
+        self.world().facts.clone()
     }
 
     fn node_config(&self) -> Arc<NodeConfig> {
         Arc::clone(&self.config)
     }
 
-    async fn config(&self, version: Option<u64>) -> Result<ConfigVersion, ApiError> {
+    async fn config(&self, version: Option<u64>) -> ApiResult<ConfigVersion> {
         let world = self.world();
         let wanted = |config: &&ConfigVersion| version.is_none_or(|version| config.entry.version == version);
         let missing =
@@ -186,15 +188,15 @@ impl NodeApi for FakeNode {
         world.versions.iter().rev().find(wanted).cloned().ok_or_else(missing)
     }
 
-    async fn agreed(&self) -> Result<(), ApiError> {
+    async fn agreed(&self) -> ApiResult<()> {
         self.world().refuse()
     }
 
-    async fn history(&self) -> Result<Vec<ConfigVersion>, ApiError> {
+    async fn history(&self) -> ApiResult<Vec<ConfigVersion>> {
         Ok(self.world().versions.iter().rev().cloned().collect())
     }
 
-    async fn preflight(&self, _text: &str) -> Result<Vec<PeerCheck>, ApiError> {
+    async fn preflight(&self, _text: &str) -> ApiResult<Vec<PeerCheck>> {
         Ok(self.world().peers.clone())
     }
 
@@ -202,7 +204,7 @@ impl NodeApi for FakeNode {
         Vec::new()
     }
 
-    async fn apply(&self, change: ApplyConfig) -> Result<Applied, ApiError> {
+    async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
         let mut world = self.world();
         world.refuse()?;
         let version = world.versions.last().map_or(0, |last| last.entry.version) + 1;
@@ -225,11 +227,11 @@ impl NodeApi for FakeNode {
         if let Some(report) = world.facts.members[1].report.as_mut().filter(|_| !slow) {
             report.config_version = version;
         }
-        let (nodes, unasked) = (cygnet_daemon::configuration::routes::nodes(&world.facts), Vec::new());
+        let (nodes, unasked) = (configuration::routes::nodes(&world.facts), Vec::new());
         Ok(Applied { version, changed: true, nodes, unasked, notes: Vec::new(), confirmation })
     }
 
-    async fn confirm_config(&self, version: u64, _author: &str) -> Result<u64, ApiError> {
+    async fn confirm_config(&self, version: u64, _author: &str) -> ApiResult<u64> {
         let mut world = self.world();
         world.refuse()?;
         match world.facts.config.confirmation.take_if(|waiting| waiting.version == version) {
@@ -238,7 +240,7 @@ impl NodeApi for FakeNode {
         }
     }
 
-    async fn return_config(&self, version: u64, author: &str, comment: &str) -> Result<Applied, ApiError> {
+    async fn return_config(&self, version: u64, author: &str, comment: &str) -> ApiResult<Applied> {
         let waiting = self.world().facts.config.confirmation.take_if(|waiting| waiting.version == version);
         let back_to = waiting.expect("the router has looked").back_to;
         let change = ApplyConfig {
@@ -249,21 +251,15 @@ impl NodeApi for FakeNode {
         };
         self.apply(change).await
     }
+}
 
-    async fn servers(&self) -> Result<Vec<ServerView>, ApiError> {
+impl ServersApi for FakeNode {
+    fn servers(&self) -> ApiResult<Vec<ServerView>> {
         Ok(self.world().servers.clone())
     }
 
-    async fn courses(&self) -> Result<Vec<ServiceCourse>, ApiError> {
-        Ok(self.world().courses.clone())
-    }
-
-    async fn load(&self, _query: LoadQuery) -> Result<Load, ApiError> {
-        Ok(self.world().load.clone())
-    }
-
-    async fn connections_elsewhere(&self, _query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {
-        self.world().elsewhere.clone()
+    fn drained_machines(&self) -> Vec<MachineFacts> {
+        self.world().facts.machines.clone()
     }
 
     fn is_drained(&self, service: &str, server: &str) -> bool {
@@ -274,7 +270,7 @@ impl NodeApi for FakeNode {
             .any(|known| known.service == service && known.name == server && known.admin == Admin::Drain)
     }
 
-    async fn set_server(&self, change: SetServer) -> Result<(), ApiError> {
+    async fn set_server(&self, change: SetServer) -> ApiResult<()> {
         let mut world = self.world();
         world.refuse()?;
         for server in world.servers.iter_mut().filter(|server| server.name == change.server) {
@@ -283,7 +279,7 @@ impl NodeApi for FakeNode {
         Ok(())
     }
 
-    async fn set_machine(&self, address: IpAddr, wish: SetMachine) -> Result<(), ApiError> {
+    async fn set_machine(&self, address: IpAddr, wish: SetMachine) -> ApiResult<()> {
         let mut world = self.world();
         world.refuse()?;
         world.facts.machines.retain(|machine| machine.address != address);
@@ -308,18 +304,14 @@ impl NodeApi for FakeNode {
         }
         Ok(())
     }
+}
 
-    async fn set_node(&self, change: SetNode) -> Result<bool, ApiError> {
-        let mut world = self.world();
-        world.refuse()?;
-        let drained = world.facts.ready_reason.starts_with(DRAINED);
-        let drains = change.admin == Admin::Drain;
-        let reason = if drains { format!("{DRAINED} by {}", change.author) } else { "ready".to_owned() };
-        (world.facts.ready, world.facts.ready_reason) = (!drains, reason);
-        Ok(drained != drains)
+impl SwitchoverApi for FakeNode {
+    async fn facts_before_move(&self) -> Facts {
+        self.facts()
     }
 
-    async fn switch_over(&self, wish: SwitchOver) -> Result<SwitchedOver, ApiError> {
+    async fn switch_over(&self, wish: SwitchOver) -> ApiResult<SwitchedOver> {
         let world = self.world();
         world.refuse()?;
         let to = wish.to.unwrap_or_else(|| "lb2".to_owned());
@@ -332,60 +324,24 @@ impl NodeApi for FakeNode {
         moved.retain(|one| held(&one.vip) && refused.iter().all(|kept| kept.vip != one.vip));
         Ok(SwitchedOver { node: "lb1".into(), connections: 12, moved, refused, lost: Vec::new() })
     }
+}
 
-    async fn drill(&self, wish: Drill) -> Result<Drilled, ApiError> {
-        let world = self.world();
-        world.refuse()?;
-        let mut drilled = world.drilled.clone();
-        drilled.author = wish.author;
-        if wish.dry_run {
-            (drilled.verdict, drilled.reasons, drilled.seen) = (None, Vec::new(), Vec::new());
-            drilled.moves.retain(|one| one.leg == Leg::There);
-        }
-        Ok(drilled)
+impl ConnectionsApi for FakeNode {
+    fn node_name(&self) -> String {
+        self.config.name.clone()
     }
 
-    async fn upgrade(&self, wish: Upgrade) -> Result<Upgraded, ApiError> {
-        self.world().refuse()?;
-        let program = |pid| Program { version: "0.1.0".into(), pid };
-        Ok(Upgraded {
-            node: "lb1".into(),
-            binary: wish.binary.unwrap_or_else(|| "/usr/bin/cygnet".into()),
-            from: program(100),
-            to: program(200),
-            connections: 312,
-            sockets: 4,
-            held: vec!["www".into()],
-            took_ms: 180,
-            log_away_ms: if wish.dry_run { 0 } else { 90 },
-            dry_run: wish.dry_run,
-            notes: Vec::new(),
-        })
-    }
-
-    async fn hooks(&self) -> Result<HookList, ApiError> {
-        Ok(HookList { node: "lb1".to_owned(), hooks: self.world().hooks.clone() })
-    }
-
-    async fn test_hook(&self, wish: TestHook) -> Result<HookTested, ApiError> {
-        let failed = (wish.name == "chat").then(|| "exit status 1: no network".to_owned());
-        let output = "no network".to_owned();
-        Ok(HookTested { node: "lb1".to_owned(), hook: wish.name, took_ms: 400, failed, output })
-    }
-
-    async fn drains(&self, limit: usize) -> Result<Vec<Drain>, ApiError> {
-        let mut drains = self.world().drains.clone();
-        drains.iter_mut().for_each(|drain| drain.connections.truncate(limit));
-        Ok(drains)
-    }
-
-    async fn connections(&self, selection: Selection) -> Result<(Vec<Open>, Vec<SilentNode>), ApiError> {
+    async fn connections(&self, selection: Selection) -> ApiResult<(Vec<Open>, Vec<SilentNode>)> {
         let mut open = self.world().open.clone();
         open.retain(|one| selection.which.id.is_none_or(|id| one.id == Some(id)));
         Ok((open, Vec::new()))
     }
 
-    async fn end_connections(&self, selection: Selection) -> Result<(u64, Vec<SilentNode>), ApiError> {
+    async fn connections_elsewhere(&self, _query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {
+        self.world().elsewhere.clone()
+    }
+
+    async fn end_connections(&self, selection: Selection) -> ApiResult<(u64, Vec<SilentNode>)> {
         let open = &mut self.world().open;
         let before = open.len();
         open.retain(|one| selection.which.id.is_some_and(|id| one.id != Some(id)));
@@ -412,50 +368,79 @@ impl NodeApi for FakeNode {
         let silent = world.elsewhere.iter().filter_map(|other| other.clone().err()).collect();
         Counts { nodes: vec!["lb1".into()], servers, silent }
     }
+}
 
-    async fn clients(&self, query: ClientsQuery) -> Result<Clients, ApiError> {
+impl FakeNode {
+    async fn facts_with_counts(&self) -> Facts {
+        let mut facts = self.facts();
+        machines::add_connections(&mut facts.machines, &self.counts(CountsQuery::default()).await);
+        facts
+    }
+
+    async fn set_node(&self, change: SetNode) -> ApiResult<NodeSet> {
+        let outcome = drain::prepare(self, &change).await?;
+        if !change.dry_run {
+            let (mut world, drains) = (self.world(), change.admin == Admin::Drain);
+            world.refuse()?;
+            let reason = if drains { format!("drained by {}", change.author) } else { "ready".to_owned() };
+            (world.facts.ready, world.facts.drained, world.facts.ready_reason) = (!drains, drains, reason);
+        }
+        Ok(outcome)
+    }
+
+    fn drains(&self, query: DrainQuery) -> ApiResult<Drains> {
+        let world = self.world();
+        let mut drains = world.drains.clone();
+        drains.iter_mut().for_each(|drain| drain.connections.truncate(query.limit.unwrap_or(usize::MAX)));
+        Ok(Drains::new("lb1".into(), &world.facts.vips, drains))
+    }
+
+    async fn drill(&self, wish: Drill) -> ApiResult<Drilled> {
+        let wish = drill::routes::with_target(self, wish).await?;
+        let world = self.world();
+        world.refuse()?;
+        let mut drilled = world.drilled.clone();
+        drilled.author = wish.author;
+        if wish.dry_run {
+            (drilled.verdict, drilled.reasons, drilled.seen) = (None, Vec::new(), Vec::new());
+            drilled.moves.retain(|one| one.leg == Leg::There);
+        }
+        Ok(drilled)
+    }
+
+    fn upgrade(&self, wish: Upgrade) -> ApiResult<Upgraded> {
+        self.world().refuse()?;
+        let program = |pid| Program { version: "0.1.0".into(), pid };
+        Ok(Upgraded {
+            node: "lb1".into(),
+            binary: wish.binary.unwrap_or_else(|| "/usr/bin/cygnet".into()),
+            from: program(100),
+            to: program(200),
+            connections: 312,
+            sockets: 4,
+            held: vec!["www".into()],
+            took_ms: 180,
+            log_away_ms: if wish.dry_run { 0 } else { 90 },
+            dry_run: wish.dry_run,
+            notes: Vec::new(),
+        })
+    }
+
+    fn test_hook(&self, wish: TestHook) -> ApiResult<HookTested> {
+        let failed = (wish.name == "chat").then(|| "exit status 1: no network".to_owned());
+        let output = "no network".to_owned();
+        Ok(HookTested { node: "lb1".to_owned(), hook: wish.name, took_ms: 400, failed, output })
+    }
+
+    fn clients(&self, query: ClientsQuery) -> ApiResult<Clients> {
         let world = self.world();
         let start: usize = query.after.and_then(|after| after.parse().ok()).unwrap_or(0);
-        let end = (start + query.limit.unwrap()).min(world.clients.len());
+        let end = (start + query.limit.unwrap_or(CLIENTS_PAGE_MAX)).min(world.clients.len());
         let next = (end < world.clients.len()).then(|| end.to_string());
         Ok(Clients { clients: world.clients[start..end].to_vec(), next, total: world.clients.len() as u64 })
     }
 
-    async fn members(&self) -> Result<Members, ApiError> {
-        let member = |facts: &MemberFacts| MemberView {
-            id: facts.id,
-            name: facts.name.clone(),
-            address: facts.address,
-            more: Vec::new(),
-            via: None,
-            witness: facts.witness,
-            standing: Some(Standing::Voter),
-            voter: true,
-            leader: facts.here,
-            here: facts.here,
-            connected: facts.connected,
-            behind: Some(0),
-        };
-        let members = self.world().facts.members.iter().map(member).collect();
-        Ok(Members { members, commit: 99, epoch: 0, secure: true })
-    }
-
-    async fn change_members(&self, change: MemberChange) -> Result<MemberChanged, ApiError> {
-        self.world().refuse()?;
-        Ok(MemberChanged { done: format!("{:?} {}", change.action, change.name) })
-    }
-
-    async fn create_token(&self, new: NewToken) -> Result<TokenMade, ApiError> {
-        self.world().refuse()?;
-        let token = format!("cyg1-{}", new.ttl_s);
-        Ok(TokenMade { token, address: "10.0.0.1:7300".parse().unwrap() })
-    }
-
-    async fn certificates(&self) -> Result<KeptList, ApiError> {
-        Ok(KeptList { certificates: self.world().certificates.clone() })
-    }
-
-    async fn put_certificate(&self, new: PutCertificate) -> Result<KeptCertificate, ApiError> {
+    fn put_certificate(&self, new: PutCertificate) -> ApiResult<KeptCertificate> {
         let mut world = self.world();
         world.refuse()?;
         let kept = KeptCertificate {
@@ -476,14 +461,7 @@ impl NodeApi for FakeNode {
         Ok(kept)
     }
 
-    async fn remove_certificate(&self, which: RemoveCertificate) -> Result<(), ApiError> {
-        let mut world = self.world();
-        world.refuse()?;
-        world.certificates.retain(|known| known.name != which.name);
-        Ok(())
-    }
-
-    async fn give_access(&self, new: NewAccess) -> Result<AccessGiven, ApiError> {
+    fn give_access(&self, new: NewAccess) -> ApiResult<AccessGiven> {
         let world = self.world();
         world.refuse()?;
         let key = PKey::public_key_from_pem(new.public_key.as_bytes()).unwrap();
@@ -500,36 +478,103 @@ impl NodeApi for FakeNode {
         })
     }
 
-    async fn recovery(&self) -> Result<RecoveryOutlook, ApiError> {
-        Ok(RecoveryOutlook {
-            cluster: "demo".into(),
-            quorum: false,
-            voters: 2,
-            missing: vec!["lb2".into()],
-            last: 120,
-            uncommitted: 3,
-            version: 41,
-            known_lost: 0,
-            may_lose_more: false,
-        })
-    }
-
-    async fn events(&self, query: EventsQuery) -> Result<Events, ApiError> {
+    fn events(&self, query: EventsQuery) -> ApiResult<Events> {
         let mut world = self.world();
         world.asked_after.push(query.after);
         let events = world.events.iter().filter(|event| event.sequence > query.after);
-        let events = events.take(query.limit.unwrap()).cloned().collect();
+        let events = events.take(query.page_size()).cloned().collect();
         let last = world.events.last().map_or(0, |event| event.sequence);
         Ok(Events { node: "lb1".into(), events, last })
     }
 
-    async fn cluster_events(&self, query: EventsQuery) -> Result<ClusterEvents, ApiError> {
+    fn cluster_events(&self, query: EventsQuery) -> ApiResult<ClusterEvents> {
         let world = self.world();
         let events = world.remembered.iter().filter(|event| event.number > query.after);
-        let events = events.take(query.limit.unwrap()).cloned().collect();
+        let events = events.take(query.page_size()).cloned().collect();
         let last = world.remembered.last().map_or(0, |event| event.number);
         Ok(ClusterEvents { events, last, waiting: 3 })
     }
+}
+
+type Shared = Arc<FakeNode>;
+
+/// A route that reads.
+fn query<Q: DeserializeOwned + Send + 'static, T: Serialize + Send + 'static, F>(
+    work: fn(Shared, Q) -> F,
+) -> MethodRouter<Shared>
+where
+    F: Future<Output = ApiResult<T>> + Send + 'static,
+{
+    get(move |State(node), query: Params<Q>| respond(async move { work(node, params(query)?).await }))
+}
+
+/// A route that changes something.
+fn change<C: Command + DeserializeOwned + Send + Sync + 'static, T: Serialize + Send + 'static, F>(
+    work: fn(Shared, C) -> F,
+) -> MethodRouter<Shared>
+where
+    F: Future<Output = ApiResult<T>> + Send + 'static,
+{
+    post(move |State(node), request: Body<C>| command(request, move |request| work(node, request)))
+}
+
+#[derive(Deserialize)]
+struct NoQuery {}
+
+pub(crate) fn router(node: Shared) -> Router {
+    let canned = Router::new()
+        .route(
+            "/v1/status",
+            query(|node, NoQuery {}| async move { Ok(Status::of(node.facts_with_counts().await)) }),
+        )
+        .route("/v1/vips", query(|node, NoQuery {}| ready(Ok(Vips { vips: node.facts().vips }))))
+        .route(
+            "/v1/why",
+            query(|node, WhyQuery { vip }| async move {
+                explain(node.facts_with_counts().await, Vec::new(), vip)
+            }),
+        )
+        .route("/v1/events", query(|node, query| ready(node.events(query))))
+        .route("/v1/cluster/events", query(|node, query| ready(node.cluster_events(query))))
+        .route("/v1/clients", query(|node, query| ready(node.clients(query))))
+        .route("/v1/drain", query(|node, query| ready(node.drains(query))))
+        .route(
+            "/v1/hooks",
+            query(|node, NoQuery {}| {
+                ready(Ok(HookList { node: "lb1".into(), hooks: node.world().hooks.clone() }))
+            }),
+        )
+        .route(
+            "/v1/certificates",
+            query(|node, NoQuery {}| ready(Ok(KeptList { certificates: node.world().certificates.clone() }))),
+        )
+        .route("/v1/certificates", change(|node, new| ready(node.put_certificate(new))))
+        .route("/v1/certificates/remove", change(|_, which: RemoveCertificate| ready(Ok(which))))
+        .route("/v1/hooks/test", change(|node, test| ready(node.test_hook(test))))
+        .route("/v1/access", change(|node, new| ready(node.give_access(new))))
+        .route(
+            "/v1/cluster/members",
+            change(|_, MemberChange { name, .. }| ready(Ok(MemberChanged { done: name }))),
+        )
+        .route(
+            "/v1/cluster/tokens",
+            change(|_, _: NewToken| {
+                ready(Ok(TokenMade { token: "cyg1".into(), address: ([10, 0, 0, 1], 7300).into() }))
+            }),
+        )
+        .route("/v1/node", change(|node, change| async move { node.set_node(change).await }))
+        .route("/v1/drill", change(|node, request| async move { node.drill(request).await }))
+        .with_state(Arc::clone(&node));
+    api::router([
+        canned,
+        configuration::routes::routes(Arc::clone(&node)),
+        connections::routes::routes(Arc::clone(&node)),
+        dashboard::routes(),
+        machines::routes::routes(Arc::clone(&node)),
+        servers::routes::routes(Arc::clone(&node)),
+        switchover::routes::routes(Arc::clone(&node)),
+        upgrade::routes::routes(move |request| ready(node.upgrade(request))),
+    ])
 }
 
 /// A fake node that serves its API on a socket in its own directory.

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
-use cygnet_traffic::plan::Spread;
-use cygnet_traffic::proxy::{Open, ServiceCourse};
-
-use cygnet_daemon::api::types::{Admin, ServerView};
+use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::drill::types::{DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
+use cygnet_daemon::servers::types::ServerView;
 use cygnet_daemon::status::{
     ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
 };
+use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
+use cygnet_traffic::plan::Spread;
+use cygnet_traffic::proxy::{Open, ServiceCourse};
 
 pub(crate) const NODE: &str = r#"name = "lb1"
 interface = "eth0"
@@ -113,6 +113,7 @@ fn member(id: u64, here: bool) -> MemberFacts {
     let report = NodeReport {
         ready: true,
         ready_reason: "all listeners are up".into(),
+        drained: false,
         config_version: 41,
         roles: [("www".to_owned(), Role::Standby)].into(),
         servers_usable: 2,
@@ -142,6 +143,7 @@ pub(crate) fn facts() -> Facts {
         uptime_ms: 3_723_000,
         ready: true,
         ready_reason: "all listeners are up".into(),
+        drained: false,
         config: ConfigFacts { running: 41, committed: 41, problem: None, confirmation: None },
         quorum: QuorumFacts {
             reached: true,

@@ -7,10 +7,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::fake::{facts, vip};
-use crate::api::types::{Admin, ApiError, Clients, ErrorCode, Reply, ServerView, Servers, SetServer};
+use crate::api::types::{Admin, ApiError, ErrorCode, Reply};
+use crate::clients::types::Clients;
 use crate::configuration::types::{
     Applied, ConfigDiff, ConfigEntry, ConfigHistory, ConfigVersion, Confirmation, NodeApplied,
 };
+use crate::servers::types::{ServerList, ServerView, SetServer};
 use crate::status::{NodeReport, REPORT_BYTES_MAX, Status};
 
 fn shape(body: impl Serialize) -> Value {
@@ -162,7 +164,7 @@ fn the_answers_about_servers_and_clients_keep_their_shape() {
         machine: None,
     };
     assert_eq!(
-        shape(Servers { servers: vec![server] }),
+        shape(ServerList { servers: vec![server] }),
         json!({"schema": 1, "servers": [{
             "service": "web", "name": "s1", "address": "[2001:db8::1]:80", "weight": 1, "max": 0, "admin": "drain",
             "waiting": 3, "blacklisted_ms": null, "source": null, "source_problem": "no route", "connections": 1, "total": 2,

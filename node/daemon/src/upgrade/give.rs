@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
+use cygnet_ha::time::{Time, milliseconds};
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::transfer::STRAGGLERS;
 use cygnet_ha::vip::{Mode, Role, VipView};
@@ -15,6 +15,7 @@ use cygnet_netlink::succession::OtherProcess;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 
+use super::Upgrader;
 use super::binary::trusted;
 use super::channel::{Channel, Received};
 use super::giver::{Giver, Step};
@@ -25,8 +26,7 @@ use super::succeed::{FIRST_STAGE, SUCCESSOR};
 use super::types::{Upgrade, Upgraded};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::configuration::cluster_file;
-use crate::run::facts::millis;
-use crate::run::node::Node;
+use crate::context::NodeContext;
 
 /// How long a new program that is told to end may take before it is killed; and how long to wait after that.
 const ABORT_PATIENCE: Duration = Duration::from_secs(1);
@@ -45,14 +45,15 @@ pub(super) fn own_program() -> Program {
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: an upgrade is not possible now, or the new program does not start.
-pub(crate) async fn upgrade(node: Arc<Node>, wish: Upgrade) -> Result<Upgraded, ApiError> {
-    let Some(_turn) = node.upgrade.turn() else {
+pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, wish: Upgrade) -> Result<Upgraded, ApiError> {
+    let node = Arc::clone(&upgrader.node);
+    let Some(_turn) = upgrader.state.turn() else {
         return Err(refusal("an upgrade is under way already", "`cygnet status` says when it is over"));
     };
     calm(&node).await;
     let held = held(&node);
-    obstacle(&node)?;
-    let program = wish.binary.clone().unwrap_or_else(|| node.upgrade.started.program.clone());
+    obstacle(&upgrader)?;
+    let program = wish.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
     let file = match &wish.binary {
         Some(named) => trusted(named).map_err(|why| refusal(&why, "nothing was changed"))?,
         None => program.clone(),
@@ -64,7 +65,7 @@ pub(crate) async fn upgrade(node: Arc<Node>, wish: Upgrade) -> Result<Upgraded, 
     let (channel, theirs) = Channel::pair().map_err(|error| failure(&error))?;
     let child = Command::new(&file)
         .arg0(&program)
-        .args(&node.upgrade.started.arguments)
+        .args(&upgrader.state.started.arguments)
         .arg(format!("{SUCCESSOR}={FIRST_STAGE}"))
         .stdin(Stdio::from(theirs))
         .kill_on_drop(true)
@@ -76,6 +77,7 @@ pub(crate) async fn upgrade(node: Arc<Node>, wish: Upgrade) -> Result<Upgraded, 
     let giver = Giver::new(Time::ZERO, wish.dry_run);
     let give = Give {
         node: Arc::clone(&node),
+        upgrader: Arc::clone(&upgrader),
         channel,
         child,
         child_ended: false,
@@ -86,7 +88,7 @@ pub(crate) async fn upgrade(node: Arc<Node>, wish: Upgrade) -> Result<Upgraded, 
         sockets: 0,
     };
     let upgraded = give.run(&wish).await?;
-    let difference = cluster_file::difference(&node, node.upgrade.cluster_file.clone()).await;
+    let difference = cluster_file::difference(&node, upgrader.state.cluster_file.clone()).await;
     let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
 }
@@ -100,19 +102,18 @@ fn failure(error: &std::io::Error) -> ApiError {
 }
 
 /// The virtual addresses that this node holds.
-fn held(node: &Node) -> Vec<Held> {
+fn held(node: &NodeContext) -> Vec<Held> {
     let is_held = |view: &&VipView| view.mode == Mode::Hold && view.role == Role::Active;
     let held = |view: &VipView| Held {
         name: view.name.clone(),
         interface: view.interface.clone(),
         addresses: view.addresses.clone(),
     };
-    let views = node.vips.as_ref().map(VipHandle::views);
-    views.map_or_else(Vec::new, |views| views.borrow().iter().filter(is_held).map(held).collect())
+    node.vip_views().iter().filter(is_held).map(held).collect()
 }
 
 /// Waits for the end of moves that have no connections left. Others would take too long.
-async fn calm(node: &Node) {
+async fn calm(node: &NodeContext) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else { return };
     let is_calm = |views: &Arc<Vec<VipView>>| {
         let moves: Vec<usize> = views.iter().filter_map(|view| view.moved.connections()).collect();
@@ -123,9 +124,8 @@ async fn calm(node: &Node) {
 }
 
 /// Why a hand-over would lose something now.
-fn obstacle(node: &Node) -> Result<(), ApiError> {
-    let views = node.vips.as_ref().map(VipHandle::views);
-    let views = views.map(|views| Arc::clone(&views.borrow())).unwrap_or_default();
+fn obstacle(upgrader: &Upgrader) -> Result<(), ApiError> {
+    let views = upgrader.node.vip_views();
     let moves = |view: &VipView| Some((view.moved.connections()?, view.name.clone()));
     if let Some((connections, name)) = views.iter().find_map(moves) {
         let error = format!("{connections} connections of a move of {name} still go through this node");
@@ -134,7 +134,7 @@ fn obstacle(node: &Node) -> Result<(), ApiError> {
             "wait until they have ended: `cygnet drain status` on the node that moved it",
         ));
     }
-    if node.upgrade.old.views().len() >= OLD_PROCESSES_MAX {
+    if upgrader.state.old.views().len() >= OLD_PROCESSES_MAX {
         let error = format!("{OLD_PROCESSES_MAX} processes before this one have connections still");
         return Err(refusal(&error, "see `cygnet status`; a `--deadline` bounds how long they stay"));
     }
@@ -143,7 +143,8 @@ fn obstacle(node: &Node) -> Result<(), ApiError> {
 
 /// A hand-over in progress.
 struct Give {
-    node: Arc<Node>,
+    node: Arc<NodeContext>,
+    upgrader: Arc<Upgrader>,
     channel: Channel,
     /// The started program. It starts the new process, so that this is no child of ours, and ends.
     child: Child,
@@ -208,7 +209,7 @@ impl Give {
                     ended => self.giver.lost(ending(ended.ok())),
                 }
             }
-            () = self.node.upgrade.called_off() => self.giver.failed("this node is being stopped".to_owned()),
+            () = self.upgrader.state.called_off() => self.giver.failed("this node is being stopped".to_owned()),
             () = tokio::time::sleep(deadline) => self.giver.timeout(self.now()),
         }
     }
@@ -276,7 +277,7 @@ impl Give {
             return self.giver.failed(why);
         }
         self.held = held(&self.node);
-        let states = self.node.health.not_up();
+        let states = self.upgrader.health.not_up();
         let down = states
             .iter()
             .filter(|(.., state)| !state.serves() && *state != cygnet_traffic::health::State::Unknown);
@@ -284,15 +285,15 @@ impl Give {
             held: self.held.iter().map(|held| held.name.clone()).collect(),
             down: down.map(|(service, server, _)| (service.clone(), server.clone())).collect(),
             states: Some(states),
-            former_primaries: self.node.health.former_primaries(),
+            former_primaries: self.upgrader.health.former_primaries(),
         };
         let said = self.channel.send(&Message::Go(go), &[]).await;
         self.said(said)
     }
 
     async fn all_sockets(&self) -> std::io::Result<Vec<(Name, OwnedFd)>> {
-        let node = Arc::clone(&self.node);
-        let gather = move || node.traffic.as_ref().map(|traffic| traffic.workers.sockets()).transpose();
+        let traffic = self.upgrader.traffic.clone();
+        let gather = move || traffic.map(|traffic| traffic.workers.sockets()).transpose();
         let served = tokio::task::spawn_blocking(gather).await.map_err(std::io::Error::other)??;
         let served = served.map(|all| all.take_all()).unwrap_or_default();
         let mut all: Vec<(Name, OwnedFd)> =
@@ -300,13 +301,13 @@ impl Give {
         // The first address last, because an older program that knows only one keeps the last.
         let peers = self.node.log.listeners()?.into_iter().rev();
         all.extend(peers.map(|socket| (Name::Peers, socket.into())));
-        all.push((Name::Api, self.node.upgrade.api()?));
-        all.extend(self.node.upgrade.old.sockets()?);
+        all.push((Name::Api, self.upgrader.state.api()?));
+        all.extend(self.upgrader.state.old.sockets()?);
         Ok(all)
     }
 
     fn report(&self, dry_run: bool) -> Upgraded {
-        let busy = self.node.traffic.as_ref().map_or(0, |traffic| traffic.workers.busy());
+        let busy = self.upgrader.traffic.as_ref().map_or(0, |traffic| traffic.workers.busy());
         Upgraded {
             node: self.node.config.name.clone(),
             binary: PathBuf::new(),
@@ -315,8 +316,8 @@ impl Give {
             connections: busy as u64,
             sockets: self.sockets,
             held: self.held.iter().map(|held| held.name.clone()).collect(),
-            took_ms: millis(self.began.elapsed()),
-            log_away_ms: self.giver.log_away().map_or(0, |since| millis(self.now().since(since))),
+            took_ms: milliseconds(self.began.elapsed()),
+            log_away_ms: self.giver.log_away().map_or(0, |since| milliseconds(self.now().since(since))),
             dry_run,
             notes: Vec::new(),
         }
@@ -329,8 +330,9 @@ impl Give {
         self.node.events.record(Severity::Info, "node", what, format!("asked by {}", wish.author));
         let (done, released) = oneshot::channel();
         let deadline = wish.deadline_ms.map(Duration::from_millis);
-        let retirement = Retirement { channel: self.channel, successor: report.to.clone(), deadline, done };
-        if self.node.upgrade.retire(retirement).await {
+        let retirement =
+            Retirement { channel: self.channel, successor: report.to.clone(), deadline, done: Some(done) };
+        if self.upgrader.state.retire(retirement).await {
             // The API ends with this answer.
             let _ = tokio::time::timeout(RELEASE_PATIENCE, released).await;
         }

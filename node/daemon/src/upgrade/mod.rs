@@ -18,16 +18,30 @@ mod giver;
 pub mod message;
 mod old;
 mod query;
-pub(crate) mod retire;
+mod retire;
+pub mod routes;
 pub(crate) mod settle;
 mod state;
 mod succeed;
 mod taker;
 pub mod types;
 
+use std::sync::Arc;
+
+use crate::context::{NodeContext, Traffic};
+use crate::health::Monitor;
+
 pub(crate) use give::upgrade;
-pub(crate) use old::Missing;
-pub(crate) use retire::{Retirement, retire};
+pub(crate) use old::{Missing, OldProcesses};
+pub(crate) use retire::Retirement;
 pub(crate) use settle::{Settled, settle};
 pub(crate) use state::{Started, UpgradeState};
 pub(crate) use succeed::{Inheritance, Succession, beside};
+
+/// The parts of a node whose state one process hands to the next.
+pub(crate) struct Upgrader {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) state: Arc<UpgradeState>,
+}

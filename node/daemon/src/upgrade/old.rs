@@ -11,20 +11,21 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::Plan;
 use cygnet_traffic::proxy::{Open, Stats, Which};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
+use super::Upgrader;
 use super::channel::{Channel, send_now};
 use super::message::{Message, Name, Program};
 use super::query::{Count, Filter, Link, Request, Response, listener};
 use super::taker::{Step, Taker};
 use super::types::ProcessBefore;
 use crate::connections::counts::Upstream;
-use crate::run::facts::millis;
-use crate::run::node::Node;
+use crate::context::Traffic;
 
 /// The most old processes of a node. Each has its memory and its threads.
 pub(super) const OLD_PROCESSES_MAX: usize = 32;
@@ -83,7 +84,7 @@ fn no_response() -> String {
 }
 
 /// Keeps track of an old process until it has ended.
-pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut taker: Taker) {
+pub(super) fn watch(upgrader: &Upgrader, handed: Handed, mut channel: Channel, mut taker: Taker) {
     let Ok(socket) = channel.copy() else { return };
     let (calls, mut queue) = mpsc::channel(REQUESTS_QUEUED);
     let process = Arc::new(Process {
@@ -94,9 +95,9 @@ pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut 
         calls: handed.queries.then_some(calls),
         counts: watch::Sender::default(),
     });
-    let old = &node.upgrade.old;
+    let old = &upgrader.state.old;
     old.processes().insert(process.program.pid, Arc::clone(&process));
-    let node = Arc::clone(node);
+    let (all, traffic) = (Arc::clone(old), upgrader.traffic.clone());
     let task = async move {
         let listen = async {
             loop {
@@ -116,7 +117,7 @@ pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut 
         };
         let query = async {
             if handed.queries
-                && let Err(error) = process.query(&node, &mut queue).await
+                && let Err(error) = process.query(traffic.as_deref(), &mut queue).await
             {
                 tracing::debug!(%error, program = %process.program, "no more queries to an old process");
             }
@@ -127,7 +128,7 @@ pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut 
             // Requests time out from now on, unless the process ends.
             listen.await;
         }
-        node.upgrade.old.processes().remove(&process.program.pid);
+        all.processes().remove(&process.program.pid);
         process.counts.send_replace(Some((Instant::now(), Sessions::new())));
         if is_querying {
             // The response to the request that ended its last connection may still be in the socket.
@@ -139,7 +140,7 @@ pub(super) fn watch(node: &Arc<Node>, handed: Handed, mut channel: Channel, mut 
 
 impl Process {
     /// Attaches a socket for queries, and uses it until it fails.
-    async fn query(&self, node: &Node, queue: &mut mpsc::Receiver<Call>) -> io::Result<()> {
+    async fn query(&self, traffic: Option<&Traffic>, queue: &mut mpsc::Receiver<Call>) -> io::Result<()> {
         let (ours, theirs) = UnixStream::pair()?;
         send_now(&self.socket, &Message::Attach, &[theirs.as_fd()])?;
         drop(theirs);
@@ -162,9 +163,7 @@ impl Process {
                     }
                 }
             }
-            if let (Response::Counts(counts), Some(traffic)) =
-                (link.call(&Request::Count).await?, &node.traffic)
-            {
+            if let (Response::Counts(counts), Some(traffic)) = (link.call(&Request::Count).await?, traffic) {
                 let sessions = by_current_names(&traffic.workers.plan(), counts);
                 self.counts.send_replace(Some((Instant::now(), sessions)));
             }
@@ -257,7 +256,7 @@ impl OldProcesses {
             pid: process.program.pid,
             version: process.program.version.clone(),
             connections: process.connections.load(Ordering::Relaxed),
-            since_ms: millis(process.since.elapsed()),
+            since_ms: milliseconds(process.since.elapsed()),
         };
         self.processes().values().map(view).collect()
     }
@@ -359,7 +358,7 @@ impl OldProcesses {
 
     /// Makes them end within this time, because the node stops.
     pub(crate) fn end_all(&self, within: Duration) {
-        let message = Message::End { within_ms: millis(within) };
+        let message = Message::End { within_ms: milliseconds(within) };
         for process in self.processes().values() {
             if let Err(error) = send_now(&process.socket, &message, &[]) {
                 tracing::debug!(%error, program = %process.program, "not notified of the stop");

@@ -10,6 +10,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::{Open, Which};
 use serde::{Deserialize, Serialize};
@@ -18,8 +19,7 @@ use tokio::net::UnixStream;
 use tokio::sync::Mutex;
 
 use crate::connections::counts::Upstream;
-use crate::run::facts::millis;
-use crate::run::node::{Node, Traffic};
+use crate::context::Traffic;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -101,8 +101,8 @@ impl Connection {
             front: open.front,
             service: open.service.to_string(),
             server: open.server.as_deref().map(str::to_owned),
-            age_ms: millis(open.age),
-            idle_ms: millis(open.idle),
+            age_ms: milliseconds(open.age),
+            idle_ms: milliseconds(open.idle),
             from_client: open.from_client,
             to_client: open.to_client,
         }
@@ -156,12 +156,16 @@ impl Link {
 }
 
 /// Serves queries until the other process closes the socket.
-pub(super) async fn serve(node: Arc<Node>, socket: OwnedFd, responding: Arc<Mutex<()>>) -> io::Result<()> {
+pub(super) async fn serve(
+    traffic: Option<Arc<Traffic>>,
+    socket: OwnedFd,
+    responding: Arc<Mutex<()>>,
+) -> io::Result<()> {
     let mut link = Link::new(socket.into())?;
     loop {
         let request = serde_json::from_str(&link.receive().await?).ok();
         let _responding = responding.lock().await;
-        let response = node.with_traffic(move |traffic| respond(traffic, request?)).await;
+        let response = Traffic::blocking(traffic.as_ref(), move |traffic| respond(traffic, request?)).await;
         link.send(&response.flatten().unwrap_or(Response::Unsupported)).await?;
     }
 }

@@ -1,20 +1,19 @@
 //! The last step of the new process: it waits until it serves and holds everything that the old one does,
 //! reports that, and continues alone.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::events::Severity;
-use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
 use tokio::time::sleep;
 
+use super::Upgrader;
 use super::channel::Channel;
 use super::message::{Go, Message, State};
 use super::old::{self, Handed};
 use super::succeed::Succession;
 use super::taker::{Step, Taker};
-use crate::run::node::Node;
+use crate::context::NodeContext;
 
 /// How often to check whether everything is ready, besides every change.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
@@ -31,11 +30,12 @@ pub(crate) enum Settled {
 }
 
 /// Takes the node over.
-pub(crate) async fn settle(node: Arc<Node>, succession: Succession) -> Settled {
+pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settled {
+    let node = &upgrader.node;
     let Succession { mut channel, mut taker, state, go, earlier, .. } = succession;
     let mut said = false;
     let left = loop {
-        if !said && let Some(took) = took(&node, &state, &go) {
+        if !said && let Some(took) = took(node, &state, &go) {
             said = true;
             if took.is_ok()
                 && let Some(vips) = &node.vips
@@ -53,7 +53,7 @@ pub(crate) async fn settle(node: Arc<Node>, succession: Succession) -> Settled {
                 Ok(None) | Err(_) => taker.closed(),
             },
             // After the message the node belongs to this process, or will in a moment.
-            () = node.upgrade.called_off(), if !said => return Settled::Undone,
+            () = upgrader.state.called_off(), if !said => return Settled::Undone,
             () = sleep(LOOK_AGAIN), if !said => Step::Wait,
         };
         match step {
@@ -88,7 +88,7 @@ pub(crate) async fn settle(node: Arc<Node>, succession: Succession) -> Settled {
     node.events.record(Severity::Info, "node", what, why);
     if let Some(connections) = left {
         old::watch(
-            &node,
+            upgrader,
             Handed { program: state.program, connections, queries: state.queries },
             channel,
             taker,
@@ -96,14 +96,14 @@ pub(crate) async fn settle(node: Arc<Node>, succession: Succession) -> Settled {
     }
     for (handed, socket) in earlier {
         if let Ok(channel) = Channel::of(socket) {
-            old::watch(&node, handed, channel, Taker::settled());
+            old::watch(upgrader, handed, channel, Taker::settled());
         }
     }
     Settled::Done
 }
 
 /// Whether this process serves everything that the old one does. `None`: not yet. An error: it cannot.
-fn took(node: &Node, state: &State, go: &Go) -> Option<Result<(), String>> {
+fn took(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(), String>> {
     let running = node.running.borrow().clone();
     if running.made_from.version() != node.replicated.borrow().version() {
         return None;
@@ -114,8 +114,7 @@ fn took(node: &Node, state: &State, go: &Go) -> Option<Result<(), String>> {
     if state.ready && !running.ready {
         return running.problem.clone().map(Err);
     }
-    let views = node.vips.as_ref().map(VipHandle::views);
-    let views = views.map(|views| Arc::clone(&views.borrow())).unwrap_or_default();
+    let views = node.vip_views();
     let holds = |name: &String| {
         let is_it = |view: &VipView| view.name == *name && view.role == Role::Active && view.address_present;
         views.iter().any(is_it)

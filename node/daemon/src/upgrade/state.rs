@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
@@ -11,6 +12,8 @@ use tokio::time::timeout;
 use super::old::OldProcesses;
 use super::retire::Retirement;
 use super::succeed::SUCCESSOR;
+use crate::api::ApiResult;
+use crate::api::types::{ApiError, ErrorCode};
 
 /// How this process was started.
 #[derive(Clone, Debug)]
@@ -44,7 +47,7 @@ pub(crate) struct UpgradeState {
     turn: Semaphore,
     called_off: Notify,
     retire: mpsc::Sender<Retirement>,
-    pub(crate) old: OldProcesses,
+    pub(crate) old: Arc<OldProcesses>,
 }
 
 impl UpgradeState {
@@ -56,7 +59,7 @@ impl UpgradeState {
     ) -> (Self, mpsc::Receiver<Retirement>) {
         let (retire, retirement) = mpsc::channel(1);
         let (turn, called_off) = (Semaphore::new(1), Notify::new());
-        let old = OldProcesses::default();
+        let old = Arc::default();
         let api = std::sync::Mutex::new(Some(api));
         (Self { started, cluster_file, api, turn, called_off, retire, old }, retirement)
     }
@@ -67,14 +70,34 @@ impl UpgradeState {
         api.as_ref().ok_or(std::io::ErrorKind::NotConnected)?.try_clone()
     }
 
-    /// Closes the API's socket here. While an old process listens, the node cannot be started after a crash of the new one.
-    pub(super) fn close_api(&self) {
+    /// Leaves the old processes and the API's socket to the next process. While an old process listens on that socket, the node
+    /// cannot be started after a crash of the new one.
+    pub(crate) fn let_go(&self) {
+        self.old.leave_off();
         self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
     }
 
     /// Whether a new process is taking over, or has done so.
     pub(crate) fn is_busy(&self) -> bool {
         self.turn.available_permits() == 0
+    }
+
+    /// Refuses a command that moves addresses while this process is about to hand them over.
+    pub(crate) fn check_idle(&self) -> ApiResult<()> {
+        let refused =
+            || ApiError::new(ErrorCode::Refused, "a new program is taking over", "try again in a moment");
+        if self.is_busy() { Err(refused()) } else { Ok(()) }
+    }
+
+    /// Whether a process carries traffic for this node: this one, an old one, or the one that is taking over.
+    pub(crate) fn is_own_process(&self, pid: u32) -> bool {
+        let is_successor = || {
+            let arguments = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+            arguments.split(|byte| *byte == 0).any(|argument| argument.starts_with(SUCCESSOR.as_bytes()))
+        };
+        pid == std::process::id()
+            || self.old.views().iter().any(|process| process.pid == pid)
+            || self.is_busy() && is_successor()
     }
 
     /// Starts a hand-over, which lasts until the permit is dropped. `None`: one is in progress.

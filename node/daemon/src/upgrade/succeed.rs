@@ -23,8 +23,8 @@ use super::state::Started;
 use super::taker::{Step, Taker};
 use crate::api;
 use crate::configuration::preflight::preflight;
+use crate::process::systemd;
 use crate::reconciler::running::check;
-use crate::run::notify;
 
 /// The option by which the running process starts this one. Standard input is the socket between them.
 pub(super) const SUCCESSOR: &str = "--successor";
@@ -74,7 +74,7 @@ impl Succession {
     ) -> anyhow::Result<Option<(Arc<NodeConfig>, Self)>> {
         let socket = take_standard_input().context("there is no socket to a process that runs")?;
         let mut channel = Channel::of(socket).context("standard input is no socket")?;
-        let mut taker = Taker::new(notify::is_managed());
+        let mut taker = Taker::new(systemd::is_managed());
         channel.send(&Message::Here { level: LEVEL, program: own_program() }, &[]).await?;
         let Some((Step::Check(state), _)) = next(&mut channel, &mut taker).await? else { return Ok(None) };
         let config = match prepare(read, &state).await {

@@ -1,260 +1,63 @@
-//! Explains the last move of a virtual address from the events that this node and the others remember. Pure.
-//!
-//! As a rule, no clocks are compared: a node reports the age of its events by its own clock, and the age of
-//! the report is known here. Events from the shared history (of a node that is gone, or from before a
-//! restart) only have a timestamp of that node's clock. Its difference from ours is known if the node has
-//! reported anything since, and taken as 0 otherwise.
+//! `cygnet why`: explains the last move of each address, the history of each service's primary, and drained machines.
 
 pub(crate) mod move_costs;
+pub mod moves;
 pub mod periods;
+pub(crate) mod routes;
 
-use std::collections::HashSet;
-use std::net::IpAddr;
-
-use cygnet_ha::events::{Event, Severity};
-use cygnet_ha::vip::Role;
+use cygnet_config::shortened;
+use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Facts, MemberFacts, age};
+use crate::api::ApiResult;
+use crate::api::types::{ApiError, ErrorCode};
+use crate::machines::types::MachineFacts;
+use crate::status::Facts;
 
-/// Events belong to a move from this long before it ...
-const BEFORE_MS: u64 = 30_000;
-/// ... until this long after it.
-const AFTER_MS: u64 = 10_000;
-/// Maximum distance between two events of the same move.
-const ONE_MOVE_MS: u64 = 15_000;
-
-/// The kinds of events with which a node becomes the holder of an address, and with which it stops being the
-/// holder.
-const TAKES: &str = "active";
-const GIVES: [&str; 2] = ["standby", "down"];
-/// The kind of events about broken connections of a former holder.
-pub const COST: &str = "cost";
-
-/// The last move of a virtual address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Story {
-    /// The name of the virtual address.
-    pub vip: String,
-    /// The first of its addresses.
-    pub address: IpAddr,
-    /// All of its addresses, in the order of the configuration.
-    #[serde(default)]
-    pub addresses: Vec<IpAddr>,
-    /// The current holder, according to its advertisements.
-    pub holder: Option<IpAddr>,
-    /// The last move that any node remembers.
-    pub last_move: Option<Move>,
-    /// The events around the move, oldest first.
-    pub course: Vec<ReportedEvent>,
-    /// Nodes whose events are missing or old.
-    pub silent: Vec<String>,
+/// Explains everything, or only the address, service or machine with the name `which`. Each event comes with its node.
+///
+/// # Errors
+/// Nothing is known under that name.
+pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>) -> ApiResult<Why> {
+    let stories = moves::stories(&facts, which.as_deref());
+    let is_meant = |machine: &MachineFacts| which.as_ref().is_none_or(|name| machine.has_name(name));
+    let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();
+    let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
+    let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
+    let services = periods::histories(events, is_meant, |node| moves::now_by(&facts, node));
+    if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty()) {
+        if exists(name) {
+            let error = format!("no change of roles is remembered for service {name}");
+            let remedy = format!("see `cygnet server list --service {name}` and `cygnet events --cluster`");
+            return Err(ApiError::new(ErrorCode::NotFound, error, remedy));
+        }
+        let names: Vec<&str> = facts.vips.iter().map(|vip| vip.name.as_str()).collect();
+        let names = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+        let error = format!("no virtual address {}", shortened(name));
+        return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
+    }
+    Ok(Why { node: facts.node, stories, services, machines })
 }
 
-/// A change of the holder.
+/// `GET /v1/why?vip=NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
-    /// The new holder.
-    pub to: String,
-    /// The previous holder, if any node remembers it.
-    pub from: Option<String>,
-    /// How long ago, ms.
-    pub age_ms: u64,
-    /// The reason, from the new holder.
-    pub why: String,
-    /// Time between the previous holder's release and the take-over, according to its own event; `None`:
-    /// there is no such event.
-    pub gap_ms: Option<u64>,
-    /// The effect on connections, as far as it is known.
-    pub cost: Option<String>,
-}
-
-/// An event with the node that reported it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReportedEvent {
+pub struct Why {
+    /// The node that answers.
     pub node: String,
-    /// How long ago, ms.
-    pub age_ms: u64,
-    pub severity: Severity,
-    /// The kind of the event, if it has one.
-    pub kind: String,
-    /// What happened.
-    pub what: String,
-    /// The reason.
-    pub why: String,
+    /// One story per virtual address.
+    pub stories: Vec<moves::Story>,
+    /// Each service with roles has its history of primaries here.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub services: Vec<periods::ServiceHistory>,
+    /// The machines that are drained in all services.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub machines: Vec<MachineFacts>,
 }
 
-/// Explains the last move of all virtual addresses, or of one.
-#[must_use]
-pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
-    let told = told(facts);
-    let silent = silent(facts);
-    let vips = facts.vips.iter().filter(|view| vip.is_none_or(|name| view.name == name));
-    let story = |view: &cygnet_ha::vip::VipView| {
-        let subject = format!("vip {}", view.name);
-        let of_vip = told.iter().filter(|(about, _)| *about == subject).map(|(_, told)| told.clone());
-        let (last_move, course) = tell(of_vip.collect(), holder_of(facts, &view.name));
-        let (vip, address, holder) = (view.name.clone(), view.address, view.holder);
-        let addresses = view.addresses.clone();
-        Story { vip, address, addresses, holder, last_move, course, silent: silent.clone() }
-    };
-    vips.map(story).collect()
-}
-
-/// The connected member that reports that it holds an address.
-fn holder_of<'f>(facts: &'f Facts, vip: &str) -> Option<&'f str> {
-    let holds = |member: &&MemberFacts| {
-        let role = member.report.as_ref().and_then(|report| report.roles.get(vip));
-        member.connected && role == Some(&Role::Active)
-    };
-    facts.members.iter().find(holds).map(|member| member.name.as_str())
-}
-
-/// The current time by the clock of a member, as far as it is known.
-fn clock(member: &MemberFacts) -> Option<u64> {
-    Some(member.report.as_ref()?.unix_ms + member.report_age_ms.unwrap_or(0))
-}
-
-/// The current time by the clock of `node`, or by ours if it has reported nothing.
-pub(crate) fn now_by(facts: &Facts, node: &str) -> u64 {
-    let own = facts.members.iter().find(|member| member.name == node).and_then(clock);
-    own.or_else(|| facts.members.iter().find(|member| member.here).and_then(clock)).unwrap_or(0)
-}
-
-/// All reported and remembered events, oldest first, with their subjects.
-fn told(facts: &Facts) -> Vec<(String, ReportedEvent)> {
-    let mut all = Vec::new();
-    let mut fresh = HashSet::new();
-    let mut tell = |node: &str, now_ms: u64, event: &Event| {
-        if !fresh.insert((node.to_owned(), event.unix_ms, event.sequence, event.kind.clone())) {
-            return;
-        }
-        let age_ms = now_ms.saturating_sub(event.unix_ms);
-        let Event { subject, severity, kind, what, why, .. } = event.clone();
-        all.push((subject, ReportedEvent { node: node.to_owned(), age_ms, severity, kind, what, why }));
-    };
-    for member in &facts.members {
-        let (Some(report), Some(now_ms)) = (&member.report, clock(member)) else { continue };
-        report.moves.iter().for_each(|event| tell(&member.name, now_ms, event));
-    }
-    for (node, event) in &facts.remembered {
-        tell(node, now_by(facts, node), event);
-    }
-    all.sort_by_key(|(_, told)| std::cmp::Reverse(told.age_ms));
-    all
-}
-
-fn silent(facts: &Facts) -> Vec<String> {
-    let balancers = facts.members.iter().filter(|member| !member.witness && !member.here);
-    let silent = balancers.filter_map(|member| match (&member.report, member.report_age_ms) {
-        (None, _) => {
-            let remembered = facts.remembered.iter().any(|(node, _)| *node == member.name);
-            let rest = if remembered { "; its part is what all remember, by its own clock" } else { "" };
-            Some(format!("{} has told nothing{rest}", member.name))
-        }
-        (Some(_), Some(ms)) if !member.connected => {
-            Some(format!("{} is not connected; its part is as of {} ago", member.name, age(ms)))
-        }
-        _ => None,
-    });
-    silent.collect()
-}
-
-/// The previous holder before `taker`, and the event of its release, if there is one: a node that joins an
-/// election as a standby releases nothing.
-fn former<'t>(
-    told: &'t [ReportedEvent],
-    taker: &str,
-) -> (Option<&'t ReportedEvent>, Option<&'t ReportedEvent>) {
-    let (mut had, mut gave) = (None::<&ReportedEvent>, None);
-    for other in told.iter().filter(|other| other.node != taker) {
-        if other.kind == TAKES {
-            (had, gave) = (Some(other), None);
-        } else if GIVES.contains(&other.kind.as_str()) && had.is_some_and(|had| had.node == other.node) {
-            gave = gave.or(Some(other));
-        }
-    }
-    (had, gave)
-}
-
-/// The end of a split: the node that took the address last has given way to `holder`, which never let go of it.
-fn reunion(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> {
-    let taker = &since_taken.first()?.node;
-    let holder = holder.filter(|holder| holder != taker)?;
-    let gave = since_taken.iter().find(|told| told.node == *taker && GIVES.contains(&told.kind.as_str()))?;
-    Some(Move {
-        to: holder.to_owned(),
-        from: Some(taker.clone()),
-        age_ms: gave.age_ms,
-        why: format!("both held the address, and {taker} gave way: {}", gave.why),
-        gap_ms: None,
-        cost: None,
-    })
-}
-
-fn tell(told: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<ReportedEvent>) {
-    let Some(at) = told.iter().rposition(|told| told.kind == TAKES) else { return (None, told) };
-    let taken = told[at].clone();
-    let near = |other: &&ReportedEvent| other.age_ms.abs_diff(taken.age_ms) <= ONE_MOVE_MS;
-    let (had, gave) = former(&told, &taken.node);
-    let gave = gave.filter(near);
-    let cost = told.iter().filter(near).rfind(|told| told.node == taken.node && told.kind == COST);
-    let last_move = reunion(&told[at..], holder).unwrap_or_else(|| Move {
-        to: taken.node.clone(),
-        from: gave.or(had).map(|other| other.node.clone()),
-        age_ms: taken.age_ms,
-        why: taken.why.clone(),
-        // A holder that only notices afterwards that it was replaced did not leave a gap.
-        gap_ms: gave.and_then(|gave| gave.age_ms.checked_sub(taken.age_ms)),
-        cost: cost.map(|cost| cost.what.clone()),
-    });
-    let moved_ms = last_move.age_ms;
-    let belongs =
-        |told: &ReportedEvent| told.age_ms <= taken.age_ms + BEFORE_MS && told.age_ms + AFTER_MS >= moved_ms;
-    (Some(last_move), told.into_iter().filter(belongs).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn events(told: &[(&str, u64, &str)]) -> Vec<ReportedEvent> {
-        let all = told.iter().map(|(node, age_ms, kind)| ReportedEvent {
-            node: (*node).to_owned(),
-            age_ms: *age_ms,
-            severity: Severity::Info,
-            kind: (*kind).to_owned(),
-            what: String::new(),
-            why: String::new(),
-        });
-        all.collect()
-    }
-
-    fn last_move(told: &[(&str, u64, &str)]) -> Option<(Option<String>, Option<u64>)> {
-        tell(events(told), None).0.map(|last| (last.from, last.gap_ms))
-    }
-
-    #[test]
-    fn after_a_split_the_address_is_with_the_node_that_never_gave_it_up() {
-        let split =
-            events(&[("lb1", 900_000, "active"), ("lb2", 60_000, "active"), ("lb2", 2000, "standby")]);
-        let (last, course) = tell(split, Some("lb1"));
-        let last = last.unwrap();
-        assert_eq!((last.to.as_str(), last.from.as_deref(), last.age_ms), ("lb1", Some("lb2"), 2000));
-        assert_eq!(course.len(), 2);
-    }
-
-    #[test]
-    fn a_standby_that_joins_the_election_has_not_given_the_address_up() {
-        assert_eq!(last_move(&[("lb2", 5000, "standby"), ("lb1", 4700, "active")]), Some((None, None)));
-    }
-
-    #[test]
-    fn an_address_that_was_taken_back_before_its_holder_died_was_not_free_since_it_was_given_up() {
-        let lb1 = [("lb1", 9000, "active"), ("lb1", 8000, "standby"), ("lb1", 6000, "active")];
-        let lb2 = [("lb2", 8100, "active"), ("lb2", 5900, "standby"), ("lb2", 1000, "active")];
-        let mut told: Vec<_> = lb1.into_iter().chain(lb2).collect();
-        told.sort_by_key(|(_, age_ms, _)| std::cmp::Reverse(*age_ms));
-        assert_eq!(last_move(&told), Some((Some("lb1".to_owned()), None)));
-    }
+/// `GET /v1/why`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct WhyQuery {
+    /// The name of a virtual address, a service or a machine.
+    pub vip: Option<String>,
 }

@@ -7,14 +7,14 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
 
-use super::COST;
-use crate::run::facts;
-use crate::run::node::Node;
+use super::moves::COST;
+use crate::context::NodeContext;
+use crate::status::collect::StatusCollector;
 use crate::status::{Facts, age};
 
 /// Records the connections of the former holder whenever this node takes an address over. Runs until it is
 /// dropped.
-pub(crate) async fn note(node: Arc<Node>) {
+pub(crate) async fn note(node: Arc<NodeContext>, status: Arc<StatusCollector>) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };
@@ -22,7 +22,7 @@ pub(crate) async fn note(node: Arc<Node>) {
     loop {
         let now = Arc::clone(&views.borrow_and_update());
         if now.iter().any(|view| is_new(&before, view)) {
-            let facts = facts::facts(&node);
+            let facts = status.facts();
             for view in now.iter().filter(|view| is_new(&before, view)) {
                 for (what, why) in costs(&facts, view) {
                     node.events.record_kind(Severity::Info, &format!("vip {}", view.name), COST, what, why);

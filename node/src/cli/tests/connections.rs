@@ -2,7 +2,7 @@
 
 use super::fake::{self, Served};
 use super::{Exit, run};
-use cygnet_daemon::connections::routes::{Connections, Gap, Row, SilentNode};
+use cygnet_daemon::connections::types::{Connections, Gap, Row, SilentNode};
 use cygnet_daemon::status::ServiceFacts;
 
 #[test]

@@ -8,7 +8,7 @@ use cygnet_ha::vip::{AnomalyView, AnswerView, LeftView, Role, SendsOnView};
 use serde_json::Value;
 
 use super::{Ran, Served, Terminal, run, run_on};
-use cygnet_daemon::api::types::{Drain, LeftConnection};
+use cygnet_daemon::drain::types::{Drain, LeftConnection};
 use cygnet_daemon::drill::types::DrillVerdict;
 use cygnet_daemon::exit::Exit;
 use cygnet_daemon::status::NodeReport;

@@ -10,9 +10,10 @@ use cygnet_ha::consensus::credentials::Credentials;
 use openssl::pkey::PKey;
 use openssl::ssl::{SslConnector, SslMethod, SslVerifyMode};
 
+use super::fake::router;
 use super::{Exit, Ran, Served, run};
 use cygnet_daemon::api::roles::{Principal as Whom, Roles};
-use cygnet_daemon::api::{router, serve_remote};
+use cygnet_daemon::api::serve_remote;
 
 /// The credentials of a node that accepts clients of this authority.
 fn credentials(authority: &Authority) -> Credentials {

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::replay::{self, ReplayArgs};
-use cygnet_daemon::api::types::Vips;
+use cygnet_daemon::status::Vips;
 pub(super) use table::table;
 use watch::WatchArgs;
 

@@ -15,7 +15,8 @@ use crate::cli::client::with_query;
 use crate::cli::exit::{Exit, Outcome, Stop};
 use crate::cli::output::{Colour, Screen, moment, printable};
 use crate::cli::when::now;
-use cygnet_daemon::api::types::{EVENTS_PAGE_MAX, Events, Vips};
+use cygnet_daemon::events::types::{EVENTS_PAGE_MAX, Events};
+use cygnet_daemon::status::Vips;
 
 /// Polling interval. The node updates its views as often.
 const LOOK_EVERY: Duration = Duration::from_millis(100);

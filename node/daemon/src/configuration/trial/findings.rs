@@ -6,9 +6,9 @@ use cygnet_ha::names::FirstNames;
 use cygnet_traffic::health::Outcome;
 use serde::{Deserialize, Serialize};
 
-use crate::api::router::Answer;
+use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode};
-use crate::connections::routes::SilentNode;
+use crate::connections::types::SilentNode;
 
 /// The most findings in a refusal, or as notes.
 const FINDINGS_SHOWN: usize = 8;
@@ -79,7 +79,7 @@ pub fn findings(service: &str, tried: &[Tried]) -> Vec<Finding> {
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: on some node, the change would take out servers that work.
-pub(crate) fn decide(trials: Vec<Result<Trial, SilentNode>>) -> Answer<Vec<String>> {
+pub(crate) fn decide(trials: Vec<Result<Trial, SilentNode>>) -> ApiResult<Vec<String>> {
     let (mut nodes_of, mut untried) = (BTreeMap::<Finding, Vec<String>>::new(), Vec::new());
     for trial in trials {
         match trial {

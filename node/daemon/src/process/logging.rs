@@ -1,10 +1,10 @@
 //! The daemon's log on standard error, which systemd passes to the journal.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
-use std::fmt;
-use std::io::{self, IsTerminal};
+use std::io::IsTerminal as _;
 use std::panic::{self, PanicHookInfo};
 use std::sync::Arc;
+use std::{fmt, io};
 
 use cygnet_netlink::journal::{self, Priority, prioritised};
 use cygnet_netlink::output::Output;
@@ -42,7 +42,7 @@ pub(crate) fn start() -> io::Result<()> {
 }
 
 /// Reports why the node has ended, when none of its parts runs any more.
-pub(super) fn last_words(error: &anyhow::Error) {
+pub(crate) fn last_words(error: &anyhow::Error) {
     journal::tell(Priority::Error, &format!("error: {error:#}"));
 }
 

@@ -11,7 +11,7 @@ use crate::exit::Exit;
 struct OperatorError(String);
 
 /// Marks errors of reading the node's files, except for disk errors, which may be temporary.
-pub(super) fn mark(error: anyhow::Error) -> anyhow::Error {
+pub(crate) fn mark(error: anyhow::Error) -> anyhow::Error {
     let of_a_person = |kind| {
         matches!(
             kind,
@@ -31,7 +31,7 @@ pub(super) fn mark(error: anyhow::Error) -> anyhow::Error {
 }
 
 /// The exit status for an error.
-pub(super) fn exit(error: &anyhow::Error) -> Exit {
+pub(crate) fn exit(error: &anyhow::Error) -> Exit {
     if error.is::<OperatorError>() { Exit::Misconfigured } else { Exit::Error }
 }
 

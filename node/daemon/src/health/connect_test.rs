@@ -1,38 +1,26 @@
-//! Determines which servers can be reached from here, and so which services this node can serve. The
-//! elections compare that between the nodes, and the status shows it.
-//!
-//! For services with health checks, these decide. Each server of other TCP services is tested with a
-//! connection every few seconds, from the same source address as its real connections. UDP has no such test,
-//! and Unix sockets are local: both count as reachable.
+//! Tests the servers of TCP services that have no health check with a connection, from the same source address as real
+//! connections. UDP has no such test, and Unix sockets are local: both count as reachable.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Endpoint, Server, Service, Transport, Way};
+use cygnet_config::model::{Endpoint, Server, Service, Transport};
 use cygnet_netlink::socket::Origin;
 use cygnet_traffic::health::probe::knock;
 use cygnet_traffic::plan::Start;
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::timeout;
 
-use super::local;
+use super::Monitor;
 use crate::reconciler::running::Running;
-use crate::run::node::Node;
-use crate::status::ability::{Inabilities, Inputs, fitness, judge};
 
-/// The interval of the tests.
-const EVERY: Duration = Duration::from_secs(2);
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const PATIENCE: Duration = Duration::from_millis(900);
 /// The most tests in progress.
 const AT_ONCE: usize = 64;
-
-/// How long to wait for further changes, so that servers that go down together are handled together.
-const GATHER: Duration = Duration::from_millis(50);
 
 /// A server within its service.
 type Key = (String, String);
@@ -40,26 +28,9 @@ type Key = (String, String);
 /// The reason if the server's host is alive, but nothing listens.
 pub(crate) const REFUSED: &str = "it refuses connections";
 
-/// The services that this node cannot serve, each with the reason.
-pub(crate) fn unable(node: &Node, running: &Running) -> Inabilities {
-    let problem = node.forward.problem();
-    let unforwarded = |service: &Service| problem.clone().filter(|_| service.way() == Way::Kernel);
-    let inputs = Inputs {
-        certificate_problem: &|service| running.without_certificate(&service.name),
-        listen_problems: &|service| match unforwarded(service) {
-            Some(problem) => vec![problem; service.listen.len()],
-            None => running.listen_problems_of(&service.name),
-        },
-        state: &|service, server| node.health.decision(&service.name, &server.name),
-        program_problem: &|vip| local::problem(&node.health, vip),
-        hung_worker: running.hangs,
-    };
-    judge(&running.cluster, &inputs)
-}
-
 /// The servers of TCP services without health checks, with the source address for each; `None`: there is no
 /// route to it.
-pub(crate) fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
+fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
     let unchecked = |service: &&Service| {
         // With direct server return, they may listen at the service's address alone, which they have on themselves.
         let asks_servers = service.dsr.is_none() && !service.direct_return && !service.dummy;
@@ -92,11 +63,6 @@ async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
 }
 
 /// Tests which servers accept a connection.
-pub(crate) async fn ask(targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>) -> BTreeMap<Key, bool> {
-    look(targets).await.into_iter().map(|(key, reached)| (key, reached.is_ok())).collect()
-}
-
-/// The same, with the reasons of the others.
 async fn look(targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>) -> BTreeMap<Key, Result<(), String>> {
     let (mut tasks, mut round) = (JoinSet::new(), BTreeMap::new());
     for (key, way) in targets {
@@ -119,40 +85,10 @@ async fn look(targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>) -> BTreeMap<Key
     round
 }
 
-/// Checks forever what this node can serve. Also runs on a single node, because the status shows the result,
-/// and a router that is no node of the cluster may stand by.
-pub(crate) async fn watch(node: Arc<Node>) {
-    let mut tick = interval(EVERY);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut health = node.health.changes();
-    let mut runs = node.running.clone();
-    loop {
-        let asks = tokio::select! {
-            _ = tick.tick() => true,
-            // The sender lives as long as the node.
-            _ = health.changed() => {
-                sleep(GATHER).await;
-                false
-            }
-            new = runs.changed() => {
-                if new.is_err() {
-                    // The reconciler has ended, and the node is about to.
-                    return std::future::pending().await;
-                }
-                false
-            }
-        };
-        let running = Arc::clone(&runs.borrow_and_update());
-        if asks {
-            let began = Instant::now();
-            node.health.record_tests(began, &look(targets(&running)).await);
-        }
-        let fitness = fitness(&unable(&node, &running));
-        tracing::trace!(lost = ?fitness.lost, "servers were asked");
-        if let Some(vips) = &node.vips {
-            vips.set_fitness(fitness);
-        }
-    }
+/// Tests all servers once, and passes the results to the monitor.
+pub(crate) async fn test_all(monitor: &Monitor, running: &Running) {
+    let began = Instant::now();
+    monitor.record_tests(began, &look(targets(running)).await);
 }
 
 #[cfg(test)]
@@ -176,8 +112,9 @@ mod tests {
             (key("two"), Some((gone, source))),
             (key("three"), None),
         ];
-        let wanted = [(key("one"), true), (key("two"), false), (key("three"), false)];
-        assert_eq!(ask(targets.clone()).await, BTreeMap::from(wanted));
-        assert_eq!(look(targets).await[&key("two")], Err("it refuses connections".to_owned()));
+        let results = look(targets).await;
+        assert_eq!(results[&key("one")], Ok(()));
+        assert!(results[&key("three")].is_err());
+        assert_eq!(results[&key("two")], Err("it refuses connections".to_owned()));
     }
 }

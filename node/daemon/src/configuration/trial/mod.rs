@@ -12,7 +12,6 @@ use cygnet_config::model::{
     Check, CheckKind, ClusterConfig, Endpoint, Server, Service, Source, Talk, Transport, Way,
 };
 use cygnet_config::{all_servers, resolved};
-use cygnet_ha::vip::driver::VipHandle;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
@@ -21,13 +20,14 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::target::target;
-use crate::configuration::preflight::look_around;
-use crate::connections::routes::{Gap, SilentNode};
+use super::ConfigManager;
+use super::preflight::look_around;
+use crate::connections::types::{Gap, SilentNode};
+use crate::context::Traffic;
+use crate::health::target::target;
 use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
-use crate::peer::{Done, Errand, broadcast};
+use crate::peer::message::{Done, Errand};
 use crate::reconciler::running::check;
-use crate::run::node::Node;
 use crate::secrets::passwords;
 use findings::{Trial, Tried, findings, passes};
 
@@ -39,27 +39,31 @@ const PEER_MARGIN: Duration = Duration::from_secs(4);
 const CONCURRENT_MAX: usize = 128;
 
 /// Tries the checks on all nodes that carry traffic. Empty if no check has changed.
-pub(crate) async fn everywhere(node: &Arc<Node>, text: &str) -> Vec<Result<Trial, SilentNode>> {
-    let running = Arc::clone(&node.running.borrow().configured);
+pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Result<Trial, SilentNode>> {
+    let running = Arc::clone(&manager.node.running.borrow().configured);
     let has_changes = |new: ClusterConfig| new.services.iter().any(|service| is_changed(service, &running));
-    if !check(&node.config, text).is_ok_and(|checked| has_changes(checked.cluster)) {
+    if !check(&manager.node.config, text).is_ok_and(|checked| has_changes(checked.cluster)) {
         return Vec::new();
     }
     let body = |done| if let Done::Trial(trial) = done { Some(trial) } else { None };
-    let others = broadcast(node, None, Errand::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
-    let (own, others) = tokio::join!(here(node, text.to_owned()), others);
-    let own = own.map_err(|why| SilentNode { node: node.config.name.clone(), gap: Gap::Node, why });
+    let others =
+        manager.peers.broadcast(None, Errand::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
+    let (own, others) = tokio::join!(here(manager, text.to_owned()), others);
+    let own = own.map_err(|why| SilentNode { node: manager.node.config.name.clone(), gap: Gap::Node, why });
     let others = others.into_iter().map(|response| response.map(|response| response.body));
-    node.traffic.is_some().then_some(own).into_iter().chain(others).collect()
+    manager.traffic.is_some().then_some(own).into_iter().chain(others).collect()
 }
 
 /// Tries the checks on this node.
 ///
 /// # Errors
 /// The text does not fit this node, or its routes cannot be read.
-pub(crate) async fn here(node: &Arc<Node>, text: String) -> Result<Trial, String> {
-    let own = Arc::clone(node);
-    let services = node.with_traffic(move |traffic| candidates(&own, &text, &traffic.workers.plan())).await;
+pub(crate) async fn here(manager: &ConfigManager, text: String) -> Result<Trial, String> {
+    let own = manager.clone();
+    let services = Traffic::blocking(manager.traffic.as_ref(), move |traffic| {
+        candidates(&own, &text, &traffic.workers.plan())
+    })
+    .await;
     let (deadline, permits) = (Instant::now() + TIMEOUT, Arc::new(Semaphore::new(CONCURRENT_MAX)));
     let mut started = Vec::new();
     for (service, candidates) in services.ok_or("it carries no traffic")?? {
@@ -75,7 +79,7 @@ pub(crate) async fn here(node: &Arc<Node>, text: String) -> Result<Trial, String
         tried.sort_by(|one, other| one.server.cmp(&other.server));
         all.extend(findings(&service, &tried));
     }
-    Ok(Trial { node: node.config.name.clone(), findings: all })
+    Ok(Trial { node: manager.node.config.name.clone(), findings: all })
 }
 
 /// The running version of a service: by its name, or after a rename by its listeners.
@@ -131,14 +135,19 @@ impl Candidate {
 }
 
 /// The servers to try, by service. Blocks on files and on the kernel.
-fn candidates(node: &Node, text: &str, current: &Plan) -> Result<Vec<(String, Vec<Candidate>)>, String> {
-    let running = Arc::clone(&node.running.borrow());
-    let mut new = check(&node.config, text)?.cluster;
+fn candidates(
+    manager: &ConfigManager,
+    text: &str,
+    current: &Plan,
+) -> Result<Vec<(String, Vec<Candidate>)>, String> {
+    let running = Arc::clone(&manager.node.running.borrow());
+    let mut new = check(&manager.node.config, text)?.cluster;
     new.services.retain(|service| is_changed(service, &running.configured));
-    let places =
-        |name: &str| node.names.places(name, &running.made_from.names).or_else(|| node.names.found(name));
-    let plan = plan(node, &resolved(&new, &places))?;
-    let kept = node.kept.watch().borrow().clone();
+    let places = |name: &str| {
+        manager.names.places(name, &running.made_from.names).or_else(|| manager.names.found(name))
+    };
+    let plan = plan(manager, &resolved(&new, &places))?;
+    let kept = manager.kept.watch().borrow().clone();
     let targets = |service: &ServicePlan, check: &Arc<Check>| -> Vec<Result<Target, String>> {
         let password = check.password.as_ref().map(|place| passwords::read(place, &kept)).transpose();
         let target = |at| Ok(Target { password: password.clone()?, ..target(service, at, check) });
@@ -171,16 +180,21 @@ fn candidates(node: &Node, text: &str, current: &Plan) -> Result<Vec<(String, Ve
 }
 
 /// A plan that only serves the trial. It shares no state with the running one.
-fn plan(node: &Node, config: &ClusterConfig) -> Result<Plan, String> {
+fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String> {
     let network = NetworkView::from(look_around()?);
-    let on_wire = node.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default();
-    let known_virtual = virtual_addresses(config, &on_wire, &network);
+
+    let known_virtual = virtual_addresses(config, &manager.node.known_virtual(), &network);
     let source = |service: &Service, server: &Server| {
         let Endpoint::Inet(address) = server.address else { return Ok(Start::Kernel) };
         let own = service.source.filter(|_| service.way() != Way::Kernel).map(|own| Source::Fixed(vec![own]));
-        source_towards(address.ip(), own.as_ref().unwrap_or(&node.config.source), &network, &known_virtual)
-            .map(Start::At)
+        source_towards(
+            address.ip(),
+            own.as_ref().unwrap_or(&manager.node.config.source),
+            &network,
+            &known_virtual,
+        )
+        .map(Start::At)
     };
-    let registry = Registry::new(1).with_certificates(Arc::clone(&node.kept));
+    let registry = Registry::new(1).with_certificates(Arc::clone(&manager.kept));
     Ok(registry.plan(config, &ClientTable::new(64), &|_, _| Admin::Ready, &source))
 }

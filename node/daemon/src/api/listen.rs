@@ -1,0 +1,35 @@
+//! Opens the TCP listeners of the remote API and of the metrics.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cygnet_ha::events::{EventLog, Severity};
+use cygnet_netlink::occupant;
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+/// How often to retry an address that cannot be listened on: another process of this node may still use it,
+/// or the address does not exist yet.
+const TRY_AGAIN: Duration = Duration::from_secs(1);
+
+/// After how many failures that is reported. An upgrade takes less.
+const TOLD_AFTER: u32 = 10;
+
+/// Listens for `what`. `key` is the key of the node file that has the address, for messages.
+pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, key: &str) -> TcpListener {
+    let mut failed = 0;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(error) if failed == TOLD_AFTER => {
+                let error = occupant::explain(&error, address, false);
+                let what = format!("{what} cannot be served on {address}: {error}");
+                let why = format!("tried again every second; correct {key} of the node file if it stays so");
+                events.record(Severity::Warning, "node", what, why);
+            }
+            Err(_) => {}
+        }
+        failed = (failed + 1).min(TOLD_AFTER + 1);
+        sleep(TRY_AGAIN).await;
+    }
+}

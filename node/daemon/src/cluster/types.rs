@@ -1,0 +1,115 @@
+//! The JSON types of the routes about members and tokens.
+
+use std::net::SocketAddr;
+
+use cygnet_ha::state::Standing;
+use serde::{Deserialize, Serialize};
+
+pub use cygnet_ha::consensus::RecoveryOutlook;
+
+/// Maximum lifetime of a token, seconds: a week. A secret that exists for longer gets found.
+pub const TOKEN_SECONDS_MAX: u64 = 7 * 24 * 3600;
+
+/// `GET /v1/cluster/members`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Members {
+    /// All members, including this node.
+    pub members: Vec<MemberView>,
+    /// The index of the last committed log entry, as far as this node knows.
+    pub commit: u64,
+    /// Number of recoveries.
+    pub epoch: u64,
+    /// Whether the links between the nodes are encrypted.
+    pub secure: bool,
+}
+
+/// A member of the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberView {
+    pub id: u64,
+    pub name: String,
+    /// The address for connections between the nodes.
+    pub address: SocketAddr,
+    /// Its further addresses, on other links.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more: Vec<SocketAddr>,
+    /// The address through which this node is connected to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub via: Option<SocketAddr>,
+    /// The member has no traffic.
+    pub witness: bool,
+    /// Its standing in the cluster; `None` if the members are only listed in the node files.
+    pub standing: Option<Standing>,
+    /// Whether it votes.
+    pub voter: bool,
+    /// Whether it leads.
+    pub leader: bool,
+    /// This node itself.
+    pub here: bool,
+    /// Whether this node is connected to it.
+    pub connected: bool,
+    /// Number of log entries that it is behind; only the leader knows.
+    pub behind: Option<u64>,
+}
+
+/// An action on a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberAction {
+    /// The member leaves for good.
+    Remove,
+    /// The member becomes a voter.
+    Promote,
+    /// The member becomes the leader.
+    Transfer,
+    /// The node that gets the request becomes the only voter. `name` is the name of the cluster.
+    Recover,
+    /// All nodes get a new key for session tickets. `name` is the name of the cluster.
+    Rotate,
+}
+
+/// `POST /v1/cluster/members`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct MemberChange {
+    pub action: MemberAction,
+    /// The name of the member. For a recovery, the name of the cluster as a confirmation.
+    pub name: String,
+    /// Remove the member even if the remaining ones have no quorum.
+    #[serde(default)]
+    pub force: bool,
+    /// The author of the change.
+    pub author: String,
+}
+
+/// The answer to [`MemberChange`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MemberChanged {
+    /// A description of the change, in one line.
+    pub done: String,
+}
+
+/// `POST /v1/cluster/tokens`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    /// The token is for a witness.
+    #[serde(default)]
+    pub witness: bool,
+    /// The token is for a node that stays a learner until it is promoted.
+    #[serde(default)]
+    pub learner: bool,
+    /// Lifetime, seconds.
+    pub ttl_s: u64,
+    /// The author of the request.
+    pub author: String,
+}
+
+/// The answer to [`NewToken`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TokenMade {
+    /// The token, which is shown only once.
+    pub token: String,
+    /// The address to join at: that of the node that created the token.
+    pub address: SocketAddr,
+}

@@ -1,0 +1,107 @@
+//! Lists, counts and ends the connections that this node's kernel forwards.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::all_servers;
+use cygnet_ha::clock::unix_ms;
+use cygnet_netlink::conntrack::{Counted, Table};
+use cygnet_netlink::forward::close_connections;
+use cygnet_traffic::ending::By;
+use cygnet_traffic::proxy::{Open, Which};
+
+use super::types::LOOKED_AT_MAX;
+use crate::context::NodeContext;
+use crate::forward::{self, ForwardState, number};
+
+/// At most `limit` of the connections that are meant and that this node's kernel forwards. Blocks for the kernel's answer.
+pub(super) fn list(
+    node: &NodeContext,
+    forward: &ForwardState,
+    which: &Which,
+    limit: usize,
+) -> Vec<(Counted, Open)> {
+    let task = forward.task();
+    if task.is_empty() {
+        return Vec::new();
+    }
+    let running = Arc::clone(&node.running.borrow());
+    let servers: BTreeMap<(&str, SocketAddr), Arc<str>> = running
+        .cluster
+        .services
+        .iter()
+        .flat_map(|service| all_servers(service).map(move |server| (service, server)))
+        .filter_map(|(service, server)| {
+            Some(((service.name.as_str(), server.address.inet()?), server.name.as_str().into()))
+        })
+        .collect();
+    let names: BTreeMap<&String, Arc<str>> =
+        task.all().map(|(_, name)| (name, name.as_str().into())).collect();
+    // The kernel also knows the connections of the other nodes, whose addresses are not here.
+    let held = forward::held(node);
+    let is_meant = |connection: &cygnet_netlink::conntrack::Connection| {
+        task.service(connection).is_some_and(|service| {
+            let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
+            held.contains(&connection.service.ip())
+                && which.has(Some(number(connection)), connection.client, service, server)
+        })
+    };
+    let listed = Table::open().and_then(|mut table| table.counted(limit, is_meant)).unwrap_or_else(|error| {
+        // The status shows why the kernel does not forward.
+        tracing::debug!(%error, "the kernel does not list its connections");
+        Vec::new()
+    });
+    let now = Duration::from_millis(unix_ms());
+    let open = listed.into_iter().filter_map(|counted| {
+        let service = task.service(&counted.connection)?;
+        let [from_client, to_client] = counted.bytes.unwrap_or_default();
+        let open = Open {
+            id: Some(number(&counted.connection)),
+            client: counted.connection.client,
+            service: Arc::clone(names.get(service)?),
+            server: servers.get(&(service.as_str(), counted.connection.server)).cloned(),
+            age: counted.begun.map_or(Duration::ZERO, |begun| now.saturating_sub(begun)),
+            idle: Duration::ZERO,
+            from_client,
+            to_client,
+            by_kernel: true,
+            front: None,
+            process: None,
+        };
+        Some((counted, open))
+    });
+    open.collect()
+}
+
+/// Ends them, and returns how many there were. Blocks for half a second if there are any.
+pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &Which) -> io::Result<usize> {
+    let meant = list(node, forward, which, LOOKED_AT_MAX);
+    if !meant.is_empty() {
+        let connections: Vec<_> = meant.iter().map(|(counted, _)| counted.connection).collect();
+        // Before the kernel reports the resets, so that the log names their cause.
+        let note = || forward.has_ended(meant.iter().map(|(counted, _)| (*counted, By::Operator)));
+        close_connections(&connections, note)?;
+    }
+    Ok(meant.len())
+}
+
+/// The connections that the kernel forwards, by service and server. Only the holder of an address counts them, because
+/// the other kernels have copies. Reads the kernel's table, as the figures of `status` lag by seconds.
+pub(super) fn count(
+    node: &NodeContext,
+    forward: &ForwardState,
+) -> io::Result<BTreeMap<(String, SocketAddr), u64>> {
+    let (task, held) = (forward.task(), forward::held(node));
+    let mut counts = BTreeMap::new();
+    if task.all().any(|((_, address), _)| held.contains(&address.ip())) {
+        for connection in Table::open()?.list(|connection| held.contains(&connection.service.ip()))? {
+            if let Some(service) = task.service(&connection) {
+                *counts.entry((service.clone(), connection.server)).or_default() += 1;
+            }
+        }
+    }
+    Ok(counts)
+}

@@ -1,0 +1,111 @@
+//! The handles that most features need. None of them belongs to a feature.
+//!
+//! A feature that needs more, such as the data path or another feature, has that in its own handle; `run/node.rs` passes it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cygnet_config::model::NodeConfig;
+use cygnet_ha::consensus;
+use cygnet_ha::events::EventLog;
+use cygnet_ha::vip::driver::VipHandle;
+use cygnet_ha::vip::{Role, VipView};
+use cygnet_traffic::clients::ClientTable;
+use cygnet_traffic::plan::Registry;
+use cygnet_traffic::proxy::Workers;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use crate::cluster::replica::Replicated;
+use crate::reconciler::running::Running;
+use crate::status::NodeReport;
+
+/// How long a command waits until this node runs its change. That normally takes milliseconds.
+pub(crate) const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The node's settings, its event log, the replicated log, and the elections.
+pub(crate) struct NodeContext {
+    /// The contents of the node file.
+    pub(crate) config: Arc<NodeConfig>,
+    /// When the process started.
+    pub(crate) started: Instant,
+    pub(crate) events: EventLog,
+    /// The replicated log.
+    pub(crate) log: consensus::Handle,
+    /// The latest committed state.
+    pub(crate) replicated: watch::Receiver<Arc<Replicated>>,
+    /// The configuration that the reconciler has put into effect on this node.
+    pub(crate) running: watch::Receiver<Arc<Running>>,
+    /// The elections of the virtual addresses; `None` on a witness.
+    pub(crate) vips: Option<VipHandle>,
+}
+
+impl NodeContext {
+    /// The current state of each virtual address; empty on a witness.
+    pub(crate) fn vip_views(&self) -> Arc<Vec<VipView>> {
+        self.vips.as_ref().map(|vips| Arc::clone(&vips.views().borrow())).unwrap_or_default()
+    }
+
+    /// Whether this node holds a virtual address, and so gets clients.
+    pub(crate) fn is_active(&self) -> bool {
+        self.vip_views().iter().any(|view| view.role == Role::Active)
+    }
+
+    /// The addresses that the elections know to be virtual, including those of other routers.
+    pub(crate) fn known_virtual(&self) -> Arc<BTreeSet<IpAddr>> {
+        self.vips.as_ref().map(VipHandle::known_virtual).unwrap_or_default()
+    }
+
+    /// The latest reports of the connected nodes that run the same configuration as this one.
+    pub(crate) fn peer_reports(&self) -> Vec<PeerReport> {
+        let (version, status) = (self.running.borrow().version, self.log.status());
+        let reports = self.log.reports().into_iter().filter_map(|(id, bytes, age_ms)| {
+            let member = status.members.iter().find(|member| member.id == id && member.connected)?;
+            let report = NodeReport::decode(&bytes).filter(|report| report.config_version == version)?;
+            Some(PeerReport { node: member.name.clone(), age_ms, report })
+        });
+        reports.collect()
+    }
+
+    /// The last report of a member, however old.
+    pub(crate) fn report_of(&self, id: u64) -> Option<NodeReport> {
+        let (_, bytes, _) = self.log.reports().into_iter().find(|(member, ..)| *member == id)?;
+        NodeReport::decode(&bytes)
+    }
+
+    /// Waits until the reconciler has applied a change, at most for [`APPLY_TIMEOUT`]. After a timeout `status` shows
+    /// the reason.
+    pub(crate) async fn wait_until(&self, is_applied: impl Fn(&Running) -> bool) {
+        let _ = timeout(APPLY_TIMEOUT, self.running.clone().wait_for(|running| is_applied(running))).await;
+    }
+}
+
+/// The status report of another node.
+pub(crate) struct PeerReport {
+    pub(crate) node: String,
+    pub(crate) age_ms: u64,
+    pub(crate) report: NodeReport,
+}
+
+/// The data path. A witness has none.
+pub(crate) struct Traffic {
+    /// Builds plans, and keeps the counters that outlive them.
+    pub(crate) registry: Registry,
+    /// Sticky clients and their servers.
+    pub(crate) clients: Arc<ClientTable>,
+    /// The threads that move bytes.
+    pub(crate) workers: Workers,
+}
+
+impl Traffic {
+    /// Runs `work` on a thread that may block, as calls to the workers do. `None`: there is no data path.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        traffic: Option<&Arc<Self>>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        let traffic = Arc::clone(traffic?);
+        tokio::task::spawn_blocking(move || work(&traffic)).await.ok()
+    }
+}

@@ -1,0 +1,24 @@
+//! The status lines of host names. Pure.
+
+use cygnet_ha::events::ConditionKind as Kind;
+use cygnet_ha::names::FirstNames;
+
+use crate::status::conditions::{Findings, note};
+use crate::status::{Facts, NameFacts, age};
+
+/// Adds host names that cannot be looked up. The servers are where they were, so this does not change the verdict.
+pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
+    let reason = |names: &[&str], failing: &NameFacts| {
+        let (names, age) = (FirstNames(names), age(failing.for_ms));
+        let what =
+            format!("no usable answer for {names} for {age}, the last good one counts: {}", failing.reason);
+        note(what, format!("look at the name, and at the resolvers of {}", facts.node))
+    };
+    let Some(longest) = facts.names.iter().max_by_key(|failing| failing.for_ms) else { return };
+    let names: Vec<&str> = facts.names.iter().map(|failing| failing.name.as_str()).collect();
+    found.add_line(reason(&names, longest));
+    for failing in &facts.names {
+        let subject = format!("name {}", failing.name);
+        found.add_grouped(Kind::NameUnresolved, &subject, reason(&[&failing.name], failing));
+    }
+}

@@ -1,0 +1,138 @@
+//! Stores that the operator has drained this node. A local file survives restarts and needs no quorum, which a node in
+//! maintenance may not have.
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::state_file;
+use crate::status::DRAINED;
+
+/// The file's name in the state directory.
+const FILE: &str = "drained";
+/// A longer file is not one of ours, bytes.
+const FILE_BYTES_MAX: u64 = 4096;
+
+/// The request, as it is stored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Drained {
+    pub(crate) author: String,
+    pub(crate) comment: String,
+}
+
+impl Drained {
+    /// The reason that `status` shows.
+    pub(crate) fn reason(&self) -> String {
+        let Self { author, comment } = self;
+        let comment = if comment.is_empty() { String::new() } else { format!(": {comment}") };
+        format!("{DRAINED} by {author}{comment}")
+    }
+}
+
+/// The request, and its file.
+pub(crate) struct DrainFile {
+    file: PathBuf,
+    wish: watch::Sender<Option<Drained>>,
+}
+
+impl DrainFile {
+    /// Reads the stored request. A file that cannot be read counts as one, because the operator who drained
+    /// the node did not want it to return by itself.
+    pub(crate) fn open(state_dir: &Path) -> Self {
+        let file = state_dir.join(FILE);
+        let (wish, _) = watch::channel(read(&file));
+        Self { file, wish }
+    }
+
+    /// The current request, with a notification of changes.
+    pub(crate) fn wish(&self) -> watch::Receiver<Option<Drained>> {
+        self.wish.subscribe()
+    }
+
+    /// Stores the request, then applies it; true if it has changed. Blocks for a moment.
+    ///
+    /// # Errors
+    /// The file cannot be written; nothing has changed.
+    pub(crate) fn set(&self, wish: Option<Drained>) -> io::Result<bool> {
+        match &wish {
+            Some(drained) => state_file::write(&self.file, &serde_json::to_vec(drained)?)?,
+            None => match fs::remove_file(&self.file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => state_file::sync_folder(&self.file)?,
+            },
+        }
+        let before = self.wish.send_replace(wish.clone());
+        Ok(before.is_some() != wish.is_some())
+    }
+}
+
+fn read(file: &Path) -> Option<Drained> {
+    let unreadable = |why: String| {
+        Some(Drained { author: "somebody".to_owned(), comment: format!("{}: {why}", file.display()) })
+    };
+    match fs::metadata(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+        Err(error) => return unreadable(error.to_string()),
+        Ok(facts) if facts.len() > FILE_BYTES_MAX => return unreadable("too long".to_owned()),
+        Ok(_) => {}
+    }
+    let read = fs::read(file).map_err(|error| error.to_string());
+    let parsed = read.and_then(|text| serde_json::from_slice(&text).map_err(|error| error.to_string()));
+    parsed.map_or_else(unreadable, Some)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn drained() -> Drained {
+        Drained { author: "alice".to_owned(), comment: "new disk".to_owned() }
+    }
+
+    #[test]
+    fn the_wish_outlives_the_process_until_it_is_taken_back() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let first = DrainFile::open(folder.path());
+        assert_eq!(*first.wish().borrow(), None);
+        assert!(first.set(Some(drained())).expect("written"));
+        assert!(!first.set(Some(drained())).expect("written"));
+        let second = DrainFile::open(folder.path());
+        let wish = second.wish();
+        assert_eq!(
+            wish.borrow().as_ref().map(Drained::reason).as_deref(),
+            Some("drained by alice: new disk")
+        );
+        assert!(second.set(None).expect("removed"));
+        assert!(!second.set(None).expect("nothing to remove"));
+        assert_eq!(*DrainFile::open(folder.path()).wish().borrow(), None);
+    }
+
+    #[test]
+    fn the_file_is_for_the_node_alone_as_all_in_its_directory() {
+        let folder = tempfile::tempdir().expect("a folder");
+        DrainFile::open(folder.path()).set(Some(drained())).expect("written");
+        let mode = fs::metadata(folder.path().join(FILE)).expect("a file").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_read_keeps_the_node_drained_and_says_which() {
+        let folder = tempfile::tempdir().expect("a folder");
+        fs::write(folder.path().join(FILE), "{").expect("written");
+        let wish = DrainFile::open(folder.path()).wish();
+        let reason = wish.borrow().as_ref().map(Drained::reason).expect("a wish");
+        assert!(reason.starts_with(DRAINED) && reason.contains(FILE), "{reason}");
+    }
+
+    #[test]
+    fn a_wish_that_cannot_be_written_changes_nothing() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let gone = DrainFile::open(&folder.path().join("missing"));
+        assert!(gone.set(Some(drained())).is_err());
+        assert_eq!(*gone.wish().borrow(), None);
+    }
+}

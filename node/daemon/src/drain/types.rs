@@ -1,0 +1,112 @@
+//! The JSON types of `cygnet node drain` and `cygnet drain status`.
+
+use std::net::SocketAddr;
+
+use cygnet_ha::vip::driver::{Kept, Moved};
+use cygnet_ha::vip::{LeftView, Role, VipView};
+use serde::{Deserialize, Serialize};
+
+use crate::api::types::Admin;
+
+/// Maximum number of connections in an answer about drains. At some 200 bytes each, they stay below the 16
+/// MiB that a client reads.
+pub const DRAIN_LISTED_MAX: usize = 50_000;
+
+/// `POST /v1/node`: whether this node takes part in the elections.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SetNode {
+    /// Drain: the node gives up its addresses and takes no part in elections until it is made ready again,
+    /// even after a restart.
+    pub admin: Admin,
+    /// The author of the change.
+    pub author: String,
+    /// The reason, in the author's words.
+    #[serde(default)]
+    pub comment: String,
+    /// Even if no node takes an address over, or its connections would break.
+    #[serde(default)]
+    pub force: bool,
+    /// Change nothing, but report what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+}
+
+/// The answer to [`SetNode`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeSet {
+    pub node: String,
+    /// The new setting.
+    pub admin: Admin,
+    /// Whether the setting was different before.
+    pub changed: bool,
+    /// Virtual addresses that the node holds and gives up because of the drain.
+    pub gives_up: Vec<String>,
+    /// Virtual addresses for which no other node is ready.
+    pub without_standby: Vec<String>,
+    /// Virtual addresses on this node that another daemon manages. A drain does not change them.
+    pub watched: Vec<String>,
+    /// Those of `gives_up` that another node takes over first, with the effect on their connections.
+    #[serde(default)]
+    pub moved: Vec<Moved>,
+    /// Those that no node takes over first, with the reason. Their connections break.
+    #[serde(default)]
+    pub refused: Vec<Kept>,
+    /// The services that become unavailable, with the reason: one line for each node that could take over.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<String>,
+}
+
+/// `GET /v1/drain`: connections that continue through this node although their address has moved.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DrainQuery {
+    /// Maximum number of listed connections, up to [`DRAIN_LISTED_MAX`] (the default).
+    pub limit: Option<usize>,
+}
+
+/// The answer to [`DrainQuery`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drains {
+    pub node: String,
+    /// Virtual addresses that are on the node, or have just moved and left connections that are not listed
+    /// yet. It is too early to stop the node.
+    #[serde(default)]
+    pub active: Vec<String>,
+    /// One entry for each virtual address with such connections.
+    pub drains: Vec<Drain>,
+}
+
+/// The connections of one virtual address that continue here.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Drain {
+    /// The name in the configuration.
+    pub vip: String,
+    /// Their number, the node that forwards them, and the times when this began and ends.
+    #[serde(flatten)]
+    pub left: LeftView,
+    /// The connections, up to the requested number.
+    pub connections: Vec<LeftConnection>,
+}
+
+/// A connection that continues after a move.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftConnection {
+    pub client: SocketAddr,
+    /// The address that the client connected to.
+    pub to: SocketAddr,
+    /// The service. `None`: the connection belongs to another program, or has ended a moment ago.
+    pub service: Option<String>,
+    pub server: Option<String>,
+    /// Time since the last data in either direction, ms, from the kernel; `None`: it does not report it.
+    pub idle_ms: Option<u64>,
+}
+
+impl Drains {
+    /// Read `vips` before `drains`: if an address moves away in between, its connections are in the list already.
+    #[must_use]
+    pub fn new(node: String, vips: &[VipView], drains: Vec<Drain>) -> Self {
+        let active = vips.iter().filter(|vip| vip.role == Role::Active || vip.moved.under_way);
+        Self { node, active: active.map(|vip| vip.name.clone()).collect(), drains }
+    }
+}

@@ -1,0 +1,42 @@
+//! The JSON types of `GET /v1/load`.
+
+use serde::{Deserialize, Serialize};
+
+/// `GET /v1/load`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LoadQuery {
+    /// Only this service; without it, all together.
+    pub service: Option<String>,
+}
+
+/// The answer to [`LoadQuery`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Load {
+    pub node: String,
+    /// The services of which there are figures.
+    pub services: Vec<String>,
+    /// Oldest first.
+    pub points: Vec<Point>,
+}
+
+/// What happened within some time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct Point {
+    /// The end of that time, since 1970.
+    pub unix_ms: u64,
+    /// How long it was.
+    pub over_ms: u32,
+    /// Connections that have ended; those that the kernel forwards count when they begin.
+    pub connections: u32,
+    /// Those of them that ended because a server or this node failed.
+    pub failed: u32,
+    /// Bytes from clients, a second, and to them.
+    pub in_per_s: f32,
+    pub out_per_s: f32,
+    /// Half of the answers began within this time, and 99 of 100 within the other; `None`: there were none.
+    pub first_byte_ms: Option<f32>,
+    pub first_byte_99_ms: Option<f32>,
+    /// 99 of 100 connects to servers took no longer.
+    pub connect_99_ms: Option<f32>,
+}

@@ -1,0 +1,241 @@
+//! The route that drains a machine: finds the machine that the operator means, and predicts the effect on the services.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use axum::Router;
+use axum::extract::State;
+use axum::response::Response;
+use axum::routing::post;
+use cygnet_config::shortened;
+use cygnet_ha::names::FirstNames;
+
+use super::types::{MachineFacts, MachineServer, MachineSet, SetMachine};
+use crate::api::types::{Admin, ApiError, ErrorCode};
+use crate::api::{ApiResult, AuditEntry, Body, Command, command};
+use crate::servers::routes::ServersApi;
+use crate::servers::types::ServerView;
+
+pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
+    Router::new().route("/v1/machines", post(set_machine::<A>)).with_state(api)
+}
+
+async fn set_machine<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetMachine>) -> Response {
+    command(request, async |wish: SetMachine| {
+        let drained = api.drained_machines();
+        let set = consequences(&api.servers()?, &drained, &wish)?;
+        if set.changed && !wish.dry_run {
+            api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..wish }).await?;
+        }
+        Ok(set)
+    })
+    .await
+}
+
+impl Command for SetMachine {
+    fn audit(&self) -> AuditEntry<'_> {
+        let moves = if self.moves { " --move" } else { "" };
+        let command_line = format!("server {} {}{moves}", self.admin.word(), shortened(&self.machine));
+        AuditEntry {
+            command_line: (!self.dry_run).then_some(command_line),
+            author: &self.author,
+            comment: &self.comment,
+        }
+    }
+}
+
+/// What a change comes to. `drained`: the machines that are drained now.
+fn consequences(
+    servers: &[ServerView],
+    drained: &[MachineFacts],
+    wish: &SetMachine,
+) -> ApiResult<MachineSet> {
+    let address = find(servers, drained, wish)?;
+    let known = drained.iter().find(|machine| machine.address == address);
+    let there = || servers.iter().filter(|server| machine_of(server) == Some(address));
+    let changed = match (wish.admin, known) {
+        (Admin::Ready, known) => known.is_some(),
+        (Admin::Drain, None) => true,
+        (Admin::Drain, Some(known)) => {
+            (known.drain.moves, &known.drain.comment) != (wish.moves, &wish.comment)
+        }
+    };
+    let usable = |server: &&ServerView| server.is_usable() && machine_of(server) != Some(address);
+    let others: BTreeSet<&str> =
+        servers.iter().filter(usable).map(|server| server.service.as_str()).collect();
+    let mut lost: Vec<&str> =
+        there().filter(|server| server.is_usable()).map(|server| server.service.as_str()).collect();
+    lost.retain(|service| !others.contains(service));
+    lost.dedup();
+    Ok(MachineSet {
+        machine: known.map_or_else(|| called(there(), address), |known| known.drain.machine.clone()),
+        address,
+        admin: wish.admin,
+        changed,
+        servers: there().map(machine_server).collect(),
+        without_server: if wish.admin == Admin::Drain {
+            lost.into_iter().map(str::to_owned).collect()
+        } else {
+            Vec::new()
+        },
+    })
+}
+
+/// The address of the machine on which a server runs; `None`: it has a Unix socket, or no address yet.
+fn machine_of(server: &ServerView) -> Option<IpAddr> {
+    server.address.parse().ok().map(|at: SocketAddr| at.ip().to_canonical())
+}
+
+fn machine_server(server: &ServerView) -> MachineServer {
+    let ServerView { service, name, connections, .. } = server;
+    MachineServer { service: service.clone(), server: name.clone(), connections: *connections }
+}
+
+/// The name that its servers share, or else its address.
+fn called<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAddr) -> String {
+    let names: BTreeSet<&str> = servers.map(|server| server.name.as_str()).collect();
+    match (names.len(), names.first()) {
+        (1, Some(name)) => (*name).to_owned(),
+        _ => address.to_string(),
+    }
+}
+
+/// The address of the machine that an operator means.
+fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> ApiResult<IpAddr> {
+    let name = wish.machine.as_str();
+    let mut found: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
+    let wanted: Option<IpAddr> = name.parse().ok().map(|address: IpAddr| address.to_canonical());
+    for server in servers {
+        let Some(address) = machine_of(server) else { continue };
+        let is_named = server.name == name || server.host.as_deref() == Some(name) || server.is_target(name);
+        if wanted.map_or(is_named, |wanted| wanted == address) {
+            found.entry(address).or_default().push(&server.service);
+        }
+    }
+    // One that no service has any more can still be made ready.
+    for machine in drained.iter().filter(|machine| machine.has_name(name)) {
+        found.entry(machine.address).or_default();
+    }
+    // A host name may lead to another machine since one was drained: that one is meant.
+    let is_drained = |address: &IpAddr| drained.iter().any(|machine| machine.address == *address);
+    if wish.admin == Admin::Ready && found.keys().any(is_drained) {
+        found.retain(|address, _| is_drained(address));
+    }
+    match (found.len(), found.first_key_value()) {
+        (1, Some((address, _))) => Ok(*address),
+        (0, _) if servers.iter().any(|server| server.service == name) => {
+            let what = format!("{name} is a service, not a server");
+            Err(ApiError::new(ErrorCode::Usage, what, format!("name one of its servers too: {name} SERVER")))
+        }
+        (0, _) => {
+            let what = format!("no server has the name, the host name or the address {}", shortened(name));
+            Err(ApiError::new(ErrorCode::NotFound, what, "see `cygnet server list`"))
+        }
+        _ => {
+            let places: Vec<String> = found
+                .iter()
+                .map(|(address, services)| match services.first() {
+                    Some(service) => format!("{address} (service {service})"),
+                    None => address.to_string(),
+                })
+                .collect();
+            let what =
+                format!("{} is the name of several machines: {}", shortened(name), FirstNames(&places));
+            Err(ApiError::new(ErrorCode::Usage, what, "name the one that you mean by its address"))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machines::types::MachineDrain;
+    use crate::tests::fake::server;
+
+    fn servers() -> Vec<ServerView> {
+        let at = |service: &str, name: &str, last: u8| ServerView {
+            service: service.into(),
+            ..server(name, last)
+        };
+        let mut all = vec![
+            at("db", "db1", 11),
+            at("db", "db3", 13),
+            at("mail", "s1", 11),
+            at("mail", "s2", 13),
+            at("ldap", "db3", 13),
+        ];
+        all[1].host = Some("db3.example.org".into());
+        all
+    }
+
+    fn wish(machine: &str) -> SetMachine {
+        SetMachine {
+            machine: machine.into(),
+            admin: Admin::Drain,
+            moves: false,
+            comment: "new disk".into(),
+            dry_run: false,
+            author: "anna".into(),
+        }
+    }
+
+    fn drained(machine: &str, last: u8) -> MachineFacts {
+        let (author, comment) = ("anna".into(), "new disk".into());
+        let drain =
+            MachineDrain { machine: machine.into(), author, comment, for_ms: 7_200_000, moves: false };
+        MachineFacts {
+            address: IpAddr::from([10, 1, 0, last]),
+            drain,
+            services: vec!["db".into()],
+            connections: 3,
+            silent: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn a_machine_is_found_by_the_names_and_the_address_of_its_servers_with_all_of_them() {
+        for name in ["db3", "db3.example.org", "10.1.0.13", "::ffff:10.1.0.13"] {
+            let set = consequences(&servers(), &[], &wish(name)).unwrap();
+            let there: Vec<_> =
+                set.servers.iter().map(|one| (one.service.as_str(), one.server.as_str())).collect();
+            assert_eq!(there, [("db", "db3"), ("mail", "s2"), ("ldap", "db3")], "{name}");
+            assert_eq!((set.changed, set.without_server), (true, vec!["ldap".to_owned()]));
+        }
+    }
+
+    #[test]
+    fn a_machine_whose_host_name_leads_elsewhere_by_now_is_made_ready_by_its_name() {
+        let ready = SetMachine { admin: Admin::Ready, ..wish("db3") };
+        let set = consequences(&servers(), &[drained("db3", 14)], &ready).unwrap();
+        assert_eq!((set.address, set.changed), (IpAddr::from([10, 1, 0, 14]), true));
+    }
+
+    #[test]
+    fn a_name_that_says_no_machine_or_several_is_refused_with_what_there_is() {
+        let mut all = servers();
+        all[0].name = "s2".into();
+        let refused = |name: &str| consequences(&all, &[], &wish(name)).unwrap_err().to_string();
+        let several = refused("s2");
+        assert!(
+            several.contains("10.1.0.11 (service db)") && several.contains("10.1.0.13 (service mail)"),
+            "{several}"
+        );
+        assert!(refused("mail").contains("is a service"));
+        assert!(refused("db9").contains("cygnet server list"));
+    }
+
+    #[test]
+    fn a_drained_machine_is_known_by_its_name_when_no_service_has_it_any_more() {
+        let gone = [drained("old", 99), drained("db3", 13)];
+        let ready = |name: &str| SetMachine { admin: Admin::Ready, ..wish(name) };
+        let set = consequences(&servers(), &gone, &ready("old")).unwrap();
+        assert_eq!((set.changed, set.servers.len(), set.machine.as_str()), (true, 0, "old"));
+        assert!(!consequences(&servers(), &gone, &ready("db1")).unwrap().changed);
+        assert!(!consequences(&servers(), &gone, &wish("db3")).unwrap().changed, "the same wish again");
+        let more = SetMachine { moves: true, ..wish("db3") };
+        assert!(consequences(&servers(), &gone, &more).unwrap().changed, "its clients are to go, too");
+        let told = gone[1].describe();
+        assert_eq!(told, "db3 (10.1.0.13) is drained by anna for 2h0m: new disk (1 service, 3 connections)");
+    }
+}

@@ -1,0 +1,269 @@
+//! Collects the facts that `cygnet status` shows, and sends this node's report to the others.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cygnet_config::model::Way;
+use cygnet_ha::clock::unix_ms;
+use cygnet_ha::consensus::{self, MemberStatus};
+use cygnet_ha::events::Event;
+use cygnet_ha::time::milliseconds;
+use cygnet_ha::vip::Role;
+use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
+use cygnet_traffic::plan::{LastTime, ServiceState};
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::ability::Unable;
+use super::{
+    ConditionsReport, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NodeReport, QuorumFacts,
+    REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts, TrafficFaults, UNRESOLVED_REPORTED,
+};
+use crate::certificates::expiry::Certificates;
+use crate::clients::rates;
+use crate::clients::report::Learnt;
+use crate::connections::OpenConnections;
+use crate::connections::counts::CountsQuery;
+use crate::connections::routes::ConnectionsApi as _;
+use crate::context::{NodeContext, Traffic};
+use crate::dns::HostNames;
+use crate::forward::ForwardState;
+use crate::health::Monitor;
+use crate::hooks::Hooks;
+use crate::servers::Servers;
+use crate::servers::status::{own_services, services};
+use crate::upgrade::OldProcesses;
+use crate::{countries, events, machines, peer};
+
+/// The most services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
+const CERTIFICATES_REPORTED: usize = 32;
+
+/// How often this node sends its report to the others.
+const REPORT_EVERY: Duration = Duration::from_millis(500);
+
+/// How long to wait after a server has changed its state, so that servers that go down together are in one
+/// report.
+const REPORT_GAP: Duration = Duration::from_millis(50);
+
+/// Reads the state of every feature that has a part in the status.
+pub(crate) struct StatusCollector {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Option<Arc<Traffic>>,
+    pub(crate) servers: Arc<Servers>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) expiry: Arc<Certificates>,
+    pub(crate) names: Arc<HostNames>,
+    pub(crate) hooks: Arc<Hooks>,
+    pub(crate) forward: Arc<ForwardState>,
+    pub(crate) connections: Arc<OpenConnections>,
+    pub(crate) old: Arc<OldProcesses>,
+    /// `None` until this process announces conditions.
+    pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
+}
+
+impl StatusCollector {
+    /// Everything that this node knows at this moment.
+    pub(crate) fn facts(&self) -> Facts {
+        let running = self.node.running.borrow().clone();
+        let status = self.node.log.status();
+        Facts {
+            node: self.node.config.name.clone(),
+            cluster: self.node.config.cluster.clone(),
+            program: env!("CARGO_PKG_VERSION").to_owned(),
+            uptime_ms: milliseconds(self.node.started.elapsed()),
+            ready: running.ready,
+            ready_reason: running.ready_reason.clone(),
+            drained: running.drained,
+            config: ConfigFacts {
+                running: running.version,
+                committed: self.node.replicated.borrow().version(),
+                problem: running.problem.clone(),
+                confirmation: status.confirmation,
+            },
+            quorum: quorum(&status),
+            insecure: !status.secure,
+            tickets: self.traffic.as_ref().map(|_| status.tickets.clone()),
+            contradictions: status.contradictions.clone(),
+            unusable: status.unusable.clone(),
+            members: self.members(&status),
+            vips: self.node.vips.as_ref().map_or_else(Vec::new, |vips| vips.views().borrow().to_vec()),
+            services: services(&self.servers, &running),
+            far_vips: running.address_check.far.clone(),
+            countries_problem: self.countries_problem(),
+            names: self.names.failing(),
+            failing_hooks: self.hooks.failing(),
+            machines: machines::facts(&running),
+            remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
+            soft: self.soft(&status),
+            forward: self.forward.facts(),
+            before: self.old.views(),
+            faults: self.traffic_faults(),
+        }
+    }
+
+    /// This node's report to the others.
+    pub(crate) fn report(&self) -> NodeReport {
+        let running = Arc::clone(&self.node.running.borrow());
+        let roles = self.node.vips.as_ref().map_or_else(BTreeMap::new, |vips| {
+            vips.views().borrow().iter().map(|view| (view.name.clone(), view.role)).collect()
+        });
+        let holds = roles.values().any(|role| *role == Role::Active);
+        let stats = self.servers.stats();
+        let inabilities = stats.as_ref().map(|_| self.servers.inabilities(&running));
+        let services = match (&stats, &inabilities) {
+            (Some(stats), Some(inabilities)) => own_services(&self.servers, &running, stats, inabilities),
+            _ => Vec::new(),
+        };
+        let ends = |service: &ServiceFacts| {
+            let certificates = self.expiry.of(&service.name);
+            Some((service.name.clone(), certificates.first()?.not_after))
+        };
+        // Those that the kernel forwards do not end with this node.
+        let is_proxied = |service: &&ServiceFacts| {
+            let configured =
+                running.cluster.services.iter().find(|configured| configured.name == service.name);
+            configured.is_none_or(|service| service.way() != Way::Kernel)
+        };
+        NodeReport {
+            ready: running.ready,
+            ready_reason: running.ready_reason.clone(),
+            drained: running.drained,
+            config_version: running.version,
+            // That of the committed version, which runs unless there is a problem.
+            config_digest: if running.problem.is_none() { running.digest } else { 0 },
+            roles,
+            connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
+            servers_usable: services.iter().map(|service| service.servers_usable as u64).sum(),
+            unix_ms: unix_ms(),
+            health: self.health.report(),
+            unresolved: self
+                .names
+                .failing()
+                .into_iter()
+                .map(|failing| failing.name)
+                .take(UNRESOLVED_REPORTED)
+                .collect(),
+            hooks: self.hooks.report(),
+            failing_hooks: self.hooks.failing(),
+            unable: inabilities.as_ref().map(Unable::of),
+            addresses: running.address_check.own.clone(),
+            certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
+            learnt: self.traffic.as_ref().map_or_else(Learnt::default, |traffic| rates::told(traffic, holds)),
+            conditions: self.conditions.borrow().clone(),
+            moves: self.node.events.newest(MOVES_REPORTED, is_move),
+            request_level: peer::message::LEVEL,
+        }
+    }
+
+    fn members(&self, status: &consensus::Status) -> Vec<MemberFacts> {
+        let reports: HashMap<u64, (Vec<u8>, u64)> =
+            self.node.log.reports().into_iter().map(|(id, bytes, age_ms)| (id, (bytes, age_ms))).collect();
+        let member = |member: &MemberStatus| {
+            let here = member.name == self.node.config.name;
+            let heard = reports.get(&member.id);
+            let told = heard.and_then(|(bytes, _)| NodeReport::decode(bytes));
+            MemberFacts {
+                id: member.id,
+                name: member.name.clone(),
+                address: member.address,
+                witness: member.witness,
+                here,
+                connected: here || member.connected,
+                via: member.via.filter(|via| *via != member.address),
+                heard_age_ms: member.last_heard_ms.filter(|_| !here),
+                report_age_ms: heard.map(|(_, age_ms)| *age_ms).filter(|_| !here),
+                report: if here { Some(self.report()) } else { told },
+                refusal: member.refusal.clone(),
+            }
+        };
+        status.members.iter().map(member).collect()
+    }
+
+    fn soft(&self, status: &consensus::Status) -> SoftFacts {
+        let of = |figure: fn(&ClientTable) -> u64| {
+            self.traffic.as_ref().map_or(0, |traffic| figure(&traffic.clients))
+        };
+        SoftFacts {
+            clients: of(ClientTable::len),
+            evicted: of(ClientTable::evicted),
+            busy: of(ClientTable::contended),
+            clients_max: CLIENTS_MAX as u64,
+            queued: status.soft.waiting,
+            queued_max: consensus::soft::SOFT_MAX as u64,
+            dropped: status.soft.dropped,
+        }
+    }
+
+    /// The faults that this node's data path has now.
+    pub(crate) fn traffic_faults(&self) -> TrafficFaults {
+        let Some(traffic) = &self.traffic else { return TrafficFaults::default() };
+        let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
+        let refusing = |last: fn(&ServiceState) -> &LastTime| {
+            let recent = plan.services.iter().filter(|it| last(&it.state).is_within(REFUSALS_SHOWN_FOR, now));
+            recent.map(|service| service.name.to_string()).collect()
+        };
+        let mut logs = traffic.workers.log_faults();
+        logs.retain(|(to, _)| plan.services.iter().any(|service| service.settings.log.as_ref() == Some(to)));
+        TrafficFaults {
+            full: refusing(|state| &state.refused_full),
+            cannot_connect: refusing(|state| &state.refused_locally),
+            logs: logs.into_iter().map(|(to, error)| (to.to_string(), error)).collect(),
+        }
+    }
+
+    fn countries_problem(&self) -> Option<String> {
+        let countries = self.traffic.as_ref()?.registry.countries()?;
+        countries::problem(&countries).map(|(what, _)| what)
+    }
+
+    /// The facts, with the connections to drained machines. Counting them queries the other nodes.
+    pub(crate) async fn facts_with_counts(&self) -> Facts {
+        let mut facts = self.facts();
+        if !facts.machines.is_empty() {
+            machines::add_connections(
+                &mut facts.machines,
+                &self.connections.counts(CountsQuery::default()).await,
+            );
+        }
+        facts
+    }
+
+    /// Sends this node's report to the others, soon after a change and at regular intervals. Runs until it is dropped.
+    pub(crate) async fn publish_reports(self: Arc<Self>) {
+        let (mut running, mut health, mut hooks) =
+            (self.node.running.clone(), self.health.changes(), self.hooks.changes());
+        loop {
+            let report = self.report();
+            // The node that holds an address should lead the log, if it can: a change then needs one message less.
+            self.node.log.set_active(report.is_active());
+            self.node.log.publish_report(report.encode());
+            tokio::select! {
+                Ok(()) = running.changed() => {}
+                Ok(()) = health.changed() => sleep(REPORT_GAP).await,
+                // Another node may wait for this progress before it runs the hook for the next event.
+                Ok(()) = hooks.changed() => {}
+                () = sleep(REPORT_EVERY) => {}
+            }
+        }
+    }
+}
+
+/// Whether an event is about a virtual address, and machine-readable.
+fn is_move(event: &Event) -> bool {
+    !event.kind.is_empty() && event.subject.starts_with("vip ")
+}
+
+fn quorum(status: &consensus::Status) -> QuorumFacts {
+    let leader = status.leader.and_then(|id| status.members.iter().find(|member| member.id == id));
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    QuorumFacts {
+        reached: status.quorum,
+        connected: status.reachable,
+        voters,
+        needed: status.needed,
+        leader: leader.map(|member| member.name.clone()),
+        term: status.term,
+        stopped: status.stopped.clone(),
+    }
+}

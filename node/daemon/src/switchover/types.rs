@@ -1,0 +1,40 @@
+//! The JSON types of `POST /v1/switchover`.
+
+use cygnet_ha::vip::driver::{Kept, Moved};
+use serde::{Deserialize, Serialize};
+
+/// `POST /v1/switchover`: moves addresses from this node to another one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchOver {
+    /// The target node; `None`: the best standby.
+    #[serde(default)]
+    pub to: Option<String>,
+    /// Names of virtual addresses; empty: all that this node holds.
+    #[serde(default)]
+    pub vips: Vec<String>,
+    /// Even if that node cannot serve something that this one can, or has fewer usable servers.
+    #[serde(default)]
+    pub force: bool,
+    /// Change nothing, but report what would happen.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// The author of the request.
+    pub author: String,
+}
+
+/// The answer to [`SwitchOver`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchedOver {
+    /// The node that held the addresses.
+    pub node: String,
+    /// Number of its client connections at that moment.
+    pub connections: u64,
+    /// The addresses that have moved, or would move.
+    pub moved: Vec<Moved>,
+    /// The addresses that stay, with the reasons.
+    pub refused: Vec<Kept>,
+    /// The services that become unavailable, with the reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<String>,
+}
