@@ -22,10 +22,10 @@ pub enum Exit {
     NoQuorum = 5,
     /// Refused: a precondition does not hold, or it was not confirmed.
     Refused = 6,
-    /// No answer within the time allowed.
+    /// The node did not respond in time.
     TimedOut = 7,
-    /// The node cannot start before somebody has corrected something (`cygnet run`): trying again does not help. `EX_CONFIG` of
-    /// sysexits(3); the service unit names it.
+    /// The node cannot start until an operator corrects its files (`cygnet run`): trying again does not help.
+    /// `EX_CONFIG` of sysexits(3); the service unit names it.
     Misconfigured = 78,
 }
 

@@ -1,8 +1,12 @@
-//! How a node runs, and its API.
+//! The daemon: one folder for each feature. `run` builds them and connects them; `context` has the handles that most
+//! of them need.
+//!
+//! A feature's folder has its state and tasks, and as needed `routes.rs` (API), `types.rs` (JSON) and `status.rs`
+//! (status lines).
 
 #![allow(
     missing_docs,
-    reason = "only the program and its tests link this crate: a name that says it all needs no comment"
+    reason = "only the program and its tests link this crate: a clear name needs no comment"
 )]
 
 pub mod access;

@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::write_private;
-use cygnet_daemon::access::types::{ACCESS_DAYS_MAX, AccessGiven, NewAccess};
+use cygnet_daemon::access::types::{ACCESS_DAYS_MAX, AccessGranted, NewAccess};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// `cygnet access`.
@@ -27,27 +27,27 @@ pub(super) struct AccessArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make a file with which somebody uses the API from another machine; on a node with traffic only
+    /// Create an identity file for using the API from another machine. Run it on a node with traffic
     #[command(after_help = "Example: cygnet access create anna --days 90 --file anna.pem\n\
                             There:   cygnet --node 10.0.0.1:7301 --identity anna.pem status")]
     Create {
         #[allow(rustdoc::broken_intra_doc_links, reason = "the help names a table of TOML")]
-        /// The name that `operators` or `readers` in [remote] of the node files have
+        /// The user's name, as in `operators` or `readers` in [remote] of the node files
         name: String,
-        /// How long the file is good
+        /// The validity of the file, in days
         #[arg(long, default_value_t = 90, value_parser = clap::value_parser!(u32).range(1..=i64::from(ACCESS_DAYS_MAX)))]
         days: u32,
-        /// The file; by default NAME.pem, or NAME.p12 for a browser. One that is there is not replaced
+        /// The file to write; it must not exist [default: NAME.pem, or NAME.p12 for a browser]
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Make the file for a browser, which then may open the node's page (PKCS #12, with a password)
+        /// Create a PKCS #12 file with a password, with which a browser can open the dashboard
         #[arg(long)]
         browser: bool,
     },
 }
 
 #[derive(Serialize)]
-struct Made<'m> {
+struct Created<'m> {
     name: &'m str,
     file: String,
     listen: Option<std::net::SocketAddr>,
@@ -56,11 +56,11 @@ struct Made<'m> {
     password: Option<&'m str>,
 }
 
-/// The file that browsers import, and its password: some refuse a file without one. The authority is left out, because a browser that
-/// trusted it would believe the nodes about any site.
+/// The file that browsers import, and its password: some refuse a file without one. The authority is left out, because
+/// a browser that trusted it would believe the nodes about any site.
 fn for_browser(
     name: &str,
-    given: &AccessGiven,
+    given: &AccessGranted,
     key: &PKey<Private>,
 ) -> Result<(Vec<u8>, Option<String>), ErrorStack> {
     let mut random = [0; 12];
@@ -80,7 +80,7 @@ pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
     let key = new_key().map_err(internal)?;
     let public_key = String::from_utf8_lossy(&key.public_key_to_pem().map_err(internal)?).into_owned();
     let new = NewAccess { name: name.clone(), public_key, days: *days, author: session.author.to_owned() };
-    let given: AccessGiven = session.client.post("/v1/access", &new)?;
+    let given: AccessGranted = session.client.post("/v1/access", &new)?;
     let (bytes, password) = if *browser {
         for_browser(name, &given, &key).map_err(internal)?
     } else {
@@ -90,7 +90,7 @@ pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
     write_private(&file, &bytes)?;
     let password = password.as_deref();
     let (shown, role) = (file.display().to_string(), given.role.as_deref());
-    if session.screen.has_written(&Made {
+    if session.screen.write_if_json(&Created {
         name,
         file: shown.clone(),
         listen: given.listen,
@@ -99,7 +99,7 @@ pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
     })? {
         return Ok(Exit::Ok);
     }
-    session.screen.line(&format!("{shown} is good for {days} days; whoever has it is {name}"))?;
+    session.screen.line(&format!("{shown} is valid for {days} days; anyone who has it can act as {name}"))?;
     if let Some(password) = password {
         session
             .screen
@@ -124,9 +124,7 @@ pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
             ))?;
         }
         (None, _) => {
-            session
-                .screen
-                .line("this node listens for nobody elsewhere yet: add [remote] to the node files")?;
+            session.screen.line("this node has no remote access yet: add [remote] to the node files")?;
         }
     }
     Ok(Exit::Ok)

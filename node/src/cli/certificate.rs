@@ -13,7 +13,7 @@ use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::certificates::types::{
-    KeptCertificate, KeptContent, KeptList, PemText, PutCertificate, RemoveCertificate,
+    CertificateContent, PemText, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
 use cygnet_daemon::status::age;
 
@@ -30,21 +30,21 @@ pub(super) struct CertificateArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Give a certificate with its key to all nodes, encrypted; services name it as "cluster:NAME"
+    /// Store a certificate and its key on all nodes, encrypted; services use it as "cluster:NAME"
     #[command(after_help = "Example: cygnet certificate add shop --certificate shop.crt --key shop.key")]
     Add(PutArgs),
-    /// Replace one by a renewed one: new connections on all nodes have it at once, running ones go on
+    /// Replace a certificate on all nodes. New connections use it at once; existing ones continue
     #[command(after_help = "Example: cygnet certificate replace shop --certificate shop.crt --key shop.key")]
     Replace(PutArgs),
-    /// The certificates that the nodes keep, when each ends, and which services need it
+    /// List the stored certificates, their expiry, and the services that use them
     #[command(after_help = "Example: cygnet certificate list")]
     List,
-    /// Have all nodes forget a certificate and its key; refused while a service names it
+    /// Delete a certificate and its key on all nodes; refused while a service uses it
     #[command(after_help = "Example: cygnet certificate remove shop")]
     Remove {
-        /// Its name in the cluster
+        /// The name under which the cluster stores it
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
     },
@@ -52,7 +52,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct PutArgs {
-    /// Its name in the cluster
+    /// The name under which the cluster stores it
     name: String,
     /// The certificate (PEM), best with its whole chain
     #[arg(long, value_name = "FILE", required_unless_present = "password")]
@@ -60,7 +60,7 @@ struct PutArgs {
     /// A password for health checks instead of a certificate; the file has one line
     #[arg(long, value_name = "FILE", conflicts_with_all = ["certificate", "key", "chain"])]
     password: Option<PathBuf>,
-    /// Its key (PEM), if it is not in the same file
+    /// The private key (PEM), if it is not in the certificate's file
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
     /// More certificates of the chain (PEM)
@@ -111,8 +111,8 @@ fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
         replace,
         author: session.author.to_owned(),
     };
-    let kept: KeptCertificate = session.client.post("/v1/certificates", &new)?;
-    if session.screen.has_written(&kept)? {
+    let kept: StoredCertificate = session.client.post("/v1/certificates", &new)?;
+    if session.screen.write_if_json(&kept)? {
         return Ok(Exit::Ok);
     }
     let name = &kept.name;
@@ -143,7 +143,7 @@ fn shortly(names: &[String]) -> String {
     }
 }
 
-fn end(content: &KeptContent) -> String {
+fn end(content: &CertificateContent) -> String {
     let left = u64::try_from(content.left_s).unwrap_or(0);
     if content.stage == Stage::Ended {
         "has ended".to_owned()
@@ -153,12 +153,12 @@ fn end(content: &KeptContent) -> String {
 }
 
 fn list(session: &mut Session<'_>) -> Outcome {
-    let answer: KeptList = session.client.get("/v1/certificates")?;
-    if session.screen.has_written(&answer)? {
+    let response: StoredCertificates = session.client.get("/v1/certificates")?;
+    if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
     let mut table = Table::new(&["NAME", "FOR", "STATE", "SERVICES", "BY"]);
-    for kept in &answer.certificates {
+    for kept in &response.certificates {
         let (names, state) = match &kept.content {
             None if kept.password => ("health checks".to_owned(), Cell::from("a password")),
             None => ("-".to_owned(), Cell::coloured("cannot be opened here", Colour::Warning)),
@@ -177,7 +177,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn state(content: &KeptContent) -> Cell {
+fn state(content: &CertificateContent) -> Cell {
     match content.stage {
         Stage::Good => Cell::from(end(content)),
         Stage::Soon => Cell::coloured(end(content), Colour::Warning),
@@ -190,6 +190,6 @@ fn remove(name: &str, yes: bool, session: &mut Session<'_>) -> Outcome {
     session.confirm(yes, &question)?;
     let which = RemoveCertificate { name: name.to_owned(), author: session.author.to_owned() };
     let done: RemoveCertificate = session.client.post("/v1/certificates/remove", &which)?;
-    session.screen.answer(&done, &format!("no node keeps certificate {name} any more"))?;
+    session.screen.json_or_line(&done, &format!("no node keeps certificate {name} any more"))?;
     Ok(Exit::Ok)
 }

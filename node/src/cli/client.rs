@@ -21,13 +21,13 @@ use super::remote::RemoteNode;
 use cygnet_daemon::api::REQUEST_TIME_MAX;
 use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
 
-/// Time limit for the answer to a query.
+/// Time limit for the response to a query.
 const READ_TIME_MAX: Duration = Duration::from_secs(10);
-/// Time limit for the answer to a change: a little longer than the node's own, so that the node's error
-/// arrives first.
+/// Time limit for the response to a change: a little longer than the node's own, so that the node's error arrives
+/// first.
 const WRITE_TIME_MAX: Duration = Duration::from_secs(REQUEST_TIME_MAX.as_secs() + 5);
-/// Maximum length of an answer, bytes. A full page of anything is far smaller.
-const ANSWER_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// Maximum length of a response, bytes. A full page of anything is far smaller.
+const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// The node that gets the request.
 #[derive(Clone, Debug)]
@@ -104,7 +104,7 @@ impl Client {
     }
 
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        self.block_on(self.ask(Method::GET, path, Bytes::new(), READ_TIME_MAX))
+        self.block_on(self.request(Method::GET, path, Bytes::new(), READ_TIME_MAX))
     }
 
     /// Sends a request that the node takes `extra` time for; `None` if `cancel` completes first.
@@ -116,7 +116,7 @@ impl Client {
     ) -> Result<Option<T>, ApiError> {
         self.block_on(async {
             tokio::select! {
-                response = self.ask(Method::GET, path, Bytes::new(), READ_TIME_MAX + extra) => response.map(Some),
+                response = self.request(Method::GET, path, Bytes::new(), READ_TIME_MAX + extra) => response.map(Some),
                 () = cancel => Ok(None),
             }
         })
@@ -126,10 +126,10 @@ impl Client {
         let body = serde_json::to_vec(body).map_err(|error| {
             ApiError::new(ErrorCode::Error, format!("cannot write the request: {error}"), "")
         })?;
-        self.block_on(self.ask(Method::POST, path, body.into(), WRITE_TIME_MAX))
+        self.block_on(self.request(Method::POST, path, body.into(), WRITE_TIME_MAX))
     }
 
-    async fn ask<T: DeserializeOwned>(
+    async fn request<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -156,7 +156,7 @@ async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
 fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     serde_json::from_slice(bytes).map_err(|error| {
         let remedy = format!("this command speaks schema {SCHEMA}; is the node of another version?");
-        ApiError::new(ErrorCode::Error, format!("the node's answer cannot be read: {error}"), remedy)
+        ApiError::new(ErrorCode::Error, format!("the node's response cannot be read: {error}"), remedy)
     })
 }
 
@@ -176,15 +176,17 @@ async fn exchange(
         .header(HOST, "cygnet")
         .header(CONTENT_TYPE, "application/json")
         .body(Full::new(body))
-        .map_err(|error| ApiError::new(ErrorCode::Error, format!("cannot ask for {path}: {error}"), ""))?;
+        .map_err(|error| {
+            ApiError::new(ErrorCode::Error, format!("cannot build the request for {path}: {error}"), "")
+        })?;
     // An error of the connection also ends the request, which reports it.
     tokio::spawn(connection);
     let response = sender.send_request(request).await.map_err(broken)?;
     let status = response.status();
-    let bytes = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await.map_err(|error| {
+    let bytes = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await.map_err(|error| {
         ApiError::new(
             ErrorCode::Error,
-            format!("the node's answer ended early: {error}"),
+            format!("the node's response ended early: {error}"),
             "see the node's log",
         )
     })?;

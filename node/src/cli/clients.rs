@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Shown, Table};
+use super::output::{Cell, ColumnSpec, Table};
 use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients};
 use cygnet_daemon::status::age;
 
@@ -21,16 +21,16 @@ pub(super) struct ClientsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The remembered clients and their servers, page by page
+    /// List the sticky clients and their servers, page by page
     #[command(after_help = "Example: cygnet clients list --service web --limit 20")]
     List {
-        /// Only those of this service
+        /// Only this service
         #[arg(long, value_name = "SERVICE")]
         service: Option<String>,
-        /// How many at most, 1 to 1000 [default: 100; all in a table that goes to a pipe or a file]
+        /// Maximum number of clients, 1 to 1000 [default: 100; all in a table that goes to a pipe or a file]
         #[arg(long, value_name = "N", value_parser = limit)]
         limit: Option<usize>,
-        /// Where the last page ended
+        /// Continue after this cursor, which the previous page printed
         #[arg(long, value_name = "CURSOR")]
         after: Option<String>,
     },
@@ -57,10 +57,10 @@ pub(super) fn run(args: &ClientsArgs, session: &mut Session<'_>) -> Outcome {
         page.clients.extend(clients);
         page.next = next;
     }
-    if session.screen.has_written(&page)? {
+    if session.screen.write_if_json(&page)? {
         return Ok(Exit::Ok);
     }
-    let columns: [Shown<'_, ClientView>; 4] = [
+    let columns: [ColumnSpec<'_, ClientView>; 4] = [
         ("CLIENT", &|client| Cell::from(client.client)),
         ("SERVICE", &|client| Cell::from(&client.service)),
         ("SERVER", &|client| Cell::from(&client.server)),

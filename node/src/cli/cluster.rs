@@ -15,7 +15,7 @@ use serde::Serialize;
 use super::Session;
 use super::config::AS_ROOT;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Colour, Shown, Table, or_dash};
+use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
 use super::token::{TTL_DEFAULT, how_to_join};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::cluster::types::RecoveryOutlook;
@@ -30,12 +30,12 @@ pub(super) struct ClusterArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Begin a cluster with this node, before its first start; prints how the second one joins
+    /// Create a cluster on this node, before its first start; prints the command with which the second node joins
     #[command(after_help = "Example: cygnet cluster init")]
     Init {
         #[command(flatten)]
         file: NodeFile,
-        /// How long the token for the second node lives
+        /// The lifetime of the token for the second node
         #[arg(long, value_name = "DURATION", default_value = TTL_DEFAULT, value_parser = humantime::parse_duration)]
         ttl: Duration,
     },
@@ -51,18 +51,18 @@ enum Verb {
         #[command(flatten)]
         file: NodeFile,
     },
-    /// The members, with how far behind each is
+    /// List the members, and how far each lags behind the log
     #[command(after_help = "Example: cygnet cluster members")]
     Members,
-    /// Remove a node for good; to come back it must join anew
+    /// Remove a node permanently; to return it must join again
     #[command(after_help = "Example: cygnet cluster remove lb2")]
     Remove {
         /// The node
         name: String,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Even if those that are left and can be reached are too few to decide anything
+        /// Even if the remaining nodes have no quorum
         #[arg(long)]
         force: bool,
     },
@@ -99,8 +99,8 @@ struct NodeFile {
 
 pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
-        Verb::Init { file, ttl } => begin(&file.config, *ttl, session),
-        Verb::Join { address, token, file } => enter(*address, token, &file.config, session),
+        Verb::Init { file, ttl } => create(&file.config, *ttl, session),
+        Verb::Join { address, token, file } => join_cluster(*address, token, &file.config, session),
         Verb::Members => members(session),
         Verb::Remove { name, yes, force } => remove(name, *yes, *force, session),
         Verb::Promote { name } => change(MemberAction::Promote, name, false, session),
@@ -124,7 +124,8 @@ fn newcomer(file: &Path) -> Result<(NodeConfig, Newcomer), ApiError> {
     let config = parse_node(&text.text, &text.file).map_err(ApiError::invalid)?;
     let own = config.members.iter().find(|member| member.name == config.name).filter(|_| !config.insecure);
     let Some(own) = own else {
-        let error = format!("{} lists the members, with `insecure`: nobody joins such a cluster", text.file);
+        let error =
+            format!("{} lists the members, with `insecure`: such a cluster cannot be joined", text.file);
         let remedy = "write this node's own `address` in [cluster] instead";
         return Err(ApiError::new(ErrorCode::Refused, error, remedy));
     };
@@ -162,31 +163,31 @@ fn failed(error: JoinError) -> ApiError {
 }
 
 #[derive(Serialize)]
-struct Begun {
+struct Created {
     cluster: String,
     node: String,
     join: String,
     token: String,
 }
 
-fn begin(file: &Path, ttl: Duration, session: &mut Session<'_>) -> Outcome {
+fn create(file: &Path, ttl: Duration, session: &mut Session<'_>) -> Outcome {
     let (config, new) = newcomer(file)?;
     if new.witness {
         let error = "a witness cannot be the first node of a cluster";
         return Err(ApiError::new(ErrorCode::Refused, error, "begin with a node that carries traffic").into());
     }
     let token = init(&config.state_dir, &new, ttl, session.author).map_err(failed)?.to_string();
-    let begun =
-        Begun { join: how_to_join(&new.address, &token), cluster: new.cluster, node: new.name, token };
+    let created =
+        Created { join: how_to_join(&new.address, &token), cluster: new.cluster, node: new.name, token };
     if session.screen.is_json() {
-        session.screen.json(&begun)?;
+        session.screen.json(&created)?;
     } else {
         session
             .screen
-            .line(&format!("the cluster {} begins with {}; start it now", begun.cluster, begun.node))?;
+            .line(&format!("the cluster {} begins with {}; start it now", created.cluster, created.node))?;
         let ttl = humantime::format_duration(ttl);
         session.screen.line(&format!("then, on the second node, within {ttl}:"))?;
-        session.screen.line(&format!("  {}", begun.join))?;
+        session.screen.line(&format!("  {}", created.join))?;
         if let Some(what) = without_address(&config) {
             session.screen.line(&format!("note: {what}; is `address` in {} right?", file.display()))?;
         }
@@ -201,7 +202,7 @@ struct Joined {
     id: u64,
 }
 
-fn enter(address: SocketAddr, token: &str, file: &Path, session: &mut Session<'_>) -> Outcome {
+fn join_cluster(address: SocketAddr, token: &str, file: &Path, session: &mut Session<'_>) -> Outcome {
     let token = JoinToken::parse(token)
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
     let (config, new) = newcomer(file)?;
@@ -222,11 +223,11 @@ fn enter(address: SocketAddr, token: &str, file: &Path, session: &mut Session<'_
 }
 
 fn members(session: &mut Session<'_>) -> Outcome {
-    let answer: Members = session.client.get("/v1/cluster/members")?;
-    if session.screen.has_written(&answer)? {
+    let response: Members = session.client.get("/v1/cluster/members")?;
+    if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
-    let columns: [Shown<'_, MemberView>; 6] = [
+    let columns: [ColumnSpec<'_, MemberView>; 6] = [
         ("NODE", &|member| Cell::from(&member.name)),
         ("STANDING", &|member| Cell::from(standing(member))),
         ("CONNECTED", &|member| match (member.here, member.connected) {
@@ -238,11 +239,11 @@ fn members(session: &mut Session<'_>) -> Outcome {
         (">ID", &|member| Cell::from(member.id)),
         ("ADDRESS", &|member| Cell::from(addresses(member))),
     ];
-    session.screen.table(&Table::of(&answer.members, &columns))?;
+    session.screen.table(&Table::of(&response.members, &columns))?;
     Ok(Exit::Ok)
 }
 
-/// All addresses, and the one in use if the first does not answer.
+/// All addresses, and the one in use if the first does not work.
 fn addresses(member: &MemberView) -> String {
     let more: String = member.more.iter().map(|address| format!(", {address}")).collect();
     let in_use = member.via.filter(|via| *via != member.address);
@@ -275,7 +276,7 @@ fn remove(name: &str, yes: bool, force: bool, session: &mut Session<'_>) -> Outc
 fn change(action: MemberAction, name: &str, force: bool, session: &mut Session<'_>) -> Outcome {
     let change = MemberChange { action, name: name.to_owned(), force, author: session.author.to_owned() };
     let changed: MemberChanged = session.client.post("/v1/cluster/members", &change)?;
-    session.screen.answer(&changed, &changed.done)?;
+    session.screen.json_or_line(&changed, &changed.done)?;
     Ok(Exit::Ok)
 }
 
@@ -288,7 +289,7 @@ fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
         );
     }
     if !session.screen.is_json() {
-        for line in told(&outlook) {
+        for line in describe_recovery(&outlook) {
             session.screen.line(&line)?;
         }
     }
@@ -297,7 +298,7 @@ fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
 }
 
 /// Describes the effects of a recovery, and what it loses.
-fn told(outlook: &RecoveryOutlook) -> Vec<String> {
+fn describe_recovery(outlook: &RecoveryOutlook) -> Vec<String> {
     let RecoveryOutlook { voters, missing, last, uncommitted, version, known_lost, .. } = outlook;
     let mut lines = vec![
         format!(
@@ -332,13 +333,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_may_not_write_the_nodes_files_is_told_to_be_root() {
-        let told = |error: ErrorKind| {
+    fn whoever_may_not_write_the_nodes_files_is_reported_to_be_root() {
+        let describe_recovery = |error: ErrorKind| {
             let file = PathBuf::from("/var/lib/cygnet/identity.json");
             failed(CredentialsError::File { file, error: error.into() }.into()).remedy
         };
         assert_eq!(
-            (told(ErrorKind::PermissionDenied).as_str(), told(ErrorKind::NotFound).as_str()),
+            (
+                describe_recovery(ErrorKind::PermissionDenied).as_str(),
+                describe_recovery(ErrorKind::NotFound).as_str()
+            ),
             (AS_ROOT, "")
         );
     }
@@ -351,8 +355,8 @@ mod tests {
         };
         assert_eq!(node("\"127.0.0.1:7300\""), None);
         assert_eq!(node("[\"192.0.2.7:7300\", \"127.0.0.1:7300\"]"), None, "one link is enough");
-        let told = node("\"192.0.2.7:7300\"").unwrap();
-        assert_eq!(told, "this machine does not have the address 192.0.2.7");
+        let describe_recovery = node("\"192.0.2.7:7300\"").unwrap();
+        assert_eq!(describe_recovery, "this machine does not have the address 192.0.2.7");
     }
 
     #[test]
@@ -392,13 +396,13 @@ mod tests {
             known_lost: 0,
             may_lose_more: false,
         };
-        let text = told(&outlook).join("\n");
+        let text = describe_recovery(&outlook).join("\n");
         assert!(text.contains("1 of 2 voters cannot be reached: lb2"), "{text}");
         assert!(text.contains("3 entries at its end") && !text.contains("LOST"), "{text}");
         outlook.missing.clear();
-        assert!(!told(&outlook).join("\n").contains("cannot be reached"));
+        assert!(!describe_recovery(&outlook).join("\n").contains("cannot be reached"));
         (outlook.known_lost, outlook.may_lose_more) = (7, true);
-        let text = told(&outlook).join("\n");
+        let text = describe_recovery(&outlook).join("\n");
         assert!(text.contains("LOST: 7 entries after 120"), "{text}");
     }
 }

@@ -18,7 +18,7 @@ use serde::Serialize;
 use super::client::with_query;
 use super::cluster::without_address;
 use super::exit::{Exit, Outcome, Stop};
-use super::output::{Cell, Format, Shown, Table, moment, or_dash, printable};
+use super::output::{Cell, ColumnSpec, Format, Table, moment, or_dash, printable};
 use super::{Session, from_pen};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::configuration::types::{
@@ -45,7 +45,7 @@ enum Verb {
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },
-    /// What a cluster file would change, or what changed between two versions; exits with 3 if anything
+    /// Show the changes in a cluster file, or between two versions; exits with 3 if there are any
     #[command(after_help = "Examples: cygnet config diff cluster.toml\n          \
                             cygnet config diff 3 5")]
     Diff {
@@ -56,20 +56,20 @@ enum Verb {
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
     },
-    /// Check a cluster file on all nodes, show what it changes, ask, and commit it
+    /// Check a cluster file on all nodes, show its changes, and commit it after confirmation
     #[command(after_help = "Example: cygnet config apply cluster.toml --comment 'second web server'")]
     Apply(change::ApplyArgs),
-    /// The configuration that is running, or an older version
+    /// Print the running configuration, or an older version
     #[command(after_help = "Example: cygnet config show --version 40 > cluster.toml")]
     Show {
-        /// Which version
+        /// The version [default: the newest]
         #[arg(long, value_name = "N")]
         version: Option<u64>,
-        /// Have a quorum confirm first that nothing newer was agreed on; without it, what this node knows
+        /// First have a quorum confirm that this node has the newest version
         #[arg(long)]
         agreed: bool,
     },
-    /// The versions that are kept, newest first
+    /// List the stored versions, newest first
     #[command(after_help = "Example: cygnet config history")]
     History,
     /// Go back to an earlier version: it is checked, shown, confirmed and committed like any other change
@@ -80,10 +80,10 @@ enum Verb {
     /// Keep a version that was applied with --confirm-within
     #[command(after_help = "Example: cygnet config confirm")]
     Confirm {
-        /// Which; without it, the one that waits
+        /// The version [default: the one that waits for confirmation]
         version: Option<u64>,
     },
-    /// Print the cluster file that does what Pen does, from its files or its command line
+    /// Convert Pen's files or command line to a cluster file
     #[command(after_help = "Examples: cygnet config from-pen /etc/pen/www.cfg > cluster.toml\n          \
                             cygnet config from-pen --command-line -- pen -r 80 10.0.0.1:8080 10.0.0.2:8080")]
     FromPen {
@@ -140,7 +140,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
     Ok(ConfigText { text, file })
 }
 
-/// What is valid in a cluster file, and probably a mistake.
+/// Notes about settings that are valid but probably mistakes.
 fn notes(cluster: &ClusterConfig) -> Vec<String> {
     let note = |doubt: Problem| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy);
     doubts(cluster).into_iter().map(note).collect()
@@ -221,7 +221,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
             for note in notes {
                 session.screen.line(&format!("  note: {note}"))?;
             }
-            // An idea for whoever reads it, and nothing for scripts.
+            // A hint for a person at a terminal, not for scripts.
             if session.interactive && !could_forward.is_empty() {
                 let names = FirstNames(&could_forward);
                 session.screen.line(&format!(
@@ -330,7 +330,7 @@ fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Outcom
     let agreed = agreed.then(|| "true".to_owned());
     let path = with_query("/v1/config", &[("version", version), ("agreed", agreed)]);
     let shown: ConfigVersion = session.client.get(&path)?;
-    if session.screen.has_written(&shown)? {
+    if session.screen.write_if_json(&shown)? {
         return Ok(Exit::Ok);
     }
     if session.screen.format == Format::Wide {
@@ -354,10 +354,10 @@ fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Outcom
 
 fn history(session: &mut Session<'_>) -> Outcome {
     let history: ConfigHistory = session.client.get("/v1/config/history")?;
-    if session.screen.has_written(&history)? {
+    if session.screen.write_if_json(&history)? {
         return Ok(Exit::Ok);
     }
-    let columns: [Shown<'_, ConfigEntry>; 5] = [
+    let columns: [ColumnSpec<'_, ConfigEntry>; 5] = [
         (">VERSION", &|entry| Cell::from(format!("v{}", entry.version))),
         ("TIME (UTC)", &|entry| Cell::from(moment(entry.unix_ms))),
         ("AUTHOR", &|entry| Cell::from(&entry.author)),

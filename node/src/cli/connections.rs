@@ -8,7 +8,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome, Stop};
-use super::output::{Cell, Screen, Shown, Table, or_dash};
+use super::output::{Cell, ColumnSpec, Screen, Table, or_dash};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::connections::counts::plural;
 use cygnet_daemon::connections::types::{
@@ -30,7 +30,7 @@ pub(super) struct ConnectionsArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Who is connected, through which node and to which server, and how much that carries
+    /// List the connections with their client, node, server and traffic
     #[command(
         after_help = "It shows the connections through all nodes.\n\nExamples:\n  cygnet connections list --by client                 # who causes the load\n  \
                             cygnet connections list --service web --sort idle"
@@ -53,41 +53,41 @@ enum Verb {
         id: Option<String>,
         #[command(flatten)]
         which: WhichArgs,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(long)]
         yes: bool,
-        /// Only say how many there are; exits with 3 if any
+        /// Only count them; exits with 3 if there are any
         #[arg(long)]
         dry_run: bool,
-        /// Why, for the others
+        /// The reason, for other operators
         #[arg(long, value_name = "TEXT", default_value = "")]
         comment: String,
     },
 }
 
-/// Which connections are meant.
+/// The filter for connections.
 #[derive(Clone, Debug, Args)]
 pub(super) struct WhichArgs {
-    /// Only those of this client: an address, or a network such as 192.0.2.0/24
+    /// Only this client: an address, or a network such as 192.0.2.0/24
     #[arg(long, value_name = "ADDRESS")]
     client: Option<String>,
-    /// Only those of this service
+    /// Only this service
     #[arg(long, value_name = "SERVICE")]
     service: Option<String>,
-    /// Only those to this server
+    /// Only connections to this server
     #[arg(long, value_name = "SERVER")]
     server: Option<String>,
 }
 
-/// What is shown of them.
+/// The filter, grouping and order of a list of connections.
 #[derive(Clone, Debug, Args)]
 pub(super) struct ViewArgs {
     #[command(flatten)]
     which: WhichArgs,
-    /// What a row stands for
+    /// Group the connections into rows
     #[arg(long, value_enum)]
     by: Option<By>,
-    /// What comes first
+    /// The order of the rows
     #[arg(long, value_enum, default_value_t)]
     sort: Sort,
 }
@@ -108,7 +108,7 @@ pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> Outcome 
         Verb::Close { id, which, yes, dry_run, comment } => {
             let WhichArgs { client, service, server } = which.clone();
             let (author, comment) = (session.author.to_owned(), comment.clone());
-            let wish = EndConnections {
+            let request = EndConnections {
                 id: id.clone(),
                 client,
                 service,
@@ -118,13 +118,13 @@ pub(super) fn run(args: &ConnectionsArgs, session: &mut Session<'_>) -> Outcome 
                 dry_run: true,
                 cluster: true,
             };
-            close(wish, *yes, *dry_run, session)
+            close(request, *yes, *dry_run, session)
         }
     }
 }
 
-/// Asks for the connections; rates are measured for this time.
-pub(super) fn ask<T>(
+/// Queries the connections. Rates are measured for the time `over`.
+pub(super) fn fetch<T>(
     view: &ViewArgs,
     default: By,
     limit: usize,
@@ -144,7 +144,7 @@ pub(super) fn ask<T>(
     let own = with_query("/v1/connections", &query);
     match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
         Err(error) if knows_no_cluster(&error) => Ok(get(&own)?),
-        answer => Ok(answer?),
+        response => Ok(response?),
     }
 }
 
@@ -154,14 +154,14 @@ fn knows_no_cluster(error: &ApiError) -> bool {
 }
 
 /// The nodes and old processes whose connections are missing.
-pub(super) fn silent(answer: &Connections, screen: &mut Screen<'_>) -> io::Result<()> {
-    answer.silent.iter().try_for_each(|silent| screen.line(&silent.describe()))
+pub(super) fn silent(response: &Connections, screen: &mut Screen<'_>) -> io::Result<()> {
+    response.silent.iter().try_for_each(|silent| screen.line(&silent.describe()))
 }
 
-/// What is said where there are none.
-pub(super) fn nothing(answer: &Connections) -> String {
-    let nodes = if answer.nodes.is_empty() { answer.node.clone() } else { answer.nodes.join(" or ") };
-    none_through(&nodes, &answer.silent)
+/// The message for an empty list.
+pub(super) fn empty_message(response: &Connections) -> String {
+    let nodes = if response.nodes.is_empty() { response.node.clone() } else { response.nodes.join(" or ") };
+    none_through(&nodes, &response.silent)
 }
 
 fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
@@ -173,17 +173,17 @@ fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
 
 fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Outcome {
     let limit = limit.unwrap_or(if session.screen.shortens() { DEFAULT_LIMIT } else { ROWS_MAX });
-    let answer: Connections = ask(view, By::Connection, limit, OVER, |path| session.client.get(path))?;
-    if session.screen.has_written(&answer)? {
+    let response: Connections = fetch(view, By::Connection, limit, OVER, |path| session.client.get(path))?;
+    if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
-    if answer.rows.is_empty() {
-        session.screen.line(&nothing(&answer))?;
-        silent(&answer, &mut session.screen)?;
+    if response.rows.is_empty() {
+        session.screen.line(&empty_message(&response))?;
+        silent(&response, &mut session.screen)?;
         return Ok(Exit::Ok);
     }
-    session.screen.table(&table(&answer))?;
-    let (listed, total) = (answer.rows.len() as u64, answer.rows_total);
+    session.screen.table(&table(&response))?;
+    let (listed, total) = (response.rows.len() as u64, response.rows_total);
     if listed < total.min(limit as u64) {
         session
             .screen
@@ -191,31 +191,31 @@ fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Out
     } else if listed < total {
         session.screen.line(&format!("{listed} of {total}; more: --limit {}", total.min(ROWS_MAX as u64)))?;
     }
-    silent(&answer, &mut session.screen)?;
-    if answer.more {
+    silent(&response, &mut session.screen)?;
+    if response.more {
         session.screen.line(&format!(
             "there are more than {} connections; the others are not counted here",
-            answer.total
+            response.total
         ))?;
     }
     Ok(Exit::Ok)
 }
 
 /// The rows, with the columns that they have.
-pub(super) fn table(answer: &Connections) -> Table {
-    let has = |name: &dyn Fn(&Row) -> bool| answer.rows.iter().any(name);
-    let is_single = answer.rows.iter().all(|row| row.client.is_some() && row.service.is_some());
+pub(super) fn table(response: &Connections) -> Table {
+    let has = |name: &dyn Fn(&Row) -> bool| response.rows.iter().any(name);
+    let is_single = response.rows.iter().all(|row| row.client.is_some() && row.service.is_some());
     // The numbers of two nodes may be the same, and `close` must not end the wrong connection.
     let id = |row: &Row| match (&row.node, &row.id) {
-        (Some(node), Some(id)) if *node != answer.node => format!("{node}/{id}"),
+        (Some(node), Some(id)) if *node != response.node => format!("{node}/{id}"),
         (_, id) => or_dash(id.as_ref()),
     };
-    // What the kernel forwards it need not count.
+    // The kernel may not count bytes and ages of the connections that it forwards.
     let counted = |row: &Row, count: u64, shown: String| {
         Cell::from(if row.kernel && count == 0 { "-".to_owned() } else { shown })
     };
     let bytes = |row: &Row, count: u64| counted(row, count, size(count));
-    let columns: [(bool, Shown<'_, Row>); 12] = [
+    let columns: [(bool, ColumnSpec<'_, Row>); 12] = [
         (has(&|row| row.node.is_some()), ("NODE", &|row| Cell::from(or_dash(row.node.as_ref())))),
         (has(&|row| row.id.is_some()), ("ID", &|row| Cell::from(id(row)))),
         (has(&|row| row.client.is_some()), ("CLIENT", &|row| Cell::from(or_dash(row.client.as_ref())))),
@@ -231,14 +231,14 @@ pub(super) fn table(answer: &Connections) -> Table {
     ];
     let shown: Vec<_> =
         columns.into_iter().filter_map(|(is_shown, column)| is_shown.then_some(column)).collect();
-    Table::of(&answer.rows, &shown)
+    Table::of(&response.rows, &shown)
 }
 
 /// `812`, `3.4k`, `17M`: bytes.
 fn size(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, "");
     for next in ["k", "M", "G", "T", "P"] {
-        // What would be shown as 1000 gets the next unit.
+        // A value that would be rounded to 1000 gets the next unit.
         if value < 999.5 {
             break;
         }
@@ -247,11 +247,11 @@ fn size(bytes: u64) -> String {
     if unit.is_empty() || value >= 9.95 { format!("{value:.0}{unit}") } else { format!("{value:.1}{unit}") }
 }
 
-fn close(mut wish: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
-    let first: ConnectionsEnded = match session.client.post("/v1/connections", &wish) {
+fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
+    let first: ConnectionsEnded = match session.client.post("/v1/connections", &request) {
         Err(error) if knows_no_cluster(&error) => {
-            wish.cluster = false;
-            session.client.post("/v1/connections", &wish)?
+            request.cluster = false;
+            session.client.post("/v1/connections", &request)?
         }
         first => first?,
     };
@@ -272,9 +272,9 @@ fn close(mut wish: EndConnections, yes: bool, dry_run: bool, session: &mut Sessi
         );
     }
     let question = format!("end {} through {}?", plural(first.ended), nodes(&|ended| ended > 0, " and "));
-    session.confirm(yes || wish.id.is_some(), &question)?;
+    session.confirm(yes || request.id.is_some(), &question)?;
     let done: ConnectionsEnded =
-        session.client.post("/v1/connections", &EndConnections { dry_run: false, ..wish })?;
+        session.client.post("/v1/connections", &EndConnections { dry_run: false, ..request })?;
     report(&done, &format!("{} ended", plural(done.ended)), Exit::Ok, session)
 }
 
@@ -282,14 +282,14 @@ fn close(mut wish: EndConnections, yes: bool, dry_run: bool, session: &mut Sessi
 /// another one was reached: closing must keep working during a failover.
 fn report(result: &ConnectionsEnded, line: &str, exit: Exit, session: &mut Session<'_>) -> Outcome {
     let reached_none = result.nodes.is_empty() && !result.silent.is_empty();
-    if !session.screen.has_written(result)? {
+    if !session.screen.write_if_json(result)? {
         if !reached_none {
             session.screen.line(line)?;
         }
         for silent in &result.silent {
             session.screen.line(&format!(
                 "connections {} were not reached: {}",
-                silent.place(),
+                silent.location(),
                 silent.why
             ))?;
         }

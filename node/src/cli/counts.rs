@@ -100,7 +100,8 @@ impl Drain<'_> {
         if let Some(timeout) = self.wait {
             counts = Some(wait_until_idle(self.name, &self.query, timeout, session)?);
         }
-        if !session.screen.has_written(&WithCounts { body, counts: counts.as_ref() })? && self.wait.is_some()
+        if !session.screen.write_if_json(&WithCounts { body, counts: counts.as_ref() })?
+            && self.wait.is_some()
         {
             session.screen.line(&format!("{} is idle: no connection is left on any node", self.name))?;
         }

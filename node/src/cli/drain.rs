@@ -7,7 +7,7 @@ use cygnet_ha::vip::transfer::AtDeadline;
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Shown, Table, or_dash};
+use super::output::{Cell, ColumnSpec, Table, or_dash};
 use cygnet_daemon::drain::types::{DRAIN_LISTED_MAX, Drain, Drains, LeftConnection};
 use cygnet_daemon::status::age;
 
@@ -23,12 +23,12 @@ pub(super) struct DrainArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Connections that stayed on this node after its address was moved: since when, from where, to which server
+    /// List the connections that remain on this node after its address has moved
     #[command(after_help = "Example: cygnet drain status --limit 100\n\n\
                             Exits with 3 while the node has a virtual address or connections are left, with 0 when it can be \
                             stopped without breaking one. With -o json, all of them are listed, up to 50000. `drain_deadline` of a [[vip]] bounds the time.")]
     Status {
-        /// How many connections are named one by one [default: 20 on a terminal, otherwise 50000]
+        /// Maximum number of listed connections [default: 20 on a terminal, otherwise 50000]
         #[arg(long, value_name = "N", value_parser = limit)]
         limit: Option<usize>,
     },
@@ -43,22 +43,22 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     let Verb::Status { limit } = &args.verb;
     let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
-    let answer: Drains = session.client.get(&with_query("/v1/drain", &query))?;
-    let nobody_left = answer.drains.iter().all(|drain| drain.left.left == 0);
-    let exit = if nobody_left && answer.active.is_empty() { Exit::Ok } else { Exit::Differs };
-    if session.screen.has_written(&answer)? {
+    let response: Drains = session.client.get(&with_query("/v1/drain", &query))?;
+    let nobody_left = response.drains.iter().all(|drain| drain.left.left == 0);
+    let exit = if nobody_left && response.active.is_empty() { Exit::Ok } else { Exit::Differs };
+    if session.screen.write_if_json(&response)? {
         return Ok(exit);
     }
-    if !answer.active.is_empty() {
-        let names = answer.active.join(", ");
-        session.screen.line(&format!("{} has {names}: a stop may break connections", answer.node))?;
+    if !response.active.is_empty() {
+        let names = response.active.join(", ");
+        session.screen.line(&format!("{} has {names}: a stop may break connections", response.node))?;
     }
-    if answer.drains.is_empty() {
-        let line = format!("no connection goes on through {} after a move", answer.node);
+    if response.drains.is_empty() {
+        let line = format!("no connection goes on through {} after a move", response.node);
         session.screen.line(&line)?;
         return Ok(exit);
     }
-    for drain in &answer.drains {
+    for drain in &response.drains {
         let Drain { vip, left, .. } = drain;
         let line = format!(
             "vip {vip}: {} of {} connections go on here, through {}, {} after the move{}",
@@ -70,12 +70,12 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
         );
         session.screen.line(&line)?;
     }
-    if answer.drains.iter().all(|drain| drain.connections.is_empty()) {
+    if response.drains.iter().all(|drain| drain.connections.is_empty()) {
         return Ok(exit);
     }
     writeln!(session.screen.out)?;
-    session.screen.table(&connections(&answer.drains))?;
-    let (listed, left) = answer
+    session.screen.table(&connections(&response.drains))?;
+    let (listed, left) = response
         .drains
         .iter()
         .fold((0, 0), |(listed, left), drain| (listed + drain.connections.len(), left + drain.left.left));
@@ -98,7 +98,7 @@ pub(super) fn deadline(left: &LeftView) -> String {
 
 fn connections(drains: &[Drain]) -> Table {
     let all = drains.iter().flat_map(|drain| drain.connections.iter().map(move |one| (&drain.vip, one)));
-    let columns: [Shown<'_, (&String, &LeftConnection)>; 6] = [
+    let columns: [ColumnSpec<'_, (&String, &LeftConnection)>; 6] = [
         ("VIP", &|(vip, _)| Cell::from(vip)),
         ("CLIENT", &|(_, one)| Cell::from(one.client)),
         ("TO", &|(_, one)| Cell::from(one.to)),

@@ -4,7 +4,7 @@ use clap::Args;
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Colour, Shown, Table, moment, or_dash};
+use super::output::{Cell, Colour, ColumnSpec, Table, moment, or_dash};
 use cygnet_daemon::drill::types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
 use cygnet_daemon::status::age;
 
@@ -16,36 +16,36 @@ use cygnet_daemon::status::age;
     interrupted. A member that has no part in the move (a witness, a third node) sees it as clients do; the two nodes between which the address \
     moves reach it within themselves: docs/drills.md says what each sees.\n\n\
     Exits with 0 when everything is back and nothing was lost, with 4 when connections were lost, with 6 when nothing could be moved, and \
-    with 1 when an address has not come back: the report says where it is. Ask the node that holds the addresses.")]
+    with 1 when an address has not come back: the report says where it is. Run it on the node that holds the addresses.")]
 pub(super) struct DrillArgs {
-    /// The other node; without it, the best one that stands by
+    /// The other node [default: the best standby]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
     /// Only these virtual addresses; may be repeated. Without it, all that this node holds
     #[arg(long, value_name = "NAME")]
     vip: Vec<String>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Only say what would move; exits with 3
+    /// Only show what would move; exits with 3
     #[arg(long)]
     dry_run: bool,
 }
 
 pub(super) fn run(args: &DrillArgs, session: &mut Session<'_>) -> Outcome {
     let author = session.author.to_owned();
-    let wish = Drill { to: args.to.clone(), vips: args.vip.clone(), dry_run: true, author };
-    let plan: Drilled = session.client.post("/v1/drill", &wish)?;
+    let request = Drill { to: args.to.clone(), vips: args.vip.clone(), dry_run: true, author };
+    let plan: Drilled = session.client.post("/v1/drill", &request)?;
     if args.dry_run {
-        tell(&plan, session)?;
+        print_result(&plan, session)?;
         return Ok(Exit::Differs);
     }
     let vips: Vec<&str> = plan.moves.iter().map(|one| one.vip.as_str()).collect();
     let question =
         format!("{} moves {} to {} and takes it back. Go on?", plan.node, vips.join(", "), plan.other);
     session.confirm(args.yes, &question)?;
-    let done: Drilled = session.client.post("/v1/drill", &Drill { dry_run: false, ..wish })?;
-    tell(&done, session)?;
+    let done: Drilled = session.client.post("/v1/drill", &Drill { dry_run: false, ..request })?;
+    print_result(&done, session)?;
     Ok(match done.verdict {
         Some(DrillVerdict::Passed) => Exit::Ok,
         Some(DrillVerdict::WithLosses) => Exit::Degraded,
@@ -54,7 +54,7 @@ pub(super) fn run(args: &DrillArgs, session: &mut Session<'_>) -> Outcome {
     })
 }
 
-fn tell(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<()> {
+fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<()> {
     if session.screen.is_json() {
         return session.screen.json(report);
     }
@@ -86,7 +86,7 @@ fn tell(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<()> {
         return Ok(());
     }
     session.screen.line("")?;
-    session.screen.table(&sightings(&report.seen))?;
+    session.screen.table(&probes(&report.seen))?;
     let outside = |seen: &ProbeResult| seen.vantage == Vantage::Outside && seen.failed < seen.attempts;
     if !report.seen.iter().any(outside) {
         let what = "No node without a part in the moves reached the service: how a client sees them was not measured.";
@@ -96,7 +96,7 @@ fn tell(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<()> {
 }
 
 fn moves(report: &Drilled) -> Table {
-    let columns: [Shown<'_, DrillMove>; 5] = [
+    let columns: [ColumnSpec<'_, DrillMove>; 5] = [
         ("VIP", &|one| Cell::from(&one.vip)),
         ("FROM", &|one| Cell::from(&one.from)),
         ("TO", &|one| Cell::from(&one.to)),
@@ -116,18 +116,18 @@ fn connections(one: &DrillMove) -> String {
     }
 }
 
-fn sightings(seen: &[ProbeResult]) -> Table {
-    let columns: [Shown<'_, ProbeResult>; 7] = [
+fn probes(seen: &[ProbeResult]) -> Table {
+    let columns: [ColumnSpec<'_, ProbeResult>; 7] = [
         ("MOVE", &|one| Cell::from(if one.leg == Leg::There { "there" } else { "back" })),
         ("SEEN FROM", &|one| Cell::from(&one.node)),
         ("WHICH IS", &|one| {
             Cell::from(match one.vantage {
                 Vantage::Outside if one.attempts > 0 && one.failed == one.attempts => {
-                    "outside, without a way there"
+                    "outside, without a route"
                 }
                 Vantage::Outside => "outside",
-                Vantage::Giver => "the old holder",
-                Vantage::Taker => "the new holder",
+                Vantage::OldHolder => "the old holder",
+                Vantage::NewHolder => "the new holder",
             })
         }),
         (">TRIED", &|one| Cell::from(one.attempts)),

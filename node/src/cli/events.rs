@@ -37,13 +37,13 @@ const NODE_WIDTH: usize = 8;
                         that `cygnet vip` shows.\n\n\
                         With -o json --follow, each event is one line of JSON.")]
 pub(super) struct EventsArgs {
-    /// Go on and show events as they happen
+    /// Keep running, and show new events as they happen
     #[arg(long, short)]
     pub(super) follow: bool,
     /// Only events with a greater number
     #[arg(long, value_name = "N", default_value_t = 0)]
     after: u64,
-    /// Those of all nodes, by the memory that they share: it outlives a restart and the loss of a node
+    /// Show the events of all nodes, from the shared history, which survives restarts and the loss of a node
     #[arg(long)]
     cluster: bool,
     /// Only events of this kind: command, active, standby, down, second-holder, ...
@@ -55,7 +55,7 @@ pub(super) struct EventsArgs {
     /// Only events from this time on: 02:13, '2026-12-22 02:13', or how long ago, as 30m or 2h
     #[arg(long, value_name = "TIME", value_parser = When::read)]
     since: Option<When>,
-    /// Only events until this time, written likewise
+    /// Only events until this time, in the format of --since
     #[arg(long, value_name = "TIME", value_parser = When::read)]
     until: Option<When>,
 }

@@ -9,7 +9,7 @@ pub(super) use cygnet_daemon::exit::Exit;
 pub(super) enum Stop {
     /// The command failed.
     Failed(ApiError),
-    /// Its output could not be written.
+    /// The output could not be written.
     Output(io::Error),
 }
 

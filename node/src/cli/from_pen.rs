@@ -19,7 +19,7 @@ use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// Prints a cluster file that is equivalent to these files or arguments.
 pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {
-    let around = Surroundings { facts: &Before, names: &System, files: &Here };
+    let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
     let (pen, messages) =
         if files.is_empty() { of_arguments(arguments, around)? } else { of_files(files, around) };
     for line in text(&pen, &messages).lines() {
@@ -32,7 +32,7 @@ fn of_files(files: &[PathBuf], around: Surroundings<'_>) -> (Pen, Vec<String>) {
     let (mut pen, mut messages) = (Pen::default(), Vec::new());
     for file in files {
         pen.config_file = Some(file.clone());
-        messages.extend(told(pen.read_configuration(around).effects));
+        messages.extend(messages_of(pen.read_configuration(around).effects));
     }
     (pen, messages)
 }
@@ -52,11 +52,11 @@ fn of_arguments(arguments: &[String], around: Surroundings<'_>) -> Result<(Pen, 
         let first = why.lines().next().unwrap_or("pen would print its usage").to_owned();
         ApiError::new(ErrorCode::Usage, first, "give the arguments of a pen that starts, after `--`")
     })?;
-    Ok((start.pen, told(start.effects)))
+    Ok((start.pen, messages_of(start.effects)))
 }
 
 /// The messages that Pen would print.
-fn told(effects: Vec<Effect>) -> Vec<String> {
+fn messages_of(effects: Vec<Effect>) -> Vec<String> {
     let message = |effect| if let Effect::Message(text) = effect { Some(text) } else { None };
     effects.into_iter().filter_map(message).collect()
 }
@@ -187,9 +187,9 @@ fn fit_server(server: &mut Server, untranslated: &mut Vec<String>) {
 }
 
 /// Reads files on this machine, and writes none.
-struct Here;
+struct ReadOnlyFiles;
 
-impl Files for Here {
+impl Files for ReadOnlyFiles {
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         System.read(path)
     }
@@ -213,7 +213,7 @@ mod tests {
     /// Converts these arguments, and returns the file with its only service.
     fn of(arguments: &str) -> (String, Service) {
         let words: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
-        let around = Surroundings { facts: &Before, names: &System, files: &Here };
+        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
         let (pen, messages) = of_arguments(&words, around).unwrap();
         let text = text(&pen, &messages);
         let config = parse_cluster(&text, "c").map_err(|problems| format!("{problems:?}\n{text}")).unwrap();
@@ -253,7 +253,7 @@ mod tests {
         fs::write(&first, format!("listen 127.0.0.1:8000\nserver 0 address 10.0.0.1 port 80\n{acl}"))
             .unwrap();
         fs::write(&second, format!("server 0 port 81\nweight\nwrite {}\n", written.display())).unwrap();
-        let around = Surroundings { facts: &Before, names: &System, files: &Here };
+        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
         let (pen, messages) = of_files(&[first, second], around);
         let text = text(&pen, &messages);
         let config = parse_cluster(&text, "c").unwrap();
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn what_is_no_start_of_a_pen_is_refused_with_its_words() {
-        let around = Surroundings { facts: &Before, names: &System, files: &Here };
+        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
         let error = of_arguments(&["99999".to_owned()], around).unwrap_err();
         assert_eq!((error.code, error.error.as_str()), (ErrorCode::Usage, "Port 99999 out of range"));
     }

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table};
-use cygnet_daemon::hooks::types::{HookList, HookNews, HookTested, HookView, TestHook};
+use cygnet_daemon::hooks::types::{HookEvent, HookList, HookTested, HookView, TestHook};
 use cygnet_daemon::status::age;
 
 /// `cygnet hook`.
@@ -17,14 +17,14 @@ pub(super) struct HookArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The hooks, what waits for each, and what became of the last event; exits with 4 if one fails
+    /// List the hooks, their pending events and their last result; exits with 4 if one fails
     List,
     /// Run a hook on this node now, for an event of the kind `test`; exits with 1 if it fails
     #[command(
         after_help = "Example: cygnet hook test chat\n\nThe hook runs beside its events, and really does what it does."
     )]
     Test {
-        /// Its name
+        /// The name of the hook
         name: String,
     },
 }
@@ -40,7 +40,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     let list: HookList = session.client.get("/v1/hooks")?;
     let fails = |hook: &HookView| hook.failed.is_some();
     let exit = if list.hooks.iter().any(fails) { Exit::Degraded } else { Exit::Ok };
-    if session.screen.has_written(&list)? {
+    if session.screen.write_if_json(&list)? {
         return Ok(exit);
     }
     if list.hooks.is_empty() {
@@ -56,7 +56,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
             Cell::from(hook.waiting.to_string()),
             state(hook, &list.node),
         ]);
-        if let Some(HookNews { node, event }) = &hook.last {
+        if let Some(HookEvent { node, event }) = &hook.last {
             table.note(format!("last on {node}: {}; {}", event.what, event.why));
         }
     }
@@ -64,7 +64,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(exit)
 }
 
-/// How a hook is on the node that was asked.
+/// The state of a hook on the responding node.
 fn state(hook: &HookView, node: &str) -> Cell {
     match (hook.running_ms, &hook.failed, hook.waiting) {
         (Some(ms), ..) => Cell::from(format!("running on {node} for {}", age(ms))),
@@ -82,10 +82,10 @@ fn state(hook: &HookView, node: &str) -> Cell {
 }
 
 fn test(name: &str, session: &mut Session<'_>) -> Outcome {
-    let wish = TestHook { name: name.to_owned(), author: session.author.to_owned() };
-    let tested: HookTested = session.client.post("/v1/hooks/test", &wish)?;
+    let request = TestHook { name: name.to_owned(), author: session.author.to_owned() };
+    let tested: HookTested = session.client.post("/v1/hooks/test", &request)?;
     let exit = if tested.failed.is_some() { Exit::Error } else { Exit::Ok };
-    if session.screen.has_written(&tested)? {
+    if session.screen.write_if_json(&tested)? {
         return Ok(exit);
     }
     let HookTested { node, hook, took_ms, failed, output } = &tested;

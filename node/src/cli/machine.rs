@@ -19,11 +19,11 @@ pub(super) fn drain(
     wait: Option<Duration>,
     session: &mut Session<'_>,
 ) -> Outcome {
-    let wish = SetMachine { moves, comment: comment.to_owned(), ..wish(which, Admin::Drain, session) };
+    let request = SetMachine { moves, comment: comment.to_owned(), ..request(which, Admin::Drain, session) };
     let first: MachineSet =
-        session.client.post("/v1/machines", &SetMachine { dry_run: true, ..wish.clone() })?;
+        session.client.post("/v1/machines", &SetMachine { dry_run: true, ..request.clone() })?;
     if which.dry_run || !first.changed {
-        return tell(&first, &wish, wait, session);
+        return print_result(&first, &request, wait, session);
     }
     if !first.without_server.is_empty() {
         let question = format!(
@@ -33,15 +33,15 @@ pub(super) fn drain(
         );
         session.confirm(which.yes, &question)?;
     }
-    let set: MachineSet = session.client.post("/v1/machines", &wish)?;
-    tell(&set, &wish, wait, session)
+    let set: MachineSet = session.client.post("/v1/machines", &request)?;
+    print_result(&set, &request, wait, session)
 }
 
 pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
-    let wish = wish(which, Admin::Ready, session);
-    let set: MachineSet = session.client.post("/v1/machines", &wish)?;
-    let exit = tell(&set, &wish, None, session)?;
-    if wish.dry_run || session.screen.is_json() {
+    let request = request(which, Admin::Ready, session);
+    let set: MachineSet = session.client.post("/v1/machines", &request)?;
+    let exit = print_result(&set, &request, None, session)?;
+    if request.dry_run || session.screen.is_json() {
         return Ok(exit);
     }
     let ServerList { servers } = session.client.get("/v1/servers")?;
@@ -58,7 +58,7 @@ pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     Ok(exit)
 }
 
-fn wish(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
+fn request(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
     SetMachine {
         machine: which.server.clone(),
         admin,
@@ -69,11 +69,16 @@ fn wish(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
     }
 }
 
-fn tell(set: &MachineSet, wish: &SetMachine, wait: Option<Duration>, session: &mut Session<'_>) -> Outcome {
-    let exit = if wish.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
+fn print_result(
+    set: &MachineSet,
+    request: &SetMachine,
+    wait: Option<Duration>,
+    session: &mut Session<'_>,
+) -> Outcome {
+    let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
     let MachineSet { machine, address, servers, .. } = set;
     let word = if set.admin == Admin::Drain { "drained" } else { "ready" };
-    let state = match (set.changed, wish.dry_run) {
+    let state = match (set.changed, request.dry_run) {
         (false, _) => format!("is {word} already"),
         (true, true) => format!("would be {word} (dry run)"),
         (true, false) => format!("is {word}"),
@@ -85,9 +90,9 @@ fn tell(set: &MachineSet, wish: &SetMachine, wait: Option<Duration>, session: &m
     let line = format!("{name} {state}: {there}");
     let query = CountsQuery { machine: Some(*address), ..CountsQuery::default() };
     match set.admin {
-        Admin::Drain => Drain { name: &name, query, moves: wish.moves && !wish.dry_run, wait }
+        Admin::Drain => Drain { name: &name, query, moves: request.moves && !request.dry_run, wait }
             .report(set, &line, session)?,
-        Admin::Ready => session.screen.answer(set, &line)?,
+        Admin::Ready => session.screen.json_or_line(set, &line)?,
     }
     Ok(exit)
 }

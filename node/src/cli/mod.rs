@@ -51,7 +51,7 @@ use cygnet_netlink::{guard, process};
 use client::{Client, Target};
 use exit::{Exit, Outcome, Stop};
 use output::Format;
-use output::{Answers, Screen};
+use output::{Screen, Stdout};
 use remote::RemoteNode;
 
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
@@ -69,7 +69,7 @@ const IDENTITY_VARIABLE: &str = "CYGNET_IDENTITY";
 #[command(name = "cygnet", version, arg_required_else_help = true)]
 #[command(
     after_help = "Exit codes: 0 ok, 1 error, 2 usage, 3 differs or would change, 4 degraded, 5 no quorum, \
-                        6 refused, 7 timed out; 78 `cygnet run`: only a person can mend it.\n\n\
+                        6 refused, 7 timed out; 78 `cygnet run`: an operator must correct its files.\n\n\
                         Files: /etc/cygnet/node.toml, the node's own; a cluster file, given to `cygnet config apply`. \
                         Both are described in cygnet-config(5): man 5 cygnet-config.\n\
                         First steps: cygnet cluster init, cygnet cluster join, cygnet config apply, cygnet status."
@@ -83,61 +83,61 @@ struct Cli {
     #[arg(long, global = true, value_name = "HOST:PORT", conflicts_with = "api")]
     node: Option<String>,
 
-    /// The file with which one uses a node on another machine, from `cygnet access create` [env: CYGNET_IDENTITY]
+    /// The identity file for --node, from `cygnet access create` [env: CYGNET_IDENTITY]
     #[arg(long, global = true, value_name = "FILE")]
     identity: Option<PathBuf>,
 
-    /// How answers are written
+    /// The output format
     #[arg(short, long, global = true, value_name = "FORMAT", value_enum, default_value_t)]
     output: Format,
 
-    /// What to do
+    /// The command
     #[command(subcommand)]
     command: Command,
 }
 
-/// The nouns.
+/// The commands.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Run the node
     Run(RunArgs),
-    /// The state of the pair, with a verdict
+    /// Show the state of the cluster, with a verdict
     Status(status::StatusArgs),
-    /// The virtual addresses, as this node sees them
+    /// Show the virtual addresses, as this node sees them
     Vip(vip::VipArgs),
-    /// The cluster's configuration: look, compare, change
+    /// Show, compare and change the cluster's configuration
     Config(config::ConfigArgs),
-    /// The members of the cluster: begin, join, remove, recover
+    /// Create a cluster, and add, remove or recover its members
     Cluster(cluster::ClusterArgs),
-    /// Tokens with which nodes join the cluster
+    /// Create tokens with which nodes join the cluster
     Token(token::TokenArgs),
-    /// Access to the API from other machines
+    /// Grant access to the API from other machines
     Access(access::AccessArgs),
-    /// Certificates with their keys that the nodes keep together, for services on all of them
+    /// Manage the certificates and passwords that the cluster stores
     Certificate(certificate::CertificateArgs),
-    /// The servers behind the services
+    /// List, drain and restore the servers behind the services
     Server(server::ServerArgs),
-    /// The remembered clients
+    /// List the sticky clients
     Clients(clients::ClientsArgs),
-    /// The open connections: who has them, how much they carry, and ending them
+    /// List and close open connections
     Connections(connections::ConnectionsArgs),
-    /// Who causes the load, and how the pair is, followed live
+    /// Show the busiest clients and the state of the cluster, live
     Top(top::TopArgs),
-    /// What happened on this node, and why
+    /// Show the events of this node or of the cluster
     Events(events::EventsArgs),
-    /// How a virtual address came to be where it is: the last move, from all nodes' memory
+    /// Explain the last move of a virtual address, or the history of a service's primary
     Why(why::WhyArgs),
-    /// Commands and URLs that are told of events
+    /// List and test the commands and webhooks that run for events
     Hook(hook::HookArgs),
     /// Move virtual addresses to another node without losing a new connection
     Switchover(switchover::SwitchoverArgs),
-    /// Move virtual addresses to another node and back, and report what became of their clients
+    /// Test a failover: move virtual addresses to another node and back, and report the effect on clients
     Drill(drill::DrillArgs),
-    /// Connections that still go on through this node although their address was moved
+    /// Show the connections that remain on this node after its address has moved
     Drain(drain::DrainArgs),
-    /// Put a new program in the place of the one that runs, without losing a connection
+    /// Replace the running program without losing a connection
     Upgrade(upgrade::UpgradeArgs),
-    /// The nodes: look, take one out of service, put it back
+    /// List the nodes, take one out of service, or return it to service
     Node(node::NodeArgs),
     /// Watch a node from outside and remove its addresses when it dies (started by `run`)
     #[command(hide = true)]
@@ -145,7 +145,7 @@ enum Command {
     /// Run the command of a hook, and kill it when the node dies (started by `run`)
     #[command(hide = true)]
     Supervise(SuperviseArgs),
-    /// Write what a bug report needs into a file, without passwords and keys
+    /// Collect the data for a bug report in a file, without passwords and keys
     Report(report::ReportArgs),
     /// Write the manual pages into a directory
     #[command(hide = true)]
@@ -176,7 +176,7 @@ fn parse(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Re
 #[must_use]
 pub(super) fn main() -> ExitCode {
     let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let surroundings = Surroundings {
+    let environment = Environment {
         api: set(API_VARIABLE).map(PathBuf::from),
         node: set(NODE_VARIABLE).and_then(|node| node.into_string().ok()),
         identity: set(IDENTITY_VARIABLE).map(PathBuf::from),
@@ -199,26 +199,26 @@ pub(super) fn main() -> ExitCode {
             return under_name(c"cygnet-guard", || Ok(guard::run()?));
         }
         Ok(Cli { command: Command::Supervise(args), .. }) => {
-            // It reads standard input itself, and what it starts writes to the others.
+            // The supervisor reads standard input itself, and its command writes to the other streams.
             drop((out, err, input));
             return supervise(&args).map_or_else(|error| ended(&error.into()).into(), ExitCode::from);
         }
         Ok(cli) => cli,
-        Err(error) => return misunderstood(&error, std::env::args_os(), &mut out, &mut err).into(),
+        Err(error) => return print_usage(&error, std::env::args_os(), &mut out, &mut err).into(),
     };
-    execute(&cli, &surroundings, &mut input, &mut out, &mut err).into()
+    execute(&cli, &environment, &mut input, &mut out, &mut err).into()
 }
 
-/// Does `work` under this name: a node and its guard are started as `/proc/self/exe`, too, and would be called `exe`. The service manager
-/// reads the priority of the last words and the exit status.
+/// Runs `work` under this process name. A node and its guard may be started as `/proc/self/exe`, and would be called
+/// `exe`. An error goes to the journal, and decides the exit status.
 fn under_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
-    // It works as well without the name.
+    // The name is only cosmetic.
     let _ = process::set_name(name);
     work().map_or_else(|error| ended(&error), |()| Exit::Ok).into()
 }
 
 /// The environment of a command.
-pub(super) struct Surroundings {
+pub(super) struct Environment {
     /// The socket in `CYGNET_API`.
     api: Option<PathBuf>,
     /// The node in `CYGNET_NODE`.
@@ -300,13 +300,13 @@ impl Session<'_> {
 }
 
 /// Selects the node that gets the requests. Arguments take precedence over the environment.
-fn target(cli: &Cli, surroundings: &Surroundings) -> Result<Target, ApiError> {
-    let from_around = surroundings.node.as_ref().filter(|_| cli.api.is_none());
-    let Some(address) = cli.node.as_ref().or(from_around) else {
-        let socket = cli.api.as_deref().or(surroundings.api.as_deref()).unwrap_or(Path::new(DEFAULT_API));
+fn target(cli: &Cli, environment: &Environment) -> Result<Target, ApiError> {
+    let from_environment = environment.node.as_ref().filter(|_| cli.api.is_none());
+    let Some(address) = cli.node.as_ref().or(from_environment) else {
+        let socket = cli.api.as_deref().or(environment.api.as_deref()).unwrap_or(Path::new(DEFAULT_API));
         return Ok(Target::Local(socket.to_path_buf()));
     };
-    let Some(identity) = cli.identity.as_ref().or(surroundings.identity.as_ref()) else {
+    let Some(identity) = cli.identity.as_ref().or(environment.identity.as_ref()) else {
         let error = format!("{address} is to be asked, and nothing says by whom");
         let remedy = "add --identity FILE; `cygnet access create` on a node makes the file";
         return Err(ApiError::new(ErrorCode::Usage, error, remedy));
@@ -317,16 +317,16 @@ fn target(cli: &Cli, surroundings: &Surroundings) -> Result<Target, ApiError> {
 /// Runs a client command.
 fn execute(
     cli: &Cli,
-    surroundings: &Surroundings,
+    environment: &Environment,
     input: &mut dyn BufRead,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Exit {
     let watches = cli.command.only_watches();
-    let mut out = Answers { to: out, end_with_reader: watches };
-    let Surroundings { colour, folds, .. } = *surroundings;
+    let mut out = Stdout { to: out, end_with_reader: watches };
+    let Environment { colour, folds, .. } = *environment;
     let mut screen = Screen { format: cli.output, colour, folds, out: &mut out, err };
-    let client = target(cli, surroundings).and_then(|node| {
+    let client = target(cli, environment).and_then(|node| {
         let failed = |error| ApiError::new(ErrorCode::Error, format!("cannot start: {error}"), "");
         Client::new(node).map_err(failed)
     });
@@ -334,7 +334,7 @@ fn execute(
         Ok(client) => {
             let Screen { format, colour, folds, .. } = screen;
             let screen = Screen { format, colour, folds, out: &mut *screen.out, err: &mut *screen.err };
-            let (interactive, author) = (surroundings.interactive, surroundings.author.as_str());
+            let (interactive, author) = (environment.interactive, environment.author.as_str());
             dispatch(&cli.command, &mut Session { client, screen, input, interactive, author })
         }
         Err(error) => Err(error.into()),
@@ -393,7 +393,7 @@ fn finish(outcome: Outcome, watches: bool, screen: &mut Screen<'_>) -> Exit {
 }
 
 /// Prints the help, or the error for an invalid command line.
-fn misunderstood(
+fn print_usage(
     error: &clap::Error,
     mut arguments: impl Iterator<Item = OsString>,
     out: &mut dyn Write,
@@ -416,7 +416,7 @@ fn misunderstood(
     } else {
         write!(err, "{rendered}")
     };
-    // The exit code reports the error even if nobody reads the text.
+    // The exit code reports the error even if the text cannot be written.
     let _ = written;
     Exit::Usage
 }

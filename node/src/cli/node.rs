@@ -19,20 +19,20 @@ pub(super) struct NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The nodes, as this one knows them
+    /// List the nodes, as this one sees them
     #[command(after_help = "Example: cygnet node list")]
     List,
-    /// Take the node that is asked out of service: it gives up its addresses and does not contend
+    /// Take this node out of service: it gives up its addresses and takes none
     #[command(after_help = "Example: cygnet node drain --comment 'new disk'\n\n\
-                            The wish is kept in a file of the node's own, across restarts and without a quorum, until \
+                            The setting is stored in a local file, across restarts and without a quorum, until \
                             `cygnet node ready`. Its addresses are handed over first, as by `switchover`: running connections \
                             go on through the node while it runs. Where that fails the drain is refused, with the reason; \
                             --force goes on, and says which connections break.")]
     Drain(DrainArgs),
-    /// Let the node that is asked contend for its addresses again
+    /// Return this node to service, so that it may hold addresses again
     #[command(after_help = "Example: cygnet node ready")]
     Ready {
-        /// Only say what would change; exits with 3 if anything
+        /// Only show what would change; exits with 3 if anything would
         #[arg(long)]
         dry_run: bool,
     },
@@ -40,16 +40,16 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct DrainArgs {
-    /// Why, for the others
+    /// The reason, for other operators
     #[arg(long, value_name = "TEXT", default_value = "")]
     comment: String,
-    /// Even if no other node takes an address over, its connections break, or the other node cannot serve something
+    /// Even if no other node takes over, connections break, or the other node cannot serve some service
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Only say what would change; exits with 3 if anything
+    /// Only show what would change; exits with 3 if anything would
     #[arg(long)]
     dry_run: bool,
 }
@@ -59,20 +59,20 @@ pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> Outcome {
         Verb::List => list(session),
         Verb::Drain(args) => drain(args, session),
         Verb::Ready { dry_run } => {
-            let wish = wish(Admin::Ready, session);
-            set(&SetNode { dry_run: *dry_run, ..wish }, session)
+            let request = request(Admin::Ready, session);
+            set(&SetNode { dry_run: *dry_run, ..request }, session)
         }
     }
 }
 
-fn wish(admin: Admin, session: &Session<'_>) -> SetNode {
+fn request(admin: Admin, session: &Session<'_>) -> SetNode {
     SetNode { admin, author: session.author.to_owned(), comment: String::new(), force: false, dry_run: false }
 }
 
 fn list(session: &mut Session<'_>) -> Outcome {
     let status: Status = session.client.get("/v1/status")?;
     let members = &status.facts.members;
-    if session.screen.has_written(&serde_json::json!({ "nodes": members }))? {
+    if session.screen.write_if_json(&serde_json::json!({ "nodes": members }))? {
         return Ok(Exit::Ok);
     }
     let mut table = Table::new(&["NODE", "ADDRESS", "STATE", ">CONFIG", ">CONNECTIONS", "HEARD"]);
@@ -97,34 +97,35 @@ fn list(session: &mut Session<'_>) -> Outcome {
 
 fn state(member: &MemberFacts, status: &Status) -> Cell {
     let facts = &status.facts;
-    let told = member.report.as_ref().map(|report| (report.ready, report.ready_reason.as_str()));
-    let told = if member.here { Some((facts.ready, facts.ready_reason.as_str())) } else { told };
-    match told {
+    let reported = member.report.as_ref().map(|report| (report.ready, report.ready_reason.as_str()));
+    let reported = if member.here { Some((facts.ready, facts.ready_reason.as_str())) } else { reported };
+    match reported {
         _ if !member.connected => Cell::coloured("not connected", Colour::Bad),
         _ if member.witness => Cell::from("witness"),
         Some((true, _)) => Cell::from("ready"),
         Some((false, reason)) => Cell::coloured(reason, Colour::Warning),
-        None => Cell::coloured("has not said", Colour::Warning),
+        None => Cell::coloured("no report yet", Colour::Warning),
     }
 }
 
 fn drain(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
-    let wish = SetNode { comment: args.comment.clone(), force: args.force, ..wish(Admin::Drain, session) };
-    let dry = SetNode { dry_run: true, ..wish.clone() };
+    let request =
+        SetNode { comment: args.comment.clone(), force: args.force, ..request(Admin::Drain, session) };
+    let dry = SetNode { dry_run: true, ..request.clone() };
     if args.dry_run {
         return set(&dry, session);
     }
     let first: NodeSet = session.client.post("/v1/node", &dry)?;
     if first.changed && !first.gives_up.is_empty() {
         let question =
-            format!("{} gives up {}{}. Drain it?", first.node, first.gives_up.join(", "), price(&first));
+            format!("{} gives up {}{}. Drain it?", first.node, first.gives_up.join(", "), cost(&first));
         session.confirm(args.yes, &question)?;
     }
-    set(&wish, session)
+    set(&request, session)
 }
 
 /// The effect of a drain on clients, for the question.
-fn price(first: &NodeSet) -> String {
+fn cost(first: &NodeSet) -> String {
     let broken = first.moved.iter().filter(|one| one.breaks.is_some()).map(|one| one.vip.as_str());
     let broken: Vec<&str> = broken.chain(first.refused.iter().map(|kept| kept.vip.as_str())).collect();
     if !first.lost.is_empty() {
@@ -133,34 +134,34 @@ fn price(first: &NodeSet) -> String {
     match (first.without_standby.as_slice(), broken.as_slice()) {
         ([], []) => String::new(),
         ([], names) => format!(" (connections of {} will break)", names.join(", ")),
-        (names, _) => format!(" (nobody takes {}: clients will be turned away)", names.join(", ")),
+        (names, _) => format!(" (no node takes {}: clients will be turned away)", names.join(", ")),
     }
 }
 
 /// Sends the change, and prints its effects.
-fn set(wish: &SetNode, session: &mut Session<'_>) -> Outcome {
-    let set: NodeSet = session.client.post("/v1/node", wish)?;
-    let exit = if wish.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
-    if session.screen.has_written(&set)? {
+fn set(request: &SetNode, session: &mut Session<'_>) -> Outcome {
+    let set: NodeSet = session.client.post("/v1/node", request)?;
+    let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
+    if session.screen.write_if_json(&set)? {
         return Ok(exit);
     }
     let word = if set.admin == Admin::Drain { "drained" } else { "ready" };
     let node = &set.node;
-    session.screen.line(&match (set.changed, wish.dry_run) {
+    session.screen.line(&match (set.changed, request.dry_run) {
         (false, _) => format!("{node} is {word} already"),
         (true, true) => format!("{node} would be {word} (dry run)"),
         (true, false) => format!("{node} is {word}"),
     })?;
     if !set.gives_up.is_empty() {
-        let tense = if wish.dry_run { "would give" } else { "gives" };
+        let tense = if request.dry_run { "would give" } else { "gives" };
         session.screen.line(&format!("it {tense} up: {}", set.gives_up.join(", ")))?;
     }
     for one in &set.moved {
-        let fate = fate(one, node, wish.dry_run);
+        let fate = fate(one, node, request.dry_run);
         session.screen.line(&format!("{} to {}: {fate}", one.vip, one.to))?;
     }
     for kept in &set.refused {
-        let tense = if wish.dry_run { "would break" } else { "break" };
+        let tense = if request.dry_run { "would break" } else { "break" };
         session.screen.line(&format!("{}: its connections {tense}: {}", kept.vip, kept.why))?;
     }
     for lost in &set.lost {

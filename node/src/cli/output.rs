@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply};
 
-/// How answers are written.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(super) enum Format {
     /// Tables for people
@@ -47,12 +47,12 @@ impl Colour {
 
 /// The output of a command. When its reader has gone, the command either ignores that and completes its task,
 /// or ends.
-pub(super) struct Answers<'w> {
+pub(super) struct Stdout<'w> {
     pub(super) to: &'w mut dyn Write,
     pub(super) end_with_reader: bool,
 }
 
-impl Answers<'_> {
+impl Stdout<'_> {
     /// Returns `all` instead of an error if the reader has gone and the command shall continue.
     fn unless_gone<T>(&self, written: io::Result<T>, all: T) -> io::Result<T> {
         match written {
@@ -62,7 +62,7 @@ impl Answers<'_> {
     }
 }
 
-impl Write for Answers<'_> {
+impl Write for Stdout<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes);
         self.unless_gone(written, bytes.len())
@@ -94,16 +94,16 @@ impl Screen<'_> {
         writeln!(self.out, "{}", printable_json(&serde_json::to_string_pretty(&Reply::new(body))?))
     }
 
-    /// Writes an answer if it is wanted as JSON. Otherwise the caller has to.
-    pub(super) fn has_written<T: Serialize>(&mut self, body: &T) -> io::Result<bool> {
+    /// Writes the body if the format is JSON, and returns whether it has.
+    pub(super) fn write_if_json<T: Serialize>(&mut self, body: &T) -> io::Result<bool> {
         if self.is_json() {
             self.json(body)?;
         }
         Ok(self.is_json())
     }
 
-    /// Writes an answer that is one line for people.
-    pub(super) fn answer<T: Serialize>(&mut self, body: &T, line: &str) -> io::Result<()> {
+    /// Writes the body as JSON, or else one line of text.
+    pub(super) fn json_or_line<T: Serialize>(&mut self, body: &T, line: &str) -> io::Result<()> {
         if self.is_json() { self.json(body) } else { self.line(line) }
     }
 
@@ -293,7 +293,7 @@ impl<T: ToString> From<T> for Cell {
 }
 
 /// The title of a column, and what it shows of each item.
-pub(super) type Shown<'s, T> = (&'static str, &'s dyn Fn(&T) -> Cell);
+pub(super) type ColumnSpec<'s, T> = (&'static str, &'s dyn Fn(&T) -> Cell);
 
 pub(super) struct Table {
     columns: Vec<Column>,
@@ -316,7 +316,10 @@ impl Table {
     }
 
     /// Creates a table with a row for each item. Titles as in [`Table::new`].
-    pub(super) fn of<'i, T: 'i>(items: impl IntoIterator<Item = &'i T>, columns: &[Shown<'_, T>]) -> Self {
+    pub(super) fn of<'i, T: 'i>(
+        items: impl IntoIterator<Item = &'i T>,
+        columns: &[ColumnSpec<'_, T>],
+    ) -> Self {
         let mut table = Self::new(&columns.iter().map(|(title, _)| *title).collect::<Vec<_>>());
         for item in items {
             table.row(columns.iter().map(|(_, cell)| cell(item)).collect());
@@ -350,7 +353,7 @@ pub(super) fn or_dash<T: ToString>(value: Option<T>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// Creates a file with mode 0600, so that nobody else can read it at any moment. One that is there is not replaced.
+/// Creates a file with mode 0600, so that no other user can ever read it. Fails if the file exists.
 pub(super) fn write_private(file: &Path, text: &[u8]) -> Result<(), ApiError> {
     let open = OpenOptions::new().write(true).create_new(true).mode(0o600).open(file);
     open.and_then(|mut open| open.write_all(text)).map_err(|error| {

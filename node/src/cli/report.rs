@@ -18,8 +18,8 @@ use super::when::now;
 use cygnet_daemon::api::types::ApiError;
 use cygnet_daemon::configuration::types::ConfigVersion;
 
-/// What the node is asked.
-const ANSWERS: [&str; 8] = [
+/// The API routes whose responses go into the report.
+const ROUTES: [&str; 8] = [
     "/v1/status",
     "/v1/vips",
     "/v1/servers",
@@ -38,7 +38,7 @@ const JOURNAL_LINES: &str = "2000";
                         The file has the state of the node, its events, its log and its configuration, so it names addresses of clients \
                         and servers. It has no passwords and no keys. Read it before you send it.")]
 pub(super) struct ReportArgs {
-    /// The file; by default cygnet-report-TIME.txt. One that is there is not replaced
+    /// The file to write; it must not exist [default: cygnet-report-TIME.txt]
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
 }
@@ -46,7 +46,7 @@ pub(super) struct ReportArgs {
 #[derive(Serialize)]
 struct Written {
     file: String,
-    /// What could not be found out.
+    /// The parts that could not be collected.
     missing: Vec<String>,
 }
 
@@ -71,14 +71,14 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
     let time = moment(now());
     let mut report = Report { text: String::new(), missing: Vec::new() };
     report.add("report", Ok(format!("cygnet {}, {time}", env!("CARGO_PKG_VERSION"))));
-    for path in ANSWERS {
-        let answer: Result<Value, ApiError> = session.client.get(path);
+    for path in ROUTES {
+        let response: Result<Value, ApiError> = session.client.get(path);
         let pretty = |value| {
             serde_json::to_string_pretty(&value)
                 .map(|json| printable_json(&json))
                 .map_err(|error| error.to_string())
         };
-        report.add(path, answer.map_err(|error| error.error).and_then(pretty));
+        report.add(path, response.map_err(|error| error.error).and_then(pretty));
     }
     let version: Result<ConfigVersion, ApiError> = session.client.get("/v1/config");
     report.add(
@@ -101,7 +101,7 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
         .unwrap_or_else(|| PathBuf::from(format!("cygnet-report-{}.txt", time.replace([':', '-'], ""))));
     write_private(&file, report.text.as_bytes())?;
     let (shown, missing) = (file.display().to_string(), report.missing);
-    if session.screen.has_written(&Written { file: shown.clone(), missing: missing.clone() })? {
+    if session.screen.write_if_json(&Written { file: shown.clone(), missing: missing.clone() })? {
         return Ok(Exit::Ok);
     }
     for missing in &missing {

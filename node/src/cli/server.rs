@@ -11,7 +11,7 @@ use cygnet_traffic::health::Health;
 use super::client::with_query;
 use super::counts::{self, Drain, WithCounts};
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Colour, Screen, Shown, Table, or_dash};
+use super::output::{Cell, Colour, ColumnSpec, Screen, Table, or_dash};
 use super::{Session, machine};
 use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::connections::counts::{CountsQuery, Upstream};
@@ -38,24 +38,24 @@ pub(super) struct ServerArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// The servers with their state on this node, and their connections through all nodes
+    /// List the servers, with their state on this node and their connections through all nodes
     #[command(after_help = "Example: cygnet server list --service web")]
     List {
-        /// Only those of this service
+        /// Only this service
         #[arg(long, value_name = "SERVICE")]
         service: Option<String>,
-        /// Only those that get no clients although nobody has drained them, or that another node cannot reach
+        /// Only servers that get no clients without being drained, or that another node cannot reach
         #[arg(long)]
         failed: bool,
     },
-    /// Send no new clients to a server, or to a whole machine, on all nodes; running connections go on
+    /// Send no new clients to a server, or to a whole machine, on all nodes; existing connections continue
     #[command(
         after_help = "Examples:\n  cygnet server drain web s1                            # one server of one service\n  \
                             cygnet server drain db3 --move --comment 'new disk'   # the machine, in all services\n  \
                             cygnet server drain db3 --wait=30m && ssh db3 reboot"
     )]
     Drain(DrainArgs),
-    /// Send clients there again, on all nodes
+    /// Send clients to a drained server or machine again, on all nodes
     #[command(after_help = "Examples:\n  cygnet server ready web s1\n  cygnet server ready db3")]
     Ready(SetArgs),
 }
@@ -63,14 +63,14 @@ enum Verb {
 #[derive(Debug, Args)]
 #[command(allow_missing_positional = true)]
 pub(super) struct SetArgs {
-    /// The service; without it, the whole machine is meant, in all services
+    /// The service; omit it for the whole machine, in all services
     service: Option<String>,
     /// The server; for a machine also its host name or address
     pub(super) server: String,
-    /// Do not ask, even if a service loses its last server
+    /// Do not ask for confirmation, even if a service loses its last server
     #[arg(long)]
     pub(super) yes: bool,
-    /// Only say what would change; exits with 3 if anything
+    /// Only show what would change; exits with 3 if anything would
     #[arg(long)]
     pub(super) dry_run: bool,
 }
@@ -82,7 +82,7 @@ struct DrainArgs {
     /// Also send connected and remembered clients to other servers (only for a whole machine)
     #[arg(long = "move", conflicts_with = "service")]
     moves: bool,
-    /// Why, for the others (only for a whole machine)
+    /// The reason, for other operators (only for a whole machine)
     #[arg(long, value_name = "TEXT", default_value = "", conflicts_with = "service")]
     comment: String,
     /// Wait until no node and no old process has a connection there, at most 10m or this time; exits with 7 if some are
@@ -113,58 +113,58 @@ pub(super) fn run(args: &ServerArgs, session: &mut Session<'_>) -> Outcome {
 
 fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outcome {
     let path = with_query("/v1/servers", &[("service", service.map(str::to_owned))]);
-    let mut answer: ServerList = session.client.get(&path)?;
-    let total = answer.servers.len();
+    let mut response: ServerList = session.client.get(&path)?;
+    let total = response.servers.len();
     if failed {
-        answer.servers.retain(|server| trouble(server).is_some());
+        response.servers.retain(|server| trouble(server).is_some());
     }
     let counts =
         counts::get(&CountsQuery { service: service.map(str::to_owned), ..CountsQuery::default() }, session)?;
     let screen = &mut session.screen;
-    if screen.has_written(&WithCounts { body: &answer, counts: counts.as_ref() })? {
+    if screen.write_if_json(&WithCounts { body: &response, counts: counts.as_ref() })? {
         return Ok(Exit::Ok);
     }
     if let Some(sums) = counts.as_ref().map(|counts| counts.sums(|count| &count.upstream)) {
-        for server in &mut answer.servers {
+        for server in &mut response.servers {
             let upstream = Upstream::new(&server.service, &server.name, &server.address);
             server.connections = sums.get(&upstream).copied().unwrap_or(0);
         }
     }
-    if failed && answer.servers.is_empty() {
+    if failed && response.servers.is_empty() {
         screen.line(&format!("none of {total} servers has failed"))?;
         return Ok(Exit::Ok);
     }
-    let mut shown: Vec<&ServerView> = answer.servers.iter().collect();
+    let mut shown: Vec<&ServerView> = response.servers.iter().collect();
     if !failed && service.is_none() && screen.shortens() && total > SERVERS_MAX {
         shown.sort_by_key(|server| Reverse((trouble(server).is_some(), server.connections)));
         shown.truncate(SERVERS_SHOWN);
     }
     screen.table(&table(&shown))?;
-    if shown.len() < answer.servers.len() {
-        let usable = answer.servers.iter().filter(|server| server.is_usable()).count();
-        let more = answer.servers.len() - shown.len();
+    if shown.len() < response.servers.len() {
+        let usable = response.servers.iter().filter(|server| server.is_usable()).count();
+        let more = response.servers.len() - shown.len();
         screen.line(&format!(
             "and {more} more, {usable} of {total} are usable: --service, --failed, -o wide"
         ))?;
     }
     counts::print_gaps(counts.as_ref(), screen)?;
-    print_notes(&answer, screen)
+    print_notes(&response, screen)
 }
 
 /// The lines below the table: drained machines, and why servers get no clients.
-fn print_notes(answer: &ServerList, screen: &mut Screen<'_>) -> Outcome {
-    let machines = machine::drained(&answer.servers);
+fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> Outcome {
+    let machines = machine::drained(&response.servers);
     if !machines.is_empty() {
         screen.line("")?;
     }
     for (what, remedy) in &machines {
         screen.advice("", 2, what, remedy)?;
     }
-    let mut causes = causes(&answer.servers);
-    let mut waited: Vec<_> = answer.servers.iter().filter(|server| server.waiting > 0).collect();
+    let mut causes = causes(&response.servers);
+    let mut waited: Vec<_> = response.servers.iter().filter(|server| server.waiting > 0).collect();
     waited.dedup_by_key(|server| &server.service);
     let waits = |server: &&ServerView| {
-        format!("{}: {} clients wait, all places are taken (`max`)", server.service, server.waiting)
+        format!("{}: {} clients wait, all servers are at their `max`", server.service, server.waiting)
     };
     causes.extend(waited.iter().map(waits));
     if !causes.is_empty() {
@@ -184,7 +184,7 @@ fn table(servers: &[&ServerView]) -> Table {
     fn check<T: ToString>(server: &ServerView, figure: impl Fn(&CheckView) -> T) -> Cell {
         Cell::from(or_dash(server.check.as_ref().map(figure)))
     }
-    let columns: [Shown<'_, &ServerView>; 15] = [
+    let columns: [ColumnSpec<'_, &ServerView>; 15] = [
         ("SERVICE", &|server| Cell::from(&server.service)),
         ("SERVER", &|server| Cell::from(&server.name)),
         ("ADDRESS", &|server| Cell::from(&server.address)),
@@ -242,9 +242,9 @@ fn trouble(server: &ServerView) -> Option<(String, String)> {
         return None;
     }
     if let Some(problem) = &server.source_problem {
-        let told =
+        let description =
             if problem.ends_with(NO_ADDRESS) { problem.clone() } else { format!("no source: {problem}") };
-        return Some((problem.clone(), told));
+        return Some((problem.clone(), description));
     }
     let reason = server.check.as_ref().and_then(|check| check.reason.clone()).unwrap_or_default();
     let described = |what: String| Some((what.clone(), what));
@@ -263,9 +263,9 @@ fn trouble(server: &ServerView) -> Option<(String, String)> {
     let check = server.check.as_ref().filter(|check| check.is_down() || check.is_down_elsewhere());
     match (check, &server.silence, server.blacklisted_ms) {
         (Some(check), ..) => {
-            let told =
+            let description =
                 if server.is_usable() { format!("ready ({})", check.describe()) } else { check.describe() };
-            Some((check.reason.clone().unwrap_or_default(), told))
+            Some((check.reason.clone().unwrap_or_default(), description))
         }
         (_, Some(silence), _) => Some((silence.why.clone(), silence.describe())),
         (.., Some(left)) => {
@@ -280,16 +280,16 @@ fn trouble(server: &ServerView) -> Option<(String, String)> {
 fn causes(servers: &[ServerView]) -> Vec<String> {
     let mut causes: BTreeMap<(String, String), Vec<(&ServerView, String)>> = BTreeMap::new();
     for server in servers {
-        let Some((kind, told)) = trouble(server) else { continue };
+        let Some((kind, description)) = trouble(server) else { continue };
         let host = server
             .address
             .parse()
             .map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string());
-        causes.entry((host, kind)).or_default().push((server, told));
+        causes.entry((host, kind)).or_default().push((server, description));
     }
     let line = |((host, _), lost): ((String, String), Vec<(&ServerView, String)>)| match &lost[..] {
-        [(server, told)] => format!("{} {}: {told}", server.service, server.name),
-        [(_, told), ..] => format!("{host}, {} servers: {told}", lost.len()),
+        [(server, description)] => format!("{} {}: {description}", server.service, server.name),
+        [(_, description), ..] => format!("{host}, {} servers: {description}", lost.len()),
         [] => host,
     };
     causes.into_iter().map(line).collect()
@@ -315,19 +315,19 @@ fn set(
         // Only the node knows the drains of machines that have left DNS.
         Err(_) if admin == Admin::Ready && !args.dry_run => {
             let done: SetServer = session.client.post("/v1/servers", &change)?;
-            session.screen.answer(&done, &format!("{name} is set to {word}"))?;
+            session.screen.json_or_line(&done, &format!("{name} is set to {word}"))?;
             return Ok(Exit::Ok);
         }
         known => known?,
     };
-    // Where the whole machine is drained, what was said of this server alone is not known here.
+    // The drain of a whole machine hides the setting of the single server.
     let changes = server.admin != admin || server.machine.is_some();
     let query =
         CountsQuery { service: Some(service.to_owned()), server: Some(server.name.clone()), machine: None };
     let drain = Drain { name: &name, query, moves: false, wait };
     let finish = |body: &SetServer, line: String, session: &mut Session<'_>| match admin {
         Admin::Drain => drain.report(body, &line, session),
-        Admin::Ready => Ok(session.screen.answer(body, &line)?),
+        Admin::Ready => Ok(session.screen.json_or_line(body, &line)?),
     };
     if !changes {
         return finish(&change, format!("{name} is {word} already"), session).map(|()| Exit::Ok);

@@ -8,10 +8,10 @@ use cygnet_ha::vip::Role;
 
 use super::counts::{self, WithCounts};
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Colour, Screen, Shown, Table, moment, or_dash};
+use super::output::{Cell, Colour, ColumnSpec, Screen, Table, moment, or_dash};
 use super::{Session, vip};
 use cygnet_daemon::status::{CertificateFacts, MemberFacts, Reason, ServiceFacts, Status, Verdict, age};
-use cygnet_daemon::upgrade::types::ProcessBefore;
+use cygnet_daemon::upgrade::types::OldProcessView;
 
 /// Number of reasons that fit on a screen; `-o wide` shows all.
 const REASONS_SHOWN: usize = 8;
@@ -24,7 +24,7 @@ const LINES_MAX: usize = 23;
 
 /// `cygnet status`.
 #[derive(Debug, Args)]
-#[command(after_help = "Example: cygnet status --check || page-somebody")]
+#[command(after_help = "Example: cygnet status --check || page-oncall")]
 pub(super) struct StatusArgs {
     /// Exit with 4 unless the verdict is OK
     #[arg(long)]
@@ -60,7 +60,7 @@ pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) ->
     let verdict = screen.paint(&status.verdict.to_string(), Some(colour(status.verdict)));
     writeln!(screen.out, "{verdict}  {}", super::output::printable(&status.summary))?;
     for Reason { verdict, what, remedy } in status.reasons.iter().take(shown) {
-        // Notes do not change the verdict. Labelled "OK", nobody would read them.
+        // Notes do not change the verdict. With the label "OK" they would be overlooked.
         let (word, colour) = match verdict {
             Verdict::Ok => ("NOTE".to_owned(), Colour::Warning),
             worse => (worse.to_string(), colour(*worse)),
@@ -96,7 +96,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     }
     let soft = &status.facts.soft;
     screen.line("")?;
-    for ProcessBefore { pid, version, connections, since_ms } in &status.facts.before {
+    for OldProcessView { pid, version, connections, since_ms } in &status.facts.before {
         screen.line(&format!(
             "{connections} connections go on in the process before, {version} (pid {pid}), which handed over {} ago",
             age(*since_ms)
@@ -111,7 +111,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
         screen.line(&forward.describe(name))?;
     }
     if let Some(tickets) = status.facts.tickets.as_ref().filter(|tickets| tickets.wanted) {
-        screen.line(&sealed(tickets))?;
+        screen.line(&describe_tickets(tickets))?;
     }
     screen.line(&format!(
         "clients {}/{}  to be shared {}/{}  up {}  version {}",
@@ -126,7 +126,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
 
 /// `session tickets: key 7 of the cluster for 1h12m, next key 8, key 6 still opens`, or why the keys are the
 /// node's own.
-fn sealed(tickets: &TicketStatus) -> String {
+fn describe_tickets(tickets: &TicketStatus) -> String {
     let TicketStatus { current, next, previous, own, .. } = tickets;
     let Some(key) = current.filter(|_| own.is_none()) else {
         let why = own.map(|own| format!(": {own}")).unwrap_or_default();
@@ -141,7 +141,7 @@ fn members(status: &Status) -> Table {
     let mut table =
         Table::new(&["NODE", "ROLE", "READY", "CONFIG", "CONNECTED", "HEARD", "+>ID", "+ADDRESS", "+REASON"]);
     for member in &status.facts.members {
-        let (ready, config, reason) = own_word(status, member);
+        let (ready, config, reason) = readiness(status, member);
         let connected = if member.connected { Cell::from("yes") } else { Cell::coloured("no", Colour::Bad) };
         let heard = if member.here { "here".to_owned() } else { or_dash(member.heard_age_ms.map(age)) };
         table.row(vec![
@@ -161,14 +161,14 @@ fn members(status: &Status) -> Table {
 
 /// Whether a member is ready, the version that it runs, and the reason: for this node from its own facts, for
 /// others from their latest report.
-fn own_word(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
+fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
     let facts = &status.facts;
     let (ready, version, reason) = match &member.report {
         _ if member.here => (facts.ready, facts.config.running, facts.ready_reason.clone()),
         Some(report) => (report.ready, report.config_version, report.ready_reason.clone()),
         None => return (Cell::from("-"), "-".to_owned(), String::new()),
     };
-    // Nobody knows whether a silent node still is.
+    // The readiness of a disconnected node is unknown.
     let ready = match (member.witness || !member.connected, ready) {
         (true, _) => Cell::from("-"),
         (false, true) => Cell::from("yes"),
@@ -202,8 +202,8 @@ fn ends(certificate: &CertificateFacts) -> String {
     moment(u64::try_from(certificate.not_after).unwrap_or(0).saturating_mul(1000))
 }
 
-/// The table of services, and the number of services that it leaves out. With more than `most` of them, it has the `shown` worst and
-/// busiest.
+/// The table of services, and the number of services that it leaves out. With more than `most` of them, it has the
+/// `shown` worst and busiest.
 pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize)) -> (Table, usize) {
     let mut services: Vec<&ServiceFacts> = status.facts.services.iter().collect();
     if services.len() > most {
@@ -214,7 +214,7 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
         services.sort_by_key(rank);
         services.truncate(shown);
     }
-    let columns: [Shown<'_, &ServiceFacts>; 9] = [
+    let columns: [ColumnSpec<'_, &ServiceFacts>; 9] = [
         ("SERVICE", &|service| Cell::from(&service.name)),
         ("LISTEN", &|service| match &service.listen[..] {
             [first, more @ ..] if !wide && !more.is_empty() => Cell::from(format!("{first} +{}", more.len())),

@@ -18,36 +18,36 @@ use cygnet_daemon::switchover::types::{SwitchOver, SwitchedOver};
                         have nf_tables; --dry-run says so, and how many there are; `cygnet drain status` says who is left. The address \
                         stays there, also if this node is preferred, until it is moved back, the other node fails, or \
                         this one has been down.\n\n\
-                        Ask the node that holds the addresses.")]
+                        Run it on the node that holds the addresses.")]
 pub(super) struct SwitchoverArgs {
-    /// The node that is to hold them; without it, the best one that stands by
+    /// The node that is to hold the addresses [default: the best standby]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
     /// Only these virtual addresses; may be repeated. Without it, all that this node holds
     #[arg(long, value_name = "NAME")]
     vip: Vec<String>,
-    /// Even if the other node is worse than this one: it cannot serve something, or has fewer servers in reach
+    /// Even if the other node cannot serve some service, or reaches fewer servers
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Only say what would happen; exits with 3 if anything
+    /// Only show what would happen; exits with 3 if anything would
     #[arg(long)]
     dry_run: bool,
 }
 
 pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> Outcome {
-    let wish = SwitchOver {
+    let request = SwitchOver {
         to: args.to.clone(),
         vips: args.vip.clone(),
         force: args.force,
         dry_run: true,
         author: session.author.to_owned(),
     };
-    let first: SwitchedOver = session.client.post("/v1/switchover", &wish)?;
+    let first: SwitchedOver = session.client.post("/v1/switchover", &request)?;
     if args.dry_run {
-        tell(&first, true, session)?;
+        print_result(&first, true, session)?;
         return Ok(if first.moved.is_empty() { Exit::Refused } else { Exit::Differs });
     }
     if !first.moved.is_empty() {
@@ -61,8 +61,9 @@ pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> Outcome {
         );
         session.confirm(args.yes, &question)?;
     }
-    let done: SwitchedOver = session.client.post("/v1/switchover", &SwitchOver { dry_run: false, ..wish })?;
-    tell(&done, false, session)?;
+    let done: SwitchedOver =
+        session.client.post("/v1/switchover", &SwitchOver { dry_run: false, ..request })?;
+    print_result(&done, false, session)?;
     Ok(if done.refused.is_empty() { Exit::Ok } else { Exit::Refused })
 }
 
@@ -107,38 +108,46 @@ fn outcome(one: &Moved, node: &str) -> String {
     }
 }
 
-fn tell(answer: &SwitchedOver, dry: bool, session: &mut Session<'_>) -> Result<(), super::exit::Stop> {
+fn print_result(
+    response: &SwitchedOver,
+    dry: bool,
+    session: &mut Session<'_>,
+) -> Result<(), super::exit::Stop> {
     if session.screen.is_json() {
-        session.screen.json(answer)?;
+        session.screen.json(response)?;
         return Ok(());
     }
-    if answer.moved.is_empty() && answer.refused.is_empty() {
+    if response.moved.is_empty() && response.refused.is_empty() {
         let holders = holders(session)?;
-        let remedy = if holders.is_empty() { String::new() } else { format!("; ask {}", holders.join(", ")) };
-        session.screen.line(&format!("{} holds no virtual address{remedy}", answer.node))?;
+        let remedy = if holders.is_empty() {
+            String::new()
+        } else {
+            format!("; run the command on {}", holders.join(", "))
+        };
+        session.screen.line(&format!("{} holds no virtual address{remedy}", response.node))?;
         return Ok(());
     }
     let mut table = Table::new(&["VIP", "FROM", "TO", ">TOOK", "WHAT"]);
-    for one in &answer.moved {
+    for one in &response.moved {
         table.row(vec![
             Cell::from(&one.vip),
-            Cell::from(&answer.node),
+            Cell::from(&response.node),
             Cell::from(&one.to),
             Cell::from(if dry { "-".to_owned() } else { age(one.took_ms) }),
-            Cell::from(fate(one, &answer.node, dry)),
+            Cell::from(fate(one, &response.node, dry)),
         ]);
     }
-    for kept in &answer.refused {
+    for kept in &response.refused {
         table.row(vec![
             Cell::from(&kept.vip),
-            Cell::from(&answer.node),
+            Cell::from(&response.node),
             Cell::from("-"),
             Cell::from("-"),
             Cell::from(format!("stays: {}", kept.why)),
         ]);
     }
     session.screen.table(&table)?;
-    for lost in &answer.lost {
+    for lost in &response.lost {
         session.screen.line(lost)?;
     }
     Ok(())

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 
 use super::Session;
 use super::exit::{Exit, Outcome};
-use cygnet_daemon::cluster::types::{NewToken, TokenMade};
+use cygnet_daemon::cluster::types::{NewToken, TokenCreated};
 
 /// Default lifetime of a token: enough to set up a machine.
 pub(super) const TTL_DEFAULT: &str = "1h";
@@ -20,7 +20,7 @@ pub(super) struct TokenArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Make a token that lets one node in, once; it is shown now and never again
+    /// Create a token with which one node can join, once. It is shown only now
     #[command(after_help = "Example: cygnet token create --witness --ttl 10m")]
     Create {
         /// For a third voter without traffic
@@ -29,7 +29,7 @@ enum Verb {
         /// For a node that gets the log and does not vote, until `cygnet cluster promote`
         #[arg(long)]
         learner: bool,
-        /// How long it lives, at most 7 days
+        /// The lifetime of the token, at most 7 days
         #[arg(long, value_name = "DURATION", default_value = TTL_DEFAULT, value_parser = humantime::parse_duration)]
         ttl: Duration,
     },
@@ -43,8 +43,8 @@ pub(super) fn run(args: &TokenArgs, session: &mut Session<'_>) -> Outcome {
         ttl_s: ttl.as_secs(),
         author: session.author.to_owned(),
     };
-    let made: TokenMade = session.client.post("/v1/cluster/tokens", &new)?;
-    session.screen.answer(&made, &how_to_join(&made.address, &made.token))?;
+    let made: TokenCreated = session.client.post("/v1/cluster/tokens", &new)?;
+    session.screen.json_or_line(&made, &how_to_join(&made.address, &made.token))?;
     Ok(Exit::Ok)
 }
 

@@ -1,4 +1,4 @@
-//! `cygnet top`: who causes the load, and how the pair is, followed live.
+//! `cygnet top`: the busiest clients and the state of the cluster, live.
 
 use std::io;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use cygnet_ha::events::Event;
 use rustix::termios::tcgetwinsize;
 
 use super::client::with_query;
-use super::connections::{ViewArgs, ask, nothing, silent, table};
+use super::connections::{ViewArgs, empty_message, fetch, silent, table};
 use super::exit::{Exit, Outcome, Stop};
 use super::keyboard::Keyboard;
 use super::output::{Format, Screen, moment, printable};
@@ -18,22 +18,22 @@ use cygnet_daemon::connections::types::{By, Connections};
 use cygnet_daemon::events::types::Events;
 use cygnet_daemon::status::Status;
 
-/// The size of a terminal that does not say it.
+/// The size of a terminal that reports none.
 const SIZE: (usize, usize) = (80, 24);
 /// How many reasons for the verdict, and events, are shown.
 const REASONS: usize = 2;
 const EVENTS: usize = 4;
 /// How many of the latest events are read to find them.
 const EVENTS_READ: u64 = 100;
-/// So many events are shown even where services have to make room for them.
+/// Minimum number of events, even if fewer services fit then.
 const EVENTS_MIN: usize = 2;
 /// The part of the screen that services may take otherwise: one line in so many.
 const SERVICES_PART: usize = 3;
-/// So many rows are shown before any event is.
+/// Minimum number of rows before any event is shown.
 const ROWS_MIN: usize = 5;
 /// Lines around the rows: an empty one, their head, another empty one, and the last of the screen.
 const FRAME: usize = 4;
-/// The shortest interval. Each look takes the workers some time if there are many connections.
+/// The shortest interval. With many connections, each refresh costs the workers some time.
 const SHORTEST: Duration = Duration::from_millis(500);
 
 /// `cygnet top`.
@@ -46,7 +46,7 @@ const SHORTEST: Duration = Duration::from_millis(500);
 pub(super) struct TopArgs {
     #[command(flatten)]
     view: ViewArgs,
-    /// For how long rates are measured before each picture
+    /// The refresh interval, over which rates are measured
     #[arg(long, value_name = "TIME", default_value = "2s", value_parser = every)]
     every: Duration,
     /// End after this time
@@ -85,7 +85,7 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         let size = terminal();
         let (width, height) = size.unwrap_or(SIZE);
         let get = |path: &str| session.client.get_unless::<Connections>(path, args.every, quit());
-        let Some(answer) = ask(&args.view, By::Client, height, args.every, get)? else {
+        let Some(response) = fetch(&args.view, By::Client, height, args.every, get)? else {
             writeln!(session.screen.out)?;
             return Ok(Exit::Ok);
         };
@@ -94,8 +94,8 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         counts::complete(&mut status, session)?;
         // The lines below the rows say what is not counted.
         status.reasons.truncate(reasons);
-        recent.look(session)?;
-        let lines = picture(&status, &answer, &recent.events, height, session)?;
+        recent.refresh(session)?;
+        let lines = picture(&status, &response, &recent.events, height, session)?;
         let out = &mut session.screen.out;
         if size.is_some() {
             // From the upper left corner on; what was there before is deleted line by line, so that nothing flickers.
@@ -127,14 +127,14 @@ struct Recent {
 }
 
 impl Recent {
-    fn look(&mut self, session: &Session<'_>) -> Result<(), Stop> {
-        let ask = |after: u64| -> Result<Events, Stop> {
+    fn refresh(&mut self, session: &Session<'_>) -> Result<(), Stop> {
+        let fetch = |after: u64| -> Result<Events, Stop> {
             let query = [("after", Some(after.to_string())), ("limit", None)];
             Ok(session.client.get(&with_query("/v1/events", &query))?)
         };
-        let last = ask(u64::MAX)?.last;
+        let last = fetch(u64::MAX)?.last;
         if last != self.last {
-            self.events = ask(last.saturating_sub(EVENTS_READ))?.events;
+            self.events = fetch(last.saturating_sub(EVENTS_READ))?.events;
             self.events.retain(|event| event.kind != "hook-ran");
             self.events.drain(..self.events.len().saturating_sub(EVENTS));
             self.last = last;
@@ -145,7 +145,7 @@ impl Recent {
 
 fn picture(
     status: &Status,
-    answer: &Connections,
+    response: &Connections,
     events: &[Event],
     height: usize,
     session: &Session<'_>,
@@ -158,8 +158,8 @@ fn picture(
     screen.line("")?;
     let heading = screen_lines(&text).len();
     // Services may also take the lines that nothing else needs.
-    let others = heading + FRAME + answer.rows.len().max(ROWS_MIN) + answer.silent.len() + events.len();
-    let needed = heading + FRAME + ROWS_MIN + answer.silent.len() + events.len().min(EVENTS_MIN);
+    let others = heading + FRAME + response.rows.len().max(ROWS_MIN) + response.silent.len() + events.len();
+    let needed = heading + FRAME + ROWS_MIN + response.silent.len() + events.len().min(EVENTS_MIN);
     let share = (height / SERVICES_PART).min(height.saturating_sub(needed));
     let most = share.max(height.saturating_sub(others)).saturating_sub(2).max(1);
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
@@ -169,21 +169,22 @@ fn picture(
         screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;
     }
     let above = screen_lines(&text);
-    let room = height.saturating_sub(above.len() + FRAME + answer.silent.len());
-    // Who causes the load comes before what has happened.
-    let events =
-        &events[events.len() - events.len().min(room.saturating_sub(answer.rows.len().clamp(1, ROWS_MIN)))..];
+    let room = height.saturating_sub(above.len() + FRAME + response.silent.len());
+    // The rows take precedence over the events.
+    let events = &events
+        [events.len() - events.len().min(room.saturating_sub(response.rows.len().clamp(1, ROWS_MIN)))..];
     let left = room.saturating_sub(events.len()).max(1);
     let mut rows = Vec::new();
     let mut screen = Screen { format, colour, folds: true, out: &mut rows, err: &mut errors };
     screen.line("")?;
-    if answer.rows.is_empty() {
-        screen.line(&nothing(answer))?;
+    if response.rows.is_empty() {
+        screen.line(&empty_message(response))?;
     } else {
-        let shown = Connections { rows: answer.rows.iter().take(left).cloned().collect(), ..answer.clone() };
+        let shown =
+            Connections { rows: response.rows.iter().take(left).cloned().collect(), ..response.clone() };
         screen.table(&table(&shown))?;
     }
-    silent(answer, &mut screen)?;
+    silent(response, &mut screen)?;
     screen.line("")?;
     for event in events {
         let (time, subject) = (moment(event.unix_ms), printable(&event.subject));

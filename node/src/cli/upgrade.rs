@@ -20,30 +20,30 @@ use cygnet_daemon::upgrade::types::{Upgrade, Upgraded};
     --dry-run: when it could, and nothing was changed), with 6 when it does not come up, or would lose something now: then \
     nothing has changed.")]
 pub(super) struct UpgradeArgs {
-    /// The new program, which only root or the node's user may be able to write [default: the file from which the one that runs was
-    /// started]
+    /// The new program; only root or the node's user may have write access to it [default: the path of the running
+    /// one]
     #[arg(long, value_name = "PATH")]
     binary: Option<PathBuf>,
-    /// How long connections may go on in the old process, for instance 1h; then they are cut [default: until they end]
+    /// Cut the connections of the old process after this time, such as 1h [default: wait until they end]
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     deadline: Option<Duration>,
-    /// Only see whether the new program could take over
+    /// Only check whether the new program could take over
     #[arg(long)]
     dry_run: bool,
 }
 
 pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
-    let wish = Upgrade {
+    let request = Upgrade {
         binary: args.binary.as_ref().map(absolute).transpose().map_err(wrong_path)?,
         deadline_ms: args.deadline.map(milliseconds),
         dry_run: args.dry_run,
         author: session.author.to_owned(),
     };
-    let done: Upgraded = session.client.post("/v1/upgrade", &wish)?;
+    let done: Upgraded = session.client.post("/v1/upgrade", &request)?;
     if session.screen.is_json() {
         session.screen.json(&done)?;
     } else {
-        session.screen.line(&told(&done, wish.deadline_ms))?;
+        session.screen.line(&describe(&done, request.deadline_ms))?;
         for note in &done.notes {
             session.screen.line(&format!("note: {note}"))?;
         }
@@ -52,10 +52,10 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 fn wrong_path(error: std::io::Error) -> ApiError {
-    ApiError::new(ErrorCode::Usage, format!("the path of the program makes no sense: {error}"), "")
+    ApiError::new(ErrorCode::Usage, format!("invalid path of the program: {error}"), "")
 }
 
-fn told(done: &Upgraded, deadline_ms: Option<u64>) -> String {
+fn describe(done: &Upgraded, deadline_ms: Option<u64>) -> String {
     let Upgraded { node, from, to, connections, sockets, .. } = done;
     if done.dry_run {
         return format!(

@@ -8,60 +8,60 @@ use cygnet_ha::vip::shown;
 use super::Session;
 use super::client::with_query;
 use super::exit::{Exit, Outcome};
-use super::output::{Cell, Screen, Shown, Table, moment, or_dash};
+use super::output::{Cell, ColumnSpec, Screen, Table, moment, or_dash};
 use cygnet_daemon::status::age;
 use cygnet_daemon::why::Why;
 use cygnet_daemon::why::moves::{ReportedEvent, Story};
-use cygnet_daemon::why::periods::{Period, ServiceHistory};
+use cygnet_daemon::why::primaries::{Period, ServiceHistory};
 
 /// `cygnet why`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet why www\n\n\
-                        Each node tells the others its newest events about the addresses, so that a node's part is \
+                        Each node sends its newest events about the addresses to the others, so that they are \
                         known when it is gone. Their times are ages: no clock is compared with another.")]
 pub(super) struct WhyArgs {
-    /// The virtual address, by its name, a service with roles, or a machine that is drained; without it, all
+    /// The name of a virtual address, a service with roles, or a drained machine [default: all]
     #[arg(value_name = "NAME")]
     vip: Option<String>,
 }
 
 pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
-    let answer: Why = session.client.get(&with_query("/v1/why", &[("vip", args.vip.clone())]))?;
-    if session.screen.has_written(&answer)? {
+    let response: Why = session.client.get(&with_query("/v1/why", &[("vip", args.vip.clone())]))?;
+    if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
-    for (at, story) in answer.stories.iter().enumerate() {
+    for (at, story) in response.stories.iter().enumerate() {
         if at > 0 {
             writeln!(session.screen.out)?;
         }
-        tell(story, &mut session.screen)?;
+        print_result(story, &mut session.screen)?;
     }
-    for (at, history) in answer.services.iter().enumerate() {
-        if at > 0 || !answer.stories.is_empty() {
+    for (at, history) in response.services.iter().enumerate() {
+        if at > 0 || !response.stories.is_empty() {
             writeln!(session.screen.out)?;
         }
-        tell_periods(history, &mut session.screen)?;
+        print_periods(history, &mut session.screen)?;
     }
-    let has_told = !answer.stories.is_empty() || !answer.services.is_empty();
-    if has_told && !answer.machines.is_empty() {
+    let has_told = !response.stories.is_empty() || !response.services.is_empty();
+    if has_told && !response.machines.is_empty() {
         writeln!(session.screen.out)?;
     }
-    for machine in &answer.machines {
+    for machine in &response.machines {
         session.screen.line(&machine.describe())?;
     }
-    if !has_told && answer.machines.is_empty() {
+    if !has_told && response.machines.is_empty() {
         session.screen.line("no virtual address is configured")?;
     }
     Ok(Exit::Ok)
 }
 
-fn tell_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result<()> {
-    /// So many fit on a screen; `-o wide` shows all.
+fn print_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result<()> {
+    /// Number of entries that fit on a screen; `-o wide` shows all.
     const SHOWN: usize = 16;
     let ServiceHistory { service, periods } = history;
     let Some(last) = periods.last() else { return Ok(()) };
     screen.line(&format!("service {service}: {}", last.what))?;
-    let columns: [Shown<'_, Period>; 5] = [
+    let columns: [ColumnSpec<'_, Period>; 5] = [
         ("SINCE", &|period| Cell::from(moment(period.unix_ms))),
         (">FOR", &|period| Cell::from(or_dash(period.lasted_ms.map(age)))),
         ("+NODE", &|period| Cell::from(&period.node)),
@@ -76,7 +76,7 @@ fn tell_periods(history: &ServiceHistory, screen: &mut Screen<'_>) -> io::Result
     Ok(())
 }
 
-fn tell(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
+fn print_result(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
     let Story { vip, address, addresses, holder, last_move, course, silent } = story;
     // An older node only reports the first address.
     let address = if addresses.is_empty() { address.to_string() } else { shown(addresses) };
@@ -99,12 +99,12 @@ fn tell(story: &Story, screen: &mut Screen<'_>) -> io::Result<()> {
     for line in silent {
         screen.line(&format!("  {line}"))?;
     }
-    let columns: [Shown<'_, ReportedEvent>; 3] = [
-        (">AGO", &|told| Cell::from(age(told.age_ms))),
-        ("NODE", &|told| Cell::from(&told.node)),
-        ("WHAT", &|told| {
-            let why = if told.why.is_empty() { String::new() } else { format!(" ({})", told.why) };
-            Cell::from(format!("{}{why}", told.what))
+    let columns: [ColumnSpec<'_, ReportedEvent>; 3] = [
+        (">AGO", &|reported| Cell::from(age(reported.age_ms))),
+        ("NODE", &|reported| Cell::from(&reported.node)),
+        ("WHAT", &|reported| {
+            let why = if reported.why.is_empty() { String::new() } else { format!(" ({})", reported.why) };
+            Cell::from(format!("{}{why}", reported.what))
         }),
     ];
     writeln!(screen.out)?;

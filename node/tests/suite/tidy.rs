@@ -86,10 +86,10 @@ const PURE: &[&str] = &[
     "node/daemon/src/hooks/core",
     "node/daemon/src/hooks/message.rs",
     "node/daemon/src/dns/failover.rs",
-    "node/daemon/src/dns/judge.rs",
+    "node/daemon/src/dns/validate.rs",
     "node/daemon/src/dns/schedule.rs",
-    "node/daemon/src/upgrade/giver.rs",
-    "node/daemon/src/upgrade/taker.rs",
+    "node/daemon/src/upgrade/predecessor_machine.rs",
+    "node/daemon/src/upgrade/successor_machine.rs",
     "node/daemon/src/upgrade/message.rs",
 ];
 

@@ -150,7 +150,7 @@ fn a_witness_decides_with_the_others_carries_nothing_and_complains_of_nothing() 
     assert!(
         list.err.contains(
             "this node is a witness and carries no traffic
-  ask one of the balancers"
+  run the command on a node with traffic"
         ),
         "{list:?}"
     );

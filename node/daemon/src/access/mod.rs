@@ -17,7 +17,7 @@ use crate::api::listen::listen;
 use crate::api::types::{ApiError, ErrorCode};
 use crate::api::{self, serve_remote};
 use crate::context::NodeContext;
-use types::{AccessGiven, NewAccess};
+use types::{AccessGranted, NewAccess};
 
 /// Serves the API to other machines. Runs until it is dropped.
 pub(crate) async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>>, api: Router) {
@@ -37,14 +37,18 @@ pub(crate) async fn serve(node: Arc<NodeContext>, security: Option<Arc<Security>
             Severity::Alert,
             "node",
             what,
-            format!("{error}; restart the node when that suits"),
+            format!("{error}; restart the node when convenient"),
         );
     }
     std::future::pending::<()>().await;
 }
 
 /// Signs a certificate for a user of the remote API.
-fn issue(config: &NodeConfig, security: Option<&Security>, new: &NewAccess) -> Result<AccessGiven, ApiError> {
+fn issue(
+    config: &NodeConfig,
+    security: Option<&Security>,
+    new: &NewAccess,
+) -> Result<AccessGranted, ApiError> {
     let refused = |error: &str, remedy: &str| Err(ApiError::new(ErrorCode::Refused, error, remedy));
     let Some(security) = security else {
         let remedy = "use ssh, or begin the cluster with `cygnet cluster init`";
@@ -52,7 +56,10 @@ fn issue(config: &NodeConfig, security: Option<&Security>, new: &NewAccess) -> R
     };
     let credentials = security.credentials();
     let Some(signer) = &credentials.signer else {
-        return refused("this node has no key of the cluster's authority", "ask a node with traffic");
+        return refused(
+            "this node has no key of the cluster's authority",
+            "run the command on a node with traffic",
+        );
     };
     let made = sign(signer, &config.cluster, new);
     let (certificate, authority) = made.map_err(|error| {
@@ -66,7 +73,13 @@ fn issue(config: &NodeConfig, security: Option<&Security>, new: &NewAccess) -> R
     let role = remote.and_then(|remote| role(&remote.roles, &new.name)).map(str::to_owned);
     let in_hex = |hash: [u8; 32]| hash.map(|byte| format!("{byte:02x}")).concat();
     let fingerprint = fingerprint(&credentials.certificate).ok().map(in_hex);
-    Ok(AccessGiven { certificate, authority, listen: remote.map(|remote| remote.listen), role, fingerprint })
+    Ok(AccessGranted {
+        certificate,
+        authority,
+        listen: remote.map(|remote| remote.listen),
+        role,
+        fingerprint,
+    })
 }
 
 fn sign(signer: &Authority, cluster: &str, new: &NewAccess) -> Result<(String, String), ErrorStack> {

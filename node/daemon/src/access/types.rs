@@ -21,9 +21,9 @@ pub struct NewAccess {
     pub author: String,
 }
 
-/// The answer to [`NewAccess`].
+/// The response to [`NewAccess`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AccessGiven {
+pub struct AccessGranted {
     /// The certificate (PEM).
     pub certificate: String,
     /// The certificate of the cluster's authority (PEM), which identifies the nodes.

@@ -6,8 +6,8 @@ use cygnet_netlink::account;
 
 use super::roles::{Principal, Roles};
 
-/// Looks the names up. An unknown name grants nothing, and is reported, but the balancer must start even
-/// without its directory service.
+/// Resolves the names. An unknown name grants nothing and is reported: the balancer must start even without its
+/// directory service.
 pub(crate) fn resolve(roles: &ApiRoles, events: &EventLog) -> Roles {
     let list = |names: &[Whom]| names.iter().filter_map(|whom| known(whom, events)).collect();
     Roles { operators: list(&roles.operators), readers: list(&roles.readers) }
@@ -50,8 +50,8 @@ mod tests {
         let resolved = resolve(&roles, &events);
         assert_eq!(resolved.operators, [Principal::User(0)]);
         assert_eq!(resolved.readers, [Principal::Group(0), Principal::Everybody]);
-        let told = events.newest(10, |_| true);
-        assert_eq!(told.len(), 1);
-        assert!(told[0].what.contains("user no-such-user"), "{told:?}");
+        let reported = events.newest(10, |_| true);
+        assert_eq!(reported.len(), 1);
+        assert!(reported[0].what.contains("user no-such-user"), "{reported:?}");
     }
 }

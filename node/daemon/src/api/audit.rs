@@ -76,7 +76,7 @@ fn check_author<C: Command>(command: C) -> Result<C, ApiError> {
 
 /// Records commands. A command that has begun runs to its end even if the caller disconnects, so that every
 /// change is recorded.
-pub(crate) async fn note(State(events): State<EventLog>, request: Request, next: Next) -> Response {
+pub(crate) async fn record(State(events): State<EventLog>, request: Request, next: Next) -> Response {
     if !changes_something(request.method(), request.uri().path()) {
         return next.run(request).await;
     }

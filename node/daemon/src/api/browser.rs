@@ -10,17 +10,19 @@ use axum::response::Response;
 use super::handler::error_response;
 use super::types::{ApiError, ErrorCode};
 
-/// Browsers send requests in the name of any page that their user opens. So none may change anything here.
-pub(super) async fn only_look(request: Request, next: Next) -> Response {
+/// Refuses changes from browsers, because any page that their user opens could send them (cross-site request forgery).
+pub(super) async fn refuse_changes(request: Request, next: Next) -> Response {
     if !request.method().is_safe() && request.headers().contains_key(ORIGIN) {
-        let error = ApiError::new(ErrorCode::Forbidden, "browsers may only look", "use the command line");
+        let error =
+            ApiError::new(ErrorCode::Forbidden, "browsers have read-only access", "use the command line");
         return error_response(error);
     }
     next.run(request).await
 }
 
-/// Without TLS, a page from elsewhere could let its own name lead to this node, and read what it says. Only browsers name a language.
-pub(super) async fn by_own_name(request: Request, next: Next) -> Response {
+/// Refuses DNS rebinding: without TLS, another site could point its own name at this node and read the API. Browsers
+/// are recognised by `Accept-Language`.
+pub(super) async fn refuse_foreign_host(request: Request, next: Next) -> Response {
     let headers = request.headers();
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     if headers.contains_key(ACCEPT_LANGUAGE) && !is_own(host) {
@@ -30,7 +32,7 @@ pub(super) async fn by_own_name(request: Request, next: Next) -> Response {
     next.run(request).await
 }
 
-/// Whether no server of names elsewhere can say where this host is.
+/// Whether the host is `localhost` or an address, which no foreign DNS server can redirect.
 fn is_own(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,

@@ -19,7 +19,7 @@ pub const BODY_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX;
 /// Time limit for a request, including the checks on the peers and the commit.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(45);
 
-/// The answer to a request, or why there is none.
+/// The result of a request.
 pub type ApiResult<T> = Result<T, ApiError>;
 
 /// Joins the routes of all features to the API.
@@ -44,19 +44,19 @@ fn not_found(error: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::NotFound, error, "")
 }
 
-/// Runs a request within its time limit, and writes the answer as JSON.
+/// Runs a request within its time limit, and writes the response as JSON.
 pub async fn respond<T: Serialize>(work: impl Future<Output = ApiResult<T>>) -> Response {
     respond_with(|body| Json(Reply::new(body)).into_response(), work).await
 }
 
-/// Runs a request within its time limit, and writes the answer with `write`.
+/// Runs a request within its time limit, and writes the response with `write`.
 pub(crate) async fn respond_with<T>(
     write: impl FnOnce(T) -> Response,
     work: impl Future<Output = ApiResult<T>>,
 ) -> Response {
     let late = || {
         let error = format!("the node did not answer within {} s", REQUEST_TIME_MAX.as_secs());
-        ApiError::new(ErrorCode::TimedOut, error, "it may still happen: look with `cygnet status`")
+        ApiError::new(ErrorCode::TimedOut, error, "the request may still take effect: check `cygnet status`")
     };
     match tokio::time::timeout(REQUEST_TIME_MAX, work).await.unwrap_or_else(|_| Err(late())) {
         Ok(body) => write(body),

@@ -10,10 +10,10 @@ use tokio::time::sleep;
 
 /// How often to retry an address that cannot be listened on: another process of this node may still use it,
 /// or the address does not exist yet.
-const TRY_AGAIN: Duration = Duration::from_secs(1);
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// After how many failures that is reported. An upgrade takes less.
-const TOLD_AFTER: u32 = 10;
+const FAILURES_BEFORE_WARNING: u32 = 10;
 
 /// Listens for `what`. `key` is the key of the node file that has the address, for messages.
 pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, key: &str) -> TcpListener {
@@ -21,7 +21,7 @@ pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, k
     loop {
         match TcpListener::bind(address).await {
             Ok(listener) => return listener,
-            Err(error) if failed == TOLD_AFTER => {
+            Err(error) if failed == FAILURES_BEFORE_WARNING => {
                 let error = occupant::explain(&error, address, false);
                 let what = format!("{what} cannot be served on {address}: {error}");
                 let why = format!("tried again every second; correct {key} of the node file if it stays so");
@@ -29,7 +29,7 @@ pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, k
             }
             Err(_) => {}
         }
-        failed = (failed + 1).min(TOLD_AFTER + 1);
-        sleep(TRY_AGAIN).await;
+        failed = (failed + 1).min(FAILURES_BEFORE_WARNING + 1);
+        sleep(RETRY_INTERVAL).await;
     }
 }

@@ -2,13 +2,14 @@
 //!
 //! A request passes these steps:
 //!
-//! 1. `socket` or `remote` identifies the caller, by its Unix credentials or its client certificate. `pool` limits the connections.
+//! 1. `socket` or `remote` identifies the caller, by its Unix credentials or its client certificate. `pool` limits the
+//!    connections.
 //! 2. `roles` checks the caller's permission. Without roles in the node file, the mode of the socket decides alone.
-//! 3. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that changes something
-//!    uses [`command`] instead, so that `audit` records it.
+//! 3. The feature's handler runs within [`respond`], which adds the timeout and the JSON envelope. A request that
+//!    changes something uses [`command`] instead, so that `audit` records it.
 //!
-//! To add a route, write it in `routes.rs` of its feature, and describe it in docs/api.md. A new feature adds its router to
-//! `run/node.rs`.
+//! To add a route, write it in `routes.rs` of its feature, and describe it in docs/api.md. A new feature adds its
+//! router to `run/node.rs`.
 
 pub(crate) mod accounts;
 pub(crate) mod audit;

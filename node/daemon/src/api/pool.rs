@@ -1,7 +1,7 @@
 //! Limits on the number and duration of connections to the API and the metrics.
 //!
-//! Idle connections must not lock anyone out. So a full pool closes the connection that has been idle longest, and each role
-//! has a pool of its own.
+//! Idle connections must not lock anyone out. So a full pool closes the connection that has been idle longest, and
+//! each role has a pool of its own.
 
 use std::future::Future;
 use std::io;
@@ -23,7 +23,7 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// An operator's connection is not evicted sooner, because a loaded machine may be slow to send its request.
 const OPERATOR_GRACE: Duration = Duration::from_secs(1);
 /// Maximum number of connections without a role. They only get the reason for their refusal.
-const STRANGERS_MAX: usize = 8;
+const DENIED_MAX: usize = 8;
 /// How often a full pool is checked for room.
 const RECHECK_EVERY: Duration = Duration::from_millis(10);
 
@@ -81,13 +81,13 @@ impl Pool {
 pub(crate) struct Pools {
     operators: Pool,
     readers: Pool,
-    strangers: Pool,
+    denied: Pool,
 }
 
 impl Pools {
     /// `max` holds for operators, and again for readers.
     pub(crate) fn new(max: usize) -> Self {
-        Self { operators: Pool::new(max), readers: Pool::new(max), strangers: Pool::new(STRANGERS_MAX) }
+        Self { operators: Pool::new(max), readers: Pool::new(max), denied: Pool::new(DENIED_MAX) }
     }
 
     /// Admits a connection, or closes it. Only operators wait for room, because all who connect later wait behind them.
@@ -95,7 +95,7 @@ impl Pools {
         let pool = match role {
             Role::Operator | Role::Host => return Some(self.operators.admit(stream, OPERATOR_GRACE).await),
             Role::Reader => &mut self.readers,
-            Role::Nobody => &mut self.strangers,
+            Role::Denied => &mut self.denied,
         };
         pool.make_room(Duration::ZERO).then(|| pool.add(stream))
     }

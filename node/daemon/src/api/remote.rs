@@ -139,7 +139,7 @@ async fn handshake(
     let mut stream = SslStream::new(ssl, stream).map_err(|error| error.to_string())?;
     Pin::new(&mut stream).accept().await.map_err(|error| error.to_string())?;
     let name = stream.ssl().peer_certificate().and_then(|certificate| user(&certificate));
-    name.map(|name| (stream, name)).ok_or_else(|| "its certificate names nobody".to_owned())
+    name.map(|name| (stream, name)).ok_or_else(|| "its certificate has no user name".to_owned())
 }
 
 /// TLS 1.3, as between the nodes. There is no resumption, so that each connection authenticates again.

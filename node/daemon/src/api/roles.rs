@@ -15,11 +15,11 @@ use cygnet_netlink::account;
 use tokio::net::UnixStream;
 
 use super::handler::error_response;
-use super::socket::Limited;
+use super::socket::LocalListener;
 use super::types::{ApiError, ErrorCode};
 
 /// Requests that change nothing although they have a body.
-const LOOKS: [&str; 2] = ["/v1/config/check", "/v1/config/diff"];
+const READ_ONLY_POSTS: [&str; 2] = ["/v1/config/check", "/v1/config/diff"];
 
 /// The routes that give access to others. A machine that joins with a token gets the key of the authority.
 const GIVE_ACCESS: [&str; 2] = ["/v1/access", "/v1/cluster/tokens"];
@@ -56,7 +56,8 @@ impl fmt::Display for Caller {
 }
 
 impl Caller {
-    /// Identifies the client. `None`, which gets no access: the kernel does not tell. `is_node` gets a process id.
+    /// Identifies the client by the socket's credentials; `None` if the kernel reports none. `is_node` gets a process
+    /// id.
     pub(crate) fn of(stream: &UnixStream, is_node: impl Fn(u32) -> bool) -> Option<Self> {
         let credentials = stream.peer_cred().ok()?;
         if credentials.pid().and_then(|pid| u32::try_from(pid).ok()).is_some_and(is_node) {
@@ -104,7 +105,7 @@ pub struct Roles {
 /// The permissions of one caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Role {
-    Nobody,
+    Denied,
     Reader,
     Operator,
     /// An operator on this machine. Only there can others be given access, and programs be chosen.
@@ -122,16 +123,16 @@ impl Roles {
         } else if any(&self.readers) {
             Role::Reader
         } else {
-            Role::Nobody
+            Role::Denied
         }
     }
 }
 
 /// The role that a request needs.
 fn needed(method: &Method, path: &str) -> Role {
-    let looks = [Method::GET, Method::HEAD].contains(method) || LOOKS.contains(&path);
+    let reads = [Method::GET, Method::HEAD].contains(method) || READ_ONLY_POSTS.contains(&path);
     match path {
-        _ if looks => Role::Reader,
+        _ if reads => Role::Reader,
         _ if GIVE_ACCESS.contains(&path) => Role::Host,
         _ => Role::Operator,
     }
@@ -142,8 +143,8 @@ pub(crate) fn changes_something(method: &Method, path: &str) -> bool {
     needed(method, path) >= Role::Operator
 }
 
-impl Connected<IncomingStream<'_, Limited>> for ConnectedCaller {
-    fn connect_info(stream: IncomingStream<'_, Limited>) -> Self {
+impl Connected<IncomingStream<'_, LocalListener>> for ConnectedCaller {
+    fn connect_info(stream: IncomingStream<'_, LocalListener>) -> Self {
         stream.remote_addr().clone()
     }
 }
@@ -157,12 +158,12 @@ pub(crate) struct ConnectedCaller {
 
 impl ConnectedCaller {
     /// An unidentified client.
-    pub(crate) const UNKNOWN: Self = Self { caller: None, role: Role::Nobody };
+    pub(crate) const UNKNOWN: Self = Self { caller: None, role: Role::Denied };
 
     /// Without `roles`, the permissions of the socket have decided already.
     pub(crate) fn new(caller: Option<Caller>, roles: Option<&Roles>) -> Self {
         let role = match (&caller, roles) {
-            (Some(Caller::Node), _) | (None, Some(_)) => Role::Nobody,
+            (Some(Caller::Node), _) | (None, Some(_)) => Role::Denied,
             (Some(caller), Some(roles)) => roles.role(caller, account::own_user()),
             (_, None) => Role::Host,
         };
@@ -183,10 +184,10 @@ pub(crate) async fn check(
         let error = "the API's socket cannot be the server of a service or a check";
         return error_response(ApiError::new(ErrorCode::Forbidden, error, "use [remote] in the node file"));
     }
-    let who = caller.as_ref().map_or_else(|| "whoever this is".to_owned(), ToString::to_string);
+    let who = caller.as_ref().map_or_else(|| "an unidentified caller".to_owned(), ToString::to_string);
     let (what, list) = match role {
-        Role::Nobody => ("neither look nor change anything here", "readers"),
-        Role::Reader => ("look, but change nothing", "operators"),
+        Role::Denied => ("neither read nor change anything here", "readers"),
+        Role::Reader => ("read, but change nothing", "operators"),
         Role::Operator | Role::Host => {
             let error = format!("{who} may not give access to others");
             return error_response(ApiError::new(
@@ -196,11 +197,11 @@ pub(crate) async fn check(
             ));
         }
     };
-    let place = match caller {
+    let setting = match caller {
         Some(Caller::Remote { .. }) => format!("add the name to `{list}` in [remote]"),
         _ => format!("add the user or a group of it to `{list}` in [roles]"),
     };
-    let remedy = format!("ask an operator, or {place} of the node file");
+    let remedy = format!("ask an operator, or {setting} of the node file");
     error_response(ApiError::new(ErrorCode::Forbidden, format!("{who} may {what}"), remedy))
 }
 
@@ -242,7 +243,7 @@ mod tests {
         let role = |uid, gids| roles.role(&caller(uid, gids), 900);
         assert_eq!([role(1000, &[1]), role(7, &[1, 50]), role(7, &[60, 50])], [Role::Host; 3]);
         assert_eq!([role(1001, &[]), role(7, &[1, 60])], [Role::Reader; 2]);
-        assert_eq!(role(7, &[1000]), Role::Nobody, "a group is not the user of the same number");
+        assert_eq!(role(7, &[1000]), Role::Denied, "a group is not the user of the same number");
         assert_eq!([role(0, &[]), role(900, &[])], [Role::Host; 2], "root, and the program's own user");
     }
 
@@ -252,8 +253,8 @@ mod tests {
         let roles = Roles { operators: anna(), readers: vec![Principal::User(0)] };
         let afar = |name: &str| Caller::Remote { name: name.to_owned(), from: IpAddr::from([10, 0, 0, 9]) };
         assert_eq!(roles.role(&afar("anna"), 0), Role::Operator);
-        assert_eq!([roles.role(&afar("eve"), 0), roles.role(&afar("0"), 0)], [Role::Nobody; 2]);
-        assert_eq!(roles.role(&caller(7, &[]), 900), Role::Nobody);
+        assert_eq!([roles.role(&afar("eve"), 0), roles.role(&afar("0"), 0)], [Role::Denied; 2]);
+        assert_eq!(roles.role(&caller(7, &[]), 900), Role::Denied);
         assert!(GIVE_ACCESS.iter().all(|path| needed(&Method::POST, path) > Role::Operator));
         assert_eq!(afar("anna").to_string(), "certificate anna from 10.0.0.9");
     }
@@ -265,7 +266,7 @@ mod tests {
         for roles in [Some(&roles), None] {
             assert_eq!(
                 ConnectedCaller::new(Some(Caller::Node), roles).role,
-                Role::Nobody,
+                Role::Denied,
                 "except for the node itself"
             );
         }
@@ -274,7 +275,7 @@ mod tests {
     #[test]
     fn only_what_changes_nothing_is_for_readers() {
         assert_eq!(needed(&Method::GET, "/v1/status"), Role::Reader);
-        for path in LOOKS {
+        for path in READ_ONLY_POSTS {
             assert_eq!(needed(&Method::POST, path), Role::Reader);
         }
         for (method, path) in

@@ -24,18 +24,18 @@ pub const CONNECTIONS_MAX: usize = 64;
 const BACKLOG: i32 = 64;
 /// Mode of the socket: owner and group may open it, and so change the cluster.
 const MODE: u32 = 0o660;
-/// Mode of the socket if there are roles: everybody may open it, and is identified.
+/// Mode of the socket if there are roles: any user may connect, and is then identified.
 const MODE_WITH_ROLES: u32 = 0o666;
-/// Mode of a created directory: everybody may enter it, as the socket's own mode decides.
+/// Mode of a created directory: any user may enter it, as the socket's own mode decides.
 const DIRECTORY_MODE: u32 = 0o755;
 
-/// Opens the socket with mode 0660, or for everybody if there are roles, and creates its directory if
-/// necessary. The socket file of a dead process is replaced, but not one on which a process listens. Must be
-/// called within a tokio runtime.
+/// Opens the socket with mode 0660, or for all users if there are roles, and creates its directory if necessary. The
+/// socket file of a dead process is replaced, but not one on which a process listens. Must be called within a tokio
+/// runtime.
 ///
 /// # Errors
-/// Those of the system, with the path; `AddrInUse` if a process listens there; `AlreadyExists` if a file that
-/// is not a socket has that name.
+/// Those of the system, with the path; `AddrInUse` if a process listens there; `AlreadyExists` if a file that is not a
+/// socket has that name.
 pub fn bind(path: &Path, roles: bool) -> io::Result<UnixListener> {
     let mode = Permissions::from_mode(if roles { MODE_WITH_ROLES } else { MODE });
     let explain = |what: &str, error: &io::Error| {
@@ -100,10 +100,10 @@ fn remove_stale(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Serves the API to the users in `roles`, or without roles to everybody who can open the socket, until `end`
-/// is ready and pending requests are answered. The socket's file stays, because another process may listen on
-/// it. Commands that change something are recorded in `events`. `is_node` says whether a process id belongs to this
-/// node, whose own connections are refused.
+/// Serves the API to the users in `roles`, or without roles to any user who can open the socket, until `end` is ready
+/// and pending requests are answered. The socket's file stays, because another process may listen on it. Commands that
+/// change something are recorded in `events`. `is_node` says whether a process id belongs to this node, whose own
+/// connections are refused.
 ///
 /// # Errors
 /// Those of the server. Errors of single connections do not end it.
@@ -115,29 +115,30 @@ pub async fn serve(
     events: EventLog,
     end: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    let limited = Limited { listener, roles, is_node: Box::new(is_node), pools: Pools::new(CONNECTIONS_MAX) };
-    let router = router.layer(from_fn(browser::by_own_name));
+    let local =
+        LocalListener { listener, roles, is_node: Box::new(is_node), pools: Pools::new(CONNECTIONS_MAX) };
+    let router = router.layer(from_fn(browser::refuse_foreign_host));
     let service = guarded(router, events).into_make_service_with_connect_info::<ConnectedCaller>();
-    axum::serve(limited, service).with_graceful_shutdown(end).await
+    axum::serve(local, service).with_graceful_shutdown(end).await
 }
 
 /// Adds access control and the audit log to the API.
 pub(crate) fn guarded(router: Router, events: EventLog) -> Router {
     router
-        .layer(from_fn(browser::only_look))
-        .layer(from_fn_with_state(events, audit::note))
+        .layer(from_fn(browser::refuse_changes))
+        .layer(from_fn_with_state(events, audit::record))
         .layer(from_fn(roles::check))
 }
 
 /// A listener that identifies its clients, and limits their connections.
-pub(crate) struct Limited {
+pub(crate) struct LocalListener {
     listener: UnixListener,
     roles: Option<Roles>,
     is_node: Box<dyn Fn(u32) -> bool + Send>,
     pools: Pools,
 }
 
-impl Listener for Limited {
+impl Listener for LocalListener {
     type Io = Bounded<UnixStream>;
     type Addr = ConnectedCaller;
 

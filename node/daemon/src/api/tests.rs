@@ -94,7 +94,7 @@ fn the_file_stays_when_serving_ends_for_another_process_may_listen_on_it() {
     assert!(served.socket().exists());
 }
 
-/// Sends one request by hand, and returns the whole answer.
+/// Sends one request by hand, and returns the whole response.
 fn raw(served: &Served, request: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
@@ -156,7 +156,7 @@ fn an_idle_connection_gives_way_to_one_beyond_the_limit() {
 }
 
 #[test]
-fn with_roles_the_socket_is_for_everybody_and_asks_who_it_is() {
+fn with_roles_the_socket_is_open_to_all_and_identifies_the_caller() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("c.sock");
     let runtime = runtime();

@@ -1,6 +1,5 @@
-//! The types of the API, as JSON. Every answer has the field `schema`; within a schema, fields are added but
-//! never renamed or removed. Times of other nodes are given as ages in milliseconds, so that clocks need not
-//! agree.
+//! The JSON types that all routes share. Every response has the field `schema`; within a schema, fields are added but
+//! never renamed or removed. Times of other nodes are given as ages in milliseconds, so that clocks need not agree.
 
 use std::fmt;
 
@@ -16,12 +15,12 @@ pub const AUTHOR_BYTES_MAX: usize = 128;
 /// Maximum length of a change's comment, bytes.
 pub const COMMENT_BYTES_MAX: usize = 512;
 
-/// An answer together with its schema.
+/// A response together with its schema.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reply<T> {
     /// Always [`SCHEMA`].
     pub schema: u32,
-    /// The answer, whose fields are on the same level as `schema`.
+    /// The response, whose fields are on the same level as `schema`.
     #[serde(flatten)]
     pub body: T,
 }
@@ -108,7 +107,7 @@ pub(crate) fn on_a_witness() -> ApiError {
     ApiError::new(
         ErrorCode::NotFound,
         "this node is a witness and carries no traffic",
-        "ask one of the balancers",
+        "run the command on a node with traffic",
     )
 }
 

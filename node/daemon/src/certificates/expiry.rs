@@ -1,6 +1,5 @@
-//! Reports when the services' certificates are about to expire, once at each stage. Also remembers whose files
-//! could not be loaded again: after a failed renewal the old certificate stays in use, but the next start of
-//! the node would fail.
+//! Warns of certificates that are about to expire, once at each stage. Also tracks files that could not be reloaded:
+//! the old certificate then stays in use, but the next start of the node would fail.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::PathBuf;
@@ -17,33 +16,33 @@ type Key = (String, PathBuf);
 
 /// The certificates, as of the last check.
 #[derive(Debug, Default)]
-pub(crate) struct Certificates {
+pub(crate) struct ExpiryMonitor {
     known: Mutex<HashMap<Key, (Lifetime, Stage)>>,
     /// Services whose files could not be loaded again, and why.
-    spoilt: Mutex<Spoilt>,
+    reload_error: Mutex<ReloadErrors>,
 }
 
-/// Files that cannot be used. Certificate and key are usually written one after the other, so only what is
-/// found twice in a row counts.
+/// Files that cannot be loaded. A certificate and its key are usually written one after the other, so a failure only
+/// counts the second time.
 #[derive(Debug, Default)]
-struct Spoilt {
+struct ReloadErrors {
     found: BTreeMap<String, String>,
     counted: BTreeMap<String, String>,
 }
 
 /// A report that a certificate is nearer to its end.
-struct Told {
+struct Warning {
     severity: Severity,
     service: String,
     file: PathBuf,
     how: String,
 }
 
-impl Certificates {
+impl ExpiryMonitor {
     /// Records the current certificates, and reports those that are nearer to their end than at the last
     /// report.
-    pub(crate) fn look(&self, events: &EventLog, found: Vec<(String, PathBuf, Lifetime)>) {
-        for Told { severity, service, file, how } in self.take(unix_s(), found) {
+    pub(crate) fn update(&self, events: &EventLog, found: Vec<(String, PathBuf, Lifetime)>) {
+        for Warning { severity, service, file, how } in self.due_warnings(unix_s(), found) {
             let file = file.display().to_string();
             let what = format!("the certificate {file} {how}");
             events.record(severity, &format!("service {service}"), what, renewal(&file));
@@ -51,10 +50,10 @@ impl Certificates {
     }
 
     /// The reports that are due.
-    fn take(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Told> {
+    fn due_warnings(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Warning> {
         let mut known = self.known();
         let mut new = HashMap::with_capacity(found.len());
-        let mut told = Vec::new();
+        let mut warnings = Vec::new();
         for (service, file, lifetime) in found {
             let stage = lifetime.stage(now);
             let key = (service, file);
@@ -69,12 +68,12 @@ impl Certificates {
                     Stage::Urgent => (Severity::Alert, ends_in(lifetime, now)),
                     Stage::Ended => (Severity::Alert, "has ended: it is refused".to_owned()),
                 };
-                told.push(Told { severity, service: key.0.clone(), file: key.1.clone(), how });
+                warnings.push(Warning { severity, service: key.0.clone(), file: key.1.clone(), how });
             }
             new.insert(key, (lifetime, stage));
         }
         *known = new;
-        told
+        warnings
     }
 
     /// The certificates of a service that expire first.
@@ -101,15 +100,16 @@ impl Certificates {
     }
 
     /// Why the files of a service could not be loaded again; `None` if they could.
-    pub(crate) fn spoilt(&self, service: &str) -> Option<String> {
-        self.spoilt.lock().unwrap_or_else(PoisonError::into_inner).counted.get(service).cloned()
+    pub(crate) fn reload_error(&self, service: &str) -> Option<String> {
+        self.reload_error.lock().unwrap_or_else(PoisonError::into_inner).counted.get(service).cloned()
     }
 
     /// Records the services whose files cannot be used as they are now, each with the reason.
-    pub(crate) fn take_unusable(&self, found: BTreeMap<String, String>) {
-        let mut spoilt = self.spoilt.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = std::mem::replace(&mut spoilt.found, found.clone());
-        spoilt.counted = found.into_iter().filter(|(service, _)| before.contains_key(service)).collect();
+    pub(crate) fn set_unusable(&self, found: BTreeMap<String, String>) {
+        let mut reload_error = self.reload_error.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = std::mem::replace(&mut reload_error.found, found.clone());
+        reload_error.counted =
+            found.into_iter().filter(|(service, _)| before.contains_key(service)).collect();
     }
 }
 
@@ -130,42 +130,42 @@ mod tests {
 
     #[test]
     fn each_step_towards_expiry_is_reported_once_and_a_renewed_certificate_starts_afresh() {
-        let certificates = Certificates::default();
-        let mut told = Vec::new();
+        let certificates = ExpiryMonitor::default();
+        let mut warnings = Vec::new();
         for hour in 0..(91 * 24) {
-            told.extend(certificates.take(hour * 3600, found(90 * DAY)));
+            warnings.extend(certificates.due_warnings(hour * 3600, found(90 * DAY)));
         }
-        let texts: Vec<&str> = told.iter().map(|told| told.how.as_str()).collect();
+        let texts: Vec<&str> = warnings.iter().map(|warnings| warnings.how.as_str()).collect();
         let expected = ["ends in 21d0h", "ends in 3d0h", "has ended: it is refused"];
         assert_eq!(texts, expected);
-        let severities: Vec<Severity> = told.iter().map(|told| told.severity).collect();
+        let severities: Vec<Severity> = warnings.iter().map(|warnings| warnings.severity).collect();
         assert_eq!(severities, [Severity::Warning, Severity::Alert, Severity::Alert]);
-        assert_eq!((told[0].service.as_str(), told[0].file.to_str()), ("web", Some("web.crt")));
-        assert!(certificates.take(91 * DAY, found(180 * DAY)).is_empty());
-        assert_eq!(certificates.take(179 * DAY, found(180 * DAY)).len(), 1);
+        assert_eq!((warnings[0].service.as_str(), warnings[0].file.to_str()), ("web", Some("web.crt")));
+        assert!(certificates.due_warnings(91 * DAY, found(180 * DAY)).is_empty());
+        assert_eq!(certificates.due_warnings(179 * DAY, found(180 * DAY)).len(), 1);
     }
 
     #[test]
     fn files_that_cannot_be_used_count_when_they_are_seen_twice() {
-        let certificates = Certificates::default();
+        let certificates = ExpiryMonitor::default();
         let bad = BTreeMap::from([("shop".to_owned(), "shop.key is not the key of shop.crt".to_owned())]);
-        certificates.take_unusable(bad.clone());
-        assert_eq!(certificates.spoilt("shop"), None, "the key is perhaps being written");
-        certificates.take_unusable(bad.clone());
-        assert_eq!(certificates.spoilt("shop"), bad.get("shop").cloned());
-        assert_eq!(certificates.spoilt("web"), None);
-        certificates.take_unusable(BTreeMap::new());
-        assert_eq!(certificates.spoilt("shop"), None);
+        certificates.set_unusable(bad.clone());
+        assert_eq!(certificates.reload_error("shop"), None, "the key is perhaps being written");
+        certificates.set_unusable(bad.clone());
+        assert_eq!(certificates.reload_error("shop"), bad.get("shop").cloned());
+        assert_eq!(certificates.reload_error("web"), None);
+        certificates.set_unusable(BTreeMap::new());
+        assert_eq!(certificates.reload_error("shop"), None);
     }
 
     #[test]
     fn those_that_end_first_are_shown_and_their_number_is_bounded() {
-        let certificates = Certificates::default();
+        let certificates = ExpiryMonitor::default();
         let many = (0..40).map(|n| {
             let lifetime = Lifetime { begins: 0, ends: 40 - n };
             ("web".to_owned(), PathBuf::from(format!("{n}.crt")), lifetime)
         });
-        certificates.take(0, many.collect());
+        certificates.due_warnings(0, many.collect());
         let shown = certificates.of("web");
         assert_eq!((shown.len(), shown[0].file.as_str()), (CERTIFICATES_SHOWN, "39.crt"));
         assert!(shown[0].left_s < 0 && shown[0].stage == Stage::Ended);

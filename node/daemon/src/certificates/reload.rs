@@ -1,5 +1,5 @@
-//! Watches the node's files: certificates, OCSP responses and the country database, which may be renewed.
-//! Also rotates the keys of session tickets.
+//! Reloads renewed certificates, OCSP responses and the country database, and rotates the node's own session ticket
+//! keys.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,22 +9,22 @@ use cygnet_traffic::plan::Fault;
 use cygnet_traffic::tls::{KeptCertificates, TICKET_ROTATION};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use super::expiry::Certificates;
+use super::expiry::ExpiryMonitor;
 use crate::context::{NodeContext, Traffic};
 use crate::countries;
 
 /// How often the files are checked, and so how soon a renewed certificate is in use. A check costs a few
 /// `stat` calls per certificate.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Keeps certificates, OCSP responses, the country database and ticket keys up to date, forever.
 pub(crate) async fn watch(
     node: Arc<NodeContext>,
     traffic: Arc<Traffic>,
     kept: Arc<KeptCertificates>,
-    expiry: Arc<Certificates>,
+    expiry: Arc<ExpiryMonitor>,
 ) {
-    let mut tick = interval(LOOK_EVERY);
+    let mut tick = interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut rotated = Instant::now();
     let mut kept = kept.watch();
@@ -41,26 +41,26 @@ pub(crate) async fn watch(
         }
         let (node, traffic, expiry) = (Arc::clone(&node), Arc::clone(&traffic), Arc::clone(&expiry));
         // Files may be on a slow disk, or on another machine.
-        let look = tokio::task::spawn_blocking(move || look(&node, &traffic, &expiry, rotate));
-        if look.await.is_err() {
-            tracing::error!("looking at the node's files has failed by a fault of this program");
+        let reload = tokio::task::spawn_blocking(move || reload(&node, &traffic, &expiry, rotate));
+        if reload.await.is_err() {
+            tracing::error!("internal error while reloading the node's files");
         }
     }
 }
 
-fn look(node: &NodeContext, traffic: &Traffic, expiry: &Certificates, rotate: bool) {
-    let looked = traffic.registry.refresh_files();
-    expiry.look(&node.events, traffic.registry.certificates());
-    looked.faults.iter().for_each(|fault| record(&node.events, fault));
+fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, rotate: bool) {
+    let reloaded = traffic.registry.refresh_files();
+    expiry.update(&node.events, traffic.registry.certificates());
+    reloaded.faults.iter().for_each(|fault| record(&node.events, fault));
     // New settings whose files are missing leave the old ones in use, too.
     let kept = node.running.borrow().faults.iter().filter(|fault| fault.kept).cloned().collect::<Vec<_>>();
     let kept = kept.into_iter().map(|fault| (fault.service.to_string(), fault.text));
-    expiry.take_unusable(kept.chain(looked.unusable).collect());
+    expiry.set_unusable(kept.chain(reloaded.unusable).collect());
     if let Some(countries) = traffic.registry.countries() {
         countries::reload(&node.events, &countries);
     }
-    if looked.changed > 0 {
-        let what = format!("{} certificates or OCSP responses were renewed and are in use", looked.changed);
+    if reloaded.changed > 0 {
+        let what = format!("{} certificates or OCSP responses were renewed and are in use", reloaded.changed);
         node.events.record(
             Severity::Info,
             "node",
@@ -69,7 +69,7 @@ fn look(node: &NodeContext, traffic: &Traffic, expiry: &Certificates, rotate: bo
         );
     }
     if rotate && let Err(error) = traffic.registry.rotate_tickets() {
-        let what = "the keys of session tickets could not be renewed; the old ones go on";
+        let what = "cannot rotate the session ticket keys; the old ones stay in use";
         node.events.record(Severity::Warning, "node", what, error.to_string());
     }
 }

@@ -9,7 +9,9 @@ use cygnet_ha::state::SealedCertificate;
 use cygnet_traffic::health::Password;
 use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts};
 
-use super::types::{KeptCertificate, KeptContent, KeptList, PemText, PutCertificate, RemoveCertificate};
+use super::types::{
+    CertificateContent, PemText, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
+};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::context::NodeContext;
 
@@ -20,26 +22,31 @@ pub(crate) struct CertificateStore {
 }
 
 impl CertificateStore {
-    /// All stored certificates, with what this node can say of each.
-    pub(crate) fn list(&self) -> KeptList {
+    /// All stored certificates, with their contents if this node can decrypt them.
+    pub(crate) fn list(&self) -> StoredCertificates {
         let (sealed, open) = (self.node.log.certificates(), self.kept.watch().borrow().clone());
         let view = |(name, sealed): (&str, &Arc<SealedCertificate>)| {
             self.describe(name, sealed, open.get(name).and_then(Option::as_ref))
         };
-        KeptList { certificates: sealed.iter().map(view).collect() }
+        StoredCertificates { certificates: sealed.iter().map(view).collect() }
     }
 
-    fn describe(&self, name: &str, sealed: &SealedCertificate, pem: Option<&PrivatePem>) -> KeptCertificate {
+    fn describe(
+        &self,
+        name: &str,
+        sealed: &SealedCertificate,
+        pem: Option<&PrivatePem>,
+    ) -> StoredCertificate {
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
         let services = cluster.kept_certificates().remove(name).unwrap_or_default();
         let now = unix_s();
-        let content = pem.and_then(|pem| facts(pem).ok()).map(|known| KeptContent {
+        let content = pem.and_then(|pem| facts(pem).ok()).map(|known| CertificateContent {
             names: known.names,
             not_after: known.lifetime.ends,
             left_s: known.lifetime.ends.saturating_sub(now),
             stage: known.lifetime.stage(now),
         });
-        KeptCertificate {
+        StoredCertificate {
             name: name.to_owned(),
             author: sealed.author.clone(),
             unix_ms: sealed.put_ms,
@@ -50,7 +57,7 @@ impl CertificateStore {
     }
 
     /// Checks a certificate on this node, and stores it on all nodes.
-    pub(crate) async fn put(&self, new: PutCertificate) -> Result<KeptCertificate, ApiError> {
+    pub(crate) async fn put(&self, new: PutCertificate) -> Result<StoredCertificate, ApiError> {
         let PutCertificate { name, certificate, password, key, chain, replace, author } = new;
         let known = self.kept.watch().borrow().get(&name).cloned().flatten();
         if replace && known.is_some_and(|known| is_password(&known) != password.is_some()) {
@@ -80,7 +87,11 @@ impl CertificateStore {
         self.node.log.put_certificate(&name, &pem, replace, &author).await?;
         let sealed = self.node.log.certificates();
         let sealed = sealed.get(&name).ok_or_else(|| {
-            ApiError::new(ErrorCode::Refused, "somebody else has removed it at the same time", "add it again")
+            ApiError::new(
+                ErrorCode::Refused,
+                "another command has removed it at the same time",
+                "add it again",
+            )
         })?;
         Ok(self.describe(&name, sealed, Some(&pem)))
     }

@@ -24,7 +24,7 @@ impl fmt::Debug for PemText {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PutCertificate {
-    /// Its name in the cluster.
+    /// The name under which the cluster stores it.
     pub name: String,
     /// The certificate, optionally with its chain and its key. Empty if it is a password.
     #[serde(default)]
@@ -56,15 +56,15 @@ pub struct RemoveCertificate {
 
 /// `GET /v1/certificates`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptList {
+pub struct StoredCertificates {
     /// All certificates, sorted by name.
-    pub certificates: Vec<KeptCertificate>,
+    pub certificates: Vec<StoredCertificate>,
 }
 
 /// A certificate that the cluster stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptCertificate {
-    /// Its name in the cluster.
+pub struct StoredCertificate {
+    /// The name under which the cluster stores it.
     pub name: String,
     /// The user who added it.
     pub author: String,
@@ -72,8 +72,9 @@ pub struct KeptCertificate {
     pub unix_ms: u64,
     /// The services that use it.
     pub services: Vec<String>,
-    /// Its contents; `None`: the node that answers cannot decrypt it, like a witness, or it is a password.
-    pub content: Option<KeptContent>,
+    /// The public contents; `None` for a password, and on a node that cannot decrypt the certificate, such as a
+    /// witness.
+    pub content: Option<CertificateContent>,
     /// Whether it is a password for health checks.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub password: bool,
@@ -81,7 +82,7 @@ pub struct KeptCertificate {
 
 /// The public part of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeptContent {
+pub struct CertificateContent {
     /// The names for which it is valid.
     pub names: Vec<String>,
     /// The expiry of the certificate or of one of its issuers, whichever is earlier, seconds since 1970.

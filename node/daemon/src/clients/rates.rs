@@ -1,7 +1,8 @@
-//! Makes `client_rate` count the connections of a client on all nodes together, as precisely as a report every half second allows.
+//! Makes `client_rate` count the connections of a client on all nodes together, as precisely as a report every half
+//! second allows.
 //!
-//! The report also has the servers that the holder has blacklisted. Released versions act on that list. This one only shows it,
-//! because each node finds a dead server by its own health checks or connect tests.
+//! The report also has the servers that the holder has blacklisted. Released versions act on that list. This one only
+//! shows it, because each node finds a dead server by its own health checks or connect tests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,27 +12,27 @@ use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::ServerPlan;
 use tokio::time::sleep;
 
-use super::report::{CLIENTS_REPORTED, LEFT_ALONE_REPORTED, Learnt};
+use super::report::{BLACKLISTED_REPORTED, CLIENTS_REPORTED, TrafficReport};
 use crate::context::{NodeContext, Traffic};
 
 /// The interval of the reports.
-const EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// This node's report. `holds`: it holds a virtual address.
-pub(crate) fn told(traffic: &Traffic, holds: bool) -> Learnt {
+pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
     let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
-    let mut learnt = Learnt::default();
-    let (mut servers, mut clients) = (LEFT_ALONE_REPORTED, CLIENTS_REPORTED);
+    let mut report = TrafficReport::default();
+    let (mut servers, mut clients) = (BLACKLISTED_REPORTED, CLIENTS_REPORTED);
     for service in &plan.services {
         if holds {
             let left = |(at, server): (usize, &ServerPlan)| {
                 Some((server.name.to_string(), milliseconds(service.blacklisted_until(at, now)?.since(now))))
             };
-            let alone: BTreeMap<_, _> =
+            let blacklisted: BTreeMap<_, _> =
                 service.regular().iter().enumerate().filter_map(left).take(servers).collect();
-            servers -= alone.len();
-            if !alone.is_empty() {
-                learnt.left_alone.insert(service.name.to_string(), alone);
+            servers -= blacklisted.len();
+            if !blacklisted.is_empty() {
+                report.blacklisted.insert(service.name.to_string(), blacklisted);
             }
         }
         if let Some(rate) = service.settings.client_rate {
@@ -39,20 +40,21 @@ pub(crate) fn told(traffic: &Traffic, holds: bool) -> Learnt {
                 service.state.rates().busiest(rate, now, clients).into_iter().collect();
             clients -= busiest.len();
             if !busiest.is_empty() {
-                learnt.clients.insert(service.name.to_string(), busiest);
+                report.clients.insert(service.name.to_string(), busiest);
             }
         }
     }
-    learnt
+    report
 }
 
 /// Adds the connections that the other nodes report to the rate limits of this one. Runs until it is dropped.
 pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Traffic>) {
     loop {
-        sleep(EVERY).await;
+        sleep(POLL_INTERVAL).await;
         let others = node.peer_reports();
         let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
-        for ((name, client), count) in Learnt::counted(others.iter().map(|peer| &peer.report.learnt)) {
+        for ((name, client), count) in TrafficReport::counted(others.iter().map(|peer| &peer.report.traffic))
+        {
             let service = plan.services.iter().find(|service| *service.name == *name);
             if let Some((service, rate)) =
                 service.and_then(|service| Some((service, service.settings.client_rate?)))

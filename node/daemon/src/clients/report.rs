@@ -1,5 +1,4 @@
-//! What nodes learn from their connections and share: servers that refuse connections, and clients that
-//! connect often. Pure.
+//! The part of a node's report that comes from its traffic: blacklisted servers, and clients that connect often. Pure.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -7,35 +6,35 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of blacklisted servers in a report. With names of 63 bytes they take some 5 KiB.
-pub const LEFT_ALONE_REPORTED: usize = 32;
+pub const BLACKLISTED_REPORTED: usize = 32;
 /// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
 pub const CLIENTS_REPORTED: usize = 64;
 
 /// The part of a node's report with this information.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Learnt {
+pub struct TrafficReport {
     /// Servers that are blacklisted because they did not accept a connection, by service, with the remaining
     /// time in ms. Only the holder of an address reports them, because only its connections are client
     /// traffic.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub left_alone: BTreeMap<String, BTreeMap<String, u64>>,
+    #[serde(rename = "left_alone", default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub blacklisted: BTreeMap<String, BTreeMap<String, u64>>,
     /// Clients that have used at least half of their `client_rate`, by service, with their number of
     /// connections.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub clients: BTreeMap<String, BTreeMap<IpAddr, u16>>,
 }
 
-impl Learnt {
+impl TrafficReport {
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.left_alone.is_empty() && self.clients.is_empty()
+        self.blacklisted.is_empty() && self.clients.is_empty()
     }
 
     /// Adds up the counts of several nodes, by service and client.
     #[must_use]
-    pub fn counted<'a>(words: impl IntoIterator<Item = &'a Self>) -> BTreeMap<(&'a str, IpAddr), u16> {
+    pub fn counted<'a>(reports: impl IntoIterator<Item = &'a Self>) -> BTreeMap<(&'a str, IpAddr), u16> {
         let mut counted: BTreeMap<(&str, IpAddr), u16> = BTreeMap::new();
-        for (service, clients) in words.into_iter().flat_map(|learnt| &learnt.clients) {
+        for (service, clients) in reports.into_iter().flat_map(|report| &report.clients) {
             for (client, count) in clients {
                 let sum = counted.entry((service.as_str(), *client)).or_default();
                 *sum = sum.saturating_add(*count);
@@ -53,26 +52,26 @@ mod tests {
     #[test]
     fn counts_of_several_nodes_are_added_up() {
         let client = IpAddr::from([192, 0, 2, 1]);
-        let told = |service: &str, count| Learnt {
+        let reported = |service: &str, count| TrafficReport {
             clients: BTreeMap::from([(service.to_owned(), BTreeMap::from([(client, count)]))]),
-            ..Learnt::default()
+            ..TrafficReport::default()
         };
-        let words = [told("web", 60_000), told("web", 60_000), told("dns", 3)];
+        let reports = [reported("web", 60_000), reported("web", 60_000), reported("dns", 3)];
         let expected = BTreeMap::from([(("dns", client), 3), (("web", client), u16::MAX)]);
-        assert_eq!(Learnt::counted(&words), expected);
+        assert_eq!(TrafficReport::counted(&reports), expected);
     }
 
     #[test]
-    fn the_longest_word_leaves_room_in_a_report() {
+    fn the_longest_part_leaves_room_in_a_report() {
         let name = |n: usize| format!("{n:0>63}");
-        let alone = |n| (name(n), BTreeMap::from([(name(n), 86_400_000)]));
+        let blacklisted = |n| (name(n), BTreeMap::from([(name(n), 86_400_000)]));
         let v6 = |n: usize| IpAddr::from([0xffff, 0xffff, 0xffff, n as u16, 0, 0, 0, 0]);
-        let learnt = Learnt {
-            left_alone: (0..LEFT_ALONE_REPORTED).map(alone).collect(),
+        let traffic = TrafficReport {
+            blacklisted: (0..BLACKLISTED_REPORTED).map(blacklisted).collect(),
             clients: BTreeMap::from([(name(0), (0..CLIENTS_REPORTED).map(|n| (v6(n), 10_000)).collect())]),
         };
-        let report = NodeReport { learnt: learnt.clone(), ..NodeReport::default() };
+        let report = NodeReport { traffic: traffic.clone(), ..NodeReport::default() };
         assert!(serde_json::to_vec(&report).unwrap().len() < REPORT_BYTES_MAX / 2);
-        assert_eq!(NodeReport::decode(&report.encode()).unwrap().learnt, learnt);
+        assert_eq!(NodeReport::decode(&report.encode()).unwrap().traffic, traffic);
     }
 }

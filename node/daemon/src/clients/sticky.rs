@@ -9,18 +9,18 @@ use cygnet_traffic::clients::{ClientEntry, ClientTable};
 
 /// How long changes are gathered while there are some: many connections of one client within this time make
 /// one entry.
-const GATHER: Duration = Duration::from_millis(20);
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// How often to check while there are none. A node without traffic is idle.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The most entries that are taken from the table at once. At 20 ms that is 200,000 a second, more than the
 /// workers can make.
-const GATHERED_MAX: usize = 4096;
+const BATCH_MAX: usize = 4096;
 
 /// Runs until it is dropped.
 pub(crate) async fn share_clients(clients: Arc<ClientTable>, log: consensus::Handle) {
     loop {
-        let changes = clients.changes(GATHERED_MAX);
-        let wait = if changes.is_empty() { LOOK } else { GATHER };
+        let changes = clients.changes(BATCH_MAX);
+        let wait = if changes.is_empty() { POLL_INTERVAL } else { BATCH_INTERVAL };
         if !changes.is_empty() {
             log.offer_clients(changes.into_iter().map(fact).collect());
         }

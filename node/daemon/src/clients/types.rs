@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of clients in an answer.
+/// Maximum number of clients in a response.
 pub const CLIENTS_PAGE_MAX: usize = 1000;
 
 /// `GET /v1/clients`: selects a page of the remembered clients.

@@ -14,9 +14,9 @@ use crate::reconciler::running::Running;
 
 /// How long after its start a node waits for the log. The others connect within a second, and need another
 /// one to elect a leader.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 /// How often to check whether there are other nodes to wait for.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many advertisements an election misses before it takes an address.
 const SILENT_INTERVALS: u32 = 3;
 /// A router with this priority takes its address at once (RFC 9568 section 6.4.1).
@@ -27,37 +27,37 @@ pub(crate) const CATCHING_UP: &str = "waits for what the nodes have agreed on me
 
 /// Sets `caught_up` when the log is up to date, or is no longer waited for. Runs until it is dropped.
 pub(crate) async fn wait(node: Arc<NodeContext>, caught_up: watch::Sender<bool>) {
-    let mut asked = Box::pin(node.log.agreed());
-    while !*caught_up.borrow() && node.started.elapsed() < patience(&node) {
+    let mut agreed = Box::pin(node.log.agreed());
+    while !*caught_up.borrow() && node.started.elapsed() < time_limit(&node) {
         tokio::select! {
-            answer = &mut asked => {
-                if answer.is_ok() {
+            result = &mut agreed => {
+                if result.is_ok() {
                     break;
                 }
-                sleep(LOOK).await;
-                asked = Box::pin(node.log.agreed());
+                sleep(POLL_INTERVAL).await;
+                agreed = Box::pin(node.log.agreed());
             }
-            () = sleep(LOOK) => {}
+            () = sleep(POLL_INTERVAL) => {}
         }
     }
     caught_up.send_replace(true);
     std::future::pending::<()>().await;
 }
 
-fn patience(node: &NodeContext) -> Duration {
+fn time_limit(node: &NodeContext) -> Duration {
     let others = node.log.status().members.into_iter().filter(|member| member.name != node.config.name);
     let connected: Vec<bool> = others.map(|member| member.connected).collect();
     match (connected.is_empty(), connected.contains(&true)) {
         (true, _) => Duration::ZERO,
-        (_, true) => PATIENCE,
+        (_, true) => TIMEOUT,
         // The elections also wait before they take an address, and at the same time: after a power cut this
         // adds no delay.
-        _ => PATIENCE.saturating_sub(listens(&node.config, &node.running.borrow())),
+        _ => TIMEOUT.saturating_sub(election_delay(&node.config, &node.running.borrow())),
     }
 }
 
 /// How long the elections listen before one of them takes an address.
-fn listens(config: &NodeConfig, running: &Running) -> Duration {
+fn election_delay(config: &NodeConfig, running: &Running) -> Duration {
     let owns = |name: &str| config.per_vip.get(name).is_some_and(|vip| vip.priority == Some(OWNER));
     let vips = running.cluster.vips.iter();
     let each = vips.map(|vip| if owns(&vip.name) { Duration::ZERO } else { vip.interval * SILENT_INTERVALS });
@@ -82,9 +82,9 @@ mod tests {
         let listened = |node: &str, interval: &str| {
             let cluster = Arc::new(parse_cluster(&vip(interval), "c").unwrap());
             let running = Running { cluster, ..Running::default() };
-            listens(&parse_node(node, "n").unwrap(), &running)
+            election_delay(&parse_node(node, "n").unwrap(), &running)
         };
-        assert_eq!(listened(NODE, "1s"), PATIENCE);
+        assert_eq!(listened(NODE, "1s"), TIMEOUT);
         assert_eq!(listened(NODE, "100ms"), Duration::from_millis(300));
         let owner = format!("{NODE}\n[vip.www]\npriority = 255\n");
         assert_eq!(listened(&owner, "1s"), Duration::ZERO);

@@ -13,7 +13,7 @@ use cygnet_ha::state::{MemberRecord, Standing};
 ///
 /// # Errors
 /// The node is in no cluster yet, or the two contradict each other.
-pub(crate) fn settle(config: NodeConfig) -> anyhow::Result<NodeConfig> {
+pub(crate) fn complete(config: NodeConfig) -> anyhow::Result<NodeConfig> {
     let directory = config.state_dir.display();
     let identity = IdentityFile::load(&config.state_dir)?;
     let Some(identity) = identity else {
@@ -28,14 +28,14 @@ pub(crate) fn settle(config: NodeConfig) -> anyhow::Result<NodeConfig> {
     if identity.secure == config.insecure {
         bail!(
             "{directory} belongs to a cluster with{} encrypted links, and the node's file says otherwise; correct \
-             `insecure` there, or clear the directory to begin anew",
+             `insecure` there, or clear the directory to start over",
             if identity.secure { "" } else { "out" }
         );
     }
     if (&identity.cluster, &identity.name) != (&config.cluster, &config.name) {
         bail!(
             "{directory} is that of {} in the cluster {}, and the node's file says {} in {}; correct the file, or \
-             clear the directory to begin anew",
+             clear the directory to start over",
             identity.name,
             identity.cluster,
             config.name,
@@ -57,7 +57,7 @@ fn with_members(config: NodeConfig, identity: &IdentityFile) -> anyhow::Result<N
     {
         bail!(
             "the cluster knows {} as a {}, and the node's file says otherwise; restore `witness` there, or remove the \
-             node from the cluster and join it anew",
+             node from the cluster and join it again",
             own.name,
             if own.witness { "witness" } else { "node with traffic" }
         );
@@ -66,7 +66,7 @@ fn with_members(config: NodeConfig, identity: &IdentityFile) -> anyhow::Result<N
         && own.address != written.address
     {
         tracing::info!(
-            "listens on {} now, and no more on {}; the other nodes are told",
+            "listens on {} now, instead of {}; the other nodes are notified",
             written.address,
             own.address
         );
@@ -89,7 +89,7 @@ fn with_members(config: NodeConfig, identity: &IdentityFile) -> anyhow::Result<N
 
 /// How to start without a log. A member fetches it from the others, because it may have lost its own, now or
 /// before an earlier start that found no other node.
-pub(crate) fn begin(config: &NodeConfig) -> anyhow::Result<Begin> {
+pub(crate) fn start_mode(config: &NodeConfig) -> anyhow::Result<Begin> {
     let known = IdentityFile::load(&config.state_dir)?.is_some();
     Ok(if config.insecure && !known { Begin::Voters } else { Begin::Fetch })
 }
@@ -163,29 +163,29 @@ mod tests {
     fn a_member_fetches_its_log_also_when_an_earlier_start_has_left_an_empty_one() {
         for links in [PLAIN, "address = \"10.0.0.1:7300\""] {
             let (directory, config) = member(links);
-            assert!(matches!(begin(&config).unwrap(), Begin::Fetch), "{links}");
+            assert!(matches!(start_mode(&config).unwrap(), Begin::Fetch), "{links}");
             std::fs::write(directory.path().join("raft.redb"), "").unwrap();
-            assert!(matches!(begin(&config).unwrap(), Begin::Fetch), "{links}");
+            assert!(matches!(start_mode(&config).unwrap(), Begin::Fetch), "{links}");
         }
     }
 
     #[test]
     fn where_a_node_listens_its_own_file_says_and_of_the_others_what_the_cluster_knows() {
         let (_directory, config) = member("address = [\"10.5.0.1:7300\", \"10.6.0.1:7300\"]");
-        let members = settle(config).unwrap().members;
+        let members = complete(config).unwrap().members;
         let shown =
             |at: usize| members[at].addresses().map(|address| address.to_string()).collect::<Vec<_>>();
         assert_eq!(shown(0), ["10.5.0.1:7300", "10.6.0.1:7300"]);
         assert_eq!(shown(1), ["10.0.0.2:7300", "192.0.2.2:7300"]);
         let (_directory, config) = member("address = \"10.0.0.1:7300\"\nwitness = true");
-        let error = settle(config).unwrap_err().to_string();
+        let error = complete(config).unwrap_err().to_string();
         assert!(error.contains("as a node with traffic") && error.contains("restore `witness`"), "{error}");
     }
 
     #[test]
     fn a_node_that_only_receives_the_log_is_no_voter() {
         let (_directory, config) = member("address = \"10.0.0.1:7300\"");
-        let voters: Vec<bool> = settle(config).unwrap().members.iter().map(|member| member.voter).collect();
+        let voters: Vec<bool> = complete(config).unwrap().members.iter().map(|member| member.voter).collect();
         assert_eq!(voters, [true, true, false, false]);
     }
 }

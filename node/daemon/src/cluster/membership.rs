@@ -9,13 +9,13 @@ use cygnet_ha::vip::driver::Cluster;
 use cygnet_ha::vip::peers::PeerNode;
 use tokio::time::{Instant, sleep};
 
-use super::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members, NewToken, TokenMade};
+use super::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members, NewToken, TokenCreated};
 use crate::api::types::{ApiError, ErrorCode};
 
 /// How long a transfer of leadership may take.
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(5);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often that is checked.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The members as this node sees them.
 pub(crate) fn members(status: &Status) -> Members {
@@ -41,8 +41,7 @@ pub(crate) fn members(status: &Status) -> Members {
     }
 }
 
-/// The other nodes that can hold addresses, with the addresses where this node hears them; `None` if this
-/// node is no member.
+/// The other nodes that can hold addresses, each with its cluster address; `None` if this node is no member.
 pub(crate) fn neighbours(status: &Status) -> Option<Cluster> {
     let here = status.members.iter().find(|member| member.id == status.id)?;
     let more = here.more.iter().map(SocketAddr::ip).collect();
@@ -77,7 +76,7 @@ pub(crate) async fn change(
     let done = match change.action {
         MemberAction::Remove => {
             let removed = log.remove_member(member.id, change.force).await;
-            // A node that has removed itself takes no part in the answer any more.
+            // A node that has removed itself never sees the commit.
             if member.id == status.id && log.status().removed {
                 format!("{name}, this node, is no member any more, and gives its virtual addresses up")
             } else {
@@ -104,17 +103,17 @@ async fn transfer(log: &Handle, id: u64, voter: bool, name: &str) -> Result<(), 
         return Err(ApiError::new(ErrorCode::Refused, error, "promote it first"));
     }
     log.transfer_leader(id).await;
-    let deadline = Instant::now() + TRANSFER_PATIENCE;
+    let deadline = Instant::now() + TRANSFER_TIMEOUT;
     while log.status().leader != Some(id) {
         if Instant::now() >= deadline {
-            let error = format!("{name} does not lead after {} s", TRANSFER_PATIENCE.as_secs());
+            let error = format!("{name} does not lead after {} s", TRANSFER_TIMEOUT.as_secs());
             return Err(ApiError::new(
                 ErrorCode::TimedOut,
                 error,
                 "is it connected? `cygnet cluster members`",
             ));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -136,7 +135,7 @@ pub(crate) async fn create_token(
     log: &Handle,
     events: &EventLog,
     new: NewToken,
-) -> Result<TokenMade, ApiError> {
+) -> Result<TokenCreated, ApiError> {
     let ttl = Duration::from_secs(new.ttl_s);
     let token = log.create_token(new.witness, new.learner, ttl, &new.author).await?;
     let status = log.status();
@@ -146,5 +145,5 @@ pub(crate) async fn create_token(
     };
     let what = format!("a token for {} was made", if new.witness { "a witness" } else { "a node" });
     events.record(Severity::Info, "cluster", what, format!("by {}, for {} s", new.author, new.ttl_s));
-    Ok(TokenMade { token, address })
+    Ok(TokenCreated { token, address })
 }

@@ -72,7 +72,7 @@ impl Replica {
         self.published.send_replace(Arc::new(replicated));
     }
 
-    fn take_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientFact>) {
+    fn insert_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientFact>) {
         if let Some(table) = &self.clients {
             table.insert_remote(facts.map(|fact| (&*fact.service, fact.client, &*fact.server, fact.seen)));
         }
@@ -93,7 +93,7 @@ impl Applied for Replica {
     }
 
     fn clients(&mut self, facts: &[ClientFact]) {
-        self.take_clients(facts.iter());
+        self.insert_clients(facts.iter());
     }
 
     fn tickets(&mut self, keys: &TicketSet) {
@@ -109,7 +109,7 @@ impl Applied for Replica {
     fn restored(&mut self, state: &State) {
         self.publish(state);
         for fact in state.clients().iter() {
-            self.take_clients(std::iter::once(&fact));
+            self.insert_clients(std::iter::once(&fact));
         }
     }
 }

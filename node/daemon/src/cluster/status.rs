@@ -28,7 +28,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     let quorum = &facts.quorum;
     if let Some(why) = &quorum.stopped {
         let what = format!("{} takes no part in the cluster any more: {why}; traffic goes on", facts.node);
-        found.add(Kind::NoQuorum, CLUSTER, degraded(what, "see to the cause, and restart the node"));
+        found.add(Kind::NoQuorum, CLUSTER, degraded(what, "fix the cause, and restart the node"));
     } else if !quorum.reached {
         let (what, remedy) = without_quorum(facts);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
@@ -90,7 +90,7 @@ fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
             age(here.abs_diff(there)),
             facts.node
         );
-        let remedy = "set it, and have it kept right: chrony, or systemd-timesyncd".to_owned();
+        let remedy = "synchronise the clocks, with chrony or systemd-timesyncd".to_owned();
         found.add(Kind::ClockSkew, &node(&member.name), note(what, remedy));
     }
 }
@@ -162,8 +162,8 @@ fn without_quorum(facts: &Facts) -> (String, &'static str) {
 pub(crate) fn runs_another(facts: &Facts, member: &MemberFacts) -> bool {
     let here = facts.members.iter().find(|member| member.here).and_then(|member| member.report.as_ref());
     let Some((here, there)) = here.zip(member.report.as_ref()) else { return false };
-    let told = here.config_digest != 0 && there.config_digest != 0;
-    told && here.config_version == there.config_version && here.config_digest != there.config_digest
+    let reported = here.config_digest != 0 && there.config_digest != 0;
+    reported && here.config_version == there.config_version && here.config_digest != there.config_digest
 }
 
 /// The version of a connected member with traffic that runs an old configuration.

@@ -30,7 +30,7 @@ pub struct MemberView {
     pub name: String,
     /// The address for connections between the nodes.
     pub address: SocketAddr,
-    /// Its further addresses, on other links.
+    /// Further addresses of the member, on other links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more: Vec<SocketAddr>,
     /// The address through which this node is connected to it.
@@ -38,7 +38,7 @@ pub struct MemberView {
     pub via: Option<SocketAddr>,
     /// The member has no traffic.
     pub witness: bool,
-    /// Its standing in the cluster; `None` if the members are only listed in the node files.
+    /// Joining, learner or voter; `None` if the members are only listed in the node files.
     pub standing: Option<Standing>,
     /// Whether it votes.
     pub voter: bool,
@@ -82,7 +82,7 @@ pub struct MemberChange {
     pub author: String,
 }
 
-/// The answer to [`MemberChange`].
+/// The response to [`MemberChange`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberChanged {
     /// A description of the change, in one line.
@@ -105,9 +105,9 @@ pub struct NewToken {
     pub author: String,
 }
 
-/// The answer to [`NewToken`].
+/// The response to [`NewToken`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct TokenMade {
+pub struct TokenCreated {
     /// The token, which is shown only once.
     pub token: String,
     /// The address to join at: that of the node that created the token.

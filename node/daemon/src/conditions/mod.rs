@@ -27,25 +27,25 @@ use tracker::{Announcement, Description, Record, Sighting, Tracker, View};
 
 /// The file with the open conditions, in the state directory.
 const FILE: &str = "conditions";
-/// The interval of turns while a condition is about to begin or to end, and the shortest one.
-const CHANGING: Duration = Duration::from_millis(500);
+/// The interval between evaluations while a condition is about to begin or to end.
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
 /// The interval otherwise. A change of a server's health or of the configuration shortens it.
-const AT_REST: Duration = Duration::from_secs(2);
-/// With thousands of servers the intervals grow, so that turns take at most this share of the time at rest ...
-const AT_REST_SHARE: u32 = 100;
-/// ... but not beyond this.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+/// With thousands of servers the idle interval grows to this multiple of the time that an evaluation takes.
+const IDLE_FACTOR: u32 = 100;
+/// The longest interval between evaluations.
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// An older report says nothing about a node's present, ms. It allows for a node that is overloaded.
+/// Maximum age of a report that counts as current, ms. Allows for an overloaded node.
 const REPORT_AGE_MAX_MS: u64 = 10_000;
 /// The grace of a lost node: enough for the restart of its process.
-const RESTART: Duration = Duration::from_secs(2);
+const RESTART_GRACE: Duration = Duration::from_secs(2);
 /// The grace of a node that was not heard since this one started: the two may be booting together.
-const BOOT: Duration = Duration::from_secs(27);
+const BOOT_GRACE: Duration = Duration::from_secs(27);
 /// The grace of an address without a holder, in advertisement intervals: an election takes between three and four.
-const ELECTION: u32 = 4;
+const ELECTION_INTERVALS: u32 = 4;
 
-/// Announces conditions, and publishes their part of the node's report in `report`. `health` notifies of changes of servers.
-/// Runs until it is dropped.
+/// Announces conditions, and publishes their part of the node's report in `report`. `health` notifies of changes of
+/// servers. Runs until it is dropped.
 pub(crate) async fn announce(
     node: Arc<NodeContext>,
     status: Arc<StatusCollector>,
@@ -66,7 +66,7 @@ pub(crate) async fn announce(
         if let Ok(status) = status
             && !node.log.status().removed
         {
-            report.send_replace(Some(turn(&node, &mut tracker, status, now())));
+            report.send_replace(Some(step(&node, &mut tracker, status, now())));
         }
         // After the events: a crash in between repeats an announcement, and loses none.
         let records = tracker.records();
@@ -79,12 +79,12 @@ pub(crate) async fn announce(
                 tracing::warn!(%error, "cannot store the open conditions; a restart will announce them again");
             }
         }
-        sleep(took.clamp(CHANGING, INTERVAL_MAX)).await;
+        sleep(took.clamp(BUSY_INTERVAL, INTERVAL_MAX)).await;
         if !tracker.is_changing() {
             tokio::select! {
                 Ok(()) = health.changed() => {}
                 Ok(()) = running.changed() => {}
-                () = sleep((took * AT_REST_SHARE).clamp(AT_REST, INTERVAL_MAX).saturating_sub(CHANGING)) => {}
+                () = sleep((took * IDLE_FACTOR).clamp(IDLE_INTERVAL, INTERVAL_MAX).saturating_sub(BUSY_INTERVAL)) => {}
             }
         }
     }
@@ -95,7 +95,7 @@ fn read(file: &Path) -> Vec<(Key, Record)> {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
-fn turn(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) -> ConditionsReport {
+fn step(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) -> ConditionsReport {
     let Status { conditions, facts, .. } = status;
     let sighting = |condition: Condition| {
         let grace = grace(node, &facts, &condition);
@@ -110,7 +110,7 @@ fn turn(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) ->
         is_isolated: is_isolated(&facts),
         history: &|key| history.get(&key).cloned(),
     };
-    for announcement in tracker.turn(view, now) {
+    for announcement in tracker.step(view, now) {
         record(&node.events, announcement);
     }
     ConditionsReport::new(&facts, tracker.marks())
@@ -128,12 +128,12 @@ fn grace(node: &NodeContext, facts: &Facts, condition: &Condition) -> Duration {
     match ConditionKind::from_word(&condition.kind) {
         Some(ConditionKind::NodeLost) => {
             let was_heard = |member: &MemberFacts| member.name == name && member.heard_age_ms.is_some();
-            if facts.members.iter().any(was_heard) { RESTART } else { BOOT }
+            if facts.members.iter().any(was_heard) { RESTART_GRACE } else { BOOT_GRACE }
         }
         Some(ConditionKind::NoHolder) => {
             let running = node.running.borrow();
             let vip = running.cluster.vips.iter().find(|vip| vip.name == name);
-            vip.map_or(Duration::ZERO, |vip| vip.interval * ELECTION)
+            vip.map_or(Duration::ZERO, |vip| vip.interval * ELECTION_INTERVALS)
         }
         _ => Duration::ZERO,
     }

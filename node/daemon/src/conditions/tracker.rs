@@ -24,26 +24,26 @@ use serde::{Deserialize, Serialize};
 
 use super::marks::{self, Key, Mark, Marks};
 
-/// A condition begins when it has existed for so long: longer than a switchover or a change of the configuration takes,
+/// A condition begins when it has existed this long: longer than a switchover or a change of the configuration takes,
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
-/// A node waits so much longer while one with a lower id reports, whose mark may be late.
+/// Extra delay while a node with a lower id is connected, because its mark may be late.
 const DEFER: Duration = Duration::from_secs(2);
-/// A condition ends when no node has seen it for so long.
+/// A condition ends when no node has seen it this long.
 const END_AFTER: Duration = Duration::from_secs(3);
-/// A condition that has begun so often ...
+/// A condition is flapping if it has begun this often within [`FLAP_WINDOW`].
 const FLAPS: usize = 4;
-/// ... within this time is flapping ...
+/// The period in which the beginnings of a condition are counted.
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
-/// ... and ends only after so long.
+/// A flapping condition ends when no node has seen it this long.
 const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
-/// The conditions of a node that is silent for so long are taken over. An upgrade takes less.
+/// The conditions of a node that is silent this long are taken over. An upgrade takes less.
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
-/// After a start, conditions do not count for so long: the node is still connecting to the others.
+/// After a start, conditions do not count for this time: the node is still connecting to the others.
 const STARTING: Duration = Duration::from_secs(2);
-/// After a start, no condition ends for so long: the first health checks may not have failed yet.
+/// After a start, no condition ends for this time: the first health checks may not have failed yet.
 const WARMING_UP: Duration = Duration::from_secs(10);
-/// Maximum number of announcements in one turn. The rest follows in later turns, so that the queues of hooks keep up.
+/// Maximum number of announcements in one step. The rest follows later, so that the queues of hooks keep up.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
 /// The texts of the events about a condition.
@@ -80,7 +80,7 @@ pub(super) enum Announcement {
     Ended(Description),
 }
 
-/// The inputs of a turn.
+/// The inputs of a step.
 pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
     /// The other balancers by id, with their current marks; `None`: the node is silent.
@@ -118,7 +118,7 @@ struct Entry {
     lasted: Duration,
     /// When any node last saw it.
     last_seen: Time,
-    /// Its beginnings within [`FLAP_WINDOW`].
+    /// The times at which the condition began within [`FLAP_WINDOW`].
     beginnings: Vec<Time>,
     is_flapping: bool,
 }
@@ -128,10 +128,10 @@ struct Entry {
 pub(super) struct Tracker {
     id: u64,
     started: Time,
-    turned: Time,
+    last_step: Time,
     entries: BTreeMap<Key, Entry>,
     /// When each peer last reported its marks.
-    heard: BTreeMap<u64, Time>,
+    last_report: BTreeMap<u64, Time>,
 }
 
 impl Tracker {
@@ -139,15 +139,15 @@ impl Tracker {
     pub(super) fn new(id: u64, records: Vec<(Key, Record)>, now: Time) -> Self {
         let entry = |(key, record)| (key, Entry { record, last_seen: now, ..Entry::default() });
         let entries = records.into_iter().map(entry).collect();
-        Self { id, started: now, turned: now, entries, heard: BTreeMap::new() }
+        Self { id, started: now, last_step: now, entries, last_report: BTreeMap::new() }
     }
 
     /// Takes in the current state, and returns the announcements that are due, alerts first.
-    pub(super) fn turn(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
+    pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
         let View { sightings, peers, is_isolated, history } = view;
         let counts = !is_isolated && now.since(self.started) >= STARTING;
-        self.see(sightings, counts, now);
-        self.hear(peers, now);
+        self.note_sightings(sightings, counts, now);
+        self.note_peers(peers, now);
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
             let mark = |(id, marks): (&u64, &Option<Marks>)| {
@@ -165,8 +165,8 @@ impl Tracker {
                     due.push(*key);
                 }
                 Some(Owner::Peer(id)) => {
-                    let heard = self.heard.get(&id).copied().unwrap_or(self.started);
-                    if now.since(heard) >= TAKE_OVER_AFTER {
+                    let last_report = self.last_report.get(&id).copied().unwrap_or(self.started);
+                    if now.since(last_report) >= TAKE_OVER_AFTER {
                         entry.take_over(id, peers.contains_key(&id), || history(*key), now);
                     }
                 }
@@ -181,8 +181,8 @@ impl Tracker {
     }
 
     /// Takes in this node's sightings. Their time counts only if `counts`.
-    fn see(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
-        let elapsed = now.since(std::mem::replace(&mut self.turned, now));
+    fn note_sightings(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
+        let elapsed = now.since(std::mem::replace(&mut self.last_step, now));
         let mut sightings: BTreeMap<Key, Sighting> =
             sightings.into_iter().map(|sighting| (sighting.description.key(), sighting)).collect();
         for key in sightings.keys() {
@@ -206,10 +206,10 @@ impl Tracker {
     }
 
     /// Notes which peers report, and the conditions that they own.
-    fn hear(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
-        self.heard.retain(|id, _| peers.contains_key(id));
+    fn note_peers(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
+        self.last_report.retain(|id, _| peers.contains_key(id));
         for (id, marks) in peers.iter().filter_map(|(id, marks)| Some((id, marks.as_ref()?))) {
-            self.heard.insert(*id, now);
+            self.last_report.insert(*id, now);
             for (key, _) in marks.iter().filter(|(_, mark)| mark.owned) {
                 self.entries.entry(*key).or_default();
             }
@@ -228,7 +228,7 @@ impl Tracker {
         open.map(|(key, entry)| (*key, entry.record.clone())).collect()
     }
 
-    /// Whether a condition is about to begin or to end, so that the next turn should come soon.
+    /// Whether a condition is about to begin or to end, so that the next step should come soon.
     pub(super) fn is_changing(&self) -> bool {
         self.entries.values().any(|entry| entry.seen.is_some() != entry.record.owner.is_some())
     }

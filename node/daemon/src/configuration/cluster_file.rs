@@ -14,21 +14,21 @@ use tokio::time::sleep;
 
 use crate::context::NodeContext;
 
-/// Its usual name.
+/// The usual name of the cluster file.
 const FILE: &str = "cluster.toml";
 /// The longest file that is read, bytes.
 const FILE_MAX: u64 = 1 << 20;
 /// How long after its start a node has caught up with the others, if it can reach them.
-pub(crate) const CAUGHT_UP: Duration = Duration::from_secs(5);
+pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// The file next to the node's own.
-pub(crate) fn beside(node_file: &Path) -> PathBuf {
+pub(crate) fn next_to(node_file: &Path) -> PathBuf {
     node_file.with_file_name(FILE)
 }
 
 /// Reports a difference between the file and the running configuration, some time `after` a start or an
 /// upgrade.
-pub(crate) async fn look(node: Arc<NodeContext>, file: PathBuf, after: Duration) {
+pub(crate) async fn warn_if_different(node: Arc<NodeContext>, file: PathBuf, after: Duration) {
     sleep(after).await;
     if let Some((what, why)) = difference(&node, file).await {
         node.events.record(Severity::Warning, "node", what, why);
@@ -78,6 +78,6 @@ mod tests {
         assert!(!differs(&format!("# mine\n{text}\n").replace('\n', "\r\n"), text));
         assert!(differs(&text.replace("10.0.0.11", "10.0.0.13").replace("10.1.0.11", "10.1.0.13"), text));
         assert!(differs("[[vip", text));
-        assert_eq!(beside(Path::new("/etc/cygnet/node.toml")), Path::new("/etc/cygnet/cluster.toml"));
+        assert_eq!(next_to(Path::new("/etc/cygnet/node.toml")), Path::new("/etc/cygnet/cluster.toml"));
     }
 }

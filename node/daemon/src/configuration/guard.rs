@@ -2,7 +2,7 @@
 //!
 //! - No configuration may reach the node's own API or write into its state: [`own_files`], which each node checks before a
 //!   change. A stored configuration must still load, so `disarm` and the API's socket stop the harm where it would occur.
-//! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `from_afar`.
+//! - An operator on another machine must not gain the rights of the node's user, nor learn its secrets: `check_remote_change`.
 
 use std::collections::HashSet;
 use std::fs;
@@ -18,7 +18,7 @@ use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
 
 use crate::api::types::{ApiError, ErrorCode};
 
-/// The directory in which operators on other machines may begin log files.
+/// The directory in which operators on other machines may create log files.
 const LOG_DIRECTORY: &str = "/var/log/cygnet";
 /// Maximum number of symbolic links that are followed in a path, as in Linux.
 const LINKS_MAX: u32 = 40;
@@ -49,8 +49,9 @@ pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     problems
 }
 
-/// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own files lie
-/// directly in `state_dir`, and none is called `*.log`; other logs there have worked in released versions, and go on.
+/// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own
+/// files lie directly in `state_dir`, and none is called `*.log`; other logs there have worked in released versions,
+/// and stay allowed.
 pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<String> {
     let is_harmful = |path: &Path| {
         let path = real_path(path);
@@ -81,13 +82,13 @@ struct Recipient<'c> {
     protocol: &'static str,
     address: &'c Endpoint,
     check_port: Option<u16>,
-    /// Of the check, and of the server.
+    /// The TLS settings of the check and of the server.
     tls: [Option<&'c TlsConnect>; 2],
     nameservers: &'c [SocketAddr],
 }
 
 /// Refuses a change by an operator on another machine if it has a [`Privilege`] that the running configuration lacks.
-pub(crate) fn from_afar(
+pub(crate) fn check_remote_change(
     node: &NodeConfig,
     running: &ClusterConfig,
     new: &ClusterConfig,
@@ -333,10 +334,10 @@ mod tests {
                 Some("state_dir"),
             ),
         ] {
-            let error = from_afar(&node, &old, &new).err().map(|error| error.error);
+            let error = check_remote_change(&node, &old, &new).err().map(|error| error.error);
             assert_eq!(error.is_some(), refusal.is_some(), "{error:?} {refusal:?}");
             assert!(error.as_deref().unwrap_or_default().contains(refusal.unwrap_or_default()), "{error:?}");
-            assert!(from_afar(&node, &new, &new).is_ok(), "{refusal:?}");
+            assert!(check_remote_change(&node, &new, &new).is_ok(), "{refusal:?}");
         }
     }
 }

@@ -2,12 +2,12 @@
 //!
 //! `cygnet config apply` takes these steps:
 //!
-//! 1. `routes` parses the text, checks it against the node file and the caller's role (`guard`), and refuses a change that removes
-//!    suspiciously much.
-//! 2. Every reachable node checks that it could run the text (`preflight`), and tries changed health checks (`trial`). One
-//!    objection is enough to refuse the change.
-//! 3. [`ConfigManager`] proposes the text to the replicated log, on the condition that the version is still the one that was
-//!    checked. A follower forwards the proposal to the leader.
+//! 1. `routes` parses the text, checks it against the node file and the caller's role (`guard`), and refuses a change
+//!    that removes suspiciously much.
+//! 2. Every reachable node checks that it could run the text (`preflight`), and tries changed health checks (`trial`).
+//!    One objection is enough to refuse the change.
+//! 3. [`ConfigManager`] proposes the text to the replicated log, on the condition that the version is still the one
+//!    that was checked. A follower forwards the proposal to the leader.
 //! 4. The `reconciler` of each node puts the committed version into effect.
 
 pub(crate) mod cluster_file;
@@ -37,7 +37,7 @@ use crate::forward::ForwardState;
 use crate::peer::Peers;
 use crate::status::Facts;
 use crate::status::collect::StatusCollector;
-use preflight::{Change, before_a_change};
+use preflight::{Change, check_change};
 use routes::{ConfigApi, nodes};
 use trial::findings::Trial;
 use types::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck};
@@ -85,9 +85,9 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
-        // Before an older node finds words of its own for what it does not know.
+        // First, because an older node would reject host names with a misleading message.
         let names = dns::objection(&self.names, text).await?;
-        let mut answers: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
+        let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {
             node: self.node.config.name.clone(),
             reached: true,
@@ -96,8 +96,8 @@ impl ConfigApi for ConfigManager {
         let own = self.own_objection(text).await.or_else(|| names.map(named));
         let members = self.node.log.status().members;
         let others = members.iter().filter(|member| member.name != self.node.config.name);
-        let check = |node: String| match answers.remove(&node) {
-            Some(answer) => PeerCheck { node, reached: true, objection: answer.err() },
+        let check = |node: String| match results.remove(&node) {
+            Some(result) => PeerCheck { node, reached: true, objection: result.err() },
             None => PeerCheck { node, reached: false, objection: None },
         };
         let others = others.map(|member| member.name.clone()).map(check);
@@ -111,7 +111,7 @@ impl ConfigApi for ConfigManager {
     async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
         let model = parse_cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
         let certificates = model.kept_certificates().into_keys().map(str::to_owned).collect();
-        dns::agree_on_found(&self.names, &model).await?;
+        dns::commit_resolved(&self.names, &model).await?;
         let put = PutConfig {
             certificates,
             names: host_names(&model).into_iter().map(|host| host.name.clone()).collect(),
@@ -147,13 +147,13 @@ impl ConfigManager {
         let cluster = Arc::clone(&self.node.running.borrow().configured);
         let kept = Arc::clone(&self.kept);
         let change = Change { elsewhere: self.addresses_elsewhere() };
-        let look = move || before_a_change(&config, &cluster, &kept, &text, &change);
-        let looked = tokio::task::spawn_blocking(look).await;
-        let objection = looked.unwrap_or_else(|error| Err(error.to_string())).err()?;
+        let check = move || check_change(&config, &cluster, &kept, &text, &change);
+        let checked = tokio::task::spawn_blocking(check).await;
+        let objection = checked.unwrap_or_else(|error| Err(error.to_string())).err()?;
         Some(PeerCheck { node: self.node.config.name.clone(), reached: true, objection: Some(objection) })
     }
 
-    /// The answer to a committed change, once this node runs it or the time is over.
+    /// Waits until this node runs a committed version, or times out, and builds the response.
     async fn applied(&self, version: u64) -> Applied {
         self.node.wait_until(|running| running.made_from.version() >= version).await;
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
@@ -164,7 +164,7 @@ impl ConfigManager {
             version,
             changed: true,
             nodes: nodes(&facts),
-            unasked: Vec::new(),
+            unreached: Vec::new(),
             notes: Vec::new(),
             confirmation,
         }

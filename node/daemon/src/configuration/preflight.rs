@@ -1,9 +1,9 @@
-//! Checks whether this node could run a configuration, with its own file, interfaces, addresses, certificates
-//! and keys. Every node is asked before a configuration is committed.
+//! Checks whether this node could run a configuration, with its own file, interfaces, addresses, certificates and
+//! keys. Every node does so before a configuration is committed.
 //!
-//! Only what is new is checked. A certificate or an interface that has disappeared stops what needs it and
-//! shows in the status, but must not prevent other changes. A port that another program uses is no objection
-//! either: it may be free in a moment, and is tried again every second.
+//! Only what is new is checked. A certificate or an interface that has disappeared stops what needs it and shows in
+//! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
+//! free in a moment, and is tried again every second.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,16 +27,16 @@ use super::guard;
 use crate::forward::PERMIT;
 use crate::hooks;
 use crate::network::address_check::{self, meant, own_interface};
-use crate::reconciler::running::{FILE, check, told};
+use crate::reconciler::running::{FILE, check, problem_lines};
 use crate::secrets::{keys, passwords};
 
-/// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes
-/// wait 3 s for the answer.
-const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
+/// Reading links, addresses and routes takes a quarter of a second for the largest table; the other nodes wait 3 s for
+/// the result.
+const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for a certificate that has just been stored on another node. Together with the kernel's
 /// time it is less than those 3 s.
-const KEPT_PATIENCE: Duration = Duration::from_millis(900);
+const CERTIFICATE_TIMEOUT: Duration = Duration::from_millis(900);
 
 /// Checks a configuration against this node. `running` is the current configuration, `kept` the certificates
 /// that the cluster stores; `None`: they arrive later, with the log. Blocks on files and on the kernel; to be
@@ -50,8 +50,7 @@ pub(crate) fn preflight(
     examine(node, running, kept, text, None)
 }
 
-/// What is checked before a change of the configuration, but not when a new program takes over the running
-/// one.
+/// Inputs of the checks that precede a change of the configuration. An upgrade skips these checks.
 #[derive(Default)]
 pub(crate) struct Change {
     /// The own addresses of the other nodes; `None` if they are unknown, or if another node checks them.
@@ -59,7 +58,7 @@ pub(crate) struct Change {
 }
 
 /// [`preflight`] before a change. Also checks the addresses for typing errors.
-pub(crate) fn before_a_change(
+pub(crate) fn check_change(
     node: &NodeConfig,
     running: &ClusterConfig,
     kept: &Arc<KeptCertificates>,
@@ -96,16 +95,16 @@ fn examine(
             .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));
     }
     problems.extend(log::check_files(&new, running));
-    problems.extend(not_forwarded(&checked.vips, &checked.cluster, running));
-    problems.extend(not_returned(&checked.cluster, running));
-    let wanted = Wanted::new(node, &checked.vips, &checked.cluster, running);
-    if !wanted.is_empty() {
-        let snapshot = look_around()?;
-        problems.extend(wanted.missing_in(&snapshot));
+    problems.extend(forward_problem(&checked.vips, &checked.cluster, running));
+    problems.extend(direct_return_problem(&checked.cluster, running));
+    let needs = NetworkNeeds::new(node, &checked.vips, &checked.cluster, running);
+    if !needs.is_empty() {
+        let snapshot = read_network()?;
+        problems.extend(needs.missing_in(&snapshot));
         if let Some(change) = change {
-            problems.extend(wanted.taken_in(&snapshot));
-            problems.extend(wanted.beside_in(&snapshot));
-            problems.extend(wanted.nowhere_in(&snapshot, &checked.cluster, change));
+            problems.extend(needs.own_addresses_in(&snapshot));
+            problems.extend(needs.wrong_interfaces_in(&snapshot));
+            problems.extend(needs.unknown_listeners_in(&snapshot, &checked.cluster, change));
         }
     }
     if problems.is_empty() {
@@ -114,7 +113,7 @@ fn examine(
     for problem in &mut problems {
         locate(problem, CLUSTER_FILE, FILE, text);
     }
-    Err(told(&problems))
+    Err(problem_lines(&problems))
 }
 
 /// Waits for certificates that are stored but have not reached this node, so that a configuration can name
@@ -126,9 +125,9 @@ fn await_certificates(cluster: &ClusterConfig, kept: &KeptCertificates) {
         return;
     }
     if let Ok(runtime) = Handle::try_current() {
-        // What is still missing then is reported.
-        let _ =
-            runtime.block_on(async { tokio::time::timeout(KEPT_PATIENCE, kept.wait_for(all_there)).await });
+        // The caller reports certificates that are still missing.
+        let _ = runtime
+            .block_on(async { tokio::time::timeout(CERTIFICATE_TIMEOUT, kept.wait_for(all_there)).await });
     }
 }
 
@@ -147,13 +146,13 @@ fn leave_out_kept(cluster: &mut ClusterConfig) {
     }
 }
 
-pub(crate) fn look_around() -> Result<Snapshot, String> {
+pub(crate) fn read_network() -> Result<Snapshot, String> {
     let runtime = Handle::try_current().map_err(|error| error.to_string())?;
-    let look = async {
+    let read = async {
         let kernel = Kernel::connect()?;
-        tokio::time::timeout(KERNEL_PATIENCE, kernel.snapshot()).await?
+        tokio::time::timeout(KERNEL_TIMEOUT, kernel.snapshot()).await?
     };
-    runtime.block_on(look).map_err(|error| format!("interfaces and addresses cannot be read: {error}"))
+    runtime.block_on(read).map_err(|error| format!("interfaces and addresses cannot be read: {error}"))
 }
 
 /// The configuration without the settings whose files this node has loaded already, or was configured to
@@ -193,8 +192,12 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
     new
 }
 
-/// What this node's kernel lacks for services that it has to forward from now on, or what is in its way.
-fn not_forwarded(vips: &[VipSettings], cluster: &ClusterConfig, running: &ClusterConfig) -> Option<Problem> {
+/// Checks that the kernel and the firewall allow forwarding, when the first service gets `forward = "kernel"`.
+fn forward_problem(
+    vips: &[VipSettings],
+    cluster: &ClusterConfig,
+    running: &ClusterConfig,
+) -> Option<Problem> {
     let forwarded = |service: &&Service| service.way() == Way::Kernel;
     let first = cluster.services.iter().find(forwarded)?;
     if running.services.iter().any(|service| forwarded(&service)) {
@@ -213,8 +216,8 @@ fn not_forwarded(vips: &[VipSettings], cluster: &ClusterConfig, running: &Cluste
     let routes =
         servers.filter_map(|server| Some(resolve_route(server.address.inet()?.ip()).ok()?.interface));
     let routes: BTreeSet<u32> = routes.collect();
-    // What cannot be read is no reason to refuse.
-    let links = look_around().map(|snapshot| snapshot.links).unwrap_or_default();
+    // A failure to read the links is no reason to refuse.
+    let links = read_network().map(|snapshot| snapshot.links).unwrap_or_default();
     let of_servers = links.into_iter().filter(|link| routes.contains(&link.index)).map(|link| link.name);
     let interfaces = vips.iter().map(|vip| vip.interface.clone()).chain(of_servers).collect();
     let addresses: Vec<IpAddr> =
@@ -226,8 +229,8 @@ fn not_forwarded(vips: &[VipSettings], cluster: &ClusterConfig, running: &Cluste
     refused(what, format!("{PERMIT}, or remove forward = \"kernel\""))
 }
 
-/// The first service whose servers answer clients themselves may need what the kernel does not have.
-fn not_returned(cluster: &ClusterConfig, running: &ClusterConfig) -> Option<Problem> {
+/// Checks that the kernel supports `direct_return`, when the first service uses it.
+fn direct_return_problem(cluster: &ClusterConfig, running: &ClusterConfig) -> Option<Problem> {
     let returns = |service: &&Service| service.direct_return;
     let first = cluster.services.iter().find(returns)?;
     if running.services.iter().any(|service| returns(&service)) {
@@ -242,8 +245,8 @@ fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service
     running.services.iter().find(|old| old.name == service.name)
 }
 
-/// What a configuration needs of this node's network that the running one does not.
-struct Wanted<'c> {
+/// The parts of a configuration that make new demands on this node's network.
+struct NetworkNeeds<'c> {
     vips: Vec<&'c VipSettings>,
     sources: Vec<&'c Service>,
     direct: Vec<(&'c Service, &'c Direct)>,
@@ -251,7 +254,7 @@ struct Wanted<'c> {
     listening: Vec<&'c Service>,
 }
 
-impl<'c> Wanted<'c> {
+impl<'c> NetworkNeeds<'c> {
     fn new(
         node: &NodeConfig,
         vips: &'c [VipSettings],
@@ -294,7 +297,7 @@ impl<'c> Wanted<'c> {
     }
 
     /// Finds virtual addresses that are this node's own: if another node took one, both would have it.
-    fn taken_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
+    fn own_addresses_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let held = |vip: &&&VipSettings| vip.mode == Mode::Hold && vip.priority != PRIORITY_OWNER;
         let taken = self.vips.iter().filter(held).filter_map(|vip| {
             let own = |address: &IpAddr| Some((*address, own_interface(*address, snapshot)?));
@@ -307,7 +310,12 @@ impl<'c> Wanted<'c> {
     }
 
     /// Finds listen addresses that no node has.
-    fn nowhere_in(&self, snapshot: &Snapshot, cluster: &ClusterConfig, change: &Change) -> Vec<Problem> {
+    fn unknown_listeners_in(
+        &self,
+        snapshot: &Snapshot,
+        cluster: &ClusterConfig,
+        change: &Change,
+    ) -> Vec<Problem> {
         let Some(elsewhere) = change.elsewhere.as_ref().filter(|_| !snapshot.truncated) else {
             return Vec::new();
         };
@@ -329,8 +337,9 @@ impl<'c> Wanted<'c> {
         problems.collect()
     }
 
-    /// Virtual addresses that would be on another interface than their network: clients or servers there could not reach them.
-    fn beside_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
+    /// Virtual addresses that would be on another interface than their network: clients or servers there could not
+    /// reach them.
+    fn wrong_interfaces_in(&self, snapshot: &Snapshot) -> Vec<Problem> {
         let beside = |vip: &VipSettings| {
             let right = |address: &IpAddr| {
                 Some((*address, address_check::right_interface(*address, &vip.interface, snapshot)?))
@@ -368,13 +377,16 @@ impl<'c> Wanted<'c> {
             })
         };
         let direct = self.direct.iter().filter_map(|(service, direct)| {
-            let (key, what, remedy) = not_passed_on(direct, snapshot)?;
+            let (key, what, remedy) = dsr_problem(direct, snapshot)?;
             Some(Problem::new(CLUSTER_FILE, format!("service[{}].dsr.{key}", service.name), what, remedy))
         });
         let no_peer = |vip: &&VipSettings| {
             let is_here = |peer: &IpAddr| snapshot.addresses.iter().any(|own| own.address == *peer);
             (!vip.peers.is_empty() && vip.peers.iter().all(is_here)).then(|| {
-                let what = format!("{} is this node itself: it would advertise to nobody", shown(&vip.peers));
+                let what = format!(
+                    "{} is this node itself: no other router would get its advertisements",
+                    shown(&vip.peers)
+                );
                 let remedy =
                     "add the addresses of the other speakers, or remove it: the multicast group is used then";
                 Problem::new(CLUSTER_FILE, format!("vip[{}].peers", vip.name), what, remedy)
@@ -393,7 +405,7 @@ impl<'c> Wanted<'c> {
 }
 
 /// Why this node could not forward a service: the key, what is wrong, and the remedy.
-fn not_passed_on(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, String, String)> {
+fn dsr_problem(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, String, String)> {
     let address = direct.address;
     if let Some(own) = snapshot.addresses.iter().find(|own| own.address == address) {
         let on = snapshot.links.iter().find(|link| link.index == own.interface);
@@ -411,8 +423,8 @@ fn not_passed_on(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, 
     }
 }
 
-/// The function that answers the other nodes.
-pub(crate) fn answerer(
+/// The handler for preflight requests of other nodes.
+pub(crate) fn peer_handler(
     node: &Arc<NodeConfig>,
     running: tokio::sync::watch::Receiver<Arc<crate::reconciler::running::Running>>,
     kept: &Arc<KeptCertificates>,
@@ -420,8 +432,8 @@ pub(crate) fn answerer(
     let (node, kept) = (Arc::clone(node), Arc::clone(kept));
     Arc::new(move |text: &str| {
         let cluster = Arc::clone(&running.borrow().configured);
-        // The node that asks knows the addresses of all nodes, and checks them itself.
-        before_a_change(&node, &cluster, &kept, text, &Change::default())
+        // The requesting node knows the addresses of all nodes, and checks them itself.
+        check_change(&node, &cluster, &kept, text, &Change::default())
     })
 }
 
@@ -451,7 +463,7 @@ mod tests {
     fn told_of(new: &str, running: &str, snapshot: &Snapshot) -> Vec<String> {
         let (node, new, running) = (node(), cluster(new), cluster(running));
         let vips = vip_settings(&node, &new, &keys::read).unwrap();
-        let problems = Wanted::new(&node, &vips, &new, &running).missing_in(snapshot);
+        let problems = NetworkNeeds::new(&node, &vips, &new, &running).missing_in(snapshot);
         problems.into_iter().map(|problem| problem.what).collect()
     }
 
@@ -476,77 +488,88 @@ mod tests {
     fn an_interface_and_a_source_that_a_node_lacks_are_objections() {
         let both = format!("{VIP}{SERVICE}");
         assert_eq!(told_of(&both, "", &machine("eth0", "10.0.0.9")), Vec::<String>::new());
-        let told = told_of(&both, "", &machine("eth1", "10.0.0.8"));
-        assert_eq!(told[0], "vip www is to be on eth0, and this node has no such interface");
-        assert_eq!(told[1], "\"10.0.0.9\" is on no interface of this node");
+        let problem_lines = told_of(&both, "", &machine("eth1", "10.0.0.8"));
+        assert_eq!(problem_lines[0], "vip www is to be on eth0, and this node has no such interface");
+        assert_eq!(problem_lines[1], "\"10.0.0.9\" is on no interface of this node");
     }
 
     #[test]
     fn an_address_to_listen_on_that_no_node_has_is_an_objection_and_the_right_one_is_named() {
-        let told = |listen: &str, elsewhere: Option<&str>| {
+        let problem_lines = |listen: &str, elsewhere: Option<&str>| {
             let service = SERVICE.replace("10.0.0.1:80", listen);
             let (node, new) = (node(), cluster(&format!("{VIP}{service}")));
             let vips = vip_settings(&node, &new, &keys::read).unwrap();
             let running = ClusterConfig::default();
             let elsewhere = elsewhere.map(|address| vec![address.parse().unwrap()]);
-            let wanted = Wanted::new(&node, &vips, &new, &running);
-            let found = wanted.nowhere_in(&machine("eth0", "10.0.0.9"), &new, &Change { elsewhere });
+            let needs = NetworkNeeds::new(&node, &vips, &new, &running);
+            let found = needs.unknown_listeners_in(&machine("eth0", "10.0.0.9"), &new, &Change { elsewhere });
             found
                 .into_iter()
                 .map(|problem| format!("{}; {}", problem.what, problem.remedy))
                 .collect::<Vec<_>>()
         };
         let nobodys = "\"192.0.2.10\" is no virtual address, and on no interface of any node; did you mean \"192.0.2.100\"?";
-        assert_eq!(told("192.0.2.10:80", Some("10.0.0.8")), [nobodys]);
+        assert_eq!(problem_lines("192.0.2.10:80", Some("10.0.0.8")), [nobodys]);
         let right =
             [("192.0.2.100:80", "10.0.0.8"), ("10.0.0.9:80", "10.0.0.8"), ("10.0.0.8:80", "10.0.0.8")];
         for (listen, elsewhere) in right {
-            assert_eq!(told(listen, Some(elsewhere)), Vec::<String>::new(), "{listen}");
+            assert_eq!(problem_lines(listen, Some(elsewhere)), Vec::<String>::new(), "{listen}");
         }
-        assert_eq!(told("192.0.2.10:80", None), Vec::<String>::new(), "the others may have it");
+        assert_eq!(problem_lines("192.0.2.10:80", None), Vec::<String>::new(), "the others may have it");
     }
 
     #[test]
     fn a_virtual_address_that_is_a_nodes_own_is_an_objection() {
-        let told = |own: &str, vip: &str| {
+        let problem_lines = |own: &str, vip: &str| {
             let (node, new) = (node(), cluster(vip));
             let vips = vip_settings(&node, &new, &keys::read).unwrap();
             let running = ClusterConfig::default();
-            let found = Wanted::new(&node, &vips, &new, &running).taken_in(&machine("eth0", own));
+            let found =
+                NetworkNeeds::new(&node, &vips, &new, &running).own_addresses_in(&machine("eth0", own));
             found.into_iter().map(|problem| problem.what).collect::<Vec<_>>()
         };
-        assert_eq!(told("192.0.2.2", VIP), Vec::<String>::new());
-        assert_eq!(told("192.0.2.100", VIP), ["\"192.0.2.100\" is the own address of eth0 on this node"]);
+        assert_eq!(problem_lines("192.0.2.2", VIP), Vec::<String>::new());
+        assert_eq!(
+            problem_lines("192.0.2.100", VIP),
+            ["\"192.0.2.100\" is the own address of eth0 on this node"]
+        );
         let watched = VIP.replace("\"hold\"", "\"watch\"");
-        assert_eq!(told("192.0.2.100", &watched), Vec::<String>::new(), "another program has put it there");
+        assert_eq!(
+            problem_lines("192.0.2.100", &watched),
+            Vec::<String>::new(),
+            "another program has put it there"
+        );
     }
 
     #[test]
     fn peers_that_are_all_this_node_are_an_objection() {
         let with_peers = |peers: &str| format!("{VIP}peers = [{peers}]\n");
-        let told = |peers: &str| told_of(&with_peers(peers), VIP, &machine("eth0", "192.0.2.11"));
-        assert_eq!(told("\"192.0.2.11\", \"192.0.2.12\""), Vec::<String>::new());
-        assert_eq!(told("\"192.0.2.11\""), ["192.0.2.11 is this node itself: it would advertise to nobody"]);
+        let problem_lines = |peers: &str| told_of(&with_peers(peers), VIP, &machine("eth0", "192.0.2.11"));
+        assert_eq!(problem_lines("\"192.0.2.11\", \"192.0.2.12\""), Vec::<String>::new());
+        assert_eq!(
+            problem_lines("\"192.0.2.11\""),
+            ["192.0.2.11 is this node itself: no other router would get its advertisements"]
+        );
         let running = with_peers("\"192.0.2.11\"");
         assert_eq!(told_of(&running, &running, &machine("eth0", "192.0.2.11")), Vec::<String>::new());
     }
 
     #[test]
     fn direct_server_return_wants_an_address_that_the_node_does_not_have_and_an_interface_that_it_has() {
-        let told = |place: &str| {
+        let problem_lines = |place: &str| {
             let text = format!(
                 "[[service]]\nname = \"dns\"\n[service.dsr]\naddress = \"10.0.0.80\"\n{place}\n\
                  [[service.server]]\nname = \"s0\"\naddress = \"10.0.0.11:53\"\n{VIP}"
             );
             move |own: &str| told_of(&text, VIP, &machine("eth0", own))
         };
-        let with_vip = told("vip = \"www\"");
+        let with_vip = problem_lines("vip = \"www\"");
         assert_eq!(with_vip("10.0.0.1"), Vec::<String>::new());
         assert_eq!(
             with_vip("10.0.0.80"),
             ["\"10.0.0.80\" is on eth0 of this node, whose kernel would answer clients itself"]
         );
-        assert_eq!(told("interface = \"eth7\"")("10.0.0.1"), ["this node has no interface eth7"]);
+        assert_eq!(problem_lines("interface = \"eth7\"")("10.0.0.1"), ["this node has no interface eth7"]);
     }
 
     #[test]
@@ -573,7 +596,10 @@ mod tests {
             let wrong = NODE.replace("eth0", "no-such-if");
             preflight(&parse_node(&wrong, "node.toml").unwrap(), &ClusterConfig::default(), None, VIP)
         });
-        let told = object.await.unwrap().unwrap_err();
-        assert!(told.contains("vip www is to be on no-such-if") && told.contains("it has "), "{told}");
+        let problem_lines = object.await.unwrap().unwrap_err();
+        assert!(
+            problem_lines.contains("vip www is to be on no-such-if") && problem_lines.contains("it has "),
+            "{problem_lines}"
+        );
     }
 }

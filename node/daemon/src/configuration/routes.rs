@@ -48,7 +48,7 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// The kept versions, newest first.
     fn history(&self) -> impl Future<Output = ApiResult<Vec<ConfigVersion>>> + Send;
 
-    /// Asks all nodes whether they could run this text.
+    /// Has every node check whether it could run this text.
     fn preflight(&self, text: &str) -> impl Future<Output = ApiResult<Vec<PeerCheck>>> + Send;
 
     /// Tries the new and changed health checks of this text once, on each node that carries traffic. The router has
@@ -79,7 +79,7 @@ pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
         .route("/v1/config", get(show::<A>))
         .route("/v1/config/history", get(history::<A>))
         .route("/v1/config/check", post(check::<A>))
-        .route("/v1/config/diff", post(differ::<A>))
+        .route("/v1/config/diff", post(show_diff::<A>))
         .route("/v1/config/apply", post(apply_change::<A>))
         .route("/v1/config/rollback", post(rollback::<A>))
         .route("/v1/config/confirm", post(confirm::<A>))
@@ -153,7 +153,7 @@ async fn check<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText
     .await
 }
 
-async fn differ<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
+async fn show_diff<A: ConfigApi>(State(api): State<Arc<A>>, request: Body<ConfigText>) -> Response {
     respond(async {
         let ConfigText { text, file } = body(request)?;
         let new = check_here(api.as_ref(), &text, &file)?;
@@ -208,7 +208,7 @@ fn admit<A: ConfigApi>(
     if role < Role::Host {
         // A text that this program cannot parse grants nothing.
         let running = cygnet_config::parse_cluster(&running.text, "").unwrap_or_default();
-        guard::from_afar(&api.node_config(), &running, &new)?;
+        guard::check_remote_change(&api.node_config(), &running, &new)?;
     }
     Ok(new)
 }
@@ -227,19 +227,19 @@ async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> Ap
             version,
             changed: false,
             nodes,
-            unasked: Vec::new(),
+            unreached: Vec::new(),
             notes: Vec::new(),
             confirmation,
         });
     }
     if !change.force {
-        not_too_much(&difference.excessive)?;
+        check_removals(&difference.excessive)?;
     }
-    let unasked = ask_all(api, &change.text).await?;
+    let unreached = preflight_all(api, &change.text).await?;
     let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
     // The log refuses the change if another one was committed since the comparison and the checks.
     change.if_version = Some(version);
-    Ok(Applied { unasked, notes, ..api.apply(change).await? })
+    Ok(Applied { unreached, notes, ..api.apply(change).await? })
 }
 
 fn time_to_confirm(within_ms: Option<u64>) -> ApiResult<()> {
@@ -258,11 +258,11 @@ fn time_to_confirm(within_ms: Option<u64>) -> ApiResult<()> {
 fn same_version(expected: Option<u64>, version: u64) -> ApiResult<()> {
     let Some(expected) = expected.filter(|expected| *expected != version) else { return Ok(()) };
     let error = format!("version {version} is running, not {expected}");
-    Err(ApiError::new(ErrorCode::Refused, error, "look at `cygnet config diff FILE` and apply again"))
+    Err(ApiError::new(ErrorCode::Refused, error, "check `cygnet config diff FILE` and apply again"))
 }
 
 /// Refuses a change that removes too much, as found by [`excessive`].
-pub fn not_too_much(excessive: &[String]) -> ApiResult<()> {
+pub fn check_removals(excessive: &[String]) -> ApiResult<()> {
     if excessive.is_empty() {
         return Ok(());
     }
@@ -272,9 +272,9 @@ pub fn not_too_much(excessive: &[String]) -> ApiResult<()> {
     Err(ApiError::new(ErrorCode::Refused, error, remedy))
 }
 
-/// Asks every node before a change is proposed. One objection is enough to refuse it. Nodes that cannot be
-/// reached are returned by name and do not block the change: the log decides whether there is a quorum.
-async fn ask_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<String>> {
+/// Runs the preflight on every node before a change is proposed. One objection is enough to refuse it. Nodes that
+/// cannot be reached are returned by name and do not block the change: the log decides whether there is a quorum.
+async fn preflight_all<A: ConfigApi>(api: &A, text: &str) -> ApiResult<Vec<String>> {
     let checks = api.preflight(text).await?;
     let objections = objections(&checks);
     if objections.is_empty() {
@@ -321,15 +321,15 @@ async fn rollback<A: ConfigApi>(
     ConnectInfo(caller): ConnectInfo<ConnectedCaller>,
     request: Body<RollBack>,
 ) -> Response {
-    command(request, async |wish| roll_back(api.as_ref(), caller.role, wish).await).await
+    command(request, async |request| roll_back(api.as_ref(), caller.role, request).await).await
 }
 
-async fn roll_back<A: ConfigApi>(api: &A, role: Role, wish: RollBack) -> ApiResult<RolledBack> {
+async fn roll_back<A: ConfigApi>(api: &A, role: Role, request: RollBack) -> ApiResult<RolledBack> {
     let confirmation = api.facts().config.confirmation;
     let running = api.config(None).await?;
-    same_version(wish.if_version, running.entry.version)?;
+    same_version(request.if_version, running.entry.version)?;
     let waiting = confirmation.filter(|waiting| waiting.version == running.entry.version);
-    let back_to = match wish.version.or(waiting.map(|waiting| waiting.back_to)) {
+    let back_to = match request.version.or(waiting.map(|waiting| waiting.back_to)) {
         Some(version) => version,
         None => version_before(api, running.entry.version).await?,
     };
@@ -343,22 +343,22 @@ async fn roll_back<A: ConfigApi>(api: &A, role: Role, wish: RollBack) -> ApiResu
     let text = api.config(Some(back_to)).await?.text;
     let new = admit(api, role, &running, &text, &format!("v{back_to}"))?;
     let difference = difference(&running, &new, &text);
-    if wish.dry_run {
+    if request.dry_run {
         return Ok(RolledBack { back_to, difference, applied: None });
     }
-    let comment = if wish.comment.is_empty() { format!("back to v{back_to}") } else { wish.comment };
+    let comment = if request.comment.is_empty() { format!("back to v{back_to}") } else { request.comment };
     let applied = if let Some(waiting) = waiting.filter(|waiting| waiting.back_to == back_to) {
-        // This text would return by itself, and now does so at once. It ran before, so no node is asked.
-        api.return_config(waiting.version, &wish.author, &comment).await?
+        // This version would be restored at the deadline anyway. It ran before, so it needs no preflight.
+        api.return_config(waiting.version, &request.author, &comment).await?
     } else {
         let change = ApplyConfig {
             text,
             file: format!("v{back_to}"),
-            author: wish.author,
+            author: request.author,
             comment,
             if_version: Some(running.entry.version),
-            confirm_within_ms: wish.confirm_within_ms,
-            force: wish.force,
+            confirm_within_ms: request.confirm_within_ms,
+            force: request.force,
         };
         apply(api, role, change).await?
     };

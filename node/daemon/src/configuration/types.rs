@@ -4,7 +4,7 @@ use cygnet_config::diff::{Change, ChangeSize};
 pub use cygnet_ha::consensus::Confirmation;
 use serde::{Deserialize, Serialize};
 
-/// Minimum time to wait for a confirmation, ms. Less would be over before anybody has looked.
+/// Minimum time to wait for a confirmation, ms. In less, no operator could check the result.
 pub const CONFIRM_WITHIN_MIN_MS: u64 = 1000;
 
 /// `GET /v1/config[?version=N]`: one version of the cluster's configuration.
@@ -26,7 +26,7 @@ pub struct ConfigEntry {
     pub author: String,
     /// The time when it was applied, by the clock of the node that got the request, ms since 1970.
     pub unix_ms: u64,
-    /// The reason, in the author's words.
+    /// The author's reason.
     pub comment: String,
     /// The size of the change; `None` if the previous version is no longer kept, or this node cannot parse
     /// one of them.
@@ -58,10 +58,10 @@ fn default_file() -> String {
     "cluster.toml".to_owned()
 }
 
-/// The answer of `POST /v1/config/check` for a text that is valid on this node.
+/// The response to `POST /v1/config/check` for a text that is valid on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigChecked {
-    /// Whether no node that answered has an objection.
+    /// True if no reachable node has an objection.
     pub ok: bool,
     /// The result of each other node.
     pub peers: Vec<PeerCheck>,
@@ -71,13 +71,13 @@ pub struct ConfigChecked {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerCheck {
     pub node: String,
-    /// Whether the node could be asked.
+    /// Whether the node was reached.
     pub reached: bool,
-    /// Its objection; `None` if it has none, or could not be asked.
+    /// The node's objection; `None` if it has none, or was not reached.
     pub objection: Option<String>,
 }
 
-/// The answer of `POST /v1/config/diff`: the changes in a text.
+/// The response to `POST /v1/config/diff`: the changes in a text.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigDiff {
     /// The running version for the comparison. Pass it as `if_version` when applying the text.
@@ -101,10 +101,10 @@ pub struct ApplyConfig {
     pub file: String,
     /// The author of the change.
     pub author: String,
-    /// The reason, in the author's words.
+    /// The author's reason.
     #[serde(default)]
     pub comment: String,
-    /// Refuse the change unless this version is running, so that nobody else's change is lost.
+    /// Refuse the change unless this version is running, so that no concurrent change is lost.
     #[serde(default)]
     pub if_version: Option<u64>,
     /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
@@ -142,7 +142,7 @@ pub struct RollBack {
     pub dry_run: bool,
 }
 
-/// The answer to [`RollBack`].
+/// The response to [`RollBack`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolledBack {
     /// The version whose text is running again, or would be.
@@ -164,14 +164,14 @@ pub struct ConfirmConfig {
     pub author: String,
 }
 
-/// The answer to [`ConfirmConfig`].
+/// The response to [`ConfirmConfig`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigConfirmed {
     /// The confirmed version.
     pub version: u64,
 }
 
-/// The answer to a committed change.
+/// The response to a committed change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Applied {
     /// The version that is running now.
@@ -180,10 +180,10 @@ pub struct Applied {
     pub changed: bool,
     /// The versions of all nodes, as far as this node knows at this moment.
     pub nodes: Vec<NodeApplied>,
-    /// Nodes that could not be asked before. They apply the change when they return, or report in their
-    /// status why they cannot.
-    #[serde(default)]
-    pub unasked: Vec<String>,
+    /// Nodes that were not reached by the preflight. They apply the change when they return, or report in their status
+    /// why they cannot.
+    #[serde(rename = "unasked", default)]
+    pub unreached: Vec<String>,
     /// Results of the trial of new and changed health checks that did not refuse the change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,

@@ -69,7 +69,7 @@ pub struct Counts {
     /// The nodes that were counted.
     pub nodes: Vec<String>,
     pub servers: Vec<ServerCount>,
-    /// The nodes and old processes that were not.
+    /// The nodes and old processes that could not be counted.
     pub silent: Vec<SilentNode>,
 }
 

@@ -13,11 +13,11 @@ use cygnet_netlink::forward::close_connections;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::proxy::{Open, Which};
 
-use super::types::LOOKED_AT_MAX;
+use super::types::EXAMINED_MAX;
 use crate::context::NodeContext;
 use crate::forward::{self, ForwardState, number};
 
-/// At most `limit` of the connections that are meant and that this node's kernel forwards. Blocks for the kernel's answer.
+/// Lists at most `limit` of the selected connections. Blocks on the kernel.
 pub(super) fn list(
     node: &NodeContext,
     forward: &ForwardState,
@@ -42,18 +42,19 @@ pub(super) fn list(
         task.all().map(|(_, name)| (name, name.as_str().into())).collect();
     // The kernel also knows the connections of the other nodes, whose addresses are not here.
     let held = forward::held(node);
-    let is_meant = |connection: &cygnet_netlink::conntrack::Connection| {
+    let is_selected = |connection: &cygnet_netlink::conntrack::Connection| {
         task.service(connection).is_some_and(|service| {
             let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
             held.contains(&connection.service.ip())
                 && which.has(Some(number(connection)), connection.client, service, server)
         })
     };
-    let listed = Table::open().and_then(|mut table| table.counted(limit, is_meant)).unwrap_or_else(|error| {
-        // The status shows why the kernel does not forward.
-        tracing::debug!(%error, "the kernel does not list its connections");
-        Vec::new()
-    });
+    let listed =
+        Table::open().and_then(|mut table| table.counted(limit, is_selected)).unwrap_or_else(|error| {
+            // The status shows why the kernel does not forward.
+            tracing::debug!(%error, "the kernel does not list its connections");
+            Vec::new()
+        });
     let now = Duration::from_millis(unix_ms());
     let open = listed.into_iter().filter_map(|counted| {
         let service = task.service(&counted.connection)?;
@@ -76,16 +77,16 @@ pub(super) fn list(
     open.collect()
 }
 
-/// Ends them, and returns how many there were. Blocks for half a second if there are any.
+/// Ends the selected connections, and returns their number. Blocks for half a second if there are any.
 pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &Which) -> io::Result<usize> {
-    let meant = list(node, forward, which, LOOKED_AT_MAX);
-    if !meant.is_empty() {
-        let connections: Vec<_> = meant.iter().map(|(counted, _)| counted.connection).collect();
+    let selected = list(node, forward, which, EXAMINED_MAX);
+    if !selected.is_empty() {
+        let connections: Vec<_> = selected.iter().map(|(counted, _)| counted.connection).collect();
         // Before the kernel reports the resets, so that the log names their cause.
-        let note = || forward.has_ended(meant.iter().map(|(counted, _)| (*counted, By::Operator)));
+        let note = || forward.has_ended(selected.iter().map(|(counted, _)| (*counted, By::Operator)));
         close_connections(&connections, note)?;
     }
-    Ok(meant.len())
+    Ok(selected.len())
 }
 
 /// The connections that the kernel forwards, by service and server. Only the holder of an address counts them, because

@@ -1,5 +1,4 @@
-//! The open connections of the pair: those that the workers of this process and of the old ones carry, those that the
-//! kernel forwards, and those through other nodes.
+//! `cygnet connections`: the connections of the workers, of old processes, of the kernel, and of the other nodes.
 
 pub mod counts;
 mod forwarded;
@@ -17,14 +16,13 @@ use cygnet_traffic::proxy::Open;
 use crate::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::context::{NodeContext, Traffic};
 use crate::forward::ForwardState;
-use crate::peer::message::{Done, Errand};
+use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::peer::{Peers, Response};
 use crate::upgrade::{Missing, OldProcesses};
 use counts::{Counts, CountsQuery, ServerCount, Upstream};
 use routes::ConnectionsApi;
 use types::{
-    Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, Gap, LOOKED_AT_MAX, Selection,
-    SilentNode,
+    Connections, ConnectionsEnded, ConnectionsQuery, EXAMINED_MAX, EndConnections, Gap, Selection, SilentNode,
 };
 
 /// The time limit for another node's counts. `status` waits for them.
@@ -110,8 +108,8 @@ impl ConnectionsApi for OpenConnections {
             let (node, forward, which) =
                 (Arc::clone(&self.node), Arc::clone(&self.forward), selection.which.clone());
             let list = move |traffic: &Traffic| {
-                let mut open = traffic.workers.list(&which, LOOKED_AT_MAX);
-                let forwarded = forwarded::list(&node, &forward, &which, LOOKED_AT_MAX - open.len());
+                let mut open = traffic.workers.list(&which, EXAMINED_MAX);
+                let forwarded = forwarded::list(&node, &forward, &which, EXAMINED_MAX - open.len());
                 open.extend(forwarded.into_iter().map(|(_, open)| open));
                 open
             };
@@ -120,7 +118,7 @@ impl ConnectionsApi for OpenConnections {
         if in_old {
             let old;
             (old, missing) =
-                self.old.list(&selection.which, selection.process, LOOKED_AT_MAX - open.len()).await;
+                self.old.list(&selection.which, selection.process, EXAMINED_MAX - open.len()).await;
             open.extend(old);
         }
         Ok((open, self.silent(missing)))
@@ -153,16 +151,17 @@ impl ConnectionsApi for OpenConnections {
     }
 
     async fn counts(&self, query: CountsQuery) -> Counts {
-        let body = |done| if let Done::Counts(counts) = done { Some(counts) } else { None };
-        let others = self.peers.broadcast(None, Errand::Counts(query.clone()), COUNT_TIMEOUT, body);
+        let body = |done| if let PeerResponse::Counts(counts) = done { Some(counts) } else { None };
+        let others = self.peers.broadcast(None, PeerRequest::Counts(query.clone()), COUNT_TIMEOUT, body);
         let (mut counts, others) = tokio::join!(self.count_here(&query), others);
         others.into_iter().for_each(|other| counts.merge(other.map(|response| response.body)));
         counts
     }
 
     async fn connections_elsewhere(&self, query: &ConnectionsQuery) -> Vec<Result<Connections, SilentNode>> {
-        let request = Errand::Connections(ConnectionsQuery { cluster: false, ..query.clone() });
-        let body = |done| if let Done::Connections(connections) = done { Some(connections) } else { None };
+        let request = PeerRequest::Connections(ConnectionsQuery { cluster: false, ..query.clone() });
+        let body =
+            |done| if let PeerResponse::Connections(connections) = done { Some(connections) } else { None };
         let responses =
             self.peers.broadcast(None, request, TIMEOUT + Duration::from_millis(query.over_ms), body).await;
         let with_gap = |Response { node, is_older, mut body }: Response<Connections>| {
@@ -176,10 +175,11 @@ impl ConnectionsApi for OpenConnections {
     async fn end_connections_elsewhere(
         &self,
         only: Option<&str>,
-        wish: &EndConnections,
+        request: &EndConnections,
     ) -> Vec<Result<ConnectionsEnded, SilentNode>> {
-        let body = |done| if let Done::ConnectionsEnded(ended) = done { Some(ended) } else { None };
-        let responses = self.peers.broadcast(only, Errand::EndConnections(wish.clone()), TIMEOUT, body).await;
+        let body = |done| if let PeerResponse::ConnectionsEnded(ended) = done { Some(ended) } else { None };
+        let responses =
+            self.peers.broadcast(only, PeerRequest::EndConnections(request.clone()), TIMEOUT, body).await;
         responses.into_iter().map(|response| response.map(|response| response.body)).collect()
     }
 }

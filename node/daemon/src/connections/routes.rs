@@ -16,7 +16,7 @@ use ipnet::IpNet;
 
 use super::counts::{Counts, CountsQuery};
 use super::types::{
-    By, Connections, ConnectionsEnded, ConnectionsQuery, EndConnections, LOOKED_AT_MAX, ROWS_MAX, Row,
+    By, Connections, ConnectionsEnded, ConnectionsQuery, EXAMINED_MAX, EndConnections, ROWS_MAX, Row,
     Selection, SilentNode, Sort,
 };
 use crate::api::audit::{Command, command};
@@ -43,7 +43,7 @@ impl EndConnections {
         Ok(Selection { which, process: id.and_then(|(_, process)| process) })
     }
 
-    /// As they are written on the command line.
+    /// The filter as options of the command line.
     fn options(&self) -> String {
         let id = self.id.iter().map(|id| format!(" {id}"));
         let named = [("client", &self.client), ("service", &self.service), ("server", &self.server)];
@@ -80,8 +80,8 @@ fn number(id: &str) -> ApiResult<(u64, Option<u32>)> {
 pub trait ConnectionsApi: Send + Sync + 'static {
     fn node_name(&self) -> String;
 
-    /// The selected connections of this node, at most [`crate::connections::routes::LOOKED_AT_MAX`], and the old processes that
-    /// could not be queried.
+    /// The selected connections of this node, at most [`crate::connections::routes::EXAMINED_MAX`], and the old
+    /// processes that could not be queried.
     fn connections(
         &self,
         selection: Selection,
@@ -100,11 +100,11 @@ pub trait ConnectionsApi: Send + Sync + 'static {
         selection: Selection,
     ) -> impl Future<Output = ApiResult<(u64, Vec<SilentNode>)>> + Send;
 
-    /// The same on each other node that carries traffic, or `only` on one.
+    /// Ends the selected connections on each other node that carries traffic, or `only` on one.
     fn end_connections_elsewhere(
         &self,
         only: Option<&str>,
-        wish: &EndConnections,
+        request: &EndConnections,
     ) -> impl Future<Output = Vec<Result<ConnectionsEnded, SilentNode>>> + Send;
 
     /// The number of connections to each server, through all nodes.
@@ -130,16 +130,16 @@ async fn list<A: ConnectionsApi>(State(api): State<Arc<A>>, query: Params<Connec
             return here(&*api, &query).await;
         }
         let (here, elsewhere) = tokio::join!(here(&*api, &query), api.connections_elsewhere(&query));
-        // A node without others answers as it always did.
-        if elsewhere.is_empty() { here } else { Ok(together(here?, elsewhere, &query)) }
+        // Without other nodes, the rows have no node column.
+        if elsewhere.is_empty() { here } else { Ok(merge(here?, elsewhere, &query)) }
     })
     .await
 }
 
-/// Those through this node.
+/// Lists the connections through this node.
 ///
 /// # Errors
-/// What is asked for makes no sense, or this node is a witness.
+/// The query is invalid, or this node is a witness.
 pub(crate) async fn here<A: ConnectionsApi>(api: &A, query: &ConnectionsQuery) -> ApiResult<Connections> {
     let ConnectionsQuery { client, service, server, .. } = query.clone();
     let client = client.as_deref().map(network).transpose()?;
@@ -153,59 +153,62 @@ pub(crate) async fn here<A: ConnectionsApi>(api: &A, query: &ConnectionsQuery) -
     let (now, silent) = api.connections(selection).await?;
     let measured = before.map(|before| (before, since.elapsed()));
     let rows = rows(&now, measured.as_ref(), query.by);
-    let (total, more, rows_total) = (now.len() as u64, now.len() >= LOOKED_AT_MAX, rows.len() as u64);
+    let (total, more, rows_total) = (now.len() as u64, now.len() >= EXAMINED_MAX, rows.len() as u64);
     let node = api.node_name();
-    let rows = first(rows, query);
+    let rows = sorted_page(rows, query);
     Ok(Connections { node, total, more, rows_total, rows, silent, ..Connections::default() })
 }
 
-/// The rows that were asked for.
-fn first(mut rows: Vec<Row>, query: &ConnectionsQuery) -> Vec<Row> {
+/// Sorts the rows, and cuts them to the query's limit.
+fn sorted_page(mut rows: Vec<Row>, query: &ConnectionsQuery) -> Vec<Row> {
     sort(&mut rows, query.sort);
     rows.truncate(query.limit.unwrap_or(ROWS_DEFAULT).min(ROWS_MAX));
     rows
 }
 
-/// The answers of several nodes as one. `elsewhere`: of each other node, or why there is none.
-fn together(
+/// Merges the responses of several nodes. `elsewhere` has each other node's response, or the reason why it is missing.
+fn merge(
     here: Connections,
     elsewhere: Vec<Result<Connections, SilentNode>>,
     query: &ConnectionsQuery,
 ) -> Connections {
     let mut all = Connections { node: here.node.clone(), ..Connections::default() };
-    for answer in [Ok(here)].into_iter().chain(elsewhere) {
-        match answer {
-            Ok(answer) => {
-                let node = answer.node;
-                all.silent.extend(answer.silent);
-                all.total += answer.total;
-                all.rows_total += answer.rows_total;
+    for response in [Ok(here)].into_iter().chain(elsewhere) {
+        match response {
+            Ok(response) => {
+                let node = response.node;
+                all.silent.extend(response.silent);
+                all.total += response.total;
+                all.rows_total += response.rows_total;
                 all.nodes.push(node.clone());
-                all.more |= answer.more;
-                all.rows.extend(answer.rows.into_iter().map(|row| Row { node: Some(node.clone()), ..row }));
+                all.more |= response.more;
+                all.rows.extend(response.rows.into_iter().map(|row| Row { node: Some(node.clone()), ..row }));
             }
             Err(silent) => all.silent.push(silent),
         }
     }
-    Connections { rows: first(all.rows, query), ..all }
+    Connections { rows: sorted_page(all.rows, query), ..all }
 }
 
 async fn end<A: ConnectionsApi>(State(api): State<Arc<A>>, request: Body<EndConnections>) -> Response {
-    command(request, async |wish| end_everywhere(&*api, wish).await).await
+    command(request, async |request| end_everywhere(&*api, request).await).await
 }
 
-async fn end_everywhere<A: ConnectionsApi>(api: &A, mut wish: EndConnections) -> ApiResult<ConnectionsEnded> {
+async fn end_everywhere<A: ConnectionsApi>(
+    api: &A,
+    mut request: EndConnections,
+) -> ApiResult<ConnectionsEnded> {
     let here = api.node_name();
     // A number belongs to one node: this one, unless it names another.
-    let mut only = (wish.id.is_some() || !wish.cluster).then(|| here.clone());
-    if let Some((node, id)) = wish.id.as_deref().and_then(|id| id.split_once('/')) {
-        (only, wish.id) = (Some(node.to_owned()), Some(id.to_owned()));
+    let mut only = (request.id.is_some() || !request.cluster).then(|| here.clone());
+    if let Some((node, id)) = request.id.as_deref().and_then(|id| id.split_once('/')) {
+        (only, request.id) = (Some(node.to_owned()), Some(id.to_owned()));
     }
-    wish.selection()?;
+    request.selection()?;
     let results = match only {
-        Some(node) if node == here => return end_here(api, &wish).await,
+        Some(node) if node == here => return end_here(api, &request).await,
         Some(node) => {
-            let results = api.end_connections_elsewhere(Some(&node), &wish).await;
+            let results = api.end_connections_elsewhere(Some(&node), &request).await;
             if results.is_empty() {
                 let what = format!("no node {} carries traffic", shortened(&node));
                 return Err(ApiError::new(ErrorCode::NotFound, what, "see `cygnet connections list`"));
@@ -214,7 +217,7 @@ async fn end_everywhere<A: ConnectionsApi>(api: &A, mut wish: EndConnections) ->
         }
         None => {
             let (own, others) =
-                tokio::join!(end_here(api, &wish), api.end_connections_elsewhere(None, &wish));
+                tokio::join!(end_here(api, &request), api.end_connections_elsewhere(None, &request));
             [Ok(own?)].into_iter().chain(others).collect()
         }
     };
@@ -232,16 +235,16 @@ async fn end_everywhere<A: ConnectionsApi>(api: &A, mut wish: EndConnections) ->
     Ok(all)
 }
 
-/// Ends those through this node.
+/// Ends the selected connections through this node.
 ///
 /// # Errors
-/// The request makes no sense, this node is a witness, or its kernel fails.
+/// The request is invalid, this node is a witness, or its kernel fails.
 pub(crate) async fn end_here<A: ConnectionsApi>(
     api: &A,
-    wish: &EndConnections,
+    request: &EndConnections,
 ) -> ApiResult<ConnectionsEnded> {
-    let selection = wish.selection()?;
-    let (ended, silent) = match wish.dry_run {
+    let selection = request.selection()?;
+    let (ended, silent) = match request.dry_run {
         true => api.connections(selection).await.map(|(open, silent)| (open.len() as u64, silent))?,
         false => api.end_connections(selection).await?,
     };
@@ -254,7 +257,7 @@ fn key(open: &Open) -> (Option<u32>, Option<u64>, SocketAddr, &str) {
     (open.process, open.id, open.client, &open.service)
 }
 
-/// Puts connections together. `before`: an earlier list, and how much time lies between the two.
+/// Groups connections into rows. For rates, `before` has an earlier list and the time since then.
 fn rows(now: &[Open], before: Option<&(Vec<Open>, Duration)>, by: By) -> Vec<Row> {
     let empty = (Vec::new(), Duration::ZERO);
     let (earlier, over) = before.unwrap_or(&empty);

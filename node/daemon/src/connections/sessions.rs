@@ -28,7 +28,8 @@ impl Sessions {
         self.close(state, &Upstream::new(service, server, address)).await
     }
 
-    /// Like [`Self::close_server`], for a server that may have left the plan. `state`: `None` if only old processes know it.
+    /// Like [`Self::close_server`], for a server that may have left the plan. `state`: `None` if only old processes
+    /// know it.
     pub(crate) async fn close(&self, state: Option<Arc<ServerState>>, upstream: &Upstream) -> usize {
         let here = match state.filter(|state| state.connections() > 0) {
             Some(state) => {

@@ -6,13 +6,14 @@ use clap::ValueEnum;
 use cygnet_traffic::proxy::Which;
 use serde::{Deserialize, Serialize};
 
-/// The most connections that are looked through, because the workers answer between their turns.
-pub const LOOKED_AT_MAX: usize = 200_000;
+/// Maximum number of connections that one request examines. The workers list them between two iterations of their
+/// loops.
+pub const EXAMINED_MAX: usize = 200_000;
 
-/// The most rows of a response, and their number if the query sets none.
+/// Maximum number of rows in a response.
 pub const ROWS_MAX: usize = 50_000;
 
-/// What a row stands for.
+/// How connections are grouped into rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum By {
@@ -27,7 +28,7 @@ pub enum By {
     Service,
 }
 
-/// What comes first.
+/// The order of the rows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Sort {
@@ -40,7 +41,7 @@ pub enum Sort {
     Connections,
     /// The oldest.
     Age,
-    /// Those that were silent for the longest time.
+    /// The longest idle time.
     Idle,
 }
 
@@ -66,16 +67,16 @@ pub struct ConnectionsQuery {
     pub cluster: bool,
 }
 
-/// The answer to [`ConnectionsQuery`].
+/// The response to [`ConnectionsQuery`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Connections {
     pub node: String,
-    /// The nodes whose connections these are, if several were to be asked.
+    /// The nodes that have responded, if the query was for the whole cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<String>,
-    /// How many connections are meant.
+    /// Number of connections that match the query.
     pub total: u64,
-    /// There are more than that, which were not looked at.
+    /// True if there are further connections, which were not examined.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
     /// How many rows there would be without a limit.
@@ -98,7 +99,7 @@ pub struct SilentNode {
 impl SilentNode {
     /// `through lb2`, `in old process 811 of lb1`.
     #[must_use]
-    pub fn place(&self) -> String {
+    pub fn location(&self) -> String {
         let node = &self.node;
         match self.gap {
             Gap::Node | Gap::Disconnected => format!("through {node}"),
@@ -109,7 +110,7 @@ impl SilentNode {
 
     #[must_use]
     pub fn describe(&self) -> String {
-        format!("connections {} are not known: {}", self.place(), self.why)
+        format!("connections {} are not known: {}", self.location(), self.why)
     }
 }
 
@@ -124,7 +125,7 @@ pub enum Gap {
     Disconnected,
     /// The old process with this id.
     OldProcess(u32),
-    /// Its old processes, if it has any.
+    /// All old processes of the node, if it has any.
     OldProcesses,
 }
 
@@ -139,11 +140,11 @@ pub struct Selection {
 /// A connection, or several together.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// The node through which it goes, if several were asked.
+    /// The node that carries the connections, if the query was for the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// Of one connection: the `id` that its lines in a log have, too, followed by `@` and the id of the process if
-    /// that is an old one. Datagrams have none.
+    /// For a single connection, its `id` as in the log. In an old process, `@` and the process id follow. Datagrams
+    /// have none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The client, with its port if this is one connection.
@@ -154,14 +155,14 @@ pub struct Row {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub server: Option<String>,
     pub connections: u64,
-    /// Of the oldest one.
+    /// The age of the oldest connection.
     pub age_ms: u64,
     /// Since bytes have moved in one of them.
     pub idle_ms: u64,
     /// Bytes so far, from the client and to it.
     pub bytes_in: u64,
     pub bytes_out: u64,
-    /// The same, a second.
+    /// Bytes per second, from the client and to it.
     pub in_per_s: u64,
     pub out_per_s: u64,
     /// The kernel forwards it (all of them): ages and bytes are 0 unless the kernel counts them.
@@ -169,7 +170,7 @@ pub struct Row {
     pub kernel: bool,
 }
 
-/// `POST /v1/connections`: ends those that have all of this.
+/// `POST /v1/connections`: ends the connections that match all given fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EndConnections {
@@ -190,16 +191,16 @@ pub struct EndConnections {
     pub cluster: bool,
 }
 
-/// The answer to [`EndConnections`].
+/// The response to [`EndConnections`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConnectionsEnded {
     pub node: String,
     /// How many were ended, or would be.
     pub ended: u64,
-    /// The same for each node that was reached.
+    /// The number for each node that was reached.
     #[serde(default)]
     pub nodes: BTreeMap<String, u64>,
-    /// Nodes and old processes that were not.
+    /// The nodes and old processes that were not reached.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent: Vec<SilentNode>,
 }

@@ -1,4 +1,4 @@
-//! The page for browsers: the state of the pair, live. It only reads the API, and nothing comes from elsewhere.
+//! The dashboard: a live view of the cluster for browsers. It only reads the API, and loads nothing from other sites.
 
 #[cfg(test)]
 mod tests;

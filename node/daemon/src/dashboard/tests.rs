@@ -31,7 +31,7 @@ fn the_page_has_all_its_parts_and_may_load_nothing_from_elsewhere() {
 }
 
 #[test]
-fn a_browser_may_look_by_the_nodes_own_name_and_change_nothing() {
+fn a_browser_may_read_by_the_nodes_own_name_and_change_nothing() {
     let served = Served::start();
     let (own, _) = ask(&served, "GET /v1/status HTTP/1.1\r\nHost: 127.0.0.1:8080\r\nAccept-Language: en");
     assert!(own.starts_with("http/1.1 200"), "{own}");
@@ -44,12 +44,13 @@ fn a_browser_may_look_by_the_nodes_own_name_and_change_nothing() {
         let mut stream = UnixStream::connect(served.socket()).unwrap();
         let request = format!("{head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len());
         stream.write_all(request.as_bytes()).unwrap();
-        // The body of a refused request may stay unread, and then the connection ends with an error behind the answer.
+        // The body of a refused request may stay unread, and then the connection ends with an error behind the
+        // response.
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
         String::from_utf8(answer).unwrap()
     };
     let refused = change("\r\nOrigin: http://localhost");
-    assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("only look"), "{refused}");
+    assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("read-only"), "{refused}");
     assert!(change("").starts_with("HTTP/1.1 200"));
 }

@@ -8,7 +8,7 @@ use cygnet_ha::time::Time;
 
 /// The time between two moves once all addresses were tried: each move is an entry in the log.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// After so long without a move, the next one belongs to a new outage.
+/// After this time without a move, the next move belongs to a new outage.
 const OUTAGE_ENDS_AFTER: Duration = Duration::from_secs(120);
 
 /// The moves of one name.

@@ -1,16 +1,20 @@
-//! Host names of servers. One node looks them up and proposes what is new; the log tells all nodes, so that they have the same
-//! servers. While nothing can be agreed on, each node goes by what it finds itself, and proposes that later.
+//! Resolves the host names of servers.
 //!
-//! Nothing waits for a look-up: the reconciler puts the addresses that are known into the configuration
-//! ([`cygnet_config::resolved`]).
+//! 1. One node resolves each name when `schedule` says so, and `validate` rejects absurd results.
+//! 2. That node proposes changes to the replicated log, so that all nodes have the same servers. Each address gets a
+//!    number there, which it keeps. Without a quorum each node uses its own results, and proposes them later.
+//! 3. The reconciler puts the known addresses into the configuration ([`cygnet_config::resolved`]), so nothing waits
+//!    for DNS.
+//!
+//! New names of a configuration are resolved before it is applied (`preflight`).
 
-mod before;
 mod failover;
-mod judge;
+mod preflight;
 mod resolver;
 mod schedule;
 pub(crate) mod status;
 mod uses;
+mod validate;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -35,21 +39,21 @@ use crate::health::Monitor;
 use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
 use crate::status::{NameFacts, UNRESOLVED_REPORTED};
 use failover::Failover;
-use judge::{Known, judge};
 use resolver::{Failure, Found, Resolver};
-use schedule::{News, Schedule};
+use schedule::{Schedule, Transition};
 use uses::Uses;
+use validate::{OwnAddresses, validate};
 
-pub(crate) use before::{agree_on_found, objection};
+pub(crate) use preflight::{commit_resolved, objection};
 
 /// How many names are looked up at once.
-const AT_ONCE: usize = 32;
-/// The timeout of a look-up with all its queries: two rounds of three name servers, at the C library's defaults.
+const CONCURRENT_MAX: usize = 32;
+/// The timeout of a lookup with all its queries: two rounds of three name servers, at the C library's defaults.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a node checks whether it is its turn and which servers are down, while there are names.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+/// How often a node checks whether it is the one that resolves, and which servers are down.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long reading this node's addresses may take.
-const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
+const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Addresses that this node has found, and the log does not have yet.
 #[derive(Clone, Debug)]
@@ -66,7 +70,7 @@ impl Pending {
     }
 }
 
-/// What this node found itself, and the log does not have (yet).
+/// The results of this node's own lookups that are not in the replicated log, and the names that fail.
 pub(crate) struct HostNames {
     node: Arc<NodeContext>,
     own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
@@ -80,7 +84,7 @@ impl HostNames {
         Self { node, own: watch::Sender::default(), found: Mutex::default(), failing: Mutex::default() }
     }
 
-    /// What a name leads to. `agreed`: what the log says.
+    /// The addresses of a name. `agreed` has those in the replicated log.
     pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
         let agreed = agreed.get(name);
         self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
@@ -91,12 +95,12 @@ impl HostNames {
         lock(&self.found).get(name).cloned()
     }
 
-    /// What this node found itself, and is not agreed on.
+    /// This node's results that are not committed yet.
     pub(crate) fn own(&self) -> Arc<BTreeMap<String, Pending>> {
         Arc::clone(&self.own.borrow())
     }
 
-    /// Tells of names that lead elsewhere, without an entry in the log.
+    /// Notifies when this node's own results change.
     pub(crate) fn changes(&self) -> watch::Receiver<Arc<BTreeMap<String, Pending>>> {
         self.own.subscribe()
     }
@@ -122,9 +126,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Whether it is this node that looks names up: the leader, or the first node with traffic where a witness leads. Without a quorum
-/// each node does it for itself.
-fn is_asker(status: &Status) -> bool {
+/// Whether this node resolves names for the cluster. That is the leader, or the first node with traffic if a witness
+/// leads. Without a quorum each node resolves for itself.
+fn is_resolver(status: &Status) -> bool {
     let carries = status.members.iter().filter(|member| !member.witness && member.connected);
     let carries: Vec<u64> = carries.map(|member| member.id).collect();
     !status.removed && is_first(status.id, status.leader.filter(|_| status.quorum), &carries)
@@ -146,12 +150,12 @@ struct Driver {
     schedule: Schedule,
     lookups: JoinSet<(String, Result<Found, Failure>)>,
     failovers: BTreeMap<String, Failover>,
-    is_asker: bool,
+    is_resolver: bool,
     /// The settings with which the names were looked up.
     dns: Dns,
 }
 
-/// Looks names up as long as the node runs.
+/// Resolves names until it is dropped.
 pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     let mut running = hosts.node.running.clone();
     let mut driver = Driver {
@@ -161,13 +165,13 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
         schedule: Schedule::default(),
         lookups: JoinSet::new(),
         failovers: BTreeMap::new(),
-        is_asker: false,
+        is_resolver: false,
         dns: Dns::default(),
     };
     loop {
         let configured = Arc::clone(&running.borrow_and_update().configured);
         let names = uses::by_name(&configured);
-        driver.take_turn(&names, &configured).await;
+        driver.start_lookups(&names, &configured).await;
         tokio::select! {
             changed = running.changed() => {
                 if changed.is_err() {
@@ -180,21 +184,21 @@ pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
                 while let Some(ended) = driver.lookups.try_join_next() {
                     all.extend(ended);
                 }
-                driver.take(all, &names, &configured).await;
+                driver.apply_results(all, &names, &configured).await;
             }
-            () = sleep(LOOK_AGAIN), if !names.is_empty() => {}
+            () = sleep(POLL_INTERVAL), if !names.is_empty() => {}
         }
     }
 }
 
 impl Driver {
-    /// Begins the look-ups that are due, if it is this node's turn.
-    async fn take_turn(&mut self, names: &BTreeMap<&str, Uses<'_>>, configured: &ClusterConfig) {
+    /// Starts the lookups that are due, if this node is responsible for them.
+    async fn start_lookups(&mut self, names: &BTreeMap<&str, Uses<'_>>, configured: &ClusterConfig) {
         if names.is_empty() && self.schedule.next().is_none() {
             return;
         }
         let status = self.node.log.status();
-        let is_first = is_asker(&status);
+        let is_first = is_resolver(&status);
         // The first node may have lost its name servers alone.
         let others = if is_first { Vec::new() } else { self.node.peer_reports() };
         let is_ours = |name: &str| {
@@ -205,16 +209,16 @@ impl Driver {
         };
         let names: BTreeMap<&str, &Uses<'_>> =
             names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
-        let is_asker = !names.is_empty() || is_first;
-        if !std::mem::replace(&mut self.is_asker, is_asker) || self.dns != configured.dns {
-            // All names are looked up anew.
+        let is_resolver = !names.is_empty() || is_first;
+        if !std::mem::replace(&mut self.is_resolver, is_resolver) || self.dns != configured.dns {
+            // All names are resolved again.
             self.dns.clone_from(&configured.dns);
             self.schedule = Schedule::default();
         }
         if status.quorum && !self.hosts.own.borrow().is_empty() {
             self.agree(BTreeMap::new()).await;
         }
-        if !is_asker {
+        if !is_resolver {
             lock(&self.hosts.failing).clear();
             return;
         }
@@ -227,10 +231,10 @@ impl Driver {
             if uses.singles().any(|(service, server)| self.is_misplaced(service, server))
                 || uses.numbered(&self.places(name)).any(is_down)
             {
-                self.schedule.hurry(name);
+                self.schedule.expedite(name);
             }
         }
-        let due = self.schedule.due(self.hosts.now(), AT_ONCE.saturating_sub(self.lookups.len()));
+        let due = self.schedule.due(self.hosts.now(), CONCURRENT_MAX.saturating_sub(self.lookups.len()));
         if due.is_empty() {
             return;
         }
@@ -254,15 +258,15 @@ impl Driver {
         matches!(self.health.decision(service, server).health, Health::Down | Health::OtherRole)
     }
 
-    /// Applies the results of look-ups.
-    async fn take(
+    /// Applies the results of lookups.
+    async fn apply_results(
         &mut self,
         ended: Vec<(String, Result<Found, Failure>)>,
         names: &BTreeMap<&str, Uses<'_>>,
         configured: &ClusterConfig,
     ) {
         let (known, now) = (known(&self.node, configured).await, self.hosts.now());
-        let (mut renewed, mut news) = (BTreeMap::new(), Vec::new());
+        let (mut renewed, mut transitions) = (BTreeMap::new(), Vec::new());
         for (name, found) in ended {
             let Some(uses) = names.get(name.as_str()) else { continue };
             let before = self.places(&name);
@@ -279,16 +283,16 @@ impl Driver {
             if places != before {
                 renewed.insert(name.clone(), places);
             }
-            news.extend(self.schedule.take(&name, now, ttl).map(|news| (name, news)));
+            transitions.extend(self.schedule.record(&name, now, ttl).map(|transitions| (name, transitions)));
         }
-        self.tell(&news);
+        self.record_transitions(&transitions);
         if !renewed.is_empty() {
             self.agree(renewed).await;
         }
     }
 
-    /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of them, and
-    /// be up from no other node. A drained server does not count as down, so its drain never moves.
+    /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of
+    /// them, and be up from no other node. A drained server does not count as down, so its drain never moves.
     fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut Places) {
         let Some(dead) = places.first().map(|place| place.address) else { return };
         let state = Arc::clone(&self.node.replicated.borrow());
@@ -317,7 +321,8 @@ impl Driver {
         }
     }
 
-    /// Has the nodes agree on what is new, and on what this node found while they could not. As long as they cannot, it counts here.
+    /// Proposes new addresses, and those found without a quorum. Until they are committed, they apply to this node
+    /// alone.
     async fn agree(&self, renewed: BTreeMap<String, Places>) {
         let (own, agreed) = (&self.hosts.own, Arc::clone(&self.node.replicated.borrow().names));
         let current =
@@ -338,7 +343,8 @@ impl Driver {
         own.send_replace(Arc::new(all.into_iter().map(pending).collect()));
     }
 
-    /// Records an event if the name has other addresses than before. New weights alone are none: some registries change them all the time.
+    /// Records an event if the name has other addresses than before. New weights alone are none: some registries
+    /// change them all the time.
     fn report_change(&self, name: &str, before: &Places, now: &Places) {
         let addresses = |places: &Places| -> Vec<String> {
             let sorted: BTreeSet<IpAddr> = places.iter().map(|(_, place)| place.address).collect();
@@ -353,13 +359,17 @@ impl Driver {
         self.node.events.record(Severity::Info, "names", what, "its servers follow");
     }
 
-    /// Tells of names that cannot be looked up any more, or again.
-    fn tell(&self, news: &[(String, News)]) {
-        let of = |wanted: News| -> Vec<&str> {
-            news.iter().filter(|(_, news)| *news == wanted).map(|(name, _)| name.as_str()).collect()
+    /// Records events for names that have begun to fail, or have recovered.
+    fn record_transitions(&self, transitions: &[(String, Transition)]) {
+        let of = |wanted: Transition| -> Vec<&str> {
+            transitions
+                .iter()
+                .filter(|(_, transitions)| *transitions == wanted)
+                .map(|(name, _)| name.as_str())
+                .collect()
         };
         let failing: Vec<_> = self.schedule.failing().collect();
-        let (fail, recover) = (of(News::Fails), of(News::Recovers));
+        let (fail, recover) = (of(Transition::Fails), of(Transition::Recovers));
         if let Some(first) = fail.first() {
             let reason =
                 failing.iter().find(|(name, _)| name == first).map_or("", |(_, failing)| &failing.reason);
@@ -379,7 +389,7 @@ impl Driver {
 
 async fn network() -> NetworkView {
     let read = async { Kernel::connect()?.interfaces().await };
-    let read = timeout(KERNEL_PATIENCE, read).await;
+    let read = timeout(KERNEL_TIMEOUT, read).await;
     read.ok().and_then(Result::ok).unwrap_or_else(Snapshot::default).into()
 }
 
@@ -392,13 +402,13 @@ fn accept(
     found: &Found,
     before: &Places,
     uses: &Uses<'_>,
-    known: &Known,
+    known: &OwnAddresses,
 ) -> Result<Places, String> {
     let count = found.places.len();
     if count > uses.capacity() {
         return Err(format!("it has {count} addresses, and {} is the limit", uses.capacity()));
     }
-    judge(&found.places, found.is_own, &uses.ports(), known)?;
+    validate(&found.places, found.is_own, &uses.ports(), known)?;
     let places = uses.renew(before, &found.places, &Arc::clone(&node.replicated.borrow()));
     let count = places.numbered.len();
     if count > LARGE_POOL_MAX {
@@ -431,14 +441,14 @@ async fn propose(
 async fn resolver(node: &NodeContext, cluster: &ClusterConfig) -> Resolver {
     let network = network().await;
 
-    let (known, wish) =
+    let (known, setting) =
         (virtual_addresses(cluster, &node.known_virtual(), &network), node.config.source.clone());
-    Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &wish, &network, &known).ok()))
+    Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &setting, &network, &known).ok()))
 }
 
-async fn known(node: &NodeContext, configured: &ClusterConfig) -> Known {
+async fn known(node: &NodeContext, configured: &ClusterConfig) -> OwnAddresses {
     let listen = configured.services.iter().flat_map(|service| &service.listen);
-    Known {
+    OwnAddresses {
         virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*network().await),
         listeners: listen.filter_map(Endpoint::inet).collect(),
     }

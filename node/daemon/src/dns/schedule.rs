@@ -1,4 +1,4 @@
-//! When to look up which host name, and what to tell of those that cannot be.
+//! Schedules the lookup of each host name, and tracks the names that fail. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -6,10 +6,10 @@ use std::time::Duration;
 use cygnet_config::model::Dns;
 use cygnet_ha::time::Time;
 
-/// A failure is told when it has come so often in a row: one lost datagram is no news.
-const TOLD_AFTER: u32 = 2;
+/// A failure is reported after this many in a row, because one lost datagram is normal.
+const FAILURES_BEFORE_WARNING: u32 = 2;
 
-/// Host names with the time of their next look-up.
+/// Host names with the time of their next lookup.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     names: BTreeMap<String, Entry>,
@@ -18,9 +18,9 @@ pub(super) struct Schedule {
 #[derive(Debug, Default)]
 struct Entry {
     due: Time,
-    /// When the last look-up ended.
+    /// When the last lookup ended.
     last: Time,
-    asked: bool,
+    in_flight: bool,
     failing: Option<Failing>,
 }
 
@@ -34,12 +34,12 @@ pub(super) struct Failing {
     times: u32,
 }
 
-/// What has changed for a name.
+/// A change in the state of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum News {
-    /// It cannot be looked up any more.
+pub(super) enum Transition {
+    /// Lookups have begun to fail.
     Fails,
-    /// It can be again.
+    /// Lookups succeed again.
     Recovers,
 }
 
@@ -54,42 +54,47 @@ impl Schedule {
         }
     }
 
-    /// A server of this name is down, and may have moved: the next look-up comes as early as the rate limit allows.
-    pub(super) fn hurry(&mut self, name: &str) {
+    /// A server of this name is down, and may have moved: the next lookup comes as early as the rate limit allows.
+    pub(super) fn expedite(&mut self, name: &str) {
         if let Some(entry) = self.names.get_mut(name) {
             entry.due = entry.due.min(entry.last + Dns::TTL_MIN);
         }
     }
 
-    /// Whether no look-up of this name has ended yet.
+    /// Whether no lookup of this name has ended yet.
     pub(super) fn is_new(&self, name: &str) -> bool {
         self.names.get(name).is_none_or(|entry| entry.last == Time::ZERO)
     }
 
-    /// The names whose time has come, at most `most`. Each is answered by [`Schedule::take`].
+    /// Returns at most `most` names that are due. Pass each result to [`Schedule::record`].
     pub(super) fn due(&mut self, now: Time, most: usize) -> Vec<String> {
-        let due = self.names.iter_mut().filter(|(_, entry)| !entry.asked && entry.due <= now);
-        let ask = |(name, entry): (&String, &mut Entry)| {
-            entry.asked = true;
+        let due = self.names.iter_mut().filter(|(_, entry)| !entry.in_flight && entry.due <= now);
+        let start = |(name, entry): (&String, &mut Entry)| {
+            entry.in_flight = true;
             name.clone()
         };
-        due.take(most).map(ask).collect()
+        due.take(most).map(start).collect()
     }
 
-    /// When the next look-up is due.
+    /// When the next lookup is due.
     pub(super) fn next(&self) -> Option<Time> {
-        self.names.values().filter(|entry| !entry.asked).map(|entry| entry.due).min()
+        self.names.values().filter(|entry| !entry.in_flight).map(|entry| entry.due).min()
     }
 
-    /// How a look-up has ended: the time to live of its answer, or why there is none that could be used.
-    pub(super) fn take(&mut self, name: &str, now: Time, result: Result<Duration, String>) -> Option<News> {
+    /// Records the result of a lookup: the time to live, or the reason why it failed.
+    pub(super) fn record(
+        &mut self,
+        name: &str,
+        now: Time,
+        result: Result<Duration, String>,
+    ) -> Option<Transition> {
         let entry = self.names.get_mut(name)?;
-        (entry.asked, entry.last) = (false, now);
+        (entry.in_flight, entry.last) = (false, now);
         match result {
             Ok(ttl) => {
                 entry.due = now + ttl.clamp(Dns::TTL_MIN, Dns::TTL_MAX);
                 let failed = entry.failing.take()?;
-                (failed.times >= TOLD_AFTER).then_some(News::Recovers)
+                (failed.times >= FAILURES_BEFORE_WARNING).then_some(Transition::Recovers)
             }
             Err(reason) => {
                 entry.due = now + Dns::TTL_MIN;
@@ -97,15 +102,16 @@ impl Schedule {
                     entry.failing.get_or_insert(Failing { since: now, reason: String::new(), times: 0 });
                 failing.reason = reason;
                 failing.times = failing.times.saturating_add(1);
-                (failing.times == TOLD_AFTER).then_some(News::Fails)
+                (failing.times == FAILURES_BEFORE_WARNING).then_some(Transition::Fails)
             }
         }
     }
 
-    /// The names whose failure was told.
+    /// The names whose failure was reported.
     pub(super) fn failing(&self) -> impl Iterator<Item = (&str, &Failing)> {
         self.names.iter().filter_map(|(name, entry)| {
-            let failing = entry.failing.as_ref().filter(|failing| failing.times >= TOLD_AFTER)?;
+            let failing =
+                entry.failing.as_ref().filter(|failing| failing.times >= FAILURES_BEFORE_WARNING)?;
             Some((name.as_str(), failing))
         })
     }
@@ -131,7 +137,7 @@ mod tests {
             let mut schedule = schedule(&["a"]);
             assert_eq!(schedule.due(at(0), 9), ["a"]);
             assert_eq!((schedule.due(at(0), 9).len(), schedule.next()), (0, None), "it is asked once");
-            assert_eq!(schedule.take("a", at(0), Ok(Duration::from_secs(ttl))), None);
+            assert_eq!(schedule.record("a", at(0), Ok(Duration::from_secs(ttl))), None);
             assert_eq!(schedule.next(), Some(at(next)));
         }
     }
@@ -139,24 +145,25 @@ mod tests {
     #[test]
     fn a_server_that_is_down_overrides_the_time_to_live_but_not_the_rate_limit() {
         let mut schedule = schedule(&["a"]);
-        schedule.take("a", at(10), Ok(Dns::TTL_MAX));
-        schedule.hurry("a");
+        schedule.record("a", at(10), Ok(Dns::TTL_MAX));
+        schedule.expedite("a");
         assert_eq!(schedule.next(), Some(at(15)));
     }
 
     #[test]
-    fn a_failure_is_told_once_and_so_is_its_end() {
+    fn a_failure_is_reported_once_and_so_is_its_end() {
         let mut schedule = schedule(&["a"]);
-        let told: Vec<_> = (0..5).map(|round| schedule.take("a", at(round), Err("late".into()))).collect();
-        assert_eq!(told, [None, Some(News::Fails), None, None, None]);
+        let reported: Vec<_> =
+            (0..5).map(|round| schedule.record("a", at(round), Err("late".into()))).collect();
+        assert_eq!(reported, [None, Some(Transition::Fails), None, None, None]);
         assert_eq!(
             schedule.failing().map(|(name, failing)| (name, failing.since)).collect::<Vec<_>>(),
             [("a", at(0))]
         );
-        assert_eq!(schedule.take("a", at(9), Ok(Dns::TTL_MIN)), Some(News::Recovers));
-        assert_eq!(schedule.take("a", at(10), Err("late".into())), None);
+        assert_eq!(schedule.record("a", at(9), Ok(Dns::TTL_MIN)), Some(Transition::Recovers));
+        assert_eq!(schedule.record("a", at(10), Err("late".into())), None);
         assert_eq!(
-            schedule.take("a", at(11), Ok(Dns::TTL_MIN)),
+            schedule.record("a", at(11), Ok(Dns::TTL_MIN)),
             None,
             "one failure was no news, nor is its end"
         );
@@ -167,9 +174,9 @@ mod tests {
     fn a_new_name_is_asked_at_once_and_one_that_has_gone_no_more() {
         let mut schedule = schedule(&["a", "b"]);
         schedule.due(at(0), 9);
-        schedule.take("a", at(0), Ok(Dns::TTL_MAX));
+        schedule.record("a", at(0), Ok(Dns::TTL_MAX));
         schedule.want(&["a", "c"].into());
         assert_eq!(schedule.due(at(1), 9), ["c"]);
-        assert_eq!(schedule.take("b", at(1), Ok(Dns::TTL_MIN)), None);
+        assert_eq!(schedule.record("b", at(1), Ok(Dns::TTL_MIN)), None);
     }
 }

@@ -12,7 +12,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         let (names, age) = (FirstNames(names), age(failing.for_ms));
         let what =
             format!("no usable answer for {names} for {age}, the last good one counts: {}", failing.reason);
-        note(what, format!("look at the name, and at the resolvers of {}", facts.node))
+        note(what, format!("check the name, and the name servers of {}", facts.node))
     };
     let Some(longest) = facts.names.iter().max_by_key(|failing| failing.for_ms) else { return };
     let names: Vec<&str> = facts.names.iter().map(|failing| failing.name.as_str()).collect();

@@ -10,7 +10,7 @@ use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
 /// link may be well, and receive the advertisements.
-fn way_out(facts: &Facts) -> String {
+fn remedy(facts: &Facts) -> String {
     let mut others = facts.members.iter().filter(|member| !member.here && !member.witness);
     match others.find(|member| !member.connected) {
         Some(silent) => format!(
@@ -30,7 +30,7 @@ fn way_out(facts: &Facts) -> String {
 pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, ApiError> {
     if facts.members.iter().any(|member| member.here && member.witness) {
         let error = format!("{} is a witness and holds no address", facts.node);
-        return Err(ApiError::new(ErrorCode::NotFound, error, "ask one of the balancers"));
+        return Err(ApiError::new(ErrorCode::NotFound, error, "run the command on a node with traffic"));
     }
 
     let drains = change.admin == Admin::Drain;
@@ -41,7 +41,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     let without_standby = names(&|vip| held(vip) && !others_stand_by(facts, vip));
     if !without_standby.is_empty() && !change.force {
         let error = format!("no other node is ready to hold {}", without_standby.join(", "));
-        return Err(ApiError::new(ErrorCode::Refused, error, way_out(facts)));
+        return Err(ApiError::new(ErrorCode::Refused, error, remedy(facts)));
     }
     let gives_up = names(&held);
     let lost = if gives_up.is_empty() { Vec::new() } else { checks::lost(facts, None) };
@@ -99,15 +99,15 @@ mod tests {
     use crate::status::ability::Unable;
     use crate::tests::fake::facts;
 
-    fn wish(admin: Admin, force: bool) -> SetNode {
+    fn request(admin: Admin, force: bool) -> SetNode {
         SetNode { admin, author: "alice".into(), comment: String::new(), force, dry_run: false }
     }
 
     #[test]
     fn a_drain_gives_up_what_is_held_where_somebody_stands_by() {
-        let set = consequences(&facts(), &wish(Admin::Drain, false)).unwrap();
+        let set = consequences(&facts(), &request(Admin::Drain, false)).unwrap();
         assert_eq!((set.changed, set.gives_up, set.without_standby.len()), (true, vec!["www".to_owned()], 0));
-        let set = consequences(&facts(), &wish(Admin::Ready, false)).unwrap();
+        let set = consequences(&facts(), &request(Admin::Ready, false)).unwrap();
         assert_eq!((set.changed, set.gives_up.len()), (false, 0));
     }
 
@@ -115,12 +115,12 @@ mod tests {
     fn a_drain_without_a_standby_is_refused_and_can_be_forced() {
         let mut alone = facts();
         alone.members[1].connected = false;
-        let refusal = consequences(&alone, &wish(Admin::Drain, false)).unwrap_err();
+        let refusal = consequences(&alone, &request(Admin::Drain, false)).unwrap_err();
         assert_eq!(refusal.code, ErrorCode::Refused);
-        let forced = consequences(&alone, &wish(Admin::Drain, true)).unwrap();
+        let forced = consequences(&alone, &request(Admin::Drain, true)).unwrap();
         assert_eq!(forced.without_standby, ["www"]);
         alone.members.truncate(1);
-        assert!(consequences(&alone, &wish(Admin::Drain, false)).is_err(), "a cluster of one");
+        assert!(consequences(&alone, &request(Admin::Drain, false)).is_err(), "a cluster of one");
     }
 
     #[test]
@@ -128,19 +128,19 @@ mod tests {
         let mut poor = facts();
         let services = [("web".to_owned(), "no usable server".to_owned())].into();
         poor.members[1].report.as_mut().unwrap().unable = Some(Unable { services, more: 0 });
-        let refusal = consequences(&poor, &wish(Admin::Drain, false)).unwrap_err();
-        let told = "lb2 cannot serve web: no usable server";
-        assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, told));
-        assert_eq!(consequences(&poor, &wish(Admin::Drain, true)).unwrap().lost, [told]);
+        let refusal = consequences(&poor, &request(Admin::Drain, false)).unwrap_err();
+        let reported = "lb2 cannot serve web: no usable server";
+        assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, reported));
+        assert_eq!(consequences(&poor, &request(Admin::Drain, true)).unwrap().lost, [reported]);
         poor.vips[0].role = Role::Standby;
-        assert!(consequences(&poor, &wish(Admin::Drain, false)).is_ok(), "it holds nothing");
+        assert!(consequences(&poor, &request(Admin::Drain, false)).is_ok(), "it holds nothing");
     }
 
     #[test]
     fn what_another_daemon_moves_is_named_and_left_alone() {
         let mut watched = facts();
         watched.vips[0].mode = Mode::Watch;
-        let set = consequences(&watched, &wish(Admin::Drain, false)).unwrap();
+        let set = consequences(&watched, &request(Admin::Drain, false)).unwrap();
         assert_eq!((set.gives_up.len(), set.watched), (0, vec!["www".to_owned()]));
     }
 }

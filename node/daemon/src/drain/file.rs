@@ -34,7 +34,7 @@ impl Drained {
 /// The request, and its file.
 pub(crate) struct DrainFile {
     file: PathBuf,
-    wish: watch::Sender<Option<Drained>>,
+    state: watch::Sender<Option<Drained>>,
 }
 
 impl DrainFile {
@@ -42,29 +42,29 @@ impl DrainFile {
     /// the node did not want it to return by itself.
     pub(crate) fn open(state_dir: &Path) -> Self {
         let file = state_dir.join(FILE);
-        let (wish, _) = watch::channel(read(&file));
-        Self { file, wish }
+        let (state, _) = watch::channel(read(&file));
+        Self { file, state }
     }
 
     /// The current request, with a notification of changes.
-    pub(crate) fn wish(&self) -> watch::Receiver<Option<Drained>> {
-        self.wish.subscribe()
+    pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Drained>> {
+        self.state.subscribe()
     }
 
     /// Stores the request, then applies it; true if it has changed. Blocks for a moment.
     ///
     /// # Errors
     /// The file cannot be written; nothing has changed.
-    pub(crate) fn set(&self, wish: Option<Drained>) -> io::Result<bool> {
-        match &wish {
+    pub(crate) fn set(&self, state: Option<Drained>) -> io::Result<bool> {
+        match &state {
             Some(drained) => state_file::write(&self.file, &serde_json::to_vec(drained)?)?,
             None => match fs::remove_file(&self.file) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                 _ => state_file::sync_folder(&self.file)?,
             },
         }
-        let before = self.wish.send_replace(wish.clone());
-        Ok(before.is_some() != wish.is_some())
+        let before = self.state.send_replace(state.clone());
+        Ok(before.is_some() != state.is_some())
     }
 }
 
@@ -94,21 +94,21 @@ mod tests {
     }
 
     #[test]
-    fn the_wish_outlives_the_process_until_it_is_taken_back() {
+    fn the_request_outlives_the_process_until_it_is_taken_back() {
         let folder = tempfile::tempdir().expect("a folder");
         let first = DrainFile::open(folder.path());
-        assert_eq!(*first.wish().borrow(), None);
+        assert_eq!(*first.subscribe().borrow(), None);
         assert!(first.set(Some(drained())).expect("written"));
         assert!(!first.set(Some(drained())).expect("written"));
         let second = DrainFile::open(folder.path());
-        let wish = second.wish();
+        let state = second.subscribe();
         assert_eq!(
-            wish.borrow().as_ref().map(Drained::reason).as_deref(),
+            state.borrow().as_ref().map(Drained::reason).as_deref(),
             Some("drained by alice: new disk")
         );
         assert!(second.set(None).expect("removed"));
         assert!(!second.set(None).expect("nothing to remove"));
-        assert_eq!(*DrainFile::open(folder.path()).wish().borrow(), None);
+        assert_eq!(*DrainFile::open(folder.path()).subscribe().borrow(), None);
     }
 
     #[test]
@@ -123,16 +123,16 @@ mod tests {
     fn a_file_that_cannot_be_read_keeps_the_node_drained_and_says_which() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join(FILE), "{").expect("written");
-        let wish = DrainFile::open(folder.path()).wish();
-        let reason = wish.borrow().as_ref().map(Drained::reason).expect("a wish");
+        let state = DrainFile::open(folder.path()).subscribe();
+        let reason = state.borrow().as_ref().map(Drained::reason).expect("a wish");
         assert!(reason.starts_with(DRAINED) && reason.contains(FILE), "{reason}");
     }
 
     #[test]
-    fn a_wish_that_cannot_be_written_changes_nothing() {
+    fn a_request_that_cannot_be_written_changes_nothing() {
         let folder = tempfile::tempdir().expect("a folder");
         let gone = DrainFile::open(&folder.path().join("missing"));
         assert!(gone.set(Some(drained())).is_err());
-        assert_eq!(*gone.wish().borrow(), None);
+        assert_eq!(*gone.subscribe().borrow(), None);
     }
 }

@@ -1,5 +1,5 @@
-//! `cygnet node drain`: the node gives up its addresses and takes none until it is made ready again. `cygnet drain status`
-//! then lists the connections that still go through it.
+//! `cygnet node drain`: the node gives up its addresses and takes none until it is made ready again. `cygnet drain
+//! status` then lists the connections that still go through it.
 
 mod consequences;
 pub(crate) mod file;

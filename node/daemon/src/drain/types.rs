@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::api::types::Admin;
 
-/// Maximum number of connections in an answer about drains. At some 200 bytes each, they stay below the 16
-/// MiB that a client reads.
+/// Maximum number of connections in a response about drains. At some 200 bytes each, they stay below the 16 MiB that a
+/// client reads.
 pub const DRAIN_LISTED_MAX: usize = 50_000;
 
 /// `POST /v1/node`: whether this node takes part in the elections.
@@ -21,7 +21,7 @@ pub struct SetNode {
     pub admin: Admin,
     /// The author of the change.
     pub author: String,
-    /// The reason, in the author's words.
+    /// The author's reason.
     #[serde(default)]
     pub comment: String,
     /// Even if no node takes an address over, or its connections would break.
@@ -32,7 +32,7 @@ pub struct SetNode {
     pub dry_run: bool,
 }
 
-/// The answer to [`SetNode`].
+/// The response to [`SetNode`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeSet {
     pub node: String,
@@ -46,10 +46,10 @@ pub struct NodeSet {
     pub without_standby: Vec<String>,
     /// Virtual addresses on this node that another daemon manages. A drain does not change them.
     pub watched: Vec<String>,
-    /// Those of `gives_up` that another node takes over first, with the effect on their connections.
+    /// The addresses of `gives_up` that another node takes over first, with the effect on their connections.
     #[serde(default)]
     pub moved: Vec<Moved>,
-    /// Those that no node takes over first, with the reason. Their connections break.
+    /// The addresses that no node takes over first, with the reason. Their connections break.
     #[serde(default)]
     pub refused: Vec<Kept>,
     /// The services that become unavailable, with the reason: one line for each node that could take over.
@@ -65,7 +65,7 @@ pub struct DrainQuery {
     pub limit: Option<usize>,
 }
 
-/// The answer to [`DrainQuery`].
+/// The response to [`DrainQuery`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drains {
     pub node: String,

@@ -1,7 +1,7 @@
-//! A drill moves addresses to another node and back, while probes connect to them. `verdict`
-//! evaluates it.
+//! `cygnet drill`: moves addresses to another node and back while the nodes probe them. `verdict` evaluates the
+//! probes.
 //!
-//! It runs as a task of the node, so that the addresses return even if the client of the API goes away.
+//! A drill runs as a task of the node, so that the addresses return even if the caller disconnects.
 
 mod probe;
 pub mod routes;
@@ -26,32 +26,31 @@ use tokio::time::{Instant, sleep};
 use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode};
 use crate::context::NodeContext;
-use crate::peer::message::{Done, Errand};
+use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::peer::{self, Peers};
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 use crate::switchover::{Switchover, SwitchoverApi as _};
 use crate::upgrade::UpgradeState;
 use types::{Drill, DrillMove, DrillVerdict, Drilled, Leg, ProbeResult, Vantage};
-use verdict::{judge, summarize};
+use verdict::{evaluate, summarize};
 
-/// How long the probes run before a move, and after it: by then, neighbours that have not learnt of the move
-/// have shown up.
-const BEFORE: Duration = Duration::from_millis(300);
-const AFTER: Duration = Duration::from_millis(700);
+/// How long the probes run before a move and after it: long enough to expose neighbours with a stale ARP entry.
+const PROBE_BEFORE: Duration = Duration::from_millis(300);
+const PROBE_AFTER: Duration = Duration::from_millis(700);
 
 /// How long the other node may take to move the addresses back. A node that has just become standby reports
 /// that within half a second, and a move takes at most four. A whole drill fits into the time limit of a
 /// request ([`crate::api::REQUEST_TIME_MAX`]).
-const BACK_PATIENCE: Duration = Duration::from_secs(15);
+const RETURN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long to wait for the answer to a move: a little longer than a move may take.
-const MOVE_PATIENCE: Duration = Duration::from_secs(6);
+/// Timeout for the response to a move: a little longer than a move may take.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// How long to wait before an address that could not be moved back is requested again.
-const AGAIN: Duration = Duration::from_millis(200);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How long to wait for the probes' results, which wait for their last connections.
-const SEEN_PATIENCE: Duration = Duration::from_secs(4);
+const PROBE_RESULT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The drills of this node, and its probes for those of other nodes.
 pub(crate) struct Drills {
@@ -92,7 +91,7 @@ impl Drills {
     ) -> ProbeResult {
         let (stop, stopped) = oneshot::channel();
         self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(drill, stop);
-        let attempts = probe::look(targets, async { drop(stopped.await) }).await;
+        let attempts = probe::run(targets, async { drop(stopped.await) }).await;
         self.stop_probe(drill);
         summarize(&self.node.config.name, leg, vantage, attempts)
     }
@@ -103,7 +102,7 @@ impl Drills {
 }
 
 /// The addresses of a drill, and the node that they move to.
-struct Course {
+struct DrillRun {
     node: Arc<NodeContext>,
     drills: Arc<Drills>,
     vips: Vec<String>,
@@ -117,7 +116,7 @@ struct Course {
 /// # Errors
 /// The drill is refused, and nothing has moved: no node can take the addresses, or another drill is in
 /// progress.
-async fn drill(drills: Arc<Drills>, wish: Drill) -> Result<Drilled, ApiError> {
+async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
     let node = &drills.node;
     let Ok(_one) = drills.in_progress.try_lock() else {
@@ -126,29 +125,29 @@ async fn drill(drills: Arc<Drills>, wish: Drill) -> Result<Drilled, ApiError> {
             "wait for its end: half a minute at most",
         ));
     };
-    let mut course = plan(&drills, &wish).await?;
-    let mut report = course.report();
-    if wish.dry_run {
-        report.moves = course.all(Leg::There, &course.vips, None);
+    let mut run = plan(&drills, &order).await?;
+    let mut report = run.report();
+    if order.dry_run {
+        report.moves = run.all(Leg::There, &run.vips, None);
         return Ok(report);
     }
-    let (vips, began) = (course.vips.join(", "), Instant::now());
+    let (vips, began) = (run.vips.join(", "), Instant::now());
     let what = format!("drill: moves {vips} to {} and back", report.other);
-    node.events.record(Severity::Info, "node", what, format!("by {}", wish.author));
+    node.events.record(Severity::Info, "node", what, format!("by {}", order.author));
     for leg in [Leg::There, Leg::Back] {
-        let (moves, seen) = course.run(leg).await;
+        let (moves, seen) = run.run(leg).await;
         // Addresses that have moved must return, whatever happened to the others, and whatever was reported.
-        let missing = course.missing();
+        let missing = run.missing();
         let has_moved = |vip: &String| moves.iter().any(|one| one.vip == *vip && one.stays.is_none());
-        course.vips.retain(|vip| has_moved(vip) || missing.contains(vip));
+        run.vips.retain(|vip| has_moved(vip) || missing.contains(vip));
         report.moves.extend(moves);
         report.seen.extend(seen);
-        if course.vips.is_empty() {
+        if run.vips.is_empty() {
             break;
         }
     }
     report.took_ms = milliseconds(began.elapsed());
-    let (verdict, reasons) = judge(&report.node, &report.moves, &report.seen);
+    let (verdict, reasons) = evaluate(&report.node, &report.moves, &report.seen);
     let severity = match verdict {
         DrillVerdict::Passed => Severity::Info,
         DrillVerdict::WithLosses | DrillVerdict::NotMoved => Severity::Warning,
@@ -160,23 +159,26 @@ async fn drill(drills: Arc<Drills>, wish: Drill) -> Result<Drilled, ApiError> {
 }
 
 /// Determines what would move, and to which node. The elections decide whether anything prevents it.
-async fn plan(drills: &Arc<Drills>, wish: &Drill) -> ApiResult<Course> {
+async fn plan(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> {
     let node = &drills.node;
-    let look = |to: Option<String>| SwitchOver {
+    let dry_run_to = |to: Option<String>| SwitchOver {
         to,
-        vips: wish.vips.clone(),
+        vips: order.vips.clone(),
         force: false,
         dry_run: true,
-        author: wish.author.clone(),
+        author: order.author.clone(),
     };
     let refused = |error: String, remedy: &str| ApiError::new(ErrorCode::Refused, error, remedy);
-    let planned = drills.switchover.switch_over(look(wish.to.clone())).await?;
+    let planned = drills.switchover.switch_over(dry_run_to(order.to.clone())).await?;
     if let Some(kept) = planned.refused.first() {
         let error = format!("{} cannot move, and nothing has: {}", kept.vip, kept.why);
         return Err(refused(error, "leave it out with --vip, or see `cygnet status`"));
     }
     let Some(first) = planned.moved.first() else {
-        return Err(refused("this node holds no address".to_owned(), "ask the node that does: `cygnet vip`"));
+        return Err(refused(
+            "this node holds no address".to_owned(),
+            "run the command on the holder, which `cygnet vip` shows",
+        ));
     };
     let other = first.to.clone();
     if planned.moved.iter().any(|one| one.to != other) {
@@ -188,8 +190,8 @@ async fn plan(drills: &Arc<Drills>, wish: &Drill) -> ApiResult<Course> {
     };
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
     let targets = listeners(node, &vips);
-    let (node, author) = (Arc::clone(node), wish.author.clone());
-    Ok(Course { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
+    let (node, author) = (Arc::clone(node), order.author.clone());
+    Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
 }
 
 /// The addresses on which TCP services listen, among those that move.
@@ -205,7 +207,7 @@ fn listeners(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
     all.take(probe::LISTENERS_MAX).collect()
 }
 
-impl Course {
+impl DrillRun {
     /// A report before anything has happened.
     fn report(&self) -> Drilled {
         Drilled {
@@ -223,7 +225,7 @@ impl Course {
 
     /// Makes one move, with its probes.
     async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
-        let drill = peer::rand();
+        let drill = peer::random_id();
         let mut probes = JoinSet::new();
         let members = self.node.log.status().members;
         let own = &self.node.config.name;
@@ -231,33 +233,33 @@ impl Course {
             let gives = (member.name == *own) == (leg == Leg::There);
             let vantage = match member.name == *own || member.id == self.other.0 {
                 false => Vantage::Outside,
-                true if gives => Vantage::Giver,
-                true => Vantage::Taker,
+                true if gives => Vantage::OldHolder,
+                true => Vantage::NewHolder,
             };
             let (drills, targets, is_here) =
                 (Arc::clone(&self.drills), self.targets.clone(), member.name == *own);
             probes.spawn(async move {
                 if is_here {
-                    return Ok(Done::Seen(drills.probe(drill, leg, vantage, &targets).await));
+                    return Ok(PeerResponse::Probed(drills.probe(drill, leg, vantage, &targets).await));
                 }
-                let request = Errand::Look { drill, leg, vantage, targets };
-                drills.peers.ask(member.id, request, probe::LOOK_MAX + SEEN_PATIENCE).await
+                let request = PeerRequest::StartProbe { drill, leg, vantage, targets };
+                drills.peers.request(member.id, request, probe::PROBE_TIME_MAX + PROBE_RESULT_TIMEOUT).await
             });
         }
-        sleep(BEFORE).await;
+        sleep(PROBE_BEFORE).await;
         let moves = if leg == Leg::There { self.there().await } else { self.back().await };
-        sleep(AFTER).await;
+        sleep(PROBE_AFTER).await;
         self.stop_probes(drill).await;
         let mut seen = Vec::new();
         let gather = async {
             while let Some(done) = probes.join_next().await {
-                if let Ok(Ok(Done::Seen(sighting))) = done {
-                    seen.push(sighting);
+                if let Ok(Ok(PeerResponse::Probed(result))) = done {
+                    seen.push(result);
                 }
             }
         };
-        // A node that has died meanwhile does not answer.
-        let _ = tokio::time::timeout(SEEN_PATIENCE, gather).await;
+        // A node that has died meanwhile does not respond.
+        let _ = tokio::time::timeout(PROBE_RESULT_TIMEOUT, gather).await;
         seen.sort_by(|one, other| one.node.cmp(&other.node));
         (moves, seen)
     }
@@ -266,13 +268,15 @@ impl Course {
         self.drills.stop_probe(drill);
         let status = self.node.log.status();
         let others = status.members.iter().filter(|member| member.id != status.id);
-        join_all(others.map(|member| self.drills.peers.ask(member.id, Errand::Enough { drill }, AFTER)))
-            .await;
+        join_all(others.map(|member| {
+            self.drills.peers.request(member.id, PeerRequest::StopProbe { drill }, PROBE_AFTER)
+        }))
+        .await;
     }
 
     async fn there(&self) -> Vec<DrillMove> {
-        let wish = self.wish(&self.other.1, self.vips.clone());
-        match self.drills.switchover.switch_over(wish).await {
+        let order = self.order(&self.other.1, self.vips.clone());
+        match self.drills.switchover.switch_over(order).await {
             Ok(done) => self.moved(Leg::There, done),
             Err(error) => self.all(Leg::There, &self.vips, Some(&error.to_string())),
         }
@@ -281,23 +285,23 @@ impl Course {
     /// Requests the missing addresses until they are back. If the nodes preempt, a preferred node gets its
     /// addresses back without a request.
     async fn back(&self) -> Vec<DrillMove> {
-        let until = Instant::now() + BACK_PATIENCE;
+        let until = Instant::now() + RETURN_TIMEOUT;
         let mut moves: Vec<DrillMove> = Vec::new();
         let mut why = "it was not given back".to_owned();
         loop {
             let missing = self.missing();
             if missing.is_empty() || Instant::now() >= until {
-                let told = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
-                let by_itself = self.vips.iter().filter(told).filter(|vip| !missing.contains(vip));
+                let describe = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
+                let by_itself = self.vips.iter().filter(describe).filter(|vip| !missing.contains(vip));
                 let by_itself: Vec<String> = by_itself.cloned().collect();
                 moves.retain(|one| !missing.contains(&one.vip));
                 moves.extend(self.all(Leg::Back, &by_itself, None));
                 moves.extend(self.all(Leg::Back, &missing, Some(&why)));
                 return moves;
             }
-            let errand = Errand::SwitchOver(self.wish(&self.node.config.name, missing));
-            match self.drills.peers.ask(self.other.0, errand, MOVE_PATIENCE).await {
-                Ok(Done::SwitchedOver(done)) => {
+            let request = PeerRequest::SwitchOver(self.order(&self.node.config.name, missing));
+            match self.drills.peers.request(self.other.0, request, MOVE_TIMEOUT).await {
+                Ok(PeerResponse::SwitchedOver(done)) => {
                     why = done.refused.first().map_or(why, |kept| kept.why.clone());
                     let moved = self.moved(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
                     moves.retain(|one| !moved.iter().any(|new| new.vip == one.vip));
@@ -306,7 +310,7 @@ impl Course {
                 Ok(_) => {}
                 Err(error) => why = error,
             }
-            sleep(AGAIN).await;
+            sleep(RETRY_INTERVAL).await;
         }
     }
 
@@ -317,7 +321,7 @@ impl Course {
         self.vips.iter().filter(|name| !held(name)).cloned().collect()
     }
 
-    fn wish(&self, to: &str, vips: Vec<String>) -> SwitchOver {
+    fn order(&self, to: &str, vips: Vec<String>) -> SwitchOver {
         let author = format!("{} (drill)", self.author);
         SwitchOver { to: Some(to.to_owned()), vips, force: false, dry_run: false, author }
     }

@@ -17,40 +17,40 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use super::verdict::{Attempt, End};
 
 /// The time between two attempts at one listener, and so the precision of a measured gap.
-const EVERY: Duration = Duration::from_millis(20);
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A connection that is not accepted within this time has failed; a lost SYN is sent again after one second.
-const PATIENCE: Duration = Duration::from_millis(2_500);
+const TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// The most attempts in progress: enough that all within [`PATIENCE`] at [`LISTENERS_MAX`] listeners can run
+/// The most attempts in progress: enough that all within [`TIMEOUT`] at [`LISTENERS_MAX`] listeners can run
 /// at once.
-const UNDER_WAY_MAX: usize = 1024;
+const IN_FLIGHT_MAX: usize = 1024;
 
 /// The most listeners that are probed; more would show nothing new.
 pub(super) const LISTENERS_MAX: usize = 8;
 
 /// A probe ends by itself after this time.
-pub(super) const LOOK_MAX: Duration = Duration::from_secs(40);
+pub(super) const PROBE_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// Connects until `end` is ready, and waits for the attempts in progress.
-pub(crate) async fn look(targets: &[SocketAddr], end: impl Future<Output = ()>) -> Vec<Attempt> {
+pub(crate) async fn run(targets: &[SocketAddr], end: impl Future<Output = ()>) -> Vec<Attempt> {
     let began = Instant::now();
-    let mut tick = interval(EVERY);
+    let mut tick = interval(PROBE_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    let places = Arc::new(Semaphore::new(UNDER_WAY_MAX));
+    let permits = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let (mut tasks, mut attempts) = (JoinSet::new(), Vec::new());
-    let mut end = std::pin::pin!(timeout(LOOK_MAX, end));
+    let mut end = std::pin::pin!(timeout(PROBE_TIME_MAX, end));
     loop {
         tokio::select! {
             _ = &mut end => break,
             Some(done) = tasks.join_next() => attempts.extend(done),
             _ = tick.tick() => for target in targets.iter().take(LISTENERS_MAX).copied() {
-                let Ok(place) = Arc::clone(&places).try_acquire_owned() else { break };
+                let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { break };
                 let now = move || u64::try_from(began.elapsed().as_millis()).unwrap_or(u64::MAX);
                 tasks.spawn(async move {
                     let began_ms = now();
                     let end = connect(target).await;
-                    drop(place);
+                    drop(permit);
                     Attempt { target, began_ms, ended_ms: now(), end }
                 });
             },
@@ -63,8 +63,8 @@ pub(crate) async fn look(targets: &[SocketAddr], end: impl Future<Output = ()>) 
 }
 
 async fn connect(target: SocketAddr) -> End {
-    match timeout(PATIENCE, knock(target, Origin::Kernel)).await {
-        Err(_) => End::Failed(format!("not accepted within {} ms", PATIENCE.as_millis())),
+    match timeout(TIMEOUT, knock(target, Origin::Kernel)).await {
+        Err(_) => End::Failed(format!("not accepted within {} ms", TIMEOUT.as_millis())),
         Ok(Err(error)) => End::Failed(error.to_string()),
         // A connection to an address of this machine has that address at both ends.
         Ok(Ok(stream)) => match stream.local_addr() {
@@ -86,10 +86,10 @@ mod tests {
         let closed = tokio::net::TcpSocket::new_v4().unwrap();
         closed.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let gone = closed.local_addr().unwrap();
-        let attempts = look(&[open, gone], tokio::time::sleep(EVERY * 10)).await;
+        let attempts = run(&[open, gone], tokio::time::sleep(PROBE_INTERVAL * 10)).await;
         let of = |target| attempts.iter().filter(move |attempt| attempt.target == target);
         assert!(of(open).count() >= 2 && of(open).all(|attempt| attempt.end == End::Here), "{attempts:?}");
-        let accepted = timeout(EVERY, listener.accept()).await;
+        let accepted = timeout(PROBE_INTERVAL, listener.accept()).await;
         assert!(accepted.is_err(), "no server is to hear of it");
         assert!(of(gone).count() >= 2, "{attempts:?}");
         assert!(of(gone).all(|attempt| matches!(&attempt.end, End::Failed(why) if why.contains("refused"))));

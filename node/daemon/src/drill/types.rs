@@ -20,7 +20,7 @@ pub struct Drill {
     pub author: String,
 }
 
-/// The answer to [`Drill`].
+/// The response to [`Drill`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Drilled {
     /// The node that held the addresses, and holds them again after a drill that has passed.
@@ -109,10 +109,12 @@ pub enum Vantage {
     Outside,
     /// On the node that gives the address away. It reaches itself until it has removed the address, and the
     /// new holder after that.
-    Giver,
+    #[serde(rename = "giver")]
+    OldHolder,
     /// On the node that takes the address. It reaches the old holder until it has the address, and itself
     /// after that.
-    Taker,
+    #[serde(rename = "taker")]
+    NewHolder,
 }
 
 /// The results of one node for one move.

@@ -5,9 +5,9 @@ use std::net::SocketAddr;
 
 use super::types::{DrillMove, DrillVerdict, Leg, ProbeResult, Vantage};
 
-/// How long a failure may precede a change of place to be ignored, ms. While an address moves to or from the
-/// probing node, that node may start a connection before the change and see its answer fail after it. A lost
-/// SYN is repeated after this time.
+/// A failure this shortly before the address changes nodes is ignored, ms. While an address moves to or from the
+/// probing node, that node may send a SYN before the move and miss the reply after it. A lost SYN is repeated after
+/// this time.
 const AMBIGUOUS_MS: u64 = 1_000;
 
 /// The longest time without a new connection that clients do not notice, ms.
@@ -56,7 +56,7 @@ pub(crate) fn summarize(node: &str, leg: Leg, vantage: Vantage, mut attempts: Ve
         let times = accepted.entry(attempt.target).or_default();
         times.extend((!attempt.end.is_failure()).then_some(attempt.ended_ms));
     }
-    // If the service never answers again, the gap lasts until the end.
+    // If the service never accepts again, the gap lasts until the end.
     let last = attempts.last().map_or(0, |attempt| attempt.began_ms);
     let gap = |mut times: Vec<u64>| {
         times.push(last);
@@ -91,24 +91,23 @@ fn is_ambiguous(attempts: &[Attempt], at: usize) -> bool {
         .is_some_and(|(last, next)| last.end != next.end && next.began_ms - attempt.began_ms <= AMBIGUOUS_MS)
 }
 
-/// Whether a node can judge the service at all. A node outside of the move without a route to the address
-/// cannot.
-fn sees(sighting: &ProbeResult) -> bool {
-    sighting.vantage != Vantage::Outside || sighting.failed < sighting.attempts
+/// Whether a node's probes count. Those of a bystander without a route to the address do not.
+fn is_conclusive(result: &ProbeResult) -> bool {
+    result.vantage != Vantage::Outside || result.failed < result.attempts
 }
 
 /// Computes the verdict, with its reasons.
-pub(crate) fn judge(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
+pub(crate) fn evaluate(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (DrillVerdict, Vec<String>) {
     let stays = |leg: Leg| moves.iter().filter(move |one| one.leg == leg && one.stays.is_some());
-    let told = |one: &DrillMove| {
+    let describe = |one: &DrillMove| {
         format!("{} is on {}: {}", one.vip, one.from, one.stays.as_deref().unwrap_or_default())
     };
-    let away: Vec<String> = stays(Leg::Back).map(told).collect();
+    let away: Vec<String> = stays(Leg::Back).map(describe).collect();
     if let Some(first) = stays(Leg::Back).next() {
         let remedy = format!("to bring it back, on {}: cygnet switchover --to {node}", first.from);
         return (DrillVerdict::NotBack, away.into_iter().chain([remedy]).collect());
     }
-    let kept: Vec<String> = stays(Leg::There).map(told).collect();
+    let kept: Vec<String> = stays(Leg::There).map(describe).collect();
     if !kept.is_empty() {
         return (DrillVerdict::NotMoved, kept);
     }
@@ -117,17 +116,17 @@ pub(crate) fn judge(node: &str, moves: &[DrillMove], seen: &[ProbeResult]) -> (D
         let count = one.connections.map_or_else(|| "its".to_owned(), |count| count.to_string());
         Some(format!("{}: {count} connections to {} were broken: {why}", one.vip, one.from))
     });
-    let failed = seen.iter().filter(|sighting| sees(sighting) && sighting.failed > 0).map(|sighting| {
-        let ProbeResult { node, failed, attempts, error, .. } = sighting;
+    let failed = seen.iter().filter(|result| is_conclusive(result) && result.failed > 0).map(|result| {
+        let ProbeResult { node, failed, attempts, error, .. } = result;
         let error = error.as_deref().unwrap_or_default();
         format!("{failed} of {attempts} new connections from {node} failed: {error}")
     });
     let silent = [Leg::There, Leg::Back].into_iter().filter(|leg| {
-        let answered = |sighting: &ProbeResult| sighting.leg == *leg && sighting.attempts > sighting.failed;
-        seen.iter().any(|sighting| sighting.leg == *leg) && !seen.iter().any(answered)
+        let accepted = |result: &ProbeResult| result.leg == *leg && result.attempts > result.failed;
+        seen.iter().any(|result| result.leg == *leg) && !seen.iter().any(accepted)
     });
     let silent = silent.map(|_| "no probe reached the service".to_owned());
-    let long = seen.iter().filter(|sighting| sees(sighting) && sighting.gap_ms > GAP_MAX_MS);
+    let long = seen.iter().filter(|result| is_conclusive(result) && result.gap_ms > GAP_MAX_MS);
     let long =
         long.map(|one| format!("no new connection from {} was accepted for {} ms", one.node, one.gap_ms));
     let losses: Vec<String> = broken.chain(failed).chain(long).chain(silent).collect();
@@ -183,12 +182,12 @@ mod tests {
     #[test]
     fn a_failure_of_a_node_for_which_the_address_changed_its_place_meanwhile_is_no_failure_of_the_service() {
         let ends = [(0, End::There), (20, refused()), (40, End::Here), (60, refused()), (80, End::Here)];
-        let involved = summarize("lb2", Leg::There, Vantage::Taker, attempts(&ends));
+        let involved = summarize("lb2", Leg::There, Vantage::NewHolder, attempts(&ends));
         assert_eq!((involved.attempts, involved.over_network, involved.failed), (4, 1, 1));
         assert_eq!(summarize("w1", Leg::There, Vantage::Outside, attempts(&ends)).failed, 2);
         // An outage counts all the same.
         let ends = [(0, End::Here), (20, refused()), (3_000, End::There)];
-        let involved = summarize("lb1", Leg::There, Vantage::Giver, attempts(&ends));
+        let involved = summarize("lb1", Leg::There, Vantage::OldHolder, attempts(&ends));
         assert_eq!((involved.failed, involved.gap_ms), (1, 3_000));
     }
 
@@ -196,11 +195,11 @@ mod tests {
     fn it_has_passed_when_all_is_back_and_nothing_was_lost() {
         let moves = [moved(Leg::There), moved(Leg::Back)];
         let well = seen(&[(0, End::There), (20, End::There)]);
-        assert_eq!(judge("lb1", &moves, std::slice::from_ref(&well)), (DrillVerdict::Passed, Vec::new()));
+        assert_eq!(evaluate("lb1", &moves, std::slice::from_ref(&well)), (DrillVerdict::Passed, Vec::new()));
         // A witness without a route to the address does not count.
         let blind = seen(&[(0, refused()), (20, refused())]);
-        assert_eq!(judge("lb1", &moves, &[well, blind.clone()]).0, DrillVerdict::Passed);
-        let (verdict, reasons) = judge("lb1", &moves, &[blind]);
+        assert_eq!(evaluate("lb1", &moves, &[well, blind.clone()]).0, DrillVerdict::Passed);
+        let (verdict, reasons) = evaluate("lb1", &moves, &[blind]);
         assert_eq!(
             (verdict, reasons[0].as_str()),
             (DrillVerdict::WithLosses, "no probe reached the service")
@@ -208,28 +207,28 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_is_told_with_its_number() {
+    fn what_was_lost_is_reported_with_its_number() {
         let lossy = seen(&[(0, End::There), (20, refused()), (40, End::There)]);
-        let (verdict, reasons) = judge("lb1", &[moved(Leg::There), moved(Leg::Back)], &[lossy]);
+        let (verdict, reasons) = evaluate("lb1", &[moved(Leg::There), moved(Leg::Back)], &[lossy]);
         assert_eq!(verdict, DrillVerdict::WithLosses);
         assert_eq!(reasons, ["1 of 3 new connections from w1 failed: 192.0.2.100:80: refused"]);
         let slow = seen(&[(0, End::There), (1_001, End::There)]);
-        let (_, reasons) = judge("lb1", &[moved(Leg::There), moved(Leg::Back)], &[slow]);
+        let (_, reasons) = evaluate("lb1", &[moved(Leg::There), moved(Leg::Back)], &[slow]);
         assert_eq!(reasons, ["no new connection from w1 was accepted for 1001 ms"]);
         let broken = DrillMove { broken: Some("no nf_tables".into()), ..moved(Leg::There) };
-        let (verdict, reasons) = judge("lb1", &[broken.clone(), moved(Leg::Back)], &[]);
+        let (verdict, reasons) = evaluate("lb1", &[broken.clone(), moved(Leg::Back)], &[]);
         assert_eq!(verdict, DrillVerdict::WithLosses);
         assert_eq!(reasons, ["www: 3 connections to lb1 were broken: no nf_tables"]);
         let none = DrillMove { connections: Some(0), ..broken };
-        assert_eq!(judge("lb1", &[none, moved(Leg::Back)], &[]).0, DrillVerdict::Passed);
+        assert_eq!(evaluate("lb1", &[none, moved(Leg::Back)], &[]).0, DrillVerdict::Passed);
     }
 
     #[test]
     fn an_address_that_is_not_where_it_was_is_named_with_its_place_and_the_way_back() {
         let stays = |leg| DrillMove { stays: Some("no answer".into()), took_ms: None, ..moved(leg) };
-        let (verdict, reasons) = judge("lb1", &[stays(Leg::There)], &[]);
+        let (verdict, reasons) = evaluate("lb1", &[stays(Leg::There)], &[]);
         assert_eq!((verdict, reasons), (DrillVerdict::NotMoved, vec!["www is on lb1: no answer".to_owned()]));
-        let (verdict, reasons) = judge("lb1", &[moved(Leg::There), stays(Leg::Back)], &[]);
+        let (verdict, reasons) = evaluate("lb1", &[moved(Leg::There), stays(Leg::Back)], &[]);
         assert_eq!(verdict, DrillVerdict::NotBack);
         assert_eq!(
             reasons,

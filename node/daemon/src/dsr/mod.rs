@@ -20,11 +20,11 @@ use crate::context::{NodeContext, Traffic};
 use crate::status::DirectFacts;
 
 /// How often to retry an interface that could not be opened, and to check whether other nodes have joined.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of each service with direct server return, by name.
 #[derive(Debug, Default)]
-pub(crate) struct DirectState(Mutex<BTreeMap<Arc<str>, Entry>>);
+pub(crate) struct DsrState(Mutex<BTreeMap<Arc<str>, Entry>>);
 
 #[derive(Debug)]
 enum Entry {
@@ -32,11 +32,11 @@ enum Entry {
     Serves(Settings, Dsr),
     /// Another node forwards, or none yet; with the reason.
     Waits(String),
-    /// It should be forwarded here, but cannot; with the reason.
+    /// This node should forward the frames, but cannot; with the reason.
     Fails(String),
 }
 
-impl DirectState {
+impl DsrState {
     fn entries(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Entry>> {
         // Each change is one insertion or removal, so a poisoned lock guards a consistent map.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
@@ -71,16 +71,16 @@ impl DirectState {
 }
 
 /// Starts and stops services according to the plan and the roles. Runs until it is dropped.
-pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DirectState>) {
+pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: Arc<DsrState>) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };
     let mut running = node.running.clone();
-    let mut tick = interval(LOOK_AGAIN);
+    let mut tick = interval(POLL_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         let seen = Arc::clone(&views.borrow_and_update());
-        turn(&node, &traffic, &state, &seen);
+        reconcile(&node, &traffic, &state, &seen);
         let alive = tokio::select! {
             new = running.changed() => new.is_ok(),
             new = views.changed() => new.is_ok(),
@@ -93,7 +93,7 @@ pub(crate) async fn serve(node: Arc<NodeContext>, traffic: Arc<Traffic>, state: 
     }
 }
 
-fn turn(node: &NodeContext, traffic: &Traffic, state: &DirectState, views: &[VipView]) {
+fn reconcile(node: &NodeContext, traffic: &Traffic, state: &DsrState, views: &[VipView]) {
     let plan = traffic.workers.plan();
     let mut entries = state.entries();
     let gone: Vec<Arc<str>> = entries.keys().filter(|name| !is_direct(&plan, name)).cloned().collect();
@@ -101,12 +101,13 @@ fn turn(node: &NodeContext, traffic: &Traffic, state: &DirectState, views: &[Vip
     let direct = plan.services.iter().filter_map(|service| Some((service, service.direct.as_ref()?)));
     for (service, direct) in direct {
         let is_alone = || node.log.status().members.iter().filter(|member| !member.witness).count() <= 1;
-        let wish = place(&direct.settings.place, views, is_alone);
+        let interface_wanted = place(&direct.settings.place, views, is_alone);
         let before = entries.remove(&service.name);
-        let now = next(before, wish, service, direct, &traffic.workers.clock(), &|severity, what| {
-            let subject = format!("service {}", service.name);
-            node.events.record(severity, &subject, what, "direct server return");
-        });
+        let now =
+            next(before, interface_wanted, service, direct, &traffic.workers.clock(), &|severity, what| {
+                let subject = format!("service {}", service.name);
+                node.events.record(severity, &subject, what, "direct server return");
+            });
         entries.insert(Arc::clone(&service.name), now);
     }
 }
@@ -135,17 +136,17 @@ fn place(place: &Place, views: &[VipView], is_alone: impl Fn() -> bool) -> Resul
 /// The next state of a service.
 fn next(
     before: Option<Entry>,
-    wish: Result<String, Entry>,
+    interface_wanted: Result<String, Entry>,
     service: &Arc<ServicePlan>,
     direct: &DirectPlan,
     clock: &Clock,
-    tell: &dyn Fn(Severity, String),
+    record: &dyn Fn(Severity, String),
 ) -> Entry {
-    let told = match &before {
+    let known_problem = match &before {
         Some(Entry::Fails(problem)) => Some(problem.clone()),
         _ => None,
     };
-    let now = match wish.map(|interface| settings(interface, service, direct)) {
+    let now = match interface_wanted.map(|interface| settings(interface, service, direct)) {
         Ok(wanted) => match before {
             Some(Entry::Serves(settings, dsr)) if settings == wanted => {
                 dsr.serve(Arc::clone(service));
@@ -163,8 +164,8 @@ fn next(
         }
     };
     match &now {
-        Entry::Fails(problem) if told.as_ref() != Some(problem) => {
-            tell(Severity::Warning, format!("{} is not passed on: {problem}", direct.settings));
+        Entry::Fails(problem) if known_problem.as_ref() != Some(problem) => {
+            record(Severity::Warning, format!("{} is not passed on: {problem}", direct.settings));
         }
         _ => {}
     }

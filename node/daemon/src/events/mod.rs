@@ -1,7 +1,7 @@
 //! The event history, for `cygnet events` and `cygnet why`.
 //!
-//! A node records an event in its own ring first (`cygnet_ha::events`). The thread of the replicated log then proposes it, at a
-//! limited rate, and all nodes keep the newest events of the cluster.
+//! A node records an event in its own ring first (`cygnet_ha::events`). The thread of the replicated log then proposes
+//! it, at a limited rate, and all nodes keep the newest events of the cluster.
 
 pub(crate) mod routes;
 pub mod types;
@@ -65,8 +65,8 @@ fn shared(node: &NodeContext, after: u64, limit: usize) -> ClusterEvents {
     ClusterEvents { events, last: chronicle.newest(), waiting: node.log.events_waiting() }
 }
 
-/// The shared history, followed by this node's events, which are missing from it while there is no quorum. Each event comes
-/// with the name of its node, and may come twice.
+/// The shared history, followed by this node's events, which are missing from it while there is no quorum. Each event
+/// comes with the name of its node, and may come twice.
 pub(crate) fn all(node: &NodeContext) -> Vec<(String, Event)> {
     let shared = shared(node, 0, usize::MAX).events.into_iter().map(|shared| (shared.node, shared.event));
     shared.chain(node.events.after(0).into_iter().map(|event| (node.config.name.clone(), event))).collect()

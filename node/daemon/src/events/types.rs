@@ -3,7 +3,7 @@
 use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
-/// Maximum number of events in an answer.
+/// Maximum number of events in a response.
 pub const EVENTS_PAGE_MAX: usize = 500;
 
 /// `GET /v1/events?after=N&limit=N`.

@@ -18,9 +18,9 @@ use crate::reconciler::running::Running;
 
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
-const PATIENCE: Duration = Duration::from_millis(900);
+const TIMEOUT: Duration = Duration::from_millis(900);
 /// The most tests in progress.
-const AT_ONCE: usize = 64;
+const CONCURRENT_MAX: usize = 64;
 
 /// A server within its service.
 type Key = (String, String);
@@ -50,35 +50,37 @@ fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
 }
 
 async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
-    let connected = timeout(PATIENCE, knock(target, Origin::Address(source))).await;
-    let told = |error: io::Error| match error.kind() {
+    let connected = timeout(TIMEOUT, knock(target, Origin::Address(source))).await;
+    let describe = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => REFUSED.to_owned(),
         io::ErrorKind::HostUnreachable => "the host does not answer".to_owned(),
         _ => error.to_string(),
     };
     match connected {
-        Ok(connected) => connected.map(drop).map_err(told),
+        Ok(connected) => connected.map(drop).map_err(describe),
         Err(_) => Err("it does not answer".to_owned()),
     }
 }
 
 /// Tests which servers accept a connection.
-async fn look(targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>) -> BTreeMap<Key, Result<(), String>> {
+async fn test_targets(
+    targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>,
+) -> BTreeMap<Key, Result<(), String>> {
     let (mut tasks, mut round) = (JoinSet::new(), BTreeMap::new());
-    for (key, way) in targets {
-        let Some((target, source)) = way else {
+    for (key, route) in targets {
+        let Some((target, source)) = route else {
             round.insert(key, Err("there is no way to it".to_owned()));
             continue;
         };
-        if tasks.len() >= AT_ONCE
+        if tasks.len() >= CONCURRENT_MAX
             && let Some(Ok((key, reached))) = tasks.join_next().await
         {
             round.insert(key, reached);
         }
         tasks.spawn(async move { (key, can_connect(target, source).await) });
     }
-    while let Some(asked) = tasks.join_next().await {
-        if let Ok((key, reached)) = asked {
+    while let Some(tested) = tasks.join_next().await {
+        if let Ok((key, reached)) = tested {
             round.insert(key, reached);
         }
     }
@@ -88,7 +90,7 @@ async fn look(targets: Vec<(Key, Option<(SocketAddr, IpAddr)>)>) -> BTreeMap<Key
 /// Tests all servers once, and passes the results to the monitor.
 pub(crate) async fn test_all(monitor: &Monitor, running: &Running) {
     let began = Instant::now();
-    monitor.record_tests(began, &look(targets(running)).await);
+    monitor.record_tests(began, &test_targets(targets(running)).await);
 }
 
 #[cfg(test)]
@@ -100,7 +102,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_listens_is_reached_and_who_does_not_is_not() {
+    async fn only_a_listening_server_is_reached() {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (there, source) = (listener.local_addr().unwrap(), IpAddr::from([127, 0, 0, 1]));
         // Bound, so that no other program gets the port, but not listening.
@@ -112,7 +114,7 @@ mod tests {
             (key("two"), Some((gone, source))),
             (key("three"), None),
         ];
-        let results = look(targets).await;
+        let results = test_targets(targets).await;
         assert_eq!(results[&key("one")], Ok(()));
         assert!(results[&key("three")].is_err());
         assert_eq!(results[&key("two")], Err("it refuses connections".to_owned()));

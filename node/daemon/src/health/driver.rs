@@ -87,7 +87,7 @@ pub(crate) async fn watch(
             }
             () = traffic.registry.standing_changed() => driver.all_due = true,
             _ = tick.tick() => driver.read_reports(),
-            Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.take(ended),
+            Some(ended) = driver.in_progress.join_next_with_id(), if !driver.in_progress.is_empty() => driver.record_result(ended),
             () = sleep_until(wake.unwrap_or_else(Instant::now)), if wake.is_some() => {
                 events::suppressed(&node.events, &mut driver.event_limit, monitor.now());
             }
@@ -135,10 +135,9 @@ impl Driver {
         self.passwords.keep_only(&Vec::from_iter(used));
     }
 
-    fn take(&mut self, ended: Result<(Id, Outcome), JoinError>) {
-        let (id, outcome) = ended.unwrap_or_else(|error| {
-            (error.id(), Outcome::NotAsked(format!("a fault of this program: {error}")))
-        });
+    fn record_result(&mut self, ended: Result<(Id, Outcome), JoinError>) {
+        let (id, outcome) =
+            ended.unwrap_or_else(|error| (error.id(), Outcome::NotAsked(format!("internal error: {error}"))));
         let Some(ticket) = self.tickets.remove(&id) else { return };
         if let Outcome::NotAsked(reason) = &outcome {
             tracing::debug!(

@@ -1,6 +1,5 @@
-//! Health checks of programs on this node that belong to virtual addresses (`[vip.check]`): a name server that
-//! answers on the address, for instance. A node where one fails serves worse than one where it passes, and the
-//! elections see to the rest.
+//! Health checks of local programs that belong to virtual addresses (`[vip.check]`), such as a name server on that
+//! address. The elections prefer a node on which the check passes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -30,7 +29,7 @@ pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
 pub(super) struct Contexts(HashMap<TlsConnect, Ready<ClientContext>>);
 
 impl Contexts {
-    /// What is to be checked, and how.
+    /// The targets of all these checks.
     pub(super) fn targets(&mut self, vips: &[Vip]) -> Vec<(Key, Target)> {
         let mut before = std::mem::take(&mut self.0);
         let mut target = |(vip, local): (&Vip, &LocalCheck)| {
@@ -42,7 +41,7 @@ impl Contexts {
                 context
             });
             let key = (Arc::from(format!("{VIP}{}", vip.name)), Arc::from(PROGRAM));
-            // The way to it does not leave this node.
+            // The connection stays on this node, so the kernel may choose the source.
             let target = Target {
                 tls,
                 ..Target::new(local.address.clone(), Ok(Start::Kernel), Arc::new(local.check.clone()))

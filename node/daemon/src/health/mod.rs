@@ -1,6 +1,13 @@
-//! The health of servers on this node. [`Monitor`] holds the state of each server for the rest of the node; its task ([`watch`])
-//! makes the checks that are due, and carries out what `cygnet_traffic::health` decides. The programs that belong to virtual
-//! addresses are checked beside the servers ([`local`]).
+//! Health checks of servers, and the state that this node derives for each server.
+//!
+//! 1. `driver` runs the checks that `cygnet_traffic::health` schedules, from the source address and with the TLS of
+//!    real connections. Servers without a check get a `connect_test`.
+//! 2. `servers` combines the results with the blacklist, the routes, drains and the other nodes' reports (`peers`).
+//!    The outcome says whether a server gets new clients, and whether its sessions stay. Workers read it from one
+//!    atomic. They set only the blacklist themselves, because the next client must not wait for a decision.
+//! 3. [`Monitor`] holds that state for the other features, and for this node's report.
+//!
+//! A new kind of check changes nothing here: its protocol goes into `cygnet_traffic::health::protocol`.
 
 mod claims;
 pub(crate) mod connect_test;
@@ -74,8 +81,8 @@ impl Monitor {
         self.changed.send_modify(|count| *count = count.wrapping_add(1));
     }
 
-    /// Takes over the servers of a plan. To be called before workers get it: a new server must not get a client before its admission
-    /// is decided. `worker_time` is the clock of the blacklist.
+    /// Takes over the servers of a plan. To be called before workers get it: a new server must not get a client before
+    /// its admission is decided. `worker_time` is the clock of the blacklist.
     pub(crate) fn configure(&self, plan: &Plan, cluster: &ClusterConfig, worker_time: Time) {
         let mut servers = self.servers();
         servers.configure(self.now(), plan, cluster);
@@ -120,7 +127,8 @@ impl Monitor {
         self.servers().service(service).map(servers::Service::primaries).unwrap_or_default()
     }
 
-    /// Former primaries that are in no plan any more and have no successor yet, for the next process: service, name and address.
+    /// Former primaries that are in no plan any more and have no successor yet, for the next process: service, name
+    /// and address.
     pub(crate) fn former_primaries(&self) -> Vec<(String, String, SocketAddr)> {
         let servers = self.servers();
         let all = servers.services.iter().flat_map(servers::Service::unsucceeded);
@@ -181,7 +189,7 @@ impl Monitor {
         server: &str,
     ) -> Option<CheckView> {
         let elsewhere = peers.iter().filter_map(|peer| {
-            let up = peer.report.health.as_ref()?.says(service, server)?;
+            let up = peer.report.health.as_ref()?.is_up(service, server)?;
             Some(Elsewhere { node: peer.node.clone(), up, age_ms: peer.age_ms })
         });
         self.view(service, server).map(|view| CheckView { elsewhere: elsewhere.collect(), ..view })

@@ -10,18 +10,18 @@ use super::types::HealthReport;
 use crate::context::NodeContext;
 use crate::status::NodeReport;
 
-/// A node that has been silent for this long is not heard any more. Nodes send ten messages a second.
+/// A node that has been silent this long counts as lost. Nodes send ten messages a second.
 const SILENT_MS: u64 = 1000;
 /// A standby does not leave its checks to a node whose report is this old. Nodes send two a second.
 const STALE_MS: u64 = 1500;
 /// A report of this age does not come from a living node.
 const DEAD_MS: u64 = 3000;
-/// How long after its start a node expects to hear the others.
+/// How long after its start a node waits for the reports of the others.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct Reports {
     pub(super) link: Link,
-    /// No other member is heard, not even a witness.
+    /// True if all other members are silent, including witnesses.
     pub(super) is_alone: bool,
     /// This node holds a virtual address.
     pub(super) is_active: bool,
@@ -30,9 +30,9 @@ pub(super) struct Reports {
 
 struct Peer {
     health: HealthReport,
-    /// It runs the same version of the configuration.
+    /// True if the peer runs the same version of the configuration.
     is_comparable: bool,
-    /// It holds a virtual address, and its report is fresh.
+    /// True if the peer holds a virtual address, and its report is fresh.
     is_active: bool,
 }
 

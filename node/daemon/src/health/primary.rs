@@ -1,4 +1,5 @@
-//! Records which server has the clients of a service with roles, so that `cygnet why` can tell who was the primary when.
+//! Records which server has the clients of a service with roles, so that `cygnet why` can show the history of
+//! primaries.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use cygnet_ha::time::Time;
 use cygnet_traffic::health::{EventLimit, Figures, State};
 
 use super::servers::Servers;
-use crate::why::periods::SERVING;
+use crate::why::primaries::SERVING;
 
 #[derive(Default)]
 pub(super) struct History {
@@ -19,7 +20,8 @@ pub(super) struct History {
     limit: EventLimit,
 }
 
-/// The role that the check of a service asks for. With `min_usable` it may ask for one in a way that is not known here, as with Patroni.
+/// The role that the check of a service requires. With `min_usable` it may require one implicitly, as a check of
+/// Patroni's URL does.
 fn role(service: &Service) -> Option<Role> {
     match service.check.as_ref()?.role() {
         Role::Any => service.min_usable.map(|_| Role::Any),
@@ -27,8 +29,8 @@ fn role(service: &Service) -> Option<Role> {
     }
 }
 
-/// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be found dead must
-/// not be taken for a second one.
+/// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be
+/// found dead must not be taken for a second one.
 fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)> {
     let is_open = |figures: &Figures| match figures.state {
         State::Unknown => true,

@@ -41,14 +41,14 @@ pub(super) struct Servers {
     digest: u64,
     /// The claims of an earlier process, until their services are configured.
     stored: BTreeMap<String, Claim>,
-    /// The same for its former primaries that had no successor yet.
+    /// The former primaries of an earlier process that had no successor yet, until their services are configured.
     pub(super) inherited: Vec<Upstream>,
     contexts: local::Contexts,
 }
 
 pub(super) struct Service {
     pub(super) plan: Arc<ServicePlan>,
-    /// Its clients come to a virtual address.
+    /// True if clients reach the service through a virtual address.
     pub(super) is_behind_vip: bool,
     /// In the order of the plan.
     pub(super) servers: Vec<Server>,
@@ -206,8 +206,8 @@ impl Servers {
         }
     }
 
-    /// Passes what the active node finds to the scheduler, so that a standby checks less often. Returns the servers that are down
-    /// because of it. `has_old_sessions`: a process from before an upgrade has sessions to this server.
+    /// Passes what the active node finds to the scheduler, so that a standby checks less often. Returns the servers
+    /// that are down because of it. `has_old_sessions`: a process from before an upgrade has sessions to this server.
     pub(super) fn follow(
         &mut self,
         now: Time,
@@ -228,7 +228,7 @@ impl Servers {
         })
     }
 
-    /// Decides anew for the services that `is_due` selects.
+    /// Decides again for the services that `is_due` selects.
     pub(super) fn decide(&mut self, now: Time, worker_time: Time, is_due: impl Fn(&Arc<str>) -> bool) {
         for service in self.services.iter_mut().filter(|service| is_due(&service.plan.name)) {
             service.clear_doubts(now, worker_time, &mut self.checks);

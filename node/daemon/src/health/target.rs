@@ -7,7 +7,8 @@ use cygnet_config::model::{Check, CheckKind, Endpoint, HostName, PatroniCheck, S
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::plan::ServicePlan;
 
-/// The target for the server at this position. A port of its own is another listener, which expects no PROXY protocol header.
+/// The target for the server at this position. A port of its own is another listener, which expects no PROXY protocol
+/// header.
 pub(crate) fn target(service: &ServicePlan, position: usize, check: &Arc<Check>) -> Target {
     let server = &service.servers[position];
     let usual_port = matches!(check.kind, CheckKind::Patroni(_)).then_some(PatroniCheck::PORT);

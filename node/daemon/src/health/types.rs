@@ -64,8 +64,8 @@ pub struct HealthReport {
     /// There are more than [`SERVERS_REPORTED`], so nothing is known about servers that are not listed.
     #[serde(default)]
     pub cut: bool,
-    /// Servers whose last check contradicts their state: service and name. `None`: there are more than [`WAVERING_REPORTED`], or the node
-    /// is of a version that does not say.
+    /// Servers whose last check contradicts their state: service and name. `None`: there are more than
+    /// [`WAVERING_REPORTED`], or the node is of a version that does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub wavering: Option<Vec<(String, String)>>,
     /// The last result for all servers, also those without a health check. `None`: not reported.
@@ -92,7 +92,7 @@ impl HealthReport {
 
     /// Whether a checked server is up from there. `None`: unknown.
     #[must_use]
-    pub fn says(&self, service: &str, server: &str) -> Option<bool> {
+    pub fn is_up(&self, service: &str, server: &str) -> Option<bool> {
         let has = |list: &BTreeMap<String, Vec<String>>| {
             list.get(service).is_some_and(|servers| servers.iter().any(|known| known == server))
         };
@@ -106,7 +106,7 @@ impl HealthReport {
     /// The state of a checked server from there, if the report also says whether the last check agrees with it.
     pub(crate) fn heard(&self, service: &str, server: &str) -> Heard {
         let is_it = |(of, name): &(String, String)| of == service && name == server;
-        match (self.says(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
+        match (self.is_up(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
             (_, Some(true)) => Heard::Wavering,
             (Some(true), Some(false)) => Heard::Up,
             (Some(false), Some(false)) => Heard::Down,
@@ -225,8 +225,8 @@ impl CheckView {
         let down_here = self.is_down();
         match self.elsewhere.iter().find(|other| other.up == down_here) {
             Some(_) if down_here => "look at this node's way to the server".to_owned(),
-            Some(other) => format!("look at the way from {} to the server", other.node),
-            None => "look at the server".to_owned(),
+            Some(other) => format!("check the network path from {} to the server", other.node),
+            None => "check the server".to_owned(),
         }
     }
 
@@ -258,18 +258,18 @@ mod tests {
     }
 
     #[test]
-    fn down_from_here_is_told_apart_from_down() {
+    fn down_from_here_is_reported_apart_from_down() {
         let why = "HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
-        let told = |elsewhere: Vec<Elsewhere>| {
+        let reported = |elsewhere: Vec<Elsewhere>| {
             let view = CheckView { elsewhere, ..down() };
             (view.describe(), view.remedy())
         };
-        assert_eq!(told(vec![]), (format!("down: {why}"), "look at the server".into()));
+        assert_eq!(reported(vec![]), (format!("down: {why}"), "check the server".into()));
         let one_sided =
             (format!("down from here, up from lb2: {why}"), "look at this node's way to the server".into());
-        assert_eq!(told(vec![elsewhere("lb2", true)]), one_sided);
-        let both = (format!("down, from lb2 too: {why}"), "look at the server".into());
-        assert_eq!(told(vec![elsewhere("lb2", false)]), both);
+        assert_eq!(reported(vec![elsewhere("lb2", true)]), one_sided);
+        let both = (format!("down, from lb2 too: {why}"), "check the server".into());
+        assert_eq!(reported(vec![elsewhere("lb2", false)]), both);
         let rising = CheckView { passed_row: 1, failed_row: 0, ..down() };
         assert!(rising.describe().ends_with("for 12s, 1 of 2 passed"), "{}", rising.describe());
         let up = CheckView {
@@ -285,10 +285,10 @@ mod tests {
     fn a_report_says_of_each_server_what_is_known() {
         let not_up = [("web", "s1", true), ("web", "s2", false), ("dns", "s1", true)];
         let report = HealthReport::of(not_up.into_iter());
-        assert_eq!(report.says("web", "s1"), Some(false));
-        assert_eq!(report.says("web", "s2"), None, "not known yet there");
-        assert_eq!(report.says("web", "s3"), Some(true));
-        assert_eq!(report.says("dns", "s1"), Some(false));
+        assert_eq!(report.is_up("web", "s1"), Some(false));
+        assert_eq!(report.is_up("web", "s2"), None, "not known yet there");
+        assert_eq!(report.is_up("web", "s3"), Some(true));
+        assert_eq!(report.is_up("dns", "s1"), Some(false));
     }
 
     #[test]
@@ -315,9 +315,9 @@ mod tests {
         // The last ones are down, and must take precedence all the same.
         let not_up = names.iter().enumerate().map(|(n, name)| (name.as_str(), name.as_str(), n >= 990));
         let report = HealthReport::of(not_up);
-        assert_eq!(report.says(&names[995], &names[995]), Some(false));
-        assert_eq!(report.says(&names[989], &names[989]), None);
-        assert_eq!(report.says("web", "s1"), None);
+        assert_eq!(report.is_up(&names[995], &names[995]), Some(false));
+        assert_eq!(report.is_up(&names[989], &names[989]), None);
+        assert_eq!(report.is_up("web", "s1"), None);
         let named = |list: &BTreeMap<String, Vec<String>>| list.values().map(Vec::len).sum::<usize>();
         assert_eq!(named(&report.down) + named(&report.unknown), SERVERS_REPORTED);
         assert!(serde_json::to_vec(&report).unwrap().len() < crate::status::REPORT_BYTES_MAX * 2 / 3);

@@ -9,22 +9,22 @@ use tokio::process::{Child, Command};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::Answer;
+use super::Delivery;
 use super::message::Message;
 
 /// The last bytes that are kept of what a command writes.
 const OUTPUT_BYTES: usize = 2048;
 /// How long a killed command may take to end, and what has left its group to give the output free.
-const END_PATIENCE: Duration = Duration::from_secs(2);
+const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
 const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs a command, and kills it after `limit` or when this future is dropped.
-pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Answer {
+pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Delivery {
     let mut child = match start(command, message) {
         Ok(child) => child,
-        Err(error) => return Answer::failed(format!("cannot be started: {error}")),
+        Err(error) => return Delivery::failed(format!("cannot be started: {error}")),
     };
     // The command lives until this is dropped.
     let mut input = child.stdin.take();
@@ -43,20 +43,20 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
     let ended = timeout(limit, work).await;
     drop(input);
     if ended.is_err() {
-        // Its supervisor kills it now. If that one hangs, it is reaped later.
-        let _ = timeout(END_PATIENCE, child.wait()).await;
+        // The supervisor kills the command now. A supervisor that hangs is reaped later.
+        let _ = timeout(END_TIMEOUT, child.wait()).await;
     }
     let has_passed = matches!(&ended, Ok(Ok(status)) if status.success());
-    let _ = timeout(if has_passed { OUTPUT_DELAY } else { END_PATIENCE }, reading).await;
+    let _ = timeout(if has_passed { OUTPUT_DELAY } else { END_TIMEOUT }, reading).await;
     let [out, err] = [out_read, err_read].map(|tail| String::from_utf8_lossy(&tail.borrow()).into_owned());
-    let complaint = last_line(&err).or(last_line(&out));
+    let last_output = last_line(&err).or(last_line(&out));
     let failed = match ended {
         Ok(Ok(status)) if status.success() => None,
-        Ok(Ok(status)) => Some(with(told(status), complaint)),
+        Ok(Ok(status)) => Some(with(describe_exit(status), last_output)),
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
-        Err(_) => Some(with(format!("was killed after {limit:?}"), complaint)),
+        Err(_) => Some(with(format!("was killed after {limit:?}"), last_output)),
     };
-    Answer { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
+    Delivery { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
 }
 
 fn start(command: &[String], message: &Message) -> io::Result<Child> {
@@ -64,7 +64,7 @@ fn start(command: &[String], message: &Message) -> io::Result<Child> {
         .args(["supervise", "--"])
         .args(command)
         .envs(message.environment())
-        // Whoever has this could speak to systemd in the node's name.
+        // With this variable the command could notify systemd in the node's name.
         .env_remove("NOTIFY_SOCKET")
         .current_dir("/")
         .stdin(Stdio::piped())
@@ -75,19 +75,19 @@ fn start(command: &[String], message: &Message) -> io::Result<Child> {
         .spawn()
 }
 
-fn told(status: ExitStatus) -> String {
+fn describe_exit(status: ExitStatus) -> String {
     status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
 }
 
-fn with(what: String, complaint: Option<&str>) -> String {
-    complaint.map_or_else(|| what.clone(), |line| format!("{what}: {line}"))
+fn with(what: String, last_output: Option<&str>) -> String {
+    last_output.map_or_else(|| what.clone(), |line| format!("{what}: {line}"))
 }
 
 fn last_line(text: &str) -> Option<&str> {
     text.lines().rev().map(str::trim).find(|line| !line.is_empty())
 }
 
-/// Reads to the end, so that the command can go on, and keeps the last bytes.
+/// Reads to the end, so that the command does not block, and keeps the last bytes.
 async fn drain(stream: Option<impl AsyncRead + Unpin>, tail: watch::Sender<Vec<u8>>) {
     let Some(mut stream) = stream else { return };
     let mut buffer = [0; OUTPUT_BYTES];

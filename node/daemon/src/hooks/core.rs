@@ -1,26 +1,26 @@
-//! Decides which event's hook runs on this node, and when. Pure: the events, what the other nodes tell, and `now` go in,
+//! Decides which node runs a hook for an event, and when. Pure: events, the peers' reports and `now` go in,
 //! [`Action`]s come out.
 //!
-//! The nodes share their events in an agreed order ([`Chronicle`]), and each node has all that a hook is still to run for in
-//! that order. The first of them runs, on the node on which it happened: that is the one which has just got an address.
-//! Each node tells the others how far it knows each hook to be done ([`Progress`]); they strike out the same. What a node
-//! has not done when it dies, another one does.
+//! The replicated log gives the events of all nodes one order ([`Chronicle`]). Each node queues, for each hook, the
+//! pending events in that order. The first one runs on the node on which it happened, such as the one that has just
+//! taken an address. Each node reports its [`Progress`], and the others drop the same events. If a node dies, another
+//! one runs its pending events.
 //!
-//! | the nodes | what runs here |
+//! | the nodes | this node runs |
 //! |---|---|
-//! | hear each other | the own events, each after all that was agreed on before it |
-//! | are parted, or one is dead | the own events at once, agreed on or not; after [`SETTLE`] those of the silent node too |
-//! | hear each other, and this one stops | the own events, after [`ORDER_WITHIN`] ahead of all others |
+//! | are connected | its local events, each after all that were committed before it |
+//! | are partitioned, or one is dead | its local events at once, committed or not; after [`SETTLE`] also those of the silent node |
+//! | are connected, and this one stops | its local events, after [`ORDER_WITHIN`] ahead of all others |
 //!
-//! So an event is handled at least once, by one node as long as the nodes hear each other, and in order.
+//! So an event is handled at least once and in order, and by only one node as long as the nodes are connected.
 //!
-//! Two kinds of hooks differ. A local one has only the own events in its queue. One that follows the holder of an address
-//! takes its `active` events out of the queue ([`followers`]).
+//! Two kinds of hooks differ. A local hook queues only this node's events. A hook that follows the holder of an
+//! address takes its `active` events out of the queue ([`followers`]).
 
+mod duplicates;
 mod followers;
 mod queue;
 mod retry;
-mod twins;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,33 +35,34 @@ use serde::{Deserialize, Serialize};
 
 use super::types::{HooksReport, Progress};
 use followers::{Followers, StoredFollowers};
-use queue::{Id, Queue, StoredQueue, Waiting, Whose};
+use queue::{Id, Queue, Runner, StoredQueue, Waiting};
 pub(super) use retry::Failure;
 
-/// When a node has come or gone, nobody takes over the events of others for so long: until then all know who is there, and
-/// what is running. Longer than a report takes, and than a silent node counts as heard.
+/// Delay before a node takes over the events of others, after a node has connected or gone. By then all nodes have the
+/// same view: it is longer than a report takes, and than the timeout of a link.
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
 
-/// An own event waits so long for its place in the agreed order, while the nodes hear each other. Usually it takes 0.1 s.
+/// How long a local event waits for its commit while the nodes are connected. That usually takes 0.1 s.
 const AGREE_WITHIN: Duration = Duration::from_millis(500);
 
-/// A node that stops keeps the agreed order for this long. After that its own events do not wait for those of others.
+/// A node that stops keeps the agreed order for this long. After that its local events do not wait for those of
+/// others.
 const ORDER_WITHIN: Duration = Duration::from_secs(1);
 
-/// What is to be done.
+/// An action for the driver.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Action {
-    /// Run this hook for this event. [`Core::ended`] hears how it went.
+    /// Run this hook for this event, and pass the result to [`Core::ended`].
     Run(Run),
     /// Record an event about a hook.
     Record { hook: String, severity: Severity, kind: &'static str, what: String, why: String },
 }
 
-/// One attempt.
+/// One attempt to run a hook for an event.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Run {
     pub(super) hook: Arc<Hook>,
-    /// The node on which it happened, and its life.
+    /// The node on which the event happened, and the incarnation of its process.
     pub(super) node: u64,
     life: u64,
     pub(super) event: Event,
@@ -86,22 +87,23 @@ pub(super) struct Peer {
     pub(super) connected: bool,
     /// Whether it ran the same configuration as this node at its last report.
     pub(super) in_sync: bool,
-    /// Its last report, however old.
+    /// The peer's last report, however old.
     pub(super) report: Option<HooksReport>,
 }
 
-/// What the node sees at this moment.
+/// The inputs of the core at one moment.
 pub(super) struct View<'v> {
-    /// The events that the nodes have agreed on.
+    /// The committed events of all nodes.
     pub(super) chronicle: &'v Chronicle,
-    /// The own events after [`Core::seen`]. To be read after the chronicle, so that all own events in there are known.
+    /// The local events after [`Core::seen`]. To be read after the chronicle, so that all local events in there are
+    /// known.
     pub(super) own: &'v [Event],
     pub(super) peers: &'v BTreeMap<u64, Peer>,
     /// The virtual addresses that this node holds, and whether another speaker advertises them too.
     pub(super) held: &'v BTreeMap<String, bool>,
-    /// Whether the nodes can agree on anything.
+    /// Whether the cluster has a quorum.
     pub(super) quorum: bool,
-    /// The life of the log; another one may count differently.
+    /// The epoch of the replicated log. Each epoch numbers its events separately.
     pub(super) epoch: u64,
     /// The time of day, as events have it.
     pub(super) unix_ms: u64,
@@ -115,11 +117,11 @@ pub(crate) enum End {
     Upgrade,
 }
 
-/// What outlives the process.
+/// The state that is saved for the next process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Stored {
     epoch: u64,
-    /// The last agreed event that was looked at.
+    /// The number of the last committed event that was processed.
     number: u64,
     hooks: BTreeMap<String, StoredQueue>,
     /// Written at an orderly end alone: until then the file may lag behind the runs.
@@ -140,7 +142,7 @@ pub(super) struct HookState<'c> {
 
 /// All hooks of a node.
 pub(super) struct Core {
-    /// This node, and its life.
+    /// This node's id, and the incarnation of its process.
     own: (u64, u64),
     epoch: u64,
     number: u64,
@@ -151,8 +153,8 @@ pub(super) struct Core {
     stored: BTreeMap<String, StoredQueue>,
     is_upgrade: bool,
     /// The reports of the connected nodes that run the same configuration.
-    heard: BTreeMap<u64, HooksReport>,
-    /// Since when the same nodes are heard.
+    connected_reports: BTreeMap<u64, HooksReport>,
+    /// When the set of connected peers last changed.
     same_since: Time,
     quorum: bool,
     stopping_since: Option<Time>,
@@ -161,7 +163,7 @@ pub(super) struct Core {
 }
 
 impl Core {
-    /// `own`: this node's number, and its life.
+    /// `own`: this node's id, and the incarnation of its process.
     pub(super) fn new(own: (u64, u64), stored: Stored, now: Time) -> Self {
         let (end, followers) = stored.end.unzip();
         Self {
@@ -173,7 +175,7 @@ impl Core {
             followers: Followers::new(own, followers),
             stored: stored.hooks,
             is_upgrade: end == Some(End::Upgrade),
-            heard: BTreeMap::new(),
+            connected_reports: BTreeMap::new(),
             same_since: now,
             quorum: false,
             stopping_since: None,
@@ -182,28 +184,28 @@ impl Core {
         }
     }
 
-    /// The last own event that was looked at.
+    /// The sequence number of the last local event that was processed.
     pub(super) fn seen(&self) -> u64 {
         self.seen
     }
 
-    /// The last agreed event that was looked at.
+    /// The number of the last committed event that was processed.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 
-    /// Grows with each change of what is to be stored and told.
+    /// A counter that grows whenever the stored state or the report changes.
     pub(super) fn changes(&self) -> u64 {
         self.changes
     }
 
-    /// Takes the hooks of a configuration. A new one begins with the events that come from now on, and with `early`: the
-    /// own roles for addresses that came with this configuration, whose elections may have been quicker.
+    /// Applies the hooks of a configuration. A new hook gets the events from now on, and `early`: this node's roles
+    /// for addresses of the same configuration, whose elections may have been quicker.
     pub(super) fn configure(&mut self, config: &ClusterConfig, early: &[Event], view: &View<'_>, now: Time) {
         let (newest, last) =
             (view.chronicle.newest(), view.own.last().map_or(self.seen, |last| last.sequence));
         if self.queues.is_empty() && self.stored.is_empty() {
-            // Nobody has counted until now.
+            // Without hooks, no events were tracked until now.
             (self.epoch, self.number, self.seen) = (view.epoch, newest, last);
         }
         let mut before = std::mem::take(&mut self.queues);
@@ -229,12 +231,12 @@ impl Core {
         self.changes += 1;
     }
 
-    /// Takes in what is new.
-    pub(super) fn look(&mut self, view: &View<'_>, now: Time) {
+    /// Processes new events and reports.
+    pub(super) fn update(&mut self, view: &View<'_>, now: Time) {
         if view.epoch != self.epoch {
             // The numbers of another log mean other events.
             (self.epoch, self.number) = (view.epoch, view.chronicle.newest());
-            self.queues.values_mut().for_each(|queue| queue.begin_anew(self.number));
+            self.queues.values_mut().for_each(|queue| queue.reset_numbers(self.number));
             self.changes += 1;
         }
         for event in view.own.iter().filter(|event| event.sequence > self.seen) {
@@ -248,35 +250,36 @@ impl Core {
             self.agreed(view, remembered, now);
         }
         self.number = self.number.max(view.chronicle.newest());
-        self.hear(view, now);
-        self.followers.look(view, now);
+        self.read_reports(view, now);
+        self.followers.update(view, now);
     }
 
-    fn hear(&mut self, view: &View<'_>, now: Time) {
+    fn read_reports(&mut self, view: &View<'_>, now: Time) {
         // The last report of a node that has gone counts too: it says what that node finished before it stopped.
         for (id, _, report) in reports(view) {
             for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
                 let Some(progress) = report.hooks.get(name) else { continue };
-                self.changes += u64::from(queue.strike((id, report.life), progress));
-                let before = self.heard.get(&id).and_then(|before| before.hooks.get(name));
+                self.changes += u64::from(queue.drop_done((id, report.life), progress));
+                let before = self.connected_reports.get(&id).and_then(|before| before.hooks.get(name));
                 if before.is_some_and(|before| before.passed < progress.passed) {
                     queue.has_recovered();
                 }
             }
         }
         let connected = reports(view).filter(|(_, connected, _)| *connected);
-        let heard: BTreeMap<_, _> = connected.map(|(id, _, report)| (id, report.clone())).collect();
-        let who = |heard: &BTreeMap<u64, HooksReport>| -> Vec<(u64, u64)> {
-            heard.iter().map(|(id, report)| (*id, report.life)).collect()
+        let connected_reports: BTreeMap<_, _> =
+            connected.map(|(id, _, report)| (id, report.clone())).collect();
+        let who = |connected_reports: &BTreeMap<u64, HooksReport>| -> Vec<(u64, u64)> {
+            connected_reports.iter().map(|(id, report)| (*id, report.life)).collect()
         };
-        if who(&heard) != who(&self.heard) {
+        if who(&connected_reports) != who(&self.connected_reports) {
             self.same_since = now;
         }
-        (self.heard, self.quorum) = (heard, view.quorum);
+        (self.connected_reports, self.quorum) = (connected_reports, view.quorum);
     }
 
     fn agreed(&mut self, view: &View<'_>, remembered: &Remembered, now: Time) {
-        let is_twin = twins::is_known(view.chronicle, remembered);
+        let is_duplicate = duplicates::is_duplicate(view.chronicle, remembered);
         let age = Duration::from_millis(view.unix_ms.saturating_sub(remembered.event.unix_ms));
         let report = view.peers.get(&remembered.node).and_then(|peer| peer.report.as_ref());
         let counts_no_runs = report.is_some_and(|report| report.claims.is_none());
@@ -284,7 +287,7 @@ impl Core {
             let covers = |report: &HooksReport| {
                 report.hooks.get(name).is_some_and(|done| done.covers(remembered.number))
             };
-            let is_done = is_twin || reports(view).any(|(.., report)| covers(report));
+            let is_done = is_duplicate || reports(view).any(|(.., report)| covers(report));
             self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
             if counts_no_runs && remembered.event.subject == subject_of_hook(name) {
                 self.followers.ran_elsewhere(name, now);
@@ -292,8 +295,8 @@ impl Core {
         }
     }
 
-    /// What is to be done now.
-    pub(super) fn turn(&mut self, now: Time) -> Vec<Action> {
+    /// Returns the actions that are due.
+    pub(super) fn step(&mut self, now: Time) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut queues = std::mem::take(&mut self.queues);
         for queue in queues.values_mut() {
@@ -315,38 +318,39 @@ impl Core {
         if is_hurried {
             queue.prefer(self.own);
         }
-        let mut is_theirs = false;
+        let mut peer_runs = false;
         while let Some(first) = queue.first() {
             let name = &queue.hook().name;
-            let whose = self.whose(name, queue, first, now);
-            is_theirs = whose == Whose::Theirs;
-            if !is_theirs && queue.is_outdated() {
-                queue.leave_out();
+            let runner = self.runner(name, queue, first, now);
+            peer_runs = runner == Runner::Peer;
+            if !peer_runs && queue.is_outdated() {
+                queue.skip();
                 self.changes += 1;
                 continue;
             }
-            let runs_elsewhere = !is_hurried && told(&self.heard, name).any(|progress| progress.running);
+            let runs_elsewhere =
+                !is_hurried && peer_progress(&self.connected_reports, name).any(|progress| progress.running);
             let runs_here =
                 role_of(&first.event).is_some() && self.followers.is_running(name, &first.event.subject);
-            if whose == Whose::Ours && !runs_elsewhere && !runs_here {
+            if runner == Runner::Local && !runs_elsewhere && !runs_here {
                 actions.extend(queue.begin(now).map(Action::Run));
             }
             break;
         }
-        actions.extend(queue.tell_lost(now, is_theirs));
+        actions.extend(queue.report_lost(now, peer_runs));
     }
 
-    /// Who runs the hook for an event.
-    fn whose(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Whose {
+    /// Decides which node runs the hook for an event.
+    fn runner(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Runner {
         if queue.hook().local {
-            return Whose::Ours;
+            return Runner::Local;
         }
         // A node that stops takes over nothing.
         let is_settled = now.since(self.same_since) >= SETTLE && self.stopping_since.is_none();
-        let later = |is_ours| if is_ours { Whose::Ours } else { Whose::Nobodys };
+        let later = |is_ours| if is_ours { Runner::Local } else { Runner::Undecided };
         let of_this_life = waiting.is_of(self.own);
         let Some(number) = waiting.number else {
-            let is_alone = self.heard.is_empty() || !self.quorum;
+            let is_alone = self.connected_reports.is_empty() || !self.quorum;
             return later(if of_this_life {
                 is_alone || queue.waits(waiting, now) >= AGREE_WITHIN
             } else {
@@ -354,17 +358,22 @@ impl Core {
             });
         };
         if of_this_life {
-            return Whose::Ours;
+            return Runner::Local;
         }
-        // Who has begun with this hook later knows nothing of the event.
+        // A node that got this hook after the event does not have the event.
         let knows =
             |report: &HooksReport| report.hooks.get(name).is_some_and(|progress| progress.from < number);
-        if self.heard.get(&waiting.node).is_some_and(|report| report.life == waiting.life && knows(report)) {
-            return Whose::Theirs;
+        if self
+            .connected_reports
+            .get(&waiting.node)
+            .is_some_and(|report| report.life == waiting.life && knows(report))
+        {
+            return Runner::Peer;
         }
-        let mut others = self.heard.iter().filter(|(_, report)| knows(report) && !report.stopping);
+        let mut others =
+            self.connected_reports.iter().filter(|(_, report)| knows(report) && !report.stopping);
         match others.any(|(id, _)| *id < self.own.0) {
-            true => Whose::Theirs,
+            true => Runner::Peer,
             false => later(is_settled),
         }
     }
@@ -394,11 +403,11 @@ impl Core {
     /// The node is being stopped, and has given up its addresses. Failed runs get one more attempt.
     pub(super) fn stop(&mut self, now: Time) {
         self.stopping_since = Some(now);
-        self.queues.values_mut().for_each(|queue| queue.retry.hurry());
+        self.queues.values_mut().for_each(|queue| queue.retry.expedite());
         self.changes += 1;
     }
 
-    /// Whether a node that stops has nothing left to wait for: its own events are done, or wait behind a failure.
+    /// Whether a node that stops has nothing left to wait for: its local events are done, or wait behind a failure.
     pub(super) fn has_finished(&self, now: Time) -> bool {
         let has_finished = |queue: &Queue| {
             let is_own = |waiting: &Waiting| queue.hook().local || waiting.is_of(self.own);
@@ -408,8 +417,8 @@ impl Core {
         !self.followers.is_busy() && self.queues.values().all(has_finished)
     }
 
-    /// The process ends in order, and begins no further run. `standby`: the addresses for which this node stands by. The next
-    /// process reports that role as new, also to hooks that are younger than the role.
+    /// The process ends in order, and begins no further run. `standby`: the addresses for which this node stands by.
+    /// The next process reports that role as new, also to hooks that are younger than the role.
     pub(super) fn close(&mut self, end: End, standby: &[String]) {
         self.queues.values_mut().for_each(|queue| queue.assume(Role::Standby, standby));
         self.end = Some(end);
@@ -434,7 +443,7 @@ impl Core {
         })
     }
 
-    /// What is to be stored.
+    /// The state to save.
     pub(super) fn stored(&self) -> Stored {
         let hooks = self.queues.iter().map(|(name, queue)| (name.clone(), queue.stored())).collect();
         let end = self.end.map(|end| (end, self.followers.stored()));
@@ -490,9 +499,12 @@ fn reports<'v>(view: &View<'v>) -> impl Iterator<Item = (u64, bool, &'v HooksRep
     })
 }
 
-/// What the nodes that are heard tell of a hook.
-fn told<'h>(heard: &'h BTreeMap<u64, HooksReport>, hook: &str) -> impl Iterator<Item = &'h Progress> {
-    heard.values().filter_map(move |report| report.hooks.get(hook))
+/// The progress of a hook on each connected peer.
+fn peer_progress<'h>(
+    connected_reports: &'h BTreeMap<u64, HooksReport>,
+    hook: &str,
+) -> impl Iterator<Item = &'h Progress> {
+    connected_reports.values().filter_map(move |report| report.hooks.get(hook))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! What a hook is told of an event: JSON for its standard input or its URL, and the same as environment variables.
+//! The input of a hook: JSON for its standard input or its URL, and the same as environment variables.
 //!
 //! The texts are data, however they came into the event: no shell reads them, and they are no arguments.
 
@@ -12,7 +12,7 @@ use serde::Serialize;
 /// One event for one hook.
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Message {
-    /// One line with all that matters, where chat servers look for it.
+    /// A one-line summary, in the field that chat servers display.
     text: String,
     hook: String,
     cluster: String,
@@ -46,7 +46,7 @@ pub(super) struct Origin {
 impl Message {
     pub(super) fn new(origin: Origin, event: &Event, config: &ClusterConfig) -> Self {
         let Origin { hook, cluster, node, id, attempt } = origin;
-        // As long as in the log, so that it fits into a pipe that nobody reads.
+        // Truncated as in the log, so that the message fits into a pipe that the command does not read.
         let WireEvent { unix_ms, subject, kind, what, why, .. } = WireEvent::of(event);
         let vip =
             subject.strip_prefix("vip ").and_then(|name| config.vips.iter().find(|vip| vip.name == name));
@@ -69,7 +69,7 @@ impl Message {
         }
     }
 
-    /// One line.
+    /// The message as one line of JSON.
     pub(super) fn json(&self) -> Vec<u8> {
         serde_json::to_vec(self).unwrap_or_default()
     }
@@ -102,7 +102,8 @@ impl Message {
     }
 }
 
-/// Escapes what chat servers read as a mention or a link. Events quote servers and clients, who must not notify a whole channel.
+/// Escapes what chat servers read as a mention or a link. Events quote servers and clients, who must not notify a
+/// whole channel.
 fn without_markup(text: &str) -> String {
     const ZERO_WIDTH_SPACE: char = '\u{200b}';
     let mut plain = String::with_capacity(text.len());
@@ -146,12 +147,15 @@ mod tests {
             let (hook, cluster, node, id) = (text("cloud"), text("demo"), text("lb2"), text("2-a-7"));
             Message::new(Origin { hook, cluster, node, id, attempt: 2 }, event, &config)
         };
-        let told = message(&event("vip www", "$(reboot) \"quoted\"\n\0"));
-        let json: serde_json::Value = serde_json::from_slice(&told.json()).unwrap();
+        let reported = message(&event("vip www", "$(reboot) \"quoted\"\n\0"));
+        let json: serde_json::Value = serde_json::from_slice(&reported.json()).unwrap();
         assert_eq!((&json["vip"], &json["addresses"][1]), (&"www".into(), &"192.0.2.101".into()));
         assert_eq!(json["what"], "$(reboot) \"quoted\"\n\0");
-        assert!(!told.json().contains(&b'\n') && told.json().len() < 4096, "one line that fits into a pipe");
-        let environment: std::collections::BTreeMap<_, _> = told.environment().into_iter().collect();
+        assert!(
+            !reported.json().contains(&b'\n') && reported.json().len() < 4096,
+            "one line that fits into a pipe"
+        );
+        let environment: std::collections::BTreeMap<_, _> = reported.environment().into_iter().collect();
         assert_eq!(environment["CYGNET_EVENT_WHAT"], "$(reboot) \"quoted\"\n ");
         assert_eq!(environment["CYGNET_EVENT_ADDRESSES"], "192.0.2.100 192.0.2.101");
         assert_eq!(

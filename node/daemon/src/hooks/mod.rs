@@ -1,7 +1,14 @@
-//! Hooks: commands and URLs that are told of events. `core` decides what runs here and when; this module carries it out,
-//! stores what is still to be done, and answers the API.
+//! Hooks: commands and webhooks that run for events. Nothing waits for a hook, which reads events after they were
+//! recorded.
 //!
-//! Nothing waits for a hook: it reads events after they were recorded.
+//! 1. `core` decides which node runs a hook for an event, and when. The nodes exchange their progress in their
+//!    reports, so hooks need no quorum. Each node also saves its pending events in a file.
+//! 2. This module drives the core, and builds the `message`.
+//! 3. [`attempt`] delivers it, by `command` or by `webhook`. A new kind of hook is a module next to these two, and a
+//!    branch there.
+//!
+//! A command runs under a process of its own (`supervise`), which kills it after its timeout or when the node dies: by
+//! then the other node may have begun with the next event.
 
 mod command;
 mod core;
@@ -40,19 +47,19 @@ use crate::events;
 use crate::secrets::passwords;
 use crate::state_file;
 use message::{Message, Origin};
-use types::{FailingHook, HookList, HookNews, HookTested, HookView, HooksReport, TestHook};
+use types::{FailingHook, HookEvent, HookList, HookTested, HookView, HooksReport, TestHook};
 
 pub(crate) use self::core::End;
 pub use supervise::{SuperviseArgs, supervise};
 
-/// The file with what is still to be done, in the state directory.
+/// The file with the pending events, in the state directory.
 const FILE: &str = "hooks";
-/// How often to look for new events. Both looks cost next to nothing.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How often to look at the other nodes, too, while there is nothing to be done.
-const HEAR_EVERY: Duration = Duration::from_millis(500);
-/// The most own events that are looked at together: all that are kept.
-const EVENTS: usize = cygnet_ha::events::EVENTS_KEPT;
+/// How often to poll for new events, which costs next to nothing.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How often to read the reports of the other nodes while no event is pending.
+const PEER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Maximum number of local events in one update: all that the event log keeps.
+const EVENTS_MAX: usize = cygnet_ha::events::EVENTS_KEPT;
 /// The time that a test has, below that of a request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(40);
 
@@ -78,19 +85,19 @@ pub(crate) struct Hooks {
     core: Mutex<Option<Core>>,
     /// Held while the file is written, so that an older state cannot replace a newer one.
     file: Mutex<()>,
-    /// Changes with what the others are to be told, and what is to be stored.
+    /// Changes whenever the report or the state to save does.
     changed: watch::Sender<u64>,
 }
 
-/// What became of an attempt.
-struct Answer {
+/// The result of an attempt.
+struct Delivery {
     /// Why it has failed; `None`: it has not.
     failed: Option<Failure>,
-    /// The end of what came back.
+    /// The end of the command's output, or the server's response.
     output: String,
 }
 
-impl Answer {
+impl Delivery {
     fn failed(why: String) -> Self {
         Self { failed: Some(why.into()), output: String::new() }
     }
@@ -109,7 +116,7 @@ impl Hooks {
         self.core.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notifies when the others should be told.
+    /// Notifies when the hooks' part of the report has changed.
     pub(crate) fn changes(&self) -> watch::Receiver<u64> {
         self.changed.subscribe()
     }
@@ -153,18 +160,18 @@ impl Hooks {
         HookList { node: self.node.config.name.clone(), hooks: configured.hooks.iter().map(view).collect() }
     }
 
-    /// Runs a hook on this node for a test, beside its events.
+    /// Runs a hook on this node for a test, outside of its queue.
     ///
     /// # Errors
     /// There is no such hook.
-    pub(crate) async fn test(&self, wish: TestHook) -> ApiResult<HookTested> {
+    pub(crate) async fn test(&self, request: TestHook) -> ApiResult<HookTested> {
         if self.node.vips.is_none() {
             return Err(on_a_witness());
         }
         let configured = Arc::clone(&self.node.running.borrow().configured);
-        let Some(hook) = configured.hooks.iter().find(|hook| hook.name == wish.name) else {
+        let Some(hook) = configured.hooks.iter().find(|hook| hook.name == request.name) else {
             let names: BTreeSet<&str> = configured.hooks.iter().map(|hook| hook.name.as_str()).collect();
-            let error = format!("no hook {}", cygnet_config::shortened(&wish.name));
+            let error = format!("no hook {}", cygnet_config::shortened(&request.name));
             let names = names.into_iter().collect::<Vec<_>>().join(", ");
             return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {names}")));
         };
@@ -176,7 +183,7 @@ impl Hooks {
             subject: hook.about.first().cloned().unwrap_or_else(|| subject_of_hook(&hook.name)),
             kind: "test".to_owned(),
             what: "this is a test".to_owned(),
-            why: format!("by {}", wish.author),
+            why: format!("by {}", request.author),
         };
         let origin = Origin {
             hook: hook.name.clone(),
@@ -186,7 +193,7 @@ impl Hooks {
             attempt: 1,
         };
         let (began, message) = (Instant::now(), Message::new(origin, &event, &configured));
-        let Answer { failed, output } = attempt(self, &hook, &message).await;
+        let Delivery { failed, output } = attempt(self, &hook, &message).await;
         let (took_ms, failed) = (milliseconds(began.elapsed()), failed.map(|failure| failure.why));
         if let Some(core) = self.core().as_mut() {
             core.tested(&hook.name, failed.is_none(), self.now());
@@ -194,7 +201,7 @@ impl Hooks {
         Ok(HookTested { node: self.node.config.name.clone(), hook: hook.name, took_ms, failed, output })
     }
 
-    fn tell_changes(&self) {
+    fn notify_changes(&self) {
         let changes = self.core().as_ref().map_or(0, Core::changes);
         self.changed.send_if_modified(|known| std::mem::replace(known, changes) != changes);
     }
@@ -209,7 +216,7 @@ pub(crate) async fn watch(hooks: Arc<Hooks>, mut caught_up: watch::Receiver<bool
     let _ = caught_up.wait_for(|caught_up| *caught_up).await;
     let (mut runs, mut attempts) = (hooks.node.running.clone(), JoinSet::<Ended>::new());
     let mut configured: Option<Arc<ClusterConfig>> = None;
-    let (mut heard_at, mut configured_at) = (None, 0);
+    let (mut peers_read_at, mut configured_at) = (None, 0);
     loop {
         let running = Arc::clone(&runs.borrow_and_update());
         let is_new = running.version > 0
@@ -221,14 +228,16 @@ pub(crate) async fn watch(hooks: Arc<Hooks>, mut caught_up: watch::Receiver<bool
         }
         let has_hooks = !running.configured.hooks.is_empty();
         if has_hooks
-            && (is_new || is_busy(&hooks) || heard_at.is_none_or(|at: Instant| at.elapsed() >= HEAR_EVERY))
+            && (is_new
+                || is_busy(&hooks)
+                || peers_read_at.is_none_or(|at: Instant| at.elapsed() >= PEER_POLL_INTERVAL))
         {
-            heard_at = Some(Instant::now());
-            for action in turn(&hooks) {
-                carry_out(&hooks, &mut attempts, action);
+            peers_read_at = Some(Instant::now());
+            for action in step(&hooks) {
+                execute(&hooks, &mut attempts, action);
             }
         }
-        hooks.tell_changes();
+        hooks.notify_changes();
         tokio::select! {
             changed = runs.changed() => {
                 if changed.is_err() {
@@ -239,16 +248,16 @@ pub(crate) async fn watch(hooks: Arc<Hooks>, mut caught_up: watch::Receiver<bool
             Some(ended) = attempts.join_next(), if !attempts.is_empty() => {
                 if let Ok((run, result)) = ended {
                     let now = hooks.now();
-                    let told = hooks.core().as_mut().and_then(|core| core.ended(&run, result, now));
-                    told.into_iter().for_each(|told| carry_out(&hooks, &mut attempts, told));
+                    let action = hooks.core().as_mut().and_then(|core| core.ended(&run, result, now));
+                    action.into_iter().for_each(|action| execute(&hooks, &mut attempts, action));
                 }
             }
-            () = sleep(LOOK_EVERY), if has_hooks => {}
+            () = sleep(POLL_INTERVAL), if has_hooks => {}
         }
     }
 }
 
-/// Writes down what is still to be done, whenever that changes. Runs until it is dropped.
+/// Saves the pending events whenever they change. Runs until it is dropped.
 pub(crate) async fn store(hooks: Arc<Hooks>) {
     let mut changes = hooks.changes();
     while changes.changed().await.is_ok() {
@@ -270,11 +279,11 @@ async fn save(hooks: &Arc<Hooks>) {
     }
 }
 
-/// Waits until a node that stops has run the hooks for its own events, and has reported that. To be called after the
+/// Waits until a node that stops has run the hooks for its local events, and has reported that. To be called after the
 /// elections have ended, while [`watch`] still runs.
 pub(crate) async fn finish(hooks: &Hooks) {
     let has_hooks = with_view(hooks, |core, view, now| {
-        core.look(view, now);
+        core.update(view, now);
         core.stop(now);
         core.report().is_some()
     });
@@ -284,14 +293,14 @@ pub(crate) async fn finish(hooks: &Hooks) {
     let is_done = || hooks.core().as_ref().is_none_or(|core| core.has_finished(hooks.now()));
     let done = async {
         while !is_done() {
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
     };
     if timeout(FINISH_TIMEOUT, done).await.is_err() {
         let what = format!("stops although its hooks have not finished within {FINISH_TIMEOUT:?}");
         hooks.node.events.record(Severity::Warning, "node", what, "commands that still run are killed");
     }
-    hooks.tell_changes();
+    hooks.notify_changes();
     sleep(REPORT_DELAY).await;
 }
 
@@ -301,7 +310,7 @@ pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
     let standby: Vec<String> =
         views.iter().filter(|view| view.role == Role::Standby).map(|view| view.name.clone()).collect();
     with_view(hooks, |core, view, now| {
-        core.look(view, now);
+        core.update(view, now);
         core.close(end, &standby);
     });
     // Without the file, the next process repeats what it cannot know to be done.
@@ -309,14 +318,14 @@ pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
 }
 
 fn read(state_dir: &Path) -> Stored {
-    // Without it, this node begins with the events that come.
+    // Without the file, the hooks start with the next event.
     std::fs::read(state_dir.join(FILE))
         .ok()
         .and_then(|text| serde_json::from_slice(&text).ok())
         .unwrap_or_default()
 }
 
-/// `before` is the configuration until now, and `since` the last own event at the time when that was taken.
+/// `before` is the configuration until now, and `since` the last local event at the time when that was taken.
 async fn configure(
     hooks: &Arc<Hooks>,
     configured: &ClusterConfig,
@@ -343,7 +352,7 @@ async fn configure(
     });
 }
 
-/// Whether there is anything to be done, or to be looked at.
+/// Whether any event is new or pending.
 fn is_busy(hooks: &Hooks) -> bool {
     let core = hooks.core();
     core.as_ref().is_some_and(|core| {
@@ -353,15 +362,15 @@ fn is_busy(hooks: &Hooks) -> bool {
     })
 }
 
-fn turn(hooks: &Hooks) -> Vec<Action> {
+fn step(hooks: &Hooks) -> Vec<Action> {
     let actions = with_view(hooks, |core, view, now| {
-        core.look(view, now);
-        core.turn(now)
+        core.update(view, now);
+        core.step(now)
     });
     actions.unwrap_or_default()
 }
 
-/// Shows the core what this node sees now. `None`: there is no core, or the cluster has removed this node.
+/// Calls `work` with the core and its current inputs. `None`: there is no core, or the cluster has removed this node.
 fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> T) -> Option<T> {
     let status = hooks.node.log.status();
     if status.removed {
@@ -370,9 +379,9 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
     let (peers, held) = (peers(&hooks.node, &status), held(&hooks.node));
     let mut core = hooks.core();
     let core = core.as_mut()?;
-    // In this order: what is in the history is among the own events then.
+    // In this order: what is in the history is among the local events then.
     let chronicle = hooks.node.log.chronicle();
-    let own = hooks.node.events.next(core.seen(), EVENTS);
+    let own = hooks.node.events.next(core.seen(), EVENTS_MAX);
     let view = View {
         chronicle: &chronicle,
         own: &own,
@@ -385,7 +394,7 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
     Some(work(core, &view, hooks.now()))
 }
 
-fn carry_out(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) {
+fn execute(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) {
     match action {
         Action::Record { hook, severity, kind, what, why } => {
             hooks.node.events.record_kind(severity, &subject_of_hook(&hook), kind, what, why);
@@ -394,14 +403,14 @@ fn carry_out(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) 
             let hooks = Arc::clone(hooks);
             attempts.spawn(async move {
                 let status = hooks.node.log.status();
-                let answer = attempt(&hooks, &run.hook, &message(&hooks.node, &status, &run)).await;
-                (run, answer.failed.map_or(Ok(()), Err))
+                let delivery = attempt(&hooks, &run.hook, &message(&hooks.node, &status, &run)).await;
+                (run, delivery.failed.map_or(Ok(()), Err))
             });
         }
     }
 }
 
-async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Answer {
+async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
     if hook.url.is_none() {
         return command::run(&hook.command, message, hook.timeout).await;
     }
@@ -410,8 +419,8 @@ async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Answer {
         tokio::task::spawn_blocking(move || place.map(|place| passwords::read(&place, &kept)).transpose());
     match secret.await {
         Ok(Ok(secret)) => webhook::send(hook, secret, message).await,
-        Ok(Err(why)) => Answer::failed(format!("its secret cannot be read: {why}")),
-        Err(error) => Answer::failed(error.to_string()),
+        Ok(Err(why)) => Delivery::failed(format!("its secret cannot be read: {why}")),
+        Err(error) => Delivery::failed(error.to_string()),
     }
 }
 
@@ -473,10 +482,10 @@ fn message(node: &NodeContext, status: &Status, run: &Run) -> Message {
 }
 
 /// The newest event about a hook, of all nodes.
-fn last(node: &NodeContext, status: &Status, subject: &str) -> Option<HookNews> {
-    let is_meant = |event: &Event| event.subject == subject;
-    let shared = events::newest(node, status, 1, is_meant);
-    let own = node.events.newest(1, is_meant).into_iter().map(|event| (node.config.name.clone(), event));
+fn last(node: &NodeContext, status: &Status, subject: &str) -> Option<HookEvent> {
+    let is_about = |event: &Event| event.subject == subject;
+    let shared = events::newest(node, status, 1, is_about);
+    let own = node.events.newest(1, is_about).into_iter().map(|event| (node.config.name.clone(), event));
     let newest = shared.into_iter().chain(own).max_by_key(|(_, event)| event.unix_ms);
-    newest.map(|(node, event)| HookNews { node, event })
+    newest.map(|(node, event)| HookEvent { node, event })
 }

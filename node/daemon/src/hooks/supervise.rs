@@ -1,6 +1,6 @@
-//! `cygnet supervise`: stands between the node and the command of a hook. When the command fails or times out, or the node
-//! dies, it is killed with all that it has started: on another node it may be running again, and what it does late would
-//! undo what is done there.
+//! `cygnet supervise`: stands between the node and the command of a hook. When the command fails or times out, or the
+//! node dies, it is killed with all that it has started: on another node it may be running again, and what it does
+//! late would undo what is done there.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
@@ -20,9 +20,9 @@ pub struct SuperviseArgs {
     command: Vec<OsString>,
 }
 
-/// What shells return for a command that cannot be run.
+/// The exit status of shells for a command that cannot be run.
 const NOT_RUN: u8 = 126;
-/// What shells add to the number of the signal that has ended a command.
+/// Shells add this to the number of the signal that has ended a command.
 const BY_SIGNAL: i32 = 128;
 
 /// Runs the command with the first line of standard input as its own input, until it ends or standard input does.
@@ -34,7 +34,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
     let mut input = BufReader::new(io::stdin());
     let mut event = Vec::new();
     input.read_until(b'\n', &mut event)?;
-    // The node is protected from the lack of memory, and may open many files. Its hooks are programs like others.
+    // The node is protected from the OOM killer, and may open many files. Its hooks must not inherit that.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
     let _ = limits::lower_open_files();
     let (program, arguments) = args.command.split_first().ok_or(io::ErrorKind::InvalidInput)?;
@@ -49,12 +49,12 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
     let group = Arc::new(Mutex::new(Some(child.id())));
     let running = Arc::clone(&group);
     std::thread::spawn(move || {
-        // Nothing more is sent: this ends with the node's patience, or its life.
+        // The node sends nothing more. The input ends when the node gives up on the command, or dies.
         let _ = io::copy(&mut input, &mut io::sink());
         end(&running);
     });
     if let Some(mut stdin) = child.stdin.take() {
-        // It fits into the pipe, and not every command reads it.
+        // The event fits into the pipe, and not every command reads it.
         let _ = stdin.write_all(&event);
     }
     await_end(child.id())?;
@@ -72,7 +72,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
 /// Kills what is left of the command, once: afterwards its number may be another's.
 fn end(group: &Mutex<Option<u32>>) {
     if let Some(leader) = group.lock().unwrap_or_else(PoisonError::into_inner).take() {
-        // If everything has ended by itself, there is nobody to be killed.
+        // Fails if all processes of the group have ended already.
         let _ = kill_group(leader);
     }
 }

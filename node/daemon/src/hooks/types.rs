@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 /// How far a node is with its hooks. Part of its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HooksReport {
-    /// The life of the node, as its events have it.
+    /// The incarnation of the node's process, as in its events.
     pub life: u64,
-    /// The life of the log in which the events are numbered.
+    /// The epoch of the replicated log in which the events are numbered.
     pub epoch: u64,
     /// By the name of the hook.
     pub hooks: BTreeMap<String, Progress>,
-    /// Its runs of hooks that follow an address; `None`: its program is too old to count them.
+    /// The node's runs of hooks that follow an address; `None`: its version does not count them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub claims: Option<Claims>,
     /// The node is being stopped, and takes no address any more.
@@ -25,7 +25,7 @@ pub struct HooksReport {
 /// A node's runs of hooks that follow an address. The holder compares them with what it knew before its own last run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The life in which counting began. A crash may lose counts, so they begin anew after one.
+    /// The incarnation of the process in which counting began. A crash may lose counts, so they restart after one.
     pub origin: u64,
     /// By the name of the virtual address.
     pub vips: BTreeMap<String, Claim>,
@@ -41,7 +41,7 @@ pub struct Claim {
     pub open: bool,
 }
 
-/// How far a node knows a hook to be done, by the numbers of the agreed events.
+/// How far a node knows a hook to be done, by the numbers of the committed events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The node knows nothing of events up to this one.
@@ -51,7 +51,7 @@ pub struct Progress {
     /// The hook is running there now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
-    /// The hook is done for the node's own events up to this sequence, whether they are agreed on yet or not.
+    /// The hook is done for the node's local events up to this sequence, whether they are agreed on yet or not.
     #[serde(default)]
     pub sequence: u64,
     /// Successful runs on that node since its start.
@@ -80,7 +80,7 @@ pub struct FailingHook {
 /// `GET /v1/hooks`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookList {
-    /// The node that answers.
+    /// The node that responds.
     pub node: String,
     pub hooks: Vec<HookView>,
 }
@@ -89,11 +89,11 @@ pub struct HookList {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookView {
     pub name: String,
-    /// Its `events`.
+    /// The hook's key `events`.
     pub events: Vec<String>,
     /// The program that it runs, or the server that it calls.
     pub runs: String,
-    /// Each node runs it for its own events alone.
+    /// Each node runs it for its local events alone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
     /// Events for which it is still to run, on whichever node.
@@ -107,14 +107,14 @@ pub struct HookView {
     /// Time until it is repeated; `None`: it is not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again_ms: Option<u64>,
-    /// The newest event about the hook, and the node that tells it.
+    /// The newest event about the hook, and the node that recorded it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub last: Option<HookNews>,
+    pub last: Option<HookEvent>,
 }
 
-/// What was told of a hook.
+/// An event about a hook.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HookNews {
+pub struct HookEvent {
     pub node: String,
     #[serde(flatten)]
     pub event: Event,
@@ -129,7 +129,7 @@ pub struct TestHook {
     pub author: String,
 }
 
-/// The answer.
+/// The response to [`TestHook`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookTested {
     /// The node on which it has run.
@@ -139,7 +139,7 @@ pub struct HookTested {
     /// Why it has failed; `None`: it has not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// The end of what it has written, or of the server's answer.
+    /// The end of the command's output, or the server's response.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
 }

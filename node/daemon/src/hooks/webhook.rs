@@ -18,29 +18,29 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-use super::Answer;
+use super::Delivery;
 use super::core::Failure;
 use super::message::Message;
 
-/// The most of an answer that is read.
-const ANSWER_BYTES_MAX: usize = 2048;
+/// Maximum number of bytes that are read of a response body.
+const RESPONSE_BYTES_MAX: usize = 2048;
 /// How long to wait for a connection before the next address is tried.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// Sends the event, and gives up after the hook's time limit.
-pub(super) async fn send(hook: &Hook, secret: Option<Password>, message: &Message) -> Answer {
+pub(super) async fn send(hook: &Hook, secret: Option<Password>, message: &Message) -> Delivery {
     match timeout(hook.timeout, exchange(hook, secret, message)).await {
-        Ok(Ok(answer)) => answer,
-        Ok(Err(why)) => Answer::failed(why),
-        Err(_) => Answer::failed(format!("no answer within {:?}", hook.timeout)),
+        Ok(Ok(delivery)) => delivery,
+        Ok(Err(why)) => Delivery::failed(why),
+        Err(_) => Delivery::failed(format!("no response within {:?}", hook.timeout)),
     }
 }
 
-async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> Result<Answer, String> {
+async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> Result<Delivery, String> {
     let url: Uri = hook.url.as_deref().unwrap_or_default().parse().map_err(|_| "it has no URL".to_owned())?;
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']).to_owned();
     let is_secure = url.scheme_str() == Some("https");
@@ -65,23 +65,23 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
         value.set_sensitive(true);
         request.headers_mut().insert(name, value);
     }
-    // It ends with the answer, or with this exchange.
+    // The task is aborted after the response, or ends when this future is dropped.
     let connection = tokio::spawn(connection);
-    let answer = async {
+    let delivery = async {
         let response = sender.send_request(request).await.map_err(broken)?;
         let status = response.status();
         let retry_after =
             response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
-        // An answer that is too long is one all the same.
-        let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
+        // A body that is too long is ignored; the status still counts.
+        let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map(Collected::to_bytes).unwrap_or_default();
-        let failed =
-            (!status.is_success()).then(|| Failure { why: format!("{host} answers {status}"), retry_after });
-        Ok(Answer { failed, output: String::from_utf8_lossy(&body).trim_end().to_owned() })
+        let failed = (!status.is_success())
+            .then(|| Failure { why: format!("{host} responds with {status}"), retry_after });
+        Ok(Delivery { failed, output: String::from_utf8_lossy(&body).trim_end().to_owned() })
     };
-    let answer = answer.await;
+    let delivery = delivery.await;
     connection.abort();
-    answer
+    delivery
 }
 
 /// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 section 10.2.3).
@@ -91,16 +91,16 @@ fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
     text.parse().ok().map(Duration::from_secs).or_else(until)
 }
 
-/// Connects to the first address of the host that answers.
+/// Connects to the first address of the host that accepts.
 async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     let found =
         lookup_host((host, port)).await.map_err(|error| format!("{host} cannot be looked up: {error}"))?;
     let mut failed = format!("{host} has no address");
     for address in found.collect::<Vec<SocketAddr>>() {
-        match timeout(CONNECT_PATIENCE, TcpStream::connect(address)).await {
+        match timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failed = format!("no connection to {host} ({address}): {error}"),
-            Err(_) => failed = format!("no connection to {host} ({address}) within {CONNECT_PATIENCE:?}"),
+            Err(_) => failed = format!("no connection to {host} ({address}) within {CONNECT_TIMEOUT:?}"),
         }
     }
     Err(failed)
@@ -166,17 +166,17 @@ mod tests {
     }
 
     /// Answers one request with this status, and returns it.
-    async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: &str) -> String {
-        let (mut heard, mut buffer) = (Vec::new(), [0; 4096]);
-        while !heard.ends_with(b"}") {
+    async fn delivery(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: &str) -> String {
+        let (mut connected_reports, mut buffer) = (Vec::new(), [0; 4096]);
+        while !connected_reports.ends_with(b"}") {
             match stream.read(&mut buffer).await {
-                Ok(count @ 1..) => heard.extend_from_slice(&buffer[..count]),
+                Ok(count @ 1..) => connected_reports.extend_from_slice(&buffer[..count]),
                 _ => break,
             }
         }
-        let answer = format!("HTTP/1.1 {status}\r\nContent-Length: 4\r\n\r\ntold");
-        stream.write_all(answer.as_bytes()).await.unwrap();
-        String::from_utf8(heard).unwrap()
+        let delivery = format!("HTTP/1.1 {status}\r\nContent-Length: 4\r\n\r\ntold");
+        stream.write_all(delivery.as_bytes()).await.unwrap();
+        String::from_utf8(connected_reports).unwrap()
     }
 
     #[tokio::test]
@@ -189,15 +189,16 @@ mod tests {
         {
             let hook = hook(format!("http://{at}/hooks?to=us"));
             let message = message();
-            let server = async { answer(listener.accept().await.unwrap().0, status).await };
-            let (heard, answer) = tokio::join!(server, send(&hook, Some(secret.clone()), &message));
-            assert_eq!(answer.failed.map(|failure| failure.why).as_deref(), failed);
-            let heard = heard.to_lowercase();
-            assert!(heard.starts_with("post /hooks?to=us http/1.1\r\n"), "{heard}");
+            let server = async { delivery(listener.accept().await.unwrap().0, status).await };
+            let (connected_reports, delivery) =
+                tokio::join!(server, send(&hook, Some(secret.clone()), &message));
+            assert_eq!(delivery.failed.map(|failure| failure.why).as_deref(), failed);
+            let connected_reports = connected_reports.to_lowercase();
+            assert!(connected_reports.starts_with("post /hooks?to=us http/1.1\r\n"), "{connected_reports}");
             assert!(
-                heard.contains("\r\nauthorization: bearer s3cret\r\n")
-                    && heard.contains("\"kind\":\"active\""),
-                "{heard}"
+                connected_reports.contains("\r\nauthorization: bearer s3cret\r\n")
+                    && connected_reports.contains("\"kind\":\"active\""),
+                "{connected_reports}"
             );
         }
         drop(listener);
@@ -210,17 +211,17 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (hook, message) = (hook(format!("http://{}/", listener.local_addr().unwrap())), message());
         let server = async {
-            answer(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
+            delivery(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
         };
-        let (_, answer) = tokio::join!(server, send(&hook, None, &message));
-        assert_eq!(answer.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
+        let (_, delivery) = tokio::join!(server, send(&hook, None, &message));
+        assert_eq!(delivery.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
         let read =
             |text| delay(&HeaderValue::from_static(text), SystemTime::UNIX_EPOCH + Duration::from_secs(10));
         assert_eq!(read("Thu, 01 Jan 1970 00:01:00 GMT"), Some(Duration::from_secs(50)));
         assert_eq!(["Thu, 01 Jan 1970 00:00:01 GMT", "-1", "soon"].map(read), [None; 3]);
     }
 
-    /// A certificate for 127.0.0.1 that nobody else has signed, in a file.
+    /// A self-signed certificate for 127.0.0.1, in a file.
     fn certificate(file: &Path) -> SslAcceptor {
         let key = PKey::from_rsa(Rsa::generate(2048).unwrap()).unwrap();
         let mut name = X509NameBuilder::new().unwrap();
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_whose_certificate_nobody_vouches_for_is_told_nothing() {
+    async fn a_server_whose_certificate_nobody_vouches_for_is_reported_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("chat.crt");
         let acceptor = certificate(&file);
@@ -260,18 +261,18 @@ mod tests {
                 let stream = listener.accept().await.unwrap().0;
                 let mut stream = SslStream::new(Ssl::new(acceptor.context()).unwrap(), stream).unwrap();
                 match Pin::new(&mut stream).accept().await {
-                    Ok(()) => answer(stream, "200 OK").await,
+                    Ok(()) => delivery(stream, "200 OK").await,
                     Err(_) => String::new(),
                 }
             };
-            let (heard, answer) = tokio::join!(server, send(&hook, None, &message));
+            let (connected_reports, delivery) = tokio::join!(server, send(&hook, None, &message));
             assert_eq!(
-                (answer.failed.is_none(), heard.contains("active")),
+                (delivery.failed.is_none(), connected_reports.contains("active")),
                 (is_told, is_told),
                 "{:?}",
-                answer.failed
+                delivery.failed
             );
-            if let Some(Failure { why, .. }) = answer.failed {
+            if let Some(Failure { why, .. }) = delivery.failed {
                 assert!(why.contains("the certificate of 127.0.0.1 is refused"), "{why}");
             }
         }

@@ -13,7 +13,7 @@ use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::context::{NodeContext, Traffic};
 use crate::servers::Servers;
-use recorder::{Moment, Recorder, STEP};
+use recorder::{Recorder, STEP, Sample};
 use types::Load;
 
 pub(crate) struct LoadHistory {
@@ -37,23 +37,23 @@ impl LoadHistory {
     }
 
     /// Calls `work` with the current counters; `None` on a witness.
-    fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Moment<'_>) -> T) -> Option<T> {
+    fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Sample<'_>) -> T) -> Option<T> {
         let (stats, courses) = (self.servers.stats()?, self.traffic.as_ref()?.workers.courses());
         // A poisoned lock spoils one point at most.
         let mut recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
-        let moment =
-            Moment { at: self.node.started.elapsed(), unix_ms: unix_ms(), stats: &stats, courses: &courses };
-        Some(work(&mut recorder, &moment))
+        let sample =
+            Sample { at: self.node.started.elapsed(), unix_ms: unix_ms(), stats: &stats, courses: &courses };
+        Some(work(&mut recorder, &sample))
     }
 
     /// The points of one service, or of all together.
     fn load(&self, service: Option<&str>) -> ApiResult<Load> {
-        let load = self.with_sample(|recorder, moment| {
-            let services = moment.stats.services.iter().map(|service| service.name.clone()).collect();
+        let load = self.with_sample(|recorder, sample| {
+            let services = sample.stats.services.iter().map(|service| service.name.clone()).collect();
             Some(Load {
                 node: self.node.config.name.clone(),
                 services,
-                points: recorder.show(service, moment)?,
+                points: recorder.show(service, sample)?,
             })
         });
         load.ok_or_else(on_a_witness)?.ok_or_else(|| {

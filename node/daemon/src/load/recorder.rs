@@ -1,4 +1,4 @@
-//! What the services had to do in the last hours, and how long it took: a point a minute, in a ring for each service.
+//! Keeps the load and latency of each service: one point a minute, in a ring buffer. Pure.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -13,8 +13,8 @@ pub(super) const STEP: Duration = Duration::from_secs(60);
 /// How many points are kept of each service: six hours, in 20 KiB.
 pub(super) const POINTS_MAX: usize = 360;
 /// A point that is still growing is shown from this age on.
-const FIRST_LOOK: Duration = Duration::from_secs(3);
-/// How connections end if a server or this node fails them, in the words of the log.
+const PARTIAL_POINT_AFTER: Duration = Duration::from_secs(3);
+/// The end reasons, as the log names them, that count as a failure of a server or of this node.
 const FAILURES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
 
 /// The figures of a service: since the start of the node, or since a point.
@@ -40,9 +40,9 @@ pub(crate) struct Recorder {
 #[derive(Debug, Default)]
 struct Ring(VecDeque<Point>);
 
-/// What is known at one moment.
+/// The counters at one moment.
 #[derive(Debug)]
-pub(super) struct Moment<'m> {
+pub(super) struct Sample<'m> {
     /// The age of the process.
     pub(super) at: Duration,
     pub(super) unix_ms: u64,
@@ -52,9 +52,9 @@ pub(super) struct Moment<'m> {
 
 impl Recorder {
     /// Makes a point for each service.
-    pub(super) fn record(&mut self, moment: &Moment<'_>) {
-        let (over, unix_ms) = (moment.at.saturating_sub(self.at), moment.unix_ms);
-        let now = moment.sums();
+    pub(super) fn record(&mut self, sample: &Sample<'_>) {
+        let (over, unix_ms) = (sample.at.saturating_sub(self.at), sample.unix_ms);
+        let now = sample.sums();
         // The ring of a service that was removed goes with it.
         self.services.retain(|name, _| now.contains_key(name.as_str()));
         let mut all = Sums::default();
@@ -66,13 +66,14 @@ impl Recorder {
             *before = sums;
         }
         self.all.push(all.point(over, unix_ms));
-        self.at = moment.at;
+        self.at = sample.at;
     }
 
-    /// The points of a service, or of all together, with one of what has happened since. `None`: there is no such service.
+    /// The points of a service, or of all together, with one of what has happened since. `None`: there is no such
+    /// service.
     #[must_use]
-    pub(super) fn show(&self, service: Option<&str>, moment: &Moment<'_>) -> Option<Vec<Point>> {
-        let mut now = moment.sums();
+    pub(super) fn show(&self, service: Option<&str>, sample: &Sample<'_>) -> Option<Vec<Point>> {
+        let mut now = sample.sums();
         now.retain(|name, _| service.is_none_or(|service| service == *name));
         if service.is_some() && now.is_empty() {
             return None;
@@ -82,14 +83,14 @@ impl Recorder {
             None => Some(&self.all),
         };
         let mut points: Vec<Point> = ring.into_iter().flat_map(|ring| &ring.0).copied().collect();
-        let over = moment.at.saturating_sub(self.at);
-        if over >= FIRST_LOOK {
+        let over = sample.at.saturating_sub(self.at);
+        if over >= PARTIAL_POINT_AFTER {
             let mut new = Sums::default();
             for (name, sums) in &now {
                 let before = self.services.get(*name);
                 new.add(&before.map_or_else(|| sums.clone(), |(before, _)| sums.since(before)));
             }
-            points.push(new.point(over, moment.unix_ms));
+            points.push(new.point(over, sample.unix_ms));
         }
         Some(points)
     }
@@ -107,7 +108,7 @@ impl Ring {
     }
 }
 
-impl Moment<'_> {
+impl Sample<'_> {
     fn sums(&self) -> BTreeMap<&str, Sums> {
         let sums = self.stats.services.iter().map(|service| {
             let bytes = |of: fn(&ServerStats) -> u64| service.servers.iter().map(of).sum();
@@ -175,38 +176,38 @@ mod tests {
     use crate::tests::fake::course;
     use crate::tests::stats::service_stats;
 
-    fn moment<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceCourse]) -> Moment<'m> {
-        Moment { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, courses }
+    fn sample<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceCourse]) -> Sample<'m> {
+        Sample { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, courses }
     }
 
     #[test]
-    fn a_point_tells_of_its_own_time_and_the_ring_keeps_its_size() {
+    fn a_point_shows_its_own_time_and_the_ring_keeps_its_size() {
         let mut stats = Stats { generation: 1, services: vec![service_stats("web")], workers: Vec::new() };
         let mut recorder = Recorder::default();
         let mut courses = [course()];
-        recorder.record(&moment(1, &stats, &courses));
+        recorder.record(&sample(1, &stats, &courses));
         stats.services[0].servers[0].to_client += 6_000;
         courses[0].duration.counts[2] += 30;
         courses[0].ends[1].1 += 3;
         courses[0].first_byte.counts[2] += 30;
         // Half a minute later, it is seen already.
-        let half = Moment { at: STEP + STEP / 2, ..moment(1, &stats, &courses) };
+        let half = Sample { at: STEP + STEP / 2, ..sample(1, &stats, &courses) };
         let points = recorder.show(Some("web"), &half).unwrap();
         assert_eq!(points.iter().map(|point| point.connections).collect::<Vec<_>>(), [102, 30]);
-        recorder.record(&moment(2, &stats, &courses));
-        let last = *recorder.show(None, &moment(2, &stats, &courses)).unwrap().last().unwrap();
+        recorder.record(&sample(2, &stats, &courses));
+        let last = *recorder.show(None, &sample(2, &stats, &courses)).unwrap().last().unwrap();
         assert_eq!((last.unix_ms, last.connections, last.failed, last.out_per_s), (120_000, 30, 3, 100.0));
         assert_eq!((last.first_byte_ms, last.connect_99_ms), (Some(1.75), None));
         for minute in 3..1000 {
-            recorder.record(&moment(minute, &stats, &courses));
+            recorder.record(&sample(minute, &stats, &courses));
         }
-        let points = recorder.show(Some("web"), &moment(999, &stats, &courses)).unwrap();
+        let points = recorder.show(Some("web"), &sample(999, &stats, &courses)).unwrap();
         assert_eq!((points.len(), points[0].unix_ms), (POINTS_MAX, 60_000 * (1000 - POINTS_MAX as u64)));
         let (_, ring) = &recorder.services["web"];
         assert!(ring.0.capacity() * size_of::<Point>() <= 20 * 1024);
         stats.services.clear();
-        recorder.record(&moment(1000, &stats, &[]));
+        recorder.record(&sample(1000, &stats, &[]));
         assert!(recorder.services.is_empty());
-        assert_eq!(recorder.show(Some("web"), &moment(1000, &stats, &[])), None);
+        assert_eq!(recorder.show(Some("web"), &sample(1000, &stats, &[])), None);
     }
 }

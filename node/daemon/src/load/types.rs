@@ -10,7 +10,7 @@ pub struct LoadQuery {
     pub service: Option<String>,
 }
 
-/// The answer to [`LoadQuery`].
+/// The response to [`LoadQuery`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Load {
     pub node: String,
@@ -20,7 +20,7 @@ pub struct Load {
     pub points: Vec<Point>,
 }
 
-/// What happened within some time.
+/// The traffic of one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
     /// The end of that time, since 1970.
@@ -29,12 +29,12 @@ pub struct Point {
     pub over_ms: u32,
     /// Connections that have ended; those that the kernel forwards count when they begin.
     pub connections: u32,
-    /// Those of them that ended because a server or this node failed.
+    /// The connections that ended because a server or this node failed.
     pub failed: u32,
     /// Bytes from clients, a second, and to them.
     pub in_per_s: f32,
     pub out_per_s: f32,
-    /// Half of the answers began within this time, and 99 of 100 within the other; `None`: there were none.
+    /// Median and 99th percentile of the time to the server's first byte; `None`: no server has responded.
     pub first_byte_ms: Option<f32>,
     pub first_byte_99_ms: Option<f32>,
     /// 99 of 100 connects to servers took no longer.

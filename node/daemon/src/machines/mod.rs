@@ -1,4 +1,4 @@
-//! Machines that the operator has drained in all services at once: the servers that this concerns, and the clients that are to leave them.
+//! Machines that the operator has drained in all services at once. A machine is identified by its address.
 
 pub mod routes;
 pub(crate) mod status;
@@ -28,11 +28,11 @@ use types::{MachineDrain, MachineFacts, SetMachine};
 /// Why connections end.
 pub(crate) const MOVED: &str = "its machine is drained, and its clients are to go elsewhere (--move)";
 
-/// How often connections are looked for that had just been made to a server when its clients were sent elsewhere.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// How often to repeat the closing: a connect may have been in progress when the machine was drained.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The servers whose machine is drained, by service and name.
-pub(crate) fn wishes<'a>(
+pub(crate) fn drained_servers<'a>(
     cluster: &'a ClusterConfig,
     machines: &'a Machines,
 ) -> HashMap<(&'a str, &'a str), &'a DrainedMachine> {
@@ -47,27 +47,27 @@ pub(crate) fn wishes<'a>(
         addresses.map(|at| at.to_canonical()).any(|at| at == address)
     };
     let left: Vec<&DrainedMachine> =
-        machines.iter().filter(|(address, _)| !has_any(*address)).map(|(_, wish)| wish).collect();
-    let wish = servers.iter().filter_map(|(service, server)| {
+        machines.iter().filter(|(address, _)| !has_any(*address)).map(|(_, drain)| drain).collect();
+    let drain = servers.iter().filter_map(|(service, server)| {
         // A machine with a host name of its own may come back at another address, and is drained still.
-        let is_it = |wish: &&&DrainedMachine| {
+        let is_it = |drain: &&&DrainedMachine| {
             let own_host = server.host.as_ref().filter(|_| !server.shares_host);
-            own_host.is_some_and(|host| [&host.name, &server.name].contains(&&wish.name))
+            own_host.is_some_and(|host| [&host.name, &server.name].contains(&&drain.name))
         };
-        let wish = machines.get(server.address.inet()?.ip()).or_else(|| left.iter().find(is_it).copied())?;
-        Some(((service.name.as_str(), server.name.as_str()), wish))
+        let drain = machines.get(server.address.inet()?.ip()).or_else(|| left.iter().find(is_it).copied())?;
+        Some(((service.name.as_str(), server.name.as_str()), drain))
     });
-    wish.collect()
+    drain.collect()
 }
 
-pub(crate) fn view(wish: &DrainedMachine) -> MachineDrain {
-    let DrainedMachine { name, author, comment, unix_ms: since, moves } = wish.clone();
+pub(crate) fn view(drain: &DrainedMachine) -> MachineDrain {
+    let DrainedMachine { name, author, comment, unix_ms: since, moves } = drain.clone();
     MachineDrain { machine: name, author, comment, for_ms: unix_ms().saturating_sub(since), moves }
 }
 
 /// The drained machines. Their connections are counted when a status is requested.
 pub(crate) fn facts(running: &Running) -> Vec<MachineFacts> {
-    let of = |(address, wish): (IpAddr, &DrainedMachine)| {
+    let of = |(address, drain): (IpAddr, &DrainedMachine)| {
         let is_there = |at: SocketAddr| at.ip().to_canonical() == address;
         let has_it = |service: &&Service| {
             all_servers(service).filter_map(|server| server.address.inet()).any(is_there)
@@ -75,7 +75,7 @@ pub(crate) fn facts(running: &Running) -> Vec<MachineFacts> {
         let services = running.cluster.services.iter().filter(has_it).map(|service| service.name.clone());
         MachineFacts {
             address,
-            drain: view(wish),
+            drain: view(drain),
             services: services.collect(),
             connections: 0,
             silent: Vec::new(),
@@ -84,27 +84,27 @@ pub(crate) fn facts(running: &Running) -> Vec<MachineFacts> {
     running.made_from.machines.iter().map(of).collect()
 }
 
-/// Has the nodes agree on the operator's wish.
+/// Commits the operator's setting, and waits until this node has applied it.
 ///
 /// # Errors
-/// A node does not know drained machines, or there is no quorum.
-pub(crate) async fn set(node: &NodeContext, address: IpAddr, wish: &SetMachine) -> Result<(), ApiError> {
+/// A node does not support drained machines, or there is no quorum.
+pub(crate) async fn set(node: &NodeContext, address: IpAddr, drain: &SetMachine) -> Result<(), ApiError> {
     let older = node.log.older_than(MACHINES_LEVEL);
-    if wish.admin == Admin::Drain && !older.is_empty() {
+    if drain.admin == Admin::Drain && !older.is_empty() {
         let what = format!("{} may be too old to drain a whole machine", older.join(", "));
         let remedy = "drain it in each service (`cygnet server drain SERVICE SERVER`); or update all nodes first, and have each \
                       connected once";
         return Err(ApiError::new(ErrorCode::Refused, what, remedy));
     }
-    let SetMachine { machine: name, author, comment, moves, .. } = wish.clone();
-    let entry = match wish.admin {
+    let SetMachine { machine: name, author, comment, moves, .. } = drain.clone();
+    let entry = match drain.admin {
         Admin::Ready => Entry::ready(address),
         Admin::Drain => {
             Entry::drain(address, DrainedMachine { name, author, comment, unix_ms: unix_ms(), moves })
         }
     };
     node.log.set_machine(entry).await?;
-    let expected = (wish.admin == Admin::Drain).then_some(moves);
+    let expected = (drain.admin == Admin::Drain).then_some(moves);
     node.wait_until(|running| running.made_from.machines.get(address).map(|known| known.moves) == expected)
         .await;
     Ok(())
@@ -141,7 +141,7 @@ pub(crate) async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>
         let is_done = closing.join_all().await.is_empty();
         tokio::select! {
             Ok(()) = running.changed() => {}
-            () = tokio::time::sleep(LOOK_AGAIN), if !is_done => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if !is_done => {}
             else => return std::future::pending().await,
         }
     }

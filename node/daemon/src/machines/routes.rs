@@ -22,11 +22,11 @@ pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
 }
 
 async fn set_machine<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetMachine>) -> Response {
-    command(request, async |wish: SetMachine| {
+    command(request, async |request: SetMachine| {
         let drained = api.drained_machines();
-        let set = consequences(&api.servers()?, &drained, &wish)?;
-        if set.changed && !wish.dry_run {
-            api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..wish }).await?;
+        let set = consequences(&api.servers()?, &drained, &request)?;
+        if set.changed && !request.dry_run {
+            api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..request }).await?;
         }
         Ok(set)
     })
@@ -45,20 +45,20 @@ impl Command for SetMachine {
     }
 }
 
-/// What a change comes to. `drained`: the machines that are drained now.
+/// Predicts the effect of a change. `drained` has the machines that are drained now.
 fn consequences(
     servers: &[ServerView],
     drained: &[MachineFacts],
-    wish: &SetMachine,
+    request: &SetMachine,
 ) -> ApiResult<MachineSet> {
-    let address = find(servers, drained, wish)?;
+    let address = find(servers, drained, request)?;
     let known = drained.iter().find(|machine| machine.address == address);
     let there = || servers.iter().filter(|server| machine_of(server) == Some(address));
-    let changed = match (wish.admin, known) {
+    let changed = match (request.admin, known) {
         (Admin::Ready, known) => known.is_some(),
         (Admin::Drain, None) => true,
         (Admin::Drain, Some(known)) => {
-            (known.drain.moves, &known.drain.comment) != (wish.moves, &wish.comment)
+            (known.drain.moves, &known.drain.comment) != (request.moves, &request.comment)
         }
     };
     let usable = |server: &&ServerView| server.is_usable() && machine_of(server) != Some(address);
@@ -69,12 +69,12 @@ fn consequences(
     lost.retain(|service| !others.contains(service));
     lost.dedup();
     Ok(MachineSet {
-        machine: known.map_or_else(|| called(there(), address), |known| known.drain.machine.clone()),
+        machine: known.map_or_else(|| shared_name(there(), address), |known| known.drain.machine.clone()),
         address,
-        admin: wish.admin,
+        admin: request.admin,
         changed,
         servers: there().map(machine_server).collect(),
-        without_server: if wish.admin == Admin::Drain {
+        without_server: if request.admin == Admin::Drain {
             lost.into_iter().map(str::to_owned).collect()
         } else {
             Vec::new()
@@ -93,7 +93,7 @@ fn machine_server(server: &ServerView) -> MachineServer {
 }
 
 /// The name that its servers share, or else its address.
-fn called<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAddr) -> String {
+fn shared_name<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAddr) -> String {
     let names: BTreeSet<&str> = servers.map(|server| server.name.as_str()).collect();
     match (names.len(), names.first()) {
         (1, Some(name)) => (*name).to_owned(),
@@ -102,8 +102,8 @@ fn called<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAddr) ->
 }
 
 /// The address of the machine that an operator means.
-fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> ApiResult<IpAddr> {
-    let name = wish.machine.as_str();
+fn find(servers: &[ServerView], drained: &[MachineFacts], request: &SetMachine) -> ApiResult<IpAddr> {
+    let name = request.machine.as_str();
     let mut found: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
     let wanted: Option<IpAddr> = name.parse().ok().map(|address: IpAddr| address.to_canonical());
     for server in servers {
@@ -113,13 +113,13 @@ fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> 
             found.entry(address).or_default().push(&server.service);
         }
     }
-    // One that no service has any more can still be made ready.
+    // A machine that is in no service any more can still be made ready.
     for machine in drained.iter().filter(|machine| machine.has_name(name)) {
         found.entry(machine.address).or_default();
     }
-    // A host name may lead to another machine since one was drained: that one is meant.
+    // The host name may point to another machine by now; the drained one takes precedence.
     let is_drained = |address: &IpAddr| drained.iter().any(|machine| machine.address == *address);
-    if wish.admin == Admin::Ready && found.keys().any(is_drained) {
+    if request.admin == Admin::Ready && found.keys().any(is_drained) {
         found.retain(|address, _| is_drained(address));
     }
     match (found.len(), found.first_key_value()) {
@@ -133,7 +133,7 @@ fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> 
             Err(ApiError::new(ErrorCode::NotFound, what, "see `cygnet server list`"))
         }
         _ => {
-            let places: Vec<String> = found
+            let candidates: Vec<String> = found
                 .iter()
                 .map(|(address, services)| match services.first() {
                     Some(service) => format!("{address} (service {service})"),
@@ -141,7 +141,7 @@ fn find(servers: &[ServerView], drained: &[MachineFacts], wish: &SetMachine) -> 
                 })
                 .collect();
             let what =
-                format!("{} is the name of several machines: {}", shortened(name), FirstNames(&places));
+                format!("{} is the name of several machines: {}", shortened(name), FirstNames(&candidates));
             Err(ApiError::new(ErrorCode::Usage, what, "name the one that you mean by its address"))
         }
     }
@@ -169,7 +169,7 @@ mod tests {
         all
     }
 
-    fn wish(machine: &str) -> SetMachine {
+    fn request(machine: &str) -> SetMachine {
         SetMachine {
             machine: machine.into(),
             admin: Admin::Drain,
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn a_machine_is_found_by_the_names_and_the_address_of_its_servers_with_all_of_them() {
         for name in ["db3", "db3.example.org", "10.1.0.13", "::ffff:10.1.0.13"] {
-            let set = consequences(&servers(), &[], &wish(name)).unwrap();
+            let set = consequences(&servers(), &[], &request(name)).unwrap();
             let there: Vec<_> =
                 set.servers.iter().map(|one| (one.service.as_str(), one.server.as_str())).collect();
             assert_eq!(there, [("db", "db3"), ("mail", "s2"), ("ldap", "db3")], "{name}");
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn a_machine_whose_host_name_leads_elsewhere_by_now_is_made_ready_by_its_name() {
-        let ready = SetMachine { admin: Admin::Ready, ..wish("db3") };
+        let ready = SetMachine { admin: Admin::Ready, ..request("db3") };
         let set = consequences(&servers(), &[drained("db3", 14)], &ready).unwrap();
         assert_eq!((set.address, set.changed), (IpAddr::from([10, 1, 0, 14]), true));
     }
@@ -215,7 +215,7 @@ mod tests {
     fn a_name_that_says_no_machine_or_several_is_refused_with_what_there_is() {
         let mut all = servers();
         all[0].name = "s2".into();
-        let refused = |name: &str| consequences(&all, &[], &wish(name)).unwrap_err().to_string();
+        let refused = |name: &str| consequences(&all, &[], &request(name)).unwrap_err().to_string();
         let several = refused("s2");
         assert!(
             several.contains("10.1.0.11 (service db)") && several.contains("10.1.0.13 (service mail)"),
@@ -228,14 +228,17 @@ mod tests {
     #[test]
     fn a_drained_machine_is_known_by_its_name_when_no_service_has_it_any_more() {
         let gone = [drained("old", 99), drained("db3", 13)];
-        let ready = |name: &str| SetMachine { admin: Admin::Ready, ..wish(name) };
+        let ready = |name: &str| SetMachine { admin: Admin::Ready, ..request(name) };
         let set = consequences(&servers(), &gone, &ready("old")).unwrap();
         assert_eq!((set.changed, set.servers.len(), set.machine.as_str()), (true, 0, "old"));
         assert!(!consequences(&servers(), &gone, &ready("db1")).unwrap().changed);
-        assert!(!consequences(&servers(), &gone, &wish("db3")).unwrap().changed, "the same wish again");
-        let more = SetMachine { moves: true, ..wish("db3") };
+        assert!(!consequences(&servers(), &gone, &request("db3")).unwrap().changed, "the same wish again");
+        let more = SetMachine { moves: true, ..request("db3") };
         assert!(consequences(&servers(), &gone, &more).unwrap().changed, "its clients are to go, too");
-        let told = gone[1].describe();
-        assert_eq!(told, "db3 (10.1.0.13) is drained by anna for 2h0m: new disk (1 service, 3 connections)");
+        let reported = gone[1].describe();
+        assert_eq!(
+            reported,
+            "db3 (10.1.0.13) is drained by anna for 2h0m: new disk (1 service, 3 connections)"
+        );
     }
 }

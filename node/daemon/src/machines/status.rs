@@ -5,7 +5,7 @@ use cygnet_ha::events::ConditionKind as Kind;
 use crate::status::Facts;
 use crate::status::conditions::{Findings, note};
 
-/// Adds drained machines. This is the operator's wish, so it does not change the verdict.
+/// Adds drained machines. They are intended, so they do not change the verdict.
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     for machine in &facts.machines {
         let name = &machine.drain.machine;

@@ -12,7 +12,7 @@ use crate::status::age;
 /// Why the servers of a machine get no new clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MachineDrain {
-    /// Its name.
+    /// The name of the machine.
     pub machine: String,
     /// The operator who has drained it.
     pub author: String,
@@ -37,13 +37,13 @@ impl MachineDrain {
 /// A machine that is drained.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineFacts {
-    /// Its address.
+    /// The address of the machine.
     pub address: IpAddr,
     #[serde(flatten)]
     pub drain: MachineDrain,
     /// The services that have a server there.
     pub services: Vec<String>,
-    /// Its connections through all nodes.
+    /// Number of connections to the machine through all nodes.
     pub connections: u64,
     /// The nodes and old processes that `connections` lacks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -69,7 +69,7 @@ impl MachineFacts {
             1 => "1 service".to_owned(),
             some => format!("{some} services"),
         };
-        let unknown: Vec<String> = silent.iter().map(SilentNode::place).collect();
+        let unknown: Vec<String> = silent.iter().map(SilentNode::location).collect();
         let connections = match unknown.is_empty() {
             true => plural(*connections),
             false => format!("{}, and an unknown number {}", plural(*connections), unknown.join(" and ")),
@@ -99,7 +99,7 @@ pub struct SetMachine {
     pub author: String,
 }
 
-/// The answer to [`SetMachine`].
+/// The response to [`SetMachine`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MachineSet {
     pub machine: String,
@@ -107,7 +107,7 @@ pub struct MachineSet {
     pub admin: Admin,
     /// Whether the setting has changed, or would.
     pub changed: bool,
-    /// Its servers.
+    /// The servers on the machine.
     pub servers: Vec<MachineServer>,
     /// Services that have no other usable server.
     pub without_server: Vec<String>,
@@ -118,6 +118,6 @@ pub struct MachineSet {
 pub struct MachineServer {
     pub service: String,
     pub server: String,
-    /// Connections through the node that was asked.
+    /// Number of connections through the responding node.
     pub connections: u64,
 }

@@ -1,6 +1,5 @@
-//! Metrics for Prometheus and compatible collectors: the facts of `cygnet status` as numbers
-//! (docs/metrics.md), over plain HTTP. Everybody who can reach the listener can read them, but not change
-//! anything.
+//! Metrics for Prometheus and compatible collectors: the facts of `cygnet status` as numbers (docs/metrics.md), over
+//! plain HTTP. Any client that reaches the listener can read them, but not change anything.
 
 mod snapshot;
 #[cfg(test)]
@@ -79,7 +78,7 @@ pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
     if let Some(address) = node.config.metrics {
         let listener = listen(&node.events, "the metrics", address, "`metrics`").await;
         if let Err(error) = serve_on(listener, routes).await {
-            let why = format!("{error}; restart the node when that suits");
+            let why = format!("{error}; restart the node when convenient");
             node.events.record(Severity::Warning, "node", "the metrics are not served any more", why);
         }
     }

@@ -244,7 +244,7 @@ impl<'i, T, const N: usize> Each<'_, '_, 'i, T, N> {
     }
 }
 
-/// What is about the services that the kernel forwards.
+/// The metrics of services that the kernel forwards.
 fn forwarded(out: &mut Out<'_>, forward: &ForwardFacts, facts: &Facts) -> fmt::Result {
     let connections = &forward.connections;
     out.gauge("kernel_connections", "Connections that this node's kernel forwards now", connections.own)?;
@@ -272,7 +272,7 @@ fn forwarded(out: &mut Out<'_>, forward: &ForwardFacts, facts: &Facts) -> fmt::R
         &nodes,
         |(member, node)| ([("member", &*member.name)], Duration::from_millis(node.behind_ms).as_secs_f64()),
     )?;
-    // Its unit is not Prometheus' own, but graphs use it.
+    // Prometheus prefers seconds, but existing dashboards use this metric.
     out.gauges(
         "kernel_behind_milliseconds",
         "The same in milliseconds, for older dashboards",

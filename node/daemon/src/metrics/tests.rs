@@ -49,7 +49,7 @@ fn snapshot() -> Snapshot {
 
 /// Serves the metrics until the test ends.
 fn listener() -> SocketAddr {
-    let (tell, told) = std::sync::mpsc::sync_channel(1);
+    let (tell, reported) = std::sync::mpsc::sync_channel(1);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
@@ -58,10 +58,10 @@ fn listener() -> SocketAddr {
             serve_on(listener, routes(snapshot)).await
         })
     });
-    told.recv().unwrap()
+    reported.recv().unwrap()
 }
 
-/// The head and body of the answer.
+/// The head and body of the response.
 fn ask(address: SocketAddr, request: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "{request} HTTP/1.1\r\nhost: lb1\r\nconnection: close\r\n\r\n").unwrap();
@@ -88,7 +88,7 @@ fn rows(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
+fn a_collector_is_reported_what_the_documentation_names_and_nothing_else() {
     let address = listener();
     let (head, text) = ask(address, "GET /metrics");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("text/plain; version=0.0.4"), "{head}");
@@ -112,7 +112,7 @@ fn a_collector_is_told_what_the_documentation_names_and_nothing_else() {
         "cygnet_condition{kind=\"name-unresolved\",subject=\"name db.example.org\",severity=\"warning\"} 1",
         "cygnet_name_failing_seconds{name=\"db.example.org\"} 61",
     ] {
-        assert!(text.lines().any(|told| told == line), "{line} is not in {text}");
+        assert!(text.lines().any(|reported| reported == line), "{line} is not in {text}");
     }
 }
 
@@ -136,7 +136,7 @@ fn the_names_keep_the_rules_of_prometheus() {
 }
 
 #[test]
-fn whoever_reaches_the_metrics_reaches_nothing_else_of_the_api() {
+fn a_client_that_reaches_the_metrics_reaches_nothing_else_of_the_api() {
     let address = listener();
     assert!(ask(address, "GET /v1/status").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /v1/switchover").0.starts_with("HTTP/1.1 404 "));

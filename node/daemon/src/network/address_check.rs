@@ -28,7 +28,7 @@ pub(crate) struct AddressCheck {
 
 impl AddressCheck {
     /// `interface` returns the interface of a virtual address on this node.
-    pub(crate) fn look(
+    pub(crate) fn new(
         cluster: &ClusterConfig,
         snapshot: &Snapshot,
         known_virtual: &BTreeSet<IpAddr>,
@@ -179,43 +179,43 @@ mod tests {
         parse_cluster(&text, "c.toml").unwrap()
     }
 
-    fn look(cluster: &ClusterConfig, snapshot: &Snapshot) -> AddressCheck {
+    fn new(cluster: &ClusterConfig, snapshot: &Snapshot) -> AddressCheck {
         let known = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
-        AddressCheck::look(cluster, snapshot, &known, |_| Some("eth0".to_owned()))
+        AddressCheck::new(cluster, snapshot, &known, |_| Some("eth0".to_owned()))
     }
 
     #[test]
     fn a_listening_address_that_no_interface_has_is_found() {
         let found = |addresses: &str| {
-            let missing = look(&listening(addresses), &machine(&[])).missing;
+            let missing = new(&listening(addresses), &machine(&[])).missing;
             missing.into_iter().map(|(_, address)| address.to_string()).collect::<Vec<_>>()
         };
         assert_eq!(found("\"192.0.2.10:80\", \"192.0.2.100:80\""), ["192.0.2.10"]);
         assert_eq!(found("\"[2001:db8::100]:80\""), ["2001:db8::100"], "it has no [[vip]]");
         let good = "\"192.0.2.100:80\", \"192.0.2.1:80\", \"0.0.0.0:81\", \"[::]:82\", \"127.0.0.1:83\", \"/run/web.sock\"";
         assert_eq!(found(good), Vec::<String>::new());
-        let unread = look(&listening("\"192.0.2.10:80\""), &Snapshot::default());
+        let unread = new(&listening("\"192.0.2.10:80\""), &Snapshot::default());
         assert_eq!(unread, AddressCheck::default(), "nothing was read yet");
     }
 
     #[test]
     fn the_addresses_of_a_node_are_reported_without_virtual_ones() {
         let cluster = listening("\"192.0.2.100:80\"");
-        let found = look(&cluster, &machine(&[("192.0.2.100", 32), ("10.1.0.1", 24)]));
+        let found = new(&cluster, &machine(&[("192.0.2.100", 32), ("10.1.0.1", 24)]));
         assert_eq!(found.own, Some(vec![ip("10.1.0.1"), ip("192.0.2.1")]));
         let many: Vec<String> = (1..=40).map(|last| format!("10.1.0.{last}")).collect();
         let many: Vec<(&str, u8)> = many.iter().map(|address| (address.as_str(), 24)).collect();
-        assert_eq!(look(&cluster, &machine(&many)).own, None);
+        assert_eq!(new(&cluster, &machine(&many)).own, None);
     }
 
     #[test]
     fn a_virtual_address_in_a_network_that_its_interface_does_not_have_is_found() {
         let cluster = listening("\"192.0.2.100:80\"");
-        assert_eq!(look(&cluster, &machine(&[])).far, []);
+        assert_eq!(new(&cluster, &machine(&[])).far, []);
         let mut elsewhere = machine(&[]);
         elsewhere.addresses[1] = own(2, "198.51.100.1", 24);
         assert_eq!(
-            look(&cluster, &elsewhere).far,
+            new(&cluster, &elsewhere).far,
             [FarVip {
                 vip: "www".to_owned(),
                 address: ip("192.0.2.100"),
@@ -225,14 +225,10 @@ mod tests {
         );
         elsewhere.links.push(Link { index: 3, name: "eth1".to_owned(), up: true, ..Link::default() });
         elsewhere.addresses.push(own(3, "192.0.2.1", 24));
-        assert_eq!(look(&cluster, &elsewhere).far[0].right.as_deref(), Some("eth1"));
+        assert_eq!(new(&cluster, &elsewhere).far[0].right.as_deref(), Some("eth1"));
         elsewhere.addresses.pop();
         elsewhere.addresses.truncate(1);
-        assert_eq!(
-            look(&cluster, &elsewhere).far,
-            [],
-            "an interface without addresses has only virtual ones"
-        );
+        assert_eq!(new(&cluster, &elsewhere).far, [], "an interface without addresses has only virtual ones");
     }
 
     #[test]

@@ -1,5 +1,4 @@
-//! The links and addresses of this machine as last read, and notifications of changes of them, of routes and
-//! of routing rules.
+//! The links and addresses of this machine, kept up to date by the kernel's notifications.
 
 pub(crate) mod address_check;
 pub(crate) mod sources;
@@ -16,11 +15,11 @@ use sources::NetworkView;
 
 /// The shortest time between two reads of the kernel's state. A routing daemon may change thousands of routes
 /// a second, and after each read the route to every server is looked up.
-const LOOK_GAP: Duration = Duration::from_millis(100);
+const READ_GAP: Duration = Duration::from_millis(100);
 /// How often to read if there are no notifications, or after a failed read.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time a read has failed. It is short, because changes from the log wait for it.
-const KERNEL_PATIENCE: Duration = Duration::from_secs(2);
+const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last read, and the sockets to the kernel.
 pub(crate) struct NetworkState {
@@ -31,7 +30,7 @@ pub(crate) struct NetworkState {
     notifications_lost: bool,
     /// Whether the last read has failed.
     read_failed: bool,
-    looked: Instant,
+    last_read: Instant,
     network: NetworkView,
     events: EventLog,
 }
@@ -47,7 +46,7 @@ impl NetworkState {
             changes: Some(Kernel::watch().context("cannot watch addresses and routes (rtnetlink)")?),
             notifications_lost: false,
             read_failed: false,
-            looked: Instant::now(),
+            last_read: Instant::now(),
             network: Snapshot::default().into(),
             events,
         })
@@ -58,16 +57,16 @@ impl NetworkState {
         &self.network
     }
 
-    /// Waits until it is time to [`NetworkState::look`] again. Cancel-safe.
+    /// Waits until it is time to [`NetworkState::refresh`] again. Cancel-safe.
     pub(crate) async fn stale(&mut self) {
         if let Some(changes) = self.changes.as_mut().filter(|_| !self.read_failed) {
-            sleep_until(self.looked + LOOK_GAP).await;
+            sleep_until(self.last_read + READ_GAP).await;
             match changes.changed().await {
                 Ok(()) => return self.notifications_lost = false,
                 Err(error) => self.lose_notifications(&error),
             }
         }
-        sleep_until(self.looked + LOOK_AGAIN).await;
+        sleep_until(self.last_read + POLL_INTERVAL).await;
     }
 
     fn lose_notifications(&mut self, error: &io::Error) {
@@ -79,14 +78,14 @@ impl NetworkState {
     }
 
     /// Reads everything. If that fails, the last read stays valid.
-    pub(crate) async fn look(&mut self) {
+    pub(crate) async fn refresh(&mut self) {
         // Before the read, so that no change is missed between the two.
         if self.changes.is_none() {
             self.changes = Kernel::watch().ok();
         }
-        let read = timeout(KERNEL_PATIENCE, self.kernel.interfaces()).await;
-        self.looked = Instant::now();
-        match read.unwrap_or_else(|_| Err(io::Error::other("the kernel did not answer"))) {
+        let read = timeout(KERNEL_TIMEOUT, self.kernel.interfaces()).await;
+        self.last_read = Instant::now();
+        match read.unwrap_or_else(|_| Err(io::Error::other("the kernel did not respond"))) {
             Ok(snapshot) => {
                 self.network = snapshot.into();
                 if std::mem::take(&mut self.read_failed) {
@@ -115,15 +114,15 @@ mod tests {
 
     /// Waits for the next read; it must not be due within a second.
     async fn is_patient(network_state: &mut NetworkState) -> bool {
-        let looked = network_state.looked;
+        let last_read = network_state.last_read;
         network_state.stale().await;
-        looked.elapsed() >= LOOK_AGAIN
+        last_read.elapsed() >= POLL_INTERVAL
     }
 
     #[tokio::test]
     async fn the_addresses_of_this_machine_are_read() {
         let mut network_state = NetworkState::open(EventLog::default()).unwrap();
-        network_state.look().await;
+        network_state.refresh().await;
         assert!(network_state.snapshot().links.iter().any(|link| link.name == "lo"));
         assert!(!network_state.read_failed);
     }
@@ -132,13 +131,13 @@ mod tests {
     async fn lost_notifications_are_reported_once_and_cost_one_attempt_a_second() {
         let events = EventLog::default();
         let mut network_state = NetworkState::open(events.clone()).unwrap();
-        network_state.look().await;
+        network_state.refresh().await;
         for _ in 0..2 {
             network_state.lose_notifications(&io::ErrorKind::BrokenPipe.into());
         }
         assert!(is_patient(&mut network_state).await);
         assert_eq!(events.after(0).len(), 1);
-        network_state.look().await;
+        network_state.refresh().await;
         assert!(network_state.changes.is_some(), "they are had again");
     }
 
@@ -146,14 +145,17 @@ mod tests {
     async fn an_unreadable_kernel_state_is_reported_once_and_read_again_every_second() {
         let events = EventLog::default();
         let mut network_state = NetworkState::open(events.clone()).unwrap();
-        network_state.look().await;
+        network_state.refresh().await;
         for _ in 0..2 {
             network_state.fail_read(&io::ErrorKind::BrokenPipe.into());
         }
         assert!(is_patient(&mut network_state).await);
-        network_state.look().await;
-        let told: Vec<String> = events.after(0).into_iter().map(|event| event.what).collect();
-        assert!(told[0].contains("cannot be read") && told[1].contains("can be read again"), "{told:?}");
+        network_state.refresh().await;
+        let reported: Vec<String> = events.after(0).into_iter().map(|event| event.what).collect();
+        assert!(
+            reported[0].contains("cannot be read") && reported[1].contains("can be read again"),
+            "{reported:?}"
+        );
         assert!(!network_state.snapshot().links.is_empty());
     }
 }

@@ -19,14 +19,14 @@ const CACHED: Duration = Duration::from_secs(5);
 pub(crate) struct NetworkView {
     snapshot: Snapshot,
     /// With the time at which the cache expires.
-    ways: Mutex<(Instant, Ways)>,
+    routes: Mutex<(Instant, Routes)>,
 }
 
-type Ways = HashMap<IpAddr, Result<ResolvedRoute, RouteError>>;
+type Routes = HashMap<IpAddr, Result<ResolvedRoute, RouteError>>;
 
 impl From<Snapshot> for NetworkView {
     fn from(snapshot: Snapshot) -> Self {
-        Self { snapshot, ways: Mutex::new((Instant::now() + CACHED, Ways::new())) }
+        Self { snapshot, routes: Mutex::new((Instant::now() + CACHED, Routes::new())) }
     }
 }
 
@@ -40,13 +40,13 @@ impl Deref for NetworkView {
 
 impl NetworkView {
     /// The kernel's route to a server. It is looked up once for all services that have the server.
-    fn way(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
-        let (until, ways) = &mut *self.ways.lock().unwrap_or_else(PoisonError::into_inner);
+    fn route(&self, target: IpAddr) -> Result<ResolvedRoute, RouteError> {
+        let (until, routes) = &mut *self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         if now >= *until {
-            (*until, *ways) = (now + CACHED, Ways::new());
+            (*until, *routes) = (now + CACHED, Routes::new());
         }
-        ways.entry(target).or_insert_with(|| source::resolve_route(target)).clone()
+        routes.entry(target).or_insert_with(|| source::resolve_route(target)).clone()
     }
 }
 
@@ -68,14 +68,14 @@ pub(crate) fn virtual_addresses(
 /// No own address can be used; the text says why, and what to set.
 pub(crate) fn source_towards(
     target: IpAddr,
-    wish: &Source,
+    setting: &Source,
     network: &NetworkView,
     known_virtual: &BTreeSet<IpAddr>,
 ) -> Result<IpAddr, String> {
-    match wish {
+    match setting {
         Source::Auto => {
             let is_virtual = |address| known_virtual.contains(&address);
-            source::choose(target, |target| network.way(target), network, &is_virtual)
+            source::choose(target, |target| network.route(target), network, &is_virtual)
                 .map_err(|reason| reason.to_string())
         }
         Source::Fixed(addresses) => {
@@ -106,11 +106,11 @@ fn is_usable(address: IpAddr, network: &Snapshot, known_virtual: &BTreeSet<IpAdd
 
 /// All configured addresses from which connections to servers may start, where there are several.
 pub(crate) fn all_sources(
-    wish: &Source,
+    setting: &Source,
     network: &Snapshot,
     known_virtual: &BTreeSet<IpAddr>,
 ) -> Vec<IpAddr> {
-    let Source::Fixed(addresses) = wish else { return Vec::new() };
+    let Source::Fixed(addresses) = setting else { return Vec::new() };
     addresses.iter().copied().filter(|address| is_usable(*address, network, known_virtual)).collect()
 }
 
@@ -160,8 +160,9 @@ mod tests {
             source_towards(target, &fixed("10.0.0.1"), &snapshot, &none),
             Ok("10.0.0.1".parse().unwrap())
         );
-        let refused =
-            |wish: &str, virtuals| source_towards(target, &fixed(wish), &snapshot, virtuals).unwrap_err();
+        let refused = |setting: &str, virtuals| {
+            source_towards(target, &fixed(setting), &snapshot, virtuals).unwrap_err()
+        };
         assert!(refused("10.0.0.1", &virtuals).contains("is a virtual address"));
         assert!(refused("10.0.0.2", &none).contains("on no interface"));
         assert!(refused("fd00::1", &none).contains("names no IPv4 address"));
@@ -174,11 +175,12 @@ mod tests {
         here.addresses.extend(own("10.0.0.2").addresses);
         here.addresses.extend(own("10.0.0.3").addresses);
         let here = NetworkView::from(here);
-        let wish = ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"].map(|address| address.parse().unwrap());
-        let wish = Source::Fixed(wish.to_vec());
+        let setting =
+            ["10.0.0.1", "10.0.0.2", "10.0.0.3", "10.0.0.4"].map(|address| address.parse().unwrap());
+        let setting = Source::Fixed(setting.to_vec());
         let virtuals = BTreeSet::from(["10.0.0.1".parse().unwrap()]);
         let expected: Vec<IpAddr> = ["10.0.0.2", "10.0.0.3"].map(|address| address.parse().unwrap()).to_vec();
-        assert_eq!(source_towards(target, &wish, &here, &virtuals), Ok(expected[0]));
-        assert_eq!(all_sources(&wish, &here, &virtuals), expected);
+        assert_eq!(source_towards(target, &setting, &here, &virtuals), Ok(expected[0]));
+        assert_eq!(all_sources(&setting, &here, &virtuals), expected);
     }
 }

@@ -10,34 +10,38 @@ use crate::connections::types::{Connections, ConnectionsEnded, ConnectionsQuery,
 use crate::drill::types::{Leg, ProbeResult, Vantage};
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 
-/// The requests that this version knows; see [`Errand::level`].
+/// The requests that this version knows; see [`PeerRequest::level`].
 pub(crate) const LEVEL: u64 = 1;
 
-/// A request.
+/// A request to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Errand {
-    /// Probe these listeners until [`Errand::Enough`].
-    Look { drill: u64, leg: Leg, vantage: Vantage, targets: Vec<SocketAddr> },
+pub(crate) enum PeerRequest {
+    /// Probe these listeners until [`PeerRequest::StopProbe`].
+    #[serde(rename = "look")]
+    StartProbe { drill: u64, leg: Leg, vantage: Vantage, targets: Vec<SocketAddr> },
     /// End the probes of this drill.
-    Enough { drill: u64 },
+    #[serde(rename = "enough")]
+    StopProbe { drill: u64 },
     /// Move addresses to another node.
     SwitchOver(SwitchOver),
     /// List the connections through that node.
     Connections(ConnectionsQuery),
-    /// Count them.
+    /// Count the connections through that node.
     Counts(CountsQuery),
-    /// End them.
+    /// End connections through that node.
     EndConnections(EndConnections),
     /// Try the new and changed checks of this configuration.
     TryChecks(String),
 }
 
-impl Errand {
+impl PeerRequest {
     /// The lowest [`LEVEL`] that knows it.
     pub(super) fn level(&self) -> u64 {
         match self {
-            Self::Look { .. } | Self::Enough { .. } | Self::SwitchOver(_) | Self::Connections(_) => 0,
+            Self::StartProbe { .. } | Self::StopProbe { .. } | Self::SwitchOver(_) | Self::Connections(_) => {
+                0
+            }
             Self::Counts(_) | Self::EndConnections(_) | Self::TryChecks(_) => 1,
         }
     }
@@ -46,9 +50,11 @@ impl Errand {
 /// The result of a request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Done {
-    Seen(ProbeResult),
-    Ended,
+pub(crate) enum PeerResponse {
+    #[serde(rename = "seen")]
+    Probed(ProbeResult),
+    #[serde(rename = "ended")]
+    ProbeStopped,
     SwitchedOver(SwitchedOver),
     Connections(Connections),
     Counts(Counts),
@@ -57,8 +63,17 @@ pub(crate) enum Done {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Word {
-    Ask { id: u64, errand: Errand },
-    Answer { id: u64, answer: Result<Done, String> },
+pub(super) enum Envelope {
+    #[serde(rename = "ask")]
+    Request {
+        id: u64,
+        #[serde(rename = "errand")]
+        request: PeerRequest,
+    },
+    #[serde(rename = "answer")]
+    Response {
+        id: u64,
+        #[serde(rename = "answer")]
+        result: Result<PeerResponse, String>,
+    },
 }

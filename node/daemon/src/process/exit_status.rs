@@ -1,5 +1,5 @@
-//! Decides whether a node that did not start is started again, or waits until somebody has corrected the
-//! configuration.
+//! Chooses the exit status of a failed start. It decides whether systemd retries, or waits for an operator to correct
+//! the files.
 
 use std::io::{self, ErrorKind};
 

@@ -6,19 +6,19 @@ use cygnet_ha::events::{EventLog, Severity};
 use cygnet_netlink::limits::{self, OpenFiles};
 use cygnet_traffic::proxy::connections_that_fit;
 
-/// A balancer that can hold fewer connections than this probably has a limit that nobody has thought of.
+/// Warn if fewer connections than this fit: the limit is then probably an overlooked default.
 const CONNECTIONS_EXPECTED: usize = 10_000;
 
 /// Raises the limit and reports the result. The node starts in any case: few connections are better than
 /// none.
 pub(crate) fn raise(events: &EventLog) {
     let before = limits::raise_open_files();
-    let (severity, what, why) = told(&before, limits::open_files().map_or(0, |now| now.soft));
+    let (severity, what, why) = describe(&before, limits::open_files().map_or(0, |now| now.soft));
     events.record(severity, "node", what, why);
 }
 
-/// The event about it. `now` is the limit after the raise.
-fn told(before: &io::Result<OpenFiles>, now: u64) -> (Severity, String, String) {
+/// The event about the limit. `now` is the limit after the raise.
+fn describe(before: &io::Result<OpenFiles>, now: u64) -> (Severity, String, String) {
     let fit = connections_that_fit(now);
     let what = format!("{fit} connections fit");
     let limit = match before {
@@ -41,13 +41,13 @@ mod tests {
     #[test]
     fn few_places_are_a_warning_with_a_remedy_and_many_are_not() {
         let before = Ok(OpenFiles { soft: 1024, hard: 1_048_576 });
-        let (severity, what, why) = told(&before, 1_048_576);
+        let (severity, what, why) = describe(&before, 1_048_576);
         assert_eq!((severity, &*what), (Severity::Info, "524160 connections fit"));
         assert_eq!(why, "the limit on open files was raised from 1024 to 1048576");
-        let (severity, what, why) = told(&Ok(OpenFiles { soft: 4096, hard: 4096 }), 4096);
+        let (severity, what, why) = describe(&Ok(OpenFiles { soft: 4096, hard: 4096 }), 4096);
         assert_eq!((severity, &*what), (Severity::Warning, "only 1920 connections fit"));
         assert!(why.starts_with("the limit on open files is 4096; set LimitNOFILE= "), "{why}");
-        let (severity, _, why) = told(&Err(io::ErrorKind::PermissionDenied.into()), 1024);
+        let (severity, _, why) = describe(&Err(io::ErrorKind::PermissionDenied.into()), 1024);
         assert_eq!(severity, Severity::Warning);
         assert!(why.starts_with("the limit on open files stays at 1024: permission denied"), "{why}");
     }

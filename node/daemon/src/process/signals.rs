@@ -23,8 +23,8 @@ impl Signals {
     /// Waits for a signal, and returns its description.
     pub(crate) async fn end(&mut self) -> &'static str {
         tokio::select! {
-            _ = self.terminate.recv() => "told to by SIGTERM",
-            _ = self.interrupt.recv() => "told to by SIGINT",
+            _ = self.terminate.recv() => "received SIGTERM",
+            _ = self.interrupt.recv() => "received SIGINT",
         }
     }
 }

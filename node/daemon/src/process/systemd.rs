@@ -12,12 +12,12 @@ const SOCKET: &str = "NOTIFY_SOCKET";
 
 /// Reports that the node is up.
 pub(crate) fn ready() {
-    tell("READY=1\n");
+    notify("READY=1\n");
 }
 
 /// Reports that another process is the main one from now on.
 pub(crate) fn main_process(pid: u32) {
-    tell(&format!("MAINPID={pid}\n"));
+    notify(&format!("MAINPID={pid}\n"));
 }
 
 /// Whether a service manager supervises this node: it restarts the node when the main process has ended.
@@ -29,15 +29,15 @@ fn socket() -> Option<OsString> {
     std::env::var_os(SOCKET).filter(|name| !name.is_empty())
 }
 
-fn tell(text: &str) {
+fn notify(text: &str) {
     let Some(socket) = socket() else { return };
-    if let Err(error) = tell_at(&socket, text) {
+    if let Err(error) = notify_at(&socket, text) {
         tracing::warn!(%error, "the service manager was not told {text:?}");
     }
 }
 
 /// A name that starts with `@` is an abstract one, not a file.
-fn tell_at(socket: &OsString, text: &str) -> io::Result<()> {
+fn notify_at(socket: &OsString, text: &str) -> io::Result<()> {
     let address = match socket.as_bytes().split_first() {
         Some((b'@', name)) => SocketAddr::from_abstract_name(name)?,
         _ => SocketAddr::from_pathname(socket)?,
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manager_is_told_at_a_file_and_at_an_abstract_name() {
+    fn the_manager_is_reported_at_a_file_and_at_an_abstract_name() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("notify");
         let abstract_name = format!("cygnet-test-{}", std::process::id());
@@ -63,11 +63,11 @@ mod tests {
             (UnixDatagram::bind_addr(&at_name).unwrap(), format!("@{abstract_name}").into()),
         ];
         for (manager, socket) in managers {
-            tell_at(&socket, "READY=1\n").unwrap();
+            notify_at(&socket, "READY=1\n").unwrap();
             let mut said = [0; 64];
             let length = manager.recv(&mut said).unwrap();
             assert_eq!(&said[..length], b"READY=1\n");
         }
-        assert!(tell_at(&"/nowhere/at/all".into(), "READY=1\n").is_err());
+        assert!(notify_at(&"/nowhere/at/all".into(), "READY=1\n").is_err());
     }
 }

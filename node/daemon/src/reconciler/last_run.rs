@@ -20,14 +20,14 @@ pub(crate) fn version(state_dir: &Path) -> Option<u64> {
 }
 
 /// Writes the running version to the file whenever it changes. Runs until it is dropped.
-pub(crate) async fn note(node: Arc<NodeContext>) {
+pub(crate) async fn record(node: Arc<NodeContext>) {
     let mut running = node.running.clone();
     loop {
         let now = running.borrow_and_update().version;
-        let noting = Arc::clone(&node);
+        let node_copy = Arc::clone(&node);
         // The disk may be slow, and nothing waits for this.
-        let noted = tokio::task::spawn_blocking(move || set(&noting.config.state_dir, now)).await;
-        if let Ok(Err(error)) = noted {
+        let written = tokio::task::spawn_blocking(move || set(&node_copy.config.state_dir, now)).await;
+        if let Ok(Err(error)) = written {
             tracing::warn!(%error, "which configuration runs here could not be written down");
         }
         if running.changed().await.is_err() {

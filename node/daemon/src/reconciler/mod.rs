@@ -39,11 +39,11 @@ use crate::network::sources::{all_sources, source_towards, virtual_addresses};
 use crate::status::NO_ADDRESS;
 use crate::{certificates, countries, machines};
 use running::{
-    Checked, ListenProblem, Running, Sources, Verdict, Watchdog, check, held_back, judge, lost, news,
+    Checked, ListenProblem, Running, Sources, Verdict, Watchdog, added, check, evaluate, held_back, lost,
 };
 
 /// How often conditions without a notification are checked.
-const LOOK_AGAIN: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The parts of the node that the reconciler reads or configures.
 pub(crate) struct Inputs {
@@ -114,9 +114,9 @@ impl Reconciler {
 
     /// Runs until it is dropped.
     pub(crate) async fn run(mut self) {
-        let mut tick = interval(LOOK_AGAIN);
+        let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        self.network_state.look().await;
+        self.network_state.refresh().await;
         let (mut forwarded, mut named) = (self.forward.changes(), self.names.changes());
         loop {
             self.reconcile();
@@ -131,10 +131,10 @@ impl Reconciler {
                 _ = self.caught_up.changed() => {}
                 _ = forwarded.changed() => {}
                 _ = named.changed() => {}
-                () = self.network_state.stale() => self.network_state.look().await,
+                () = self.network_state.stale() => self.network_state.refresh().await,
                 _ = tick.tick() => {
                     if let Some(traffic) = &self.traffic {
-                        self.watchdog.look(traffic.workers.turned());
+                        self.watchdog.observe(traffic.workers.turned());
                     }
                 }
             }
@@ -145,7 +145,7 @@ impl Reconciler {
         self.log_ended = true;
         let what =
             "the log has ended by a fault of this program; traffic goes on with the last configuration";
-        self.record(Severity::Alert, "cluster", what, "restart the node when that suits");
+        self.record(Severity::Alert, "cluster", what, "restart the node when convenient");
     }
 
     /// One round. Without relevant changes nothing happens.
@@ -155,35 +155,35 @@ impl Reconciler {
         let replicated = Arc::clone(&self.replicated.borrow_and_update());
         let from_log = !Arc::ptr_eq(&self.running.made_from, &replicated);
         // The reason why a configuration does not run may be gone, for example a missing key file.
-        let judged = from_log || self.running.problem.is_some();
-        let vips = if judged { self.take_configuration(replicated) } else { None };
+        let evaluated = from_log || self.running.problem.is_some();
+        let vips = if evaluated { self.apply_configuration(replicated) } else { None };
         let new = from_log || vips.is_some();
         let traffic = self.traffic.is_some();
         let found = self.names.own();
         let is_found = !Arc::ptr_eq(&found, &self.found);
         self.found = found;
-        let named = (from_log || is_found) && self.take_names();
+        let named = (from_log || is_found) && self.apply_names();
         let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
         let moved = traffic && self.check_addresses();
         let handed_over = self.lingering.iter().any(|at| self.forward.leads(at));
-        let planned = traffic && (self.take_sources() || new || named || open_again || handed_over);
+        let planned = traffic && (self.update_sources() || new || named || open_again || handed_over);
         if planned {
             self.make_plan();
         }
-        let readied = traffic && self.take_readiness(caught_up);
-        self.take_members();
+        let readied = traffic && self.update_readiness(caught_up);
+        self.update_members();
         // After the listeners, because a new address must not be active before its listeners are open.
         if let (Some(settings), Some(handle)) = (vips, &self.node.vips) {
             handle.configure(settings);
         }
-        if judged || planned || readied || moved {
+        if evaluated || planned || readied || moved {
             self.publish.send_replace(Arc::new(self.running.clone()));
         }
     }
 
     /// Applies the replicated configuration. Returns the virtual addresses if it is a new one.
-    fn take_configuration(&mut self, replicated: Arc<Replicated>) -> Option<Vec<VipSettings>> {
-        let verdict = judge(&self.node.config, &replicated, &self.running);
+    fn apply_configuration(&mut self, replicated: Arc<Replicated>) -> Option<Vec<VipSettings>> {
+        let verdict = evaluate(&self.node.config, &replicated, &self.running);
         let version = replicated.version();
         let by = author(&replicated);
         let before = std::mem::replace(&mut self.running.made_from, replicated);
@@ -196,7 +196,7 @@ impl Reconciler {
             Verdict::Runs(checked) => {
                 self.running.problem = None;
                 self.record(Severity::Info, "config", format!("configuration v{version} runs"), by);
-                Some(self.take_version(version, checked))
+                Some(self.apply_version(version, checked))
             }
             Verdict::Refused(problem) => {
                 let vips = if self.running.version == 0 { self.resume() } else { None };
@@ -216,7 +216,7 @@ impl Reconciler {
     }
 
     /// Makes a version the running one, and returns its virtual addresses.
-    fn take_version(&mut self, version: u64, mut checked: Checked) -> Vec<VipSettings> {
+    fn apply_version(&mut self, version: u64, mut checked: Checked) -> Vec<VipSettings> {
         for problem in guard::own_files(&self.node.config, &checked.cluster) {
             self.record(
                 Severity::Warning,
@@ -239,13 +239,13 @@ impl Reconciler {
         self.node.log.want_tickets(wanted);
         self.running.version = version;
         self.running.configured = Arc::new(checked.cluster);
-        self.take_names();
-        self.tell_unused_sections();
+        self.apply_names();
+        self.warn_of_unused_sections();
         checked.vips
     }
 
     /// Puts the addresses of host names into the configuration; true if it is another one then.
-    fn take_names(&mut self) -> bool {
+    fn apply_names(&mut self) -> bool {
         let configured = &self.running.configured;
         let cluster = if host_names(configured).is_empty() {
             Arc::clone(configured)
@@ -265,11 +265,11 @@ impl Reconciler {
         let version = last_run::version(&self.node.config.state_dir)?;
         let old = self.running.made_from.configuration.get(version)?;
         let checked = check(&self.node.config, &old.text).ok()?;
-        Some(self.take_version(version, checked))
+        Some(self.apply_version(version, checked))
     }
 
     /// Unused sections do no harm, but their author may have expected an effect.
-    fn tell_unused_sections(&self) {
+    fn warn_of_unused_sections(&self) {
         for problem in unused_sections(&self.node.config, &self.running.cluster) {
             let what = format!("this node's file, {}: {}", problem.key, problem.what);
             self.record(Severity::Warning, "config", what, problem.remedy);
@@ -277,8 +277,8 @@ impl Reconciler {
     }
 
     /// Computes the source addresses towards the servers; true if they have changed.
-    fn take_sources(&mut self) -> bool {
-        let sources = self.work_out_sources();
+    fn update_sources(&mut self) -> bool {
+        let sources = self.compute_sources();
         let all = all_sources(&self.node.config.source, self.network_state.snapshot(), &self.known_virtual());
         let same = std::mem::replace(&mut self.all_sources, all) == self.all_sources;
         if self.sources.as_ref() == Some(&sources) {
@@ -299,7 +299,7 @@ impl Reconciler {
         let (cluster, snapshot) = (&self.running.cluster, self.network_state.snapshot());
         let known = self.known_virtual();
         let config = &self.node.config;
-        let address_check = AddressCheck::look(cluster, snapshot, &known, |vip| {
+        let address_check = AddressCheck::new(cluster, snapshot, &known, |vip| {
             let exception = config.per_vip.get(&vip.name).and_then(|exception| exception.interface.clone());
             exception.or_else(|| config.interface.clone())
         });
@@ -314,9 +314,9 @@ impl Reconciler {
         virtual_addresses(&self.running.cluster, &self.node.known_virtual(), self.network_state.snapshot())
     }
 
-    fn work_out_sources(&self) -> Sources {
+    fn compute_sources(&self) -> Sources {
         let cluster = &self.running.cluster;
-        let (wish, snapshot) = (&self.node.config.source, self.network_state.snapshot());
+        let (setting, snapshot) = (&self.node.config.source, self.network_state.snapshot());
         let known = self.known_virtual();
         let servers = cluster.services.iter().flat_map(|service| {
             let all = service.servers.iter().chain(&service.emergency).chain(&service.abuse);
@@ -326,13 +326,13 @@ impl Reconciler {
             // With the kernel it is the virtual address that servers see, and only health checks start here.
             let own = service.source.filter(|_| service.way() != Way::Kernel);
             let own = own.map(|address| Source::Fixed(vec![address]));
-            let wish = own.as_ref().unwrap_or(wish);
+            let setting = own.as_ref().unwrap_or(setting);
             let source = match &server.address {
                 Endpoint::Inet(address) => {
-                    source_towards(address.ip(), wish, snapshot, &known).map(Start::At)
+                    source_towards(address.ip(), setting, snapshot, &known).map(Start::At)
                 }
                 Endpoint::Unix(_) => Ok(Start::Kernel),
-                // It is told of as a name.
+                // The status reports it as an unresolved name.
                 Endpoint::Named(_) => return None,
             };
             Some(((service.name.clone(), server.name.clone()), source))
@@ -342,14 +342,14 @@ impl Reconciler {
 
     fn make_plan(&mut self) {
         let Some(Traffic { registry, clients, workers }) = self.traffic.as_deref() else { return };
-        self.take_countries(registry);
+        self.load_countries(registry);
         registry.use_sources(&self.all_sources);
-        let machines = machines::wishes(&self.running.cluster, &self.running.made_from.machines);
+        let machines = machines::drained_servers(&self.running.cluster, &self.running.made_from.machines);
         let mut plan = registry.plan(
             &self.running.cluster,
             clients,
             &|service, server| match machines.get(&(service, server)) {
-                Some(wish) if wish.moves => Admin::Away,
+                Some(setting) if setting.moves => Admin::Away,
                 Some(_) => Admin::Drain,
                 None => self.running.made_from.admin(service, server),
             },
@@ -369,16 +369,16 @@ impl Reconciler {
         let before = &self.running.listen_problems;
         let mut problems = held_back(&plan);
         problems.extend(failed.into_iter().map(|failed| ListenProblem::new(failed, before)));
-        for fault in news(&self.running.faults, &plan.faults) {
+        for fault in added(&self.running.faults, &plan.faults) {
             certificates::reload::record(&self.node.events, fault);
         }
         self.running.faults.clone_from(&plan.faults);
-        self.take_listeners(problems);
+        self.report_listeners(problems);
     }
 
-    /// Reads the country database, if access lists need one. `certificates::reload::watch` reads it again when its file has
-    /// changed.
-    fn take_countries(&self, registry: &Registry) {
+    /// Reads the country database, if access lists need one. `certificates::reload::watch` reads it again when its
+    /// file has changed.
+    fn load_countries(&self, registry: &Registry) {
         let wanted = self.running.cluster.acls.iter().any(Acl::names_countries);
         let Some(file) = self.node.config.countries.as_ref().filter(|_| wanted) else {
             return registry.use_countries(None);
@@ -390,10 +390,10 @@ impl Reconciler {
         }
     }
 
-    fn take_listeners(&mut self, now: Vec<ListenProblem>) {
+    fn report_listeners(&mut self, now: Vec<ListenProblem>) {
         let before = std::mem::replace(&mut self.running.listen_problems, now);
         let now = &self.running.listen_problems;
-        for problem in news(&before, now) {
+        for problem in added(&before, now) {
             let subject = format!("service {}", problem.service);
             self.record(Severity::Warning, &subject, problem.text.as_str(), "tried again every second");
         }
@@ -407,7 +407,7 @@ impl Reconciler {
     }
 
     /// Passes changes of the cluster's members to the elections.
-    fn take_members(&mut self) {
+    fn update_members(&mut self) {
         let Some(vips) = &self.node.vips else { return };
         // None if this node was removed: it holds no addresses then, and needs no peers.
         let Some(cluster) = membership::neighbours(&self.node.log.status()) else { return };
@@ -417,8 +417,8 @@ impl Reconciler {
         }
     }
 
-    /// Tells the elections whether this node can serve; true if that, or the reason, has changed.
-    fn take_readiness(&mut self, caught_up: bool) -> bool {
+    /// Passes to the elections whether this node is ready. Returns whether that or the reason has changed.
+    fn update_readiness(&mut self, caught_up: bool) -> bool {
         let hung = self.watchdog.hung();
         self.running.hangs = hung;
         let drained = self.drained.borrow_and_update().as_ref().map(Drained::reason);

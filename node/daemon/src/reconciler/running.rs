@@ -1,4 +1,5 @@
-//! What runs on this node, and the decisions that lead to it. Without I/O, except that [`check`] reads keys.
+//! The configuration in effect on this node, and the decisions that lead to it. Without I/O, except that [`check`]
+//! reads keys.
 
 mod listen_problem;
 
@@ -21,18 +22,18 @@ pub(crate) use listen_problem::ListenProblem;
 /// second, and even a busy machine does not delay it for three seconds.
 const HUNG_CHECKS: u32 = 3;
 
-/// What runs on this node.
+/// The configuration in effect on this node, and its problems.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Running {
     /// The replicated state that it was made from.
     pub(crate) made_from: Arc<Replicated>,
-    /// Of its configuration. Worked out once: every report has it.
+    /// The digest of the committed configuration, cached because every report has it.
     pub(crate) digest: u64,
     /// The version that traffic runs with; 0: none.
     pub(crate) version: u64,
     /// The checked model of that version, with the addresses of host names.
     pub(crate) cluster: Arc<ClusterConfig>,
-    /// The same as its text has it.
+    /// The same model with host names instead of their addresses.
     pub(crate) configured: Arc<ClusterConfig>,
     /// Why the committed version does not run here.
     pub(crate) problem: Option<String>,
@@ -40,9 +41,9 @@ pub(crate) struct Running {
     pub(crate) sources: Arc<Sources>,
     /// Addresses that cannot be listened on.
     pub(crate) listen_problems: Vec<ListenProblem>,
-    /// What could not be loaded from this node's files.
+    /// The certificates and other files that could not be loaded.
     pub(crate) faults: Vec<Fault>,
-    /// Whether its addresses are where clients look for them.
+    /// Whether the configured addresses exist on the right interfaces.
     pub(crate) address_check: Arc<AddressCheck>,
     /// A worker that hangs.
     pub(crate) hangs: Option<usize>,
@@ -60,7 +61,7 @@ pub(crate) type Sources = BTreeMap<(String, String), Result<Start, String>>;
 /// A configuration that this node can run.
 pub(crate) struct Checked {
     pub(crate) cluster: ClusterConfig,
-    /// Its virtual addresses, with this node's settings.
+    /// The virtual addresses, with this node's settings.
     pub(crate) vips: Vec<VipSettings>,
 }
 
@@ -68,14 +69,14 @@ pub(crate) struct Checked {
 pub(crate) const FILE: &str = "cluster.toml";
 
 /// All problems, one per line.
-pub(crate) fn told(problems: &[Problem]) -> String {
+pub(crate) fn problem_lines(problems: &[Problem]) -> String {
     problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 /// Checks a configuration against this node: before it is committed, and again before it runs.
 pub(crate) fn check(node: &NodeConfig, text: &str) -> Result<Checked, String> {
-    let cluster = parse_cluster_for(node, text, FILE).map_err(|problems| told(&problems))?;
-    let vips = vip_settings(node, &cluster, &keys::read).map_err(|problems| told(&problems))?;
+    let cluster = parse_cluster_for(node, text, FILE).map_err(|problems| problem_lines(&problems))?;
+    let vips = vip_settings(node, &cluster, &keys::read).map_err(|problems| problem_lines(&problems))?;
     for settings in &vips {
         cygnet_ha::vip::driver::supported(settings)
             .map_err(|reason| format!("vip {}: {reason}", settings.name))?;
@@ -83,7 +84,7 @@ pub(crate) fn check(node: &NodeConfig, text: &str) -> Result<Checked, String> {
     Ok(Checked { cluster, vips })
 }
 
-/// What a change of the replicated state means for the running configuration.
+/// The effect of a change of the replicated state on the running configuration.
 pub(crate) enum Verdict {
     /// The configuration is running already, or there is none.
     Known,
@@ -94,7 +95,7 @@ pub(crate) enum Verdict {
 }
 
 /// Decides what to do with the replicated configuration. `running` is the current state.
-pub(crate) fn judge(node: &NodeConfig, replicated: &Replicated, running: &Running) -> Verdict {
+pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Running) -> Verdict {
     let current = replicated.configuration.current();
     // Comparing the version number is not enough: after a recovery another text may have the same one. The
     // node's file does not change while the node runs, but something that a configuration lacked may exist
@@ -164,17 +165,17 @@ pub(crate) fn held_back(plan: &Plan) -> Vec<ListenProblem> {
 }
 
 /// The elements of `now` that were not in `before`.
-pub(crate) fn news<'p, P: PartialEq>(before: &[P], now: &'p [P]) -> Vec<&'p P> {
+pub(crate) fn added<'p, P: PartialEq>(before: &[P], now: &'p [P]) -> Vec<&'p P> {
     now.iter().filter(|problem| !before.contains(problem)).collect()
 }
 
 /// Servers that have lost their source address since `before`: service, server, and the reason.
 pub(crate) fn lost<'s>(before: &Sources, now: &'s Sources) -> Vec<(&'s str, &'s str, &'s str)> {
     let lost = now.iter().filter(|(key, source)| before.get(*key) != Some(source));
-    let told = lost.filter_map(|((service, server), source)| {
+    let problem_lines = lost.filter_map(|((service, server), source)| {
         source.as_ref().err().map(|reason| (service.as_str(), server.as_str(), reason.as_str()))
     });
-    told.collect()
+    problem_lines.collect()
 }
 
 /// Detects workers that hang. It counts checks without progress rather than time, so that a pause of the
@@ -187,10 +188,10 @@ pub(crate) struct Watchdog {
 
 impl Watchdog {
     /// Records the times at which the workers' loops last ran.
-    pub(crate) fn look(&mut self, turned: impl IntoIterator<Item = Time>) {
+    pub(crate) fn observe(&mut self, turned: impl IntoIterator<Item = Time>) {
         let before = std::mem::take(&mut self.workers);
         let count = |(index, time): (usize, Time)| match before.get(index) {
-            Some((last, looks)) if *last == time => (time, looks.saturating_add(1)),
+            Some((last, checks)) if *last == time => (time, checks.saturating_add(1)),
             _ => (time, 0),
         };
         self.workers = turned.into_iter().enumerate().map(count).collect();
@@ -198,7 +199,7 @@ impl Watchdog {
 
     /// The first worker that hangs.
     pub(crate) fn hung(&self) -> Option<usize> {
-        self.workers.iter().position(|(_, looks)| *looks >= HUNG_CHECKS)
+        self.workers.iter().position(|(_, checks)| *checks >= HUNG_CHECKS)
     }
 }
 

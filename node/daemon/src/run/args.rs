@@ -12,16 +12,16 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE", default_value = "/etc/cygnet/node.toml")]
     pub config: PathBuf,
 
-    /// How a process that runs starts the one that takes over from it; standard input is the way to it
+    /// Set by a running node that starts its successor; standard input is the socket between the two
     #[arg(long, hide = true, value_enum, value_name = "STAGE")]
     pub successor: Option<Stage>,
 }
 
-/// What a program that is to take over was started as.
+/// The stages in which the new process of an upgrade starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Stage {
-    /// A child of the process that runs. It starts the second one and ends, so that this is a child of the service manager, which
-    /// notices its end.
+    /// A child of the old process. It starts the second stage and exits, so that the service manager adopts that
+    /// process and notices its end.
     First,
     /// The new process.
     Second,

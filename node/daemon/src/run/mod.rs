@@ -44,22 +44,22 @@ pub use args::{RunArgs, Stage};
 const CONTROL_THREADS: usize = 2;
 /// How long open connections may continue after a stop was requested. The whole stop must fit into
 /// `TimeoutStopSec=` of the service unit, after which systemd kills the process.
-pub(crate) const STOP_PATIENCE: Duration = Duration::from_secs(3);
+pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the elections may take to resign and to release the addresses: three seconds to prepare a move,
 /// one until the other node has taken over, two for connections that end by themselves, and two to remove the
 /// addresses.
-const RESIGN_PATIENCE: Duration = Duration::from_secs(8);
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long a stop waits for the end of an upgrade in progress: a second for the other process to end before
 /// it is killed, and the time to open the log again.
-const CALL_OFF_PATIENCE: Duration = Duration::from_secs(2);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the elections may take to end without a resignation, including a second for their guard.
-const CEDE_PATIENCE: Duration = Duration::from_secs(3);
-/// How long commands that are being answered may still take.
-pub(crate) const API_PATIENCE: Duration = Duration::from_secs(1);
+const CEDE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long API requests in progress may still take.
+pub(crate) const API_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long tasks that have not ended by then may take.
-const END_PATIENCE: Duration = Duration::from_secs(1);
+const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a process ends that was about to take over.
-const ORPHANED: &str = "the process before has died, and the service manager starts the node anew";
+const ORPHANED: &str = "the old process has died, and the service manager restarts the node";
 
 /// Runs a node until it is stopped.
 ///
@@ -73,10 +73,10 @@ pub fn run(args: &RunArgs) -> anyhow::Result<()> {
         tracing::debug!(%error, "no descriptors are reserved");
     }
     if args.successor == Some(Stage::First) {
-        return upgrade::beside();
+        return upgrade::spawn_second_stage();
     }
-    let read = || identity::settle(read_node(&args.config)?);
-    let cluster_file = cluster_file::beside(&args.config);
+    let read = || identity::complete(read_node(&args.config)?);
+    let cluster_file = cluster_file::next_to(&args.config);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(CONTROL_THREADS)
         .thread_name("control")
@@ -93,14 +93,14 @@ pub fn run(args: &RunArgs) -> anyhow::Result<()> {
             None => Ok(()),
         }
     });
-    runtime.shutdown_timeout(END_PATIENCE);
+    runtime.shutdown_timeout(END_TIMEOUT);
     result
 }
 
 /// Reports why a node has ended, and returns the exit status.
 #[must_use]
 pub fn ended(error: &anyhow::Error) -> Exit {
-    logging::last_words(error);
+    logging::log_exit(error);
     exit_status::exit(error)
 }
 
@@ -165,7 +165,7 @@ async fn run_node(
                 .map_or_else(|| "it was stopped".to_owned(), |error| format!("{error:#}"));
             match &mut succession {
                 Some(succession) => succession.refuse(why).await,
-                // Nobody listens on this socket any more.
+                // No process listens on this socket any more.
                 None => drop(fs::remove_file(&config.api)),
             }
             return failed.map(drop);
@@ -191,8 +191,8 @@ async fn run_until_stopped(
         tokio::select! {
             why = signals.end() => break (why.to_owned(), false),
             fault = tasks.join_next() => break (fault_of(fault), true),
-            Some(wish) = retirement.recv() => {
-                retire(node, tasks, end, task, wish, &mut signals).await;
+            Some(handover) = retirement.recv() => {
+                retire(node, tasks, end, task, handover, &mut signals).await;
                 return Ok(());
             }
             outcome = &mut settling, if settled.is_none() => {
@@ -208,11 +208,11 @@ async fn run_until_stopped(
         }
     };
     // First of all, because a new process that is taking over would continue alone.
-    node.upgrader.state.call_off(CALL_OFF_PATIENCE).await;
+    node.upgrader.state.cancel(CANCEL_TIMEOUT).await;
     // After that, the outcome is known at once or with the other process's next message: whether the node
     // belongs to this process.
     if settled.is_none()
-        && let Ok(outcome) = timeout(CALL_OFF_PATIENCE, settling).await
+        && let Ok(outcome) = timeout(CANCEL_TIMEOUT, settling).await
     {
         settled = Some(outcome.unwrap_or(Settled::Undone));
     }
@@ -230,8 +230,7 @@ async fn run_until_stopped(
 struct Serving {
     /// Sending stops the API from accepting further commands.
     end: oneshot::Sender<()>,
-    /// The API accepts no commands until this is dropped: until then the process before this one answers
-    /// them.
+    /// The API accepts no commands until this is dropped: until then the process before this one serves them.
     open: oneshot::Sender<()>,
     task: JoinHandle<io::Result<()>>,
 }
@@ -257,14 +256,14 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
     node.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
         Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
-        None => (Settled::Done, cluster_file::CAUGHT_UP),
+        None => (Settled::Done, cluster_file::CATCH_UP_TIME),
     };
     if settled == Settled::Done {
         node.upgrader.state.old.set_complete();
         node.in_charge.send_replace(true);
         node.forward.begin();
 
-        tokio::spawn(cluster_file::look(Arc::clone(&**node), cluster_file, known_after));
+        tokio::spawn(cluster_file::warn_if_different(Arc::clone(&**node), cluster_file, known_after));
     }
     settled
 }
@@ -272,12 +271,12 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
 /// Ends this process, and leaves everything to the one before it.
 async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle<io::Result<()>>) {
     if let Some(vips) = &node.vips {
-        let _ = timeout(RESIGN_PATIENCE, vips.cede()).await;
+        let _ = timeout(RESIGN_TIMEOUT, vips.cede()).await;
     }
     tasks.shutdown().await;
     serving.abort();
     node.log.stop().await;
-    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_PATIENCE)).await;
+    Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await;
 }
 
 /// Describes the failure of a part that has ended by itself. The node then stops and lets the other one take
@@ -296,9 +295,9 @@ async fn stop(
     end: oneshot::Sender<()>,
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
-    node.upgrader.state.old.end_all(STOP_PATIENCE);
+    node.upgrader.state.old.end_all(STOP_TIMEOUT);
     if let Some(vips) = &node.vips
-        && timeout(RESIGN_PATIENCE, vips.stop()).await.is_err()
+        && timeout(RESIGN_TIMEOUT, vips.stop()).await.is_err()
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
@@ -307,17 +306,17 @@ async fn stop(
     hooks::close(&node.hooks, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
-    if timeout(API_PATIENCE, &mut *serving).await.is_err() {
+    if timeout(API_TIMEOUT, &mut *serving).await.is_err() {
         tracing::warn!("a command was still being answered; it is cut");
         serving.abort();
     }
     // The file may have been removed already.
     let _ = fs::remove_file(&node.config.api);
     if let Some(report) =
-        Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_PATIENCE)).await
+        Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await
         && report.cut > 0
     {
-        tracing::warn!("{} connections had not ended after {STOP_PATIENCE:?} and were cut", report.cut);
+        tracing::warn!("{} connections had not ended after {STOP_TIMEOUT:?} and were cut", report.cut);
     }
     node.log.stop().await;
 }
@@ -334,7 +333,7 @@ async fn retire(
     tasks.shutdown().await;
     hooks::close(&node.hooks, hooks::End::Upgrade).await;
     if let Some(vips) = &node.vips
-        && timeout(CEDE_PATIENCE, vips.cede()).await.is_err()
+        && timeout(CEDE_TIMEOUT, vips.cede()).await.is_err()
     {
         tracing::error!("the elections did not end; they end with this process");
     }
@@ -344,12 +343,12 @@ async fn retire(
     let _ = end.send(());
     tokio::task::yield_now().await;
     retirement.release(node.traffic.as_ref()).await;
-    if timeout(API_PATIENCE, &mut serving).await.is_err() {
+    if timeout(API_TIMEOUT, &mut serving).await.is_err() {
         serving.abort();
     }
     // The log is closed already, so its thread is not needed.
     node.log.stop().await;
-    retirement.outlive(node.traffic.as_ref(), signals, STOP_PATIENCE).await;
+    retirement.outlive(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
 }
 
 #[cfg(test)]
@@ -391,16 +390,16 @@ mod tests {
         let limit = unit.lines().find_map(|line| line.strip_prefix("TimeoutStopSec=")).unwrap();
         let limit = humantime::parse_duration(limit).unwrap();
         // In the order of `run_until_stopped` and `stop`. The log writes its last entries in the remaining seconds.
-        let patience = [
-            2 * CALL_OFF_PATIENCE,
-            STOP_PATIENCE,
-            RESIGN_PATIENCE,
+        let steps = [
+            2 * CANCEL_TIMEOUT,
+            STOP_TIMEOUT,
+            RESIGN_TIMEOUT,
             forward::FAREWELL,
             hooks::STOP_TIME_MAX,
-            API_PATIENCE,
-            STOP_PATIENCE,
-            END_PATIENCE,
+            API_TIMEOUT,
+            STOP_TIMEOUT,
+            END_TIMEOUT,
         ];
-        assert!(patience.iter().sum::<Duration>() + Duration::from_secs(5) <= limit);
+        assert!(steps.iter().sum::<Duration>() + Duration::from_secs(5) <= limit);
     }
 }

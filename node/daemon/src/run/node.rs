@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::start::Parts;
-use crate::certificates::expiry::Certificates;
+use crate::certificates::expiry::ExpiryMonitor;
 use crate::certificates::store::CertificateStore;
 use crate::configuration::{self, ConfigManager};
 use crate::connections::sessions::Sessions;
@@ -20,7 +20,7 @@ use crate::dns::{self, HostNames};
 use crate::drain::file::DrainFile;
 use crate::drain::{self, NodeDrain};
 use crate::drill::{self, Drills};
-use crate::dsr::{self, DirectState};
+use crate::dsr::{self, DsrState};
 use crate::forward::{self, ForwardState};
 use crate::health::{self, Monitor};
 use crate::hooks::{self, Hooks};
@@ -28,7 +28,7 @@ use crate::load::{self, LoadHistory};
 use crate::metrics::{self, Metrics};
 use crate::network::NetworkState;
 use crate::peer::Peers;
-use crate::peer::message::{Done, Errand};
+use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::reconciler::running::Running;
 use crate::reconciler::{self, Reconciler};
 use crate::servers::{self, Servers};
@@ -54,8 +54,8 @@ pub(crate) struct Node {
     connections: Arc<OpenConnections>,
     drain: Arc<NodeDrain>,
     drills: Arc<Drills>,
-    pub(super) dsr: Arc<DirectState>,
-    expiry: Arc<Certificates>,
+    pub(super) dsr: Arc<DsrState>,
+    expiry: Arc<ExpiryMonitor>,
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) health: Arc<Monitor>,
     pub(super) hooks: Arc<Hooks>,
@@ -82,7 +82,7 @@ impl Node {
         let Parts { node, traffic, security, kept, health, is_upgrade } = parts;
         let (node, old) = (Arc::new(node), upgrade.old.clone());
         let (health, forward) = (Arc::new(health), Arc::new(ForwardState::new(is_upgrade)));
-        let (dsr, expiry) = (Arc::<DirectState>::default(), Arc::<Certificates>::default());
+        let (dsr, expiry) = (Arc::<DsrState>::default(), Arc::<ExpiryMonitor>::default());
         let conditions = watch::Sender::default();
         let peers = Arc::new(Peers::new(node.clone()));
         let names = Arc::new(HostNames::new(node.clone()));
@@ -159,7 +159,7 @@ impl Node {
                 state: upgrade,
             }),
             context: node,
-            // After an upgrade, the process before has followed the log until now.
+            // After an upgrade, the old process has followed the log until now.
             caught_up: watch::Sender::new(is_upgrade),
             in_charge: watch::Sender::new(false),
             traffic,
@@ -222,15 +222,15 @@ impl Node {
             health: self.health.clone(),
             names: self.names.clone(),
             forward: self.forward.clone(),
-            drained: self.drain.file.wish(),
+            drained: self.drain.file.subscribe(),
             caught_up: self.caught_up.subscribe(),
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(Reconciler::new(inputs, network, running).run());
         tasks.spawn(self.status.clone().publish_reports());
         tasks.spawn(self.clone().receive_messages());
-        tasks.spawn(why::move_costs::note(node(), self.status.clone()));
-        tasks.spawn(reconciler::last_run::note(node()));
+        tasks.spawn(why::move_costs::record(node(), self.status.clone()));
+        tasks.spawn(reconciler::last_run::record(node()));
         tasks.spawn(cluster::catch_up::wait(node(), self.caught_up.clone()));
         tasks.spawn(access::serve(node(), self.security.clone(), self.router()));
         tasks.spawn(metrics::serve(node(), self.metrics.clone().routes()));
@@ -290,25 +290,29 @@ impl Node {
         }
     }
 
-    async fn serve_peer(self: Arc<Self>, request: Errand) -> Result<Done, String> {
+    async fn serve_peer(self: Arc<Self>, request: PeerRequest) -> Result<PeerResponse, String> {
         let response = match request {
-            Errand::Look { drill, leg, vantage, targets } => {
-                Ok(Done::Seen(self.drills.probe(drill, leg, vantage, &targets).await))
+            PeerRequest::StartProbe { drill, leg, vantage, targets } => {
+                Ok(PeerResponse::Probed(self.drills.probe(drill, leg, vantage, &targets).await))
             }
-            Errand::Enough { drill } => {
+            PeerRequest::StopProbe { drill } => {
                 self.drills.stop_probe(drill);
-                Ok(Done::Ended)
+                Ok(PeerResponse::ProbeStopped)
             }
-            Errand::SwitchOver(request) => self.switchover.switch_over(request).await.map(Done::SwitchedOver),
-            Errand::Connections(query) => {
-                connections::routes::here(&*self.connections, &query).await.map(Done::Connections)
+            PeerRequest::SwitchOver(request) => {
+                self.switchover.switch_over(request).await.map(PeerResponse::SwitchedOver)
             }
-            Errand::Counts(query) => Ok(Done::Counts(self.connections.count_here(&query).await)),
-            Errand::EndConnections(request) => {
-                connections::routes::end_here(&*self.connections, &request).await.map(Done::ConnectionsEnded)
+            PeerRequest::Connections(query) => {
+                connections::routes::here(&*self.connections, &query).await.map(PeerResponse::Connections)
             }
-            Errand::TryChecks(text) => {
-                return configuration::trial::here(&self.configuration, text).await.map(Done::Trial);
+            PeerRequest::Counts(query) => Ok(PeerResponse::Counts(self.connections.count_here(&query).await)),
+            PeerRequest::EndConnections(request) => {
+                connections::routes::end_here(&*self.connections, &request)
+                    .await
+                    .map(PeerResponse::ConnectionsEnded)
+            }
+            PeerRequest::TryChecks(text) => {
+                return configuration::trial::here(&self.configuration, text).await.map(PeerResponse::Trial);
             }
         };
         response.map_err(|error| error.to_string())

@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use crate::cluster::identity;
 use crate::cluster::replica::{Replica, Replicated};
-use crate::configuration::preflight::answerer;
+use crate::configuration::preflight::peer_handler;
 use crate::context::{NodeContext, Traffic};
 use crate::health::Monitor;
 use crate::process::open_files;
@@ -31,7 +31,7 @@ use crate::reconciler::running::Running;
 use crate::upgrade::Inheritance;
 
 /// How long reading the stored state may take: a full client table takes about a second.
-const RESTORE_PATIENCE: Duration = Duration::from_secs(10);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The parts on which the features are built.
 pub(super) struct Parts {
@@ -62,11 +62,11 @@ pub(super) async fn open(
     let Inheritance { sockets, peers, held, servers, former_primaries, level } = inheritance;
     let is_upgrade = held.is_some();
     let security = identity::security(config)?;
-    let parts = (replica, answerer(config, running.clone(), &kept), security.clone());
+    let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
     // If it takes longer, or the log's thread has failed, the log has passed nothing on yet; the reconciler
     // checks again.
-    let _ = timeout(RESTORE_PATIENCE, replicated.changed()).await;
+    let _ = timeout(RESTORE_TIMEOUT, replicated.changed()).await;
     let checked = refuse_a_virtual_source(config, &replicated.borrow());
     let parts = checked.and_then(|()| {
         clients
@@ -110,7 +110,7 @@ fn open_log(
         id: own.id,
         members: config.members.iter().map(member).collect(),
         learners: config.members.iter().filter(|member| !member.voter).map(|member| member.id).collect(),
-        begin: identity::begin(config)?,
+        begin: identity::start_mode(config)?,
         security,
         // While an older process may have to continue with this log, it must not get entries that the older
         // one does not understand.

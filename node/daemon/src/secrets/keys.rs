@@ -7,14 +7,14 @@ use std::path::Path;
 
 use cygnet_config::KEY_FILE_BYTES_MAX;
 
-/// The bits by which everybody may read or write a file.
-const EVERYBODY: u32 = 0o006;
+/// The permission bits that let other users read or write a file.
+const OTHERS: u32 = 0o006;
 
 /// Reads a key file.
 ///
 /// # Errors
-/// Why it cannot be used, without its path: it cannot be read, is no regular file, can be read by everybody,
-/// or is too long.
+/// Why it cannot be used, without its path: it cannot be read, is no regular file, can be read by other users, or is
+/// too long.
 pub fn read(path: &Path) -> Result<String, String> {
     let text = String::from_utf8(read_up_to(path, KEY_FILE_BYTES_MAX)?);
     text.map_err(|_| "it is not text (bytes are written as `hex:` and their digits)".to_owned())
@@ -27,7 +27,7 @@ pub(crate) fn read_up_to(path: &Path, most: usize) -> Result<Vec<u8>, String> {
     if !found.is_file() {
         return Err("it is not a regular file".to_owned());
     }
-    if found.mode() & EVERYBODY != 0 {
+    if found.mode() & OTHERS != 0 {
         return Err("everybody may read or write it (`chmod o= FILE` helps)".to_owned());
     }
     let mut text = Vec::new();

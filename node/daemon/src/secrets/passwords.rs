@@ -1,5 +1,5 @@
-//! The passwords of health checks, and the secrets of hooks: each is read before it is used, from a file of this node or from what the nodes
-//! keep together.
+//! Reads the passwords of health checks and the secrets of hooks before each use, from a local file or from the
+//! cluster's store.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -76,11 +76,11 @@ impl Passwords {
         kept: Arc<CertificateSet>,
         events: EventLog,
     ) -> Result<Password, String> {
-        let look = move || self.look(&place, &kept, &events);
-        tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())?
+        let reload = move || self.reload(&place, &kept, &events);
+        tokio::task::spawn_blocking(reload).await.map_err(|error| error.to_string())?
     }
 
-    fn look(
+    fn reload(
         &self,
         place: &PasswordPlace,
         kept: &CertificateSet,
@@ -119,24 +119,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_cannot_be_read_any_more_goes_on_and_is_told_once() {
+    fn a_password_that_cannot_be_read_any_more_goes_on_and_is_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
         let (place, events) = (PasswordPlace::File(path.clone()), EventLog::default());
         let passwords = Passwords::default();
-        let look = || passwords.look(&place, &CertificateSet::new(), &events);
-        assert!(look().unwrap_err().contains("No such file"));
+        let reload = || passwords.reload(&place, &CertificateSet::new(), &events);
+        assert!(reload().unwrap_err().contains("No such file"));
         write(&path, "old\n").unwrap();
         set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
-        let old = look().unwrap();
+        let old = reload().unwrap();
         write(&path, "new\n").unwrap();
-        assert_ne!(look().unwrap(), old, "it is read again");
+        assert_ne!(reload().unwrap(), old, "it is read again");
         write(&path, "two\nlines\n").unwrap();
         let known = events.last();
-        assert_eq!(look(), look());
+        assert_eq!(reload(), reload());
         assert_eq!(events.last(), known + 1);
         passwords.keep_only(&[]);
-        assert!(look().is_err());
+        assert!(reload().is_err());
     }
 
     #[test]

@@ -1,6 +1,8 @@
-//! The servers of all services, as `cygnet server` and `cygnet status` show them, and the operator's drains of single servers.
+//! The servers of all services, as `cygnet server` and `cygnet status` show them, and the operator's drains of single
+//! servers.
 //!
-//! `health` decides the state of a server. This module adds its counters, and derives which services this node can serve.
+//! `health` decides the state of a server. This module adds its counters, and derives which services this node can
+//! serve.
 
 pub mod routes;
 pub(crate) mod status;
@@ -20,15 +22,15 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use crate::api::ApiResult;
 use crate::api::types::{Admin, on_a_witness};
-use crate::certificates::expiry::Certificates;
+use crate::certificates::expiry::ExpiryMonitor;
 use crate::context::{NodeContext, Traffic};
-use crate::dsr::DirectState;
+use crate::dsr::DsrState;
 use crate::forward::ForwardState;
 use crate::health::{Monitor, connect_test, local};
 use crate::machines;
 use crate::machines::types::{MachineFacts, SetMachine};
 use crate::reconciler::running::Running;
-use crate::status::ability::{Inabilities, Inputs, fitness, judge};
+use crate::status::ability::{Inabilities, Inputs, fitness, inabilities_of};
 use crate::upgrade::OldProcesses;
 use routes::ServersApi;
 use types::{ServerView, SetServer};
@@ -44,8 +46,8 @@ pub(crate) struct Servers {
     pub(crate) traffic: Option<Arc<Traffic>>,
     pub(crate) health: Arc<Monitor>,
     pub(crate) forward: Arc<ForwardState>,
-    pub(crate) dsr: Arc<DirectState>,
-    pub(crate) expiry: Arc<Certificates>,
+    pub(crate) dsr: Arc<DsrState>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) old: Arc<OldProcesses>,
 }
 
@@ -63,7 +65,7 @@ impl Servers {
         let stats = self.stats()?;
         let peers = if self.health.is_busy() { self.node.peer_reports() } else { Vec::new() };
         let running = Arc::clone(&self.node.running.borrow());
-        let drained = machines::wishes(&running.cluster, &running.made_from.machines);
+        let drained = machines::drained_servers(&running.cluster, &running.made_from.machines);
         let of_service = |service: &ServiceStats| {
             let configured = running.cluster.services.iter().find(|known| known.name == service.name);
             let named = configured.into_iter().flat_map(all_servers).filter(|server| server.host.is_some());
@@ -116,11 +118,11 @@ impl Servers {
             program_problem: &|vip| local::problem(&self.health, vip),
             hung_worker: running.hangs,
         };
-        judge(&running.cluster, &inputs)
+        inabilities_of(&running.cluster, &inputs)
     }
 
-    /// Runs the connect tests, and passes to the elections which services this node cannot serve. A single node does so too,
-    /// because a router outside of the cluster may stand by. Runs until it is dropped.
+    /// Runs the connect tests, and passes to the elections which services this node cannot serve. A single node does
+    /// so too, because a router outside of the cluster may stand by. Runs until it is dropped.
     pub(crate) async fn report_fitness(self: Arc<Self>) {
         let mut tick = interval(TEST_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);

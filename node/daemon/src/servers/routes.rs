@@ -30,7 +30,8 @@ pub trait ServersApi: Send + Sync + 'static {
     fn set_server(&self, change: SetServer) -> impl Future<Output = ApiResult<()>> + Send;
 
     /// Commits the operator's setting for the machine with this address. The router has checked that there is one.
-    fn set_machine(&self, address: IpAddr, wish: SetMachine) -> impl Future<Output = ApiResult<()>> + Send;
+    fn set_machine(&self, address: IpAddr, request: SetMachine)
+    -> impl Future<Output = ApiResult<()>> + Send;
 }
 
 pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {

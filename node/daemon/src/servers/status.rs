@@ -49,7 +49,8 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
         let missing = running.address_check.missing.iter().filter(|(name, _)| *name == service.name);
         service.missing = missing.map(|(_, address)| *address).collect();
         service.certificates = servers.expiry.of(&service.name);
-        service.spoilt = servers.expiry.spoilt(&service.name).filter(|_| service.unable.is_none());
+        service.reload_error =
+            servers.expiry.reload_error(&service.name).filter(|_| service.unable.is_none());
     }
     mark_whole_hosts(&mut services, &stats);
     services
@@ -113,7 +114,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
         troubles: Vec::new(),
         checks: Vec::new(),
         certificates: Vec::new(),
-        spoilt: None,
+        reload_error: None,
     }
 }
 
@@ -125,21 +126,21 @@ fn trouble(
     decision: Decision,
     check: Option<&CheckView>,
 ) -> Option<Trouble> {
-    let at_server = || "look at the server".to_owned();
+    let at_server = || "check the server".to_owned();
     let reason = || check.and_then(|check| check.reason.as_deref()).unwrap_or_default();
     let (here, what, remedy) = match (decision.health, decision.cause) {
         (Health::Drained | Health::OtherRole | Health::SecondPrimary, _) => return None,
         (_, Cause::NoRoute) => {
             let problem = server.source_missing.as_ref()?;
             let remedy = match problem.ends_with(NO_ADDRESS) {
-                true => "look at the name in DNS, and at `cygnet events`",
-                false => "look at the addresses and routes of this node",
+                true => "check the name in DNS, and `cygnet events`",
+                false => "check the addresses and routes of this node",
             };
             (true, format!("out of reach: {problem}"), remedy.to_owned())
         }
         (_, Cause::Blacklist) => (
             true,
-            format!("left alone after a failed connection, for {} more", age(server.blacklisted_ms?)),
+            format!("blacklisted after a failed connection, for {} more", age(server.blacklisted_ms?)),
             at_server(),
         ),
         (Health::Full, _) => (

@@ -30,13 +30,13 @@ pub struct ServerView {
     /// The host name in its SRV record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
-    /// Its share of connections, relative to the other servers.
+    /// The server's share of connections, relative to the other servers.
     pub weight: u16,
     /// Maximum number of concurrent connections; 0: no limit.
     pub max: u32,
     /// The operator's setting.
     pub admin: Admin,
-    /// Clients that wait for a place at a server of its service.
+    /// Number of clients in the queue of the server's service.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting: u64,
     /// While it returns slowly (`slow_start`): the part of its share of new connections that it gets, in percent.
@@ -63,7 +63,7 @@ pub struct ServerView {
     /// The results of its health checks; `None`: it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckView>,
-    /// Its state, from all that this node knows. `None`: the node is of a version that does not report it.
+    /// The server's overall state on this node. `None`: the node's version does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// The server is a backup that is not needed now.
@@ -78,7 +78,7 @@ pub struct ServerView {
 }
 
 impl ServerView {
-    /// Its state; for a node of an older version, what its other fields come to.
+    /// The server's state. For an older node it is derived from the other fields.
     #[must_use]
     pub fn health(&self) -> Health {
         let is_down = self.silence.is_some()

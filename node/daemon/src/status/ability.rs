@@ -1,5 +1,5 @@
-//! Whether a node can serve a service, and what belongs to a virtual address on the node itself. The verdict, the elections, `switchover`, `node drain` and the reports
-//! between the nodes all use this one judgement. Pure.
+//! Whether a node can serve a service, and what belongs to a virtual address on the node itself. The verdict, the
+//! elections, `switchover`, `node drain` and the reports between the nodes all use this one judgement. Pure.
 
 use std::collections::BTreeMap;
 
@@ -29,10 +29,11 @@ pub(crate) struct Inability {
     pub(crate) is_here: bool,
 }
 
-/// What stands before the name of a virtual address among the services. No service has a space in its name.
+/// The prefix that marks a virtual address in a list of services. No service has a space in its name.
 pub(crate) const VIP: &str = "vip ";
 
-/// The services that a node cannot serve, by name, and the virtual addresses whose health check fails on it, with [`VIP`].
+/// The services that a node cannot serve, by name, and the virtual addresses whose health check fails on it, with
+/// [`VIP`].
 pub(crate) type Inabilities = BTreeMap<String, Inability>;
 
 /// The inputs of the judgement: functions that return what the node knows at this moment.
@@ -45,13 +46,13 @@ pub(crate) struct Inputs<'s> {
     pub(crate) state: &'s dyn Fn(&Service, &Server) -> Decision,
     /// Why the program that belongs to a virtual address fails its health check on this node.
     pub(crate) program_problem: &'s dyn Fn(&Vip) -> Option<String>,
-    /// The number of a worker that hung_worker. The kernel still gives it its share of the clients.
+    /// The number of a worker that hangs. The kernel still gives it its share of the clients.
     pub(crate) hung_worker: Option<usize>,
 }
 
-/// Judges all services, including those that are only reached by routes of others.
-pub(crate) fn judge(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
-    let judged = cluster
+/// Evaluates all services, including those that are only reached by routes of others.
+pub(crate) fn inabilities_of(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities {
+    let services = cluster
         .services
         .iter()
         .filter_map(|service| inability(service, inputs).map(|inability| (service.name.clone(), inability)));
@@ -59,7 +60,7 @@ pub(crate) fn judge(cluster: &ClusterConfig, inputs: &Inputs<'_>) -> Inabilities
         let why = (inputs.program_problem)(vip)?;
         Some((format!("{VIP}{}", vip.name), Inability { why, is_here: true }))
     });
-    judged.chain(programs).collect()
+    services.chain(programs).collect()
 }
 
 fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
@@ -93,7 +94,7 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     })
 }
 
-/// The part of it that the elections compare between the nodes.
+/// The inabilities that the elections compare between the nodes.
 pub(crate) fn fitness(inabilities: &Inabilities) -> Fitness {
     let here = inabilities.iter().filter(|(_, inability)| inability.is_here);
     Fitness { lost: here.map(|(service, _)| service.clone()).take(LOST_MAX).collect() }
@@ -112,10 +113,10 @@ pub struct Unable {
 impl Unable {
     /// Limits the number of services and the length of the reasons.
     pub(crate) fn of(inabilities: &Inabilities) -> Self {
-        let told = |(service, inability): (&String, &Inability)| {
+        let reported = |(service, inability): (&String, &Inability)| {
             (service.clone(), inability.why.chars().take(WHY_REPORTED).collect())
         };
-        let services = inabilities.iter().take(UNABLE_REPORTED).map(told).collect();
+        let services = inabilities.iter().take(UNABLE_REPORTED).map(reported).collect();
         Self { services, more: inabilities.len().saturating_sub(UNABLE_REPORTED) }
     }
 
@@ -191,8 +192,8 @@ mod tests {
         }
     }
 
-    fn judged(inputs: &Inputs<'_>) -> Inabilities {
-        judge(&cluster(), inputs)
+    fn services(inputs: &Inputs<'_>) -> Inabilities {
+        inabilities_of(&cluster(), inputs)
     }
 
     fn lost(inabilities: &Inabilities) -> Vec<String> {
@@ -201,14 +202,14 @@ mod tests {
 
     #[test]
     fn a_node_that_is_well_serves_everything() {
-        assert_eq!(judged(&well()), Inabilities::new());
+        assert_eq!(services(&well()), Inabilities::new());
     }
 
     #[test]
     fn a_service_that_is_only_reached_by_a_route_is_lost_without_its_certificate() {
         let certificate_problem =
             |service: &Service| (service.name == "shop").then(|| "shop.key: denied".to_owned());
-        let found = judged(&Inputs { certificate_problem: &certificate_problem, ..well() });
+        let found = services(&Inputs { certificate_problem: &certificate_problem, ..well() });
         assert_eq!(found["shop"].why, "no certificate: shop.key: denied");
         assert_eq!(lost(&found), ["shop"]);
     }
@@ -216,24 +217,24 @@ mod tests {
     #[test]
     fn a_service_is_lost_when_it_can_listen_nowhere_and_not_before() {
         let listen_problems = |count: usize| move |_: &Service| vec!["cannot listen".to_owned(); count];
-        assert_eq!(lost(&judged(&Inputs { listen_problems: &listen_problems(1), ..well() })), ["front"]);
+        assert_eq!(lost(&services(&Inputs { listen_problems: &listen_problems(1), ..well() })), ["front"]);
         assert_eq!(
-            lost(&judged(&Inputs { listen_problems: &listen_problems(2), ..well() })),
+            lost(&services(&Inputs { listen_problems: &listen_problems(2), ..well() })),
             ["front", "own"]
         );
-        assert_eq!(lost(&judged(&Inputs { hung_worker: Some(0), ..well() })), ["front", "own"]);
+        assert_eq!(lost(&services(&Inputs { hung_worker: Some(0), ..well() })), ["front", "own"]);
     }
 
     #[test]
     fn a_node_without_the_program_of_an_address_should_not_hold_it() {
         let program_problem = |vip: &Vip| (vip.name == "www").then(|| "refused".to_owned());
-        let found = judged(&Inputs { program_problem: &program_problem, ..well() });
+        let found = services(&Inputs { program_problem: &program_problem, ..well() });
         assert_eq!((lost(&found), found["vip www"].why.as_str()), (vec!["vip www".to_owned()], "refused"));
     }
 
     #[test]
     fn without_a_usable_server_nobody_is_served_and_only_what_is_broken_here_moves_an_address() {
-        let all = |state| judged(&Inputs { state: &move |_, _| state, ..well() });
+        let all = |state| services(&Inputs { state: &move |_, _| state, ..well() });
         for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0)] {
             let found = all(state);
             assert_eq!((found.len(), found["shop"].why.as_str()), (2, NO_SERVER), "{state:?}");
@@ -244,7 +245,7 @@ mod tests {
                 "s1" => first,
                 _ => DOWN,
             };
-            judged(&Inputs { state: &state, ..well() })
+            services(&Inputs { state: &state, ..well() })
         };
         assert!(!rest(UP).contains_key("shop"));
         assert!(rest(DRAINED)["shop"].is_here, "the other one may be reached from elsewhere");
@@ -265,9 +266,9 @@ mod tests {
     fn a_report_of_many_services_is_bounded_and_says_how_many_there_are() {
         let inability = Inability { why: "x".repeat(5000), is_here: true };
         let many = (0..100).map(|n| (format!("{n:0>63}"), inability.clone())).collect();
-        let told = Unable::of(&many);
-        assert_eq!((told.services.len(), told.count()), (UNABLE_REPORTED, 100));
-        assert!(serde_json::to_vec(&told).unwrap().len() < crate::status::REPORT_BYTES_MAX / 3);
+        let reported = Unable::of(&many);
+        assert_eq!((reported.services.len(), reported.count()), (UNABLE_REPORTED, 100));
+        assert!(serde_json::to_vec(&reported).unwrap().len() < crate::status::REPORT_BYTES_MAX / 3);
         assert_eq!(fitness(&many).lost.len(), LOST_MAX);
     }
 }

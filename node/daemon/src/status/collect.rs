@@ -20,9 +20,9 @@ use super::{
     ConditionsReport, ConfigFacts, Facts, MOVES_REPORTED, MemberFacts, NodeReport, QuorumFacts,
     REFUSALS_SHOWN_FOR, ServiceFacts, SoftFacts, TrafficFaults, UNRESOLVED_REPORTED,
 };
-use crate::certificates::expiry::Certificates;
+use crate::certificates::expiry::ExpiryMonitor;
 use crate::clients::rates;
-use crate::clients::report::Learnt;
+use crate::clients::report::TrafficReport;
 use crate::connections::OpenConnections;
 use crate::connections::counts::CountsQuery;
 use crate::connections::routes::ConnectionsApi as _;
@@ -52,7 +52,7 @@ pub(crate) struct StatusCollector {
     pub(crate) traffic: Option<Arc<Traffic>>,
     pub(crate) servers: Arc<Servers>,
     pub(crate) health: Arc<Monitor>,
-    pub(crate) expiry: Arc<Certificates>,
+    pub(crate) expiry: Arc<ExpiryMonitor>,
     pub(crate) names: Arc<HostNames>,
     pub(crate) hooks: Arc<Hooks>,
     pub(crate) forward: Arc<ForwardState>,
@@ -119,7 +119,7 @@ impl StatusCollector {
             let certificates = self.expiry.of(&service.name);
             Some((service.name.clone(), certificates.first()?.not_after))
         };
-        // Those that the kernel forwards do not end with this node.
+        // Connections that the kernel forwards survive this node, so they are not counted.
         let is_proxied = |service: &&ServiceFacts| {
             let configured =
                 running.cluster.services.iter().find(|configured| configured.name == service.name);
@@ -130,7 +130,7 @@ impl StatusCollector {
             ready_reason: running.ready_reason.clone(),
             drained: running.drained,
             config_version: running.version,
-            // That of the committed version, which runs unless there is a problem.
+            // The digest is that of the committed version, which runs unless there is a problem.
             config_digest: if running.problem.is_none() { running.digest } else { 0 },
             roles,
             connections: services.iter().filter(is_proxied).map(|service| service.connections).sum(),
@@ -149,7 +149,10 @@ impl StatusCollector {
             unable: inabilities.as_ref().map(Unable::of),
             addresses: running.address_check.own.clone(),
             certificates: services.iter().filter_map(ends).take(CERTIFICATES_REPORTED).collect(),
-            learnt: self.traffic.as_ref().map_or_else(Learnt::default, |traffic| rates::told(traffic, holds)),
+            traffic: self
+                .traffic
+                .as_ref()
+                .map_or_else(TrafficReport::default, |traffic| rates::report(traffic, holds)),
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
             request_level: peer::message::LEVEL,
@@ -162,7 +165,7 @@ impl StatusCollector {
         let member = |member: &MemberStatus| {
             let here = member.name == self.node.config.name;
             let heard = reports.get(&member.id);
-            let told = heard.and_then(|(bytes, _)| NodeReport::decode(bytes));
+            let reported = heard.and_then(|(bytes, _)| NodeReport::decode(bytes));
             MemberFacts {
                 id: member.id,
                 name: member.name.clone(),
@@ -173,7 +176,7 @@ impl StatusCollector {
                 via: member.via.filter(|via| *via != member.address),
                 heard_age_ms: member.last_heard_ms.filter(|_| !here),
                 report_age_ms: heard.map(|(_, age_ms)| *age_ms).filter(|_| !here),
-                report: if here { Some(self.report()) } else { told },
+                report: if here { Some(self.report()) } else { reported },
                 refusal: member.refusal.clone(),
             }
         };

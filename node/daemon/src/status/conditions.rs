@@ -10,7 +10,7 @@ use super::{Reason, Verdict};
 /// A problem that exists now. Its kind and subject identify it over time, and between the nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The word of a [`ConditionKind`]. A newer node may have words that this version does not know.
+    /// The name of a [`ConditionKind`]. A newer node may report kinds that this version does not know.
     pub kind: String,
     /// As in events: `service web`, `vip www`, `node lb2`, `cluster`.
     pub subject: String,

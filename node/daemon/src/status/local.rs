@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::conditions::{Condition, Findings, degraded};
 use super::{Facts, services};
 
-/// A refused client counts as a fault for so long.
+/// A refused client counts as a fault for this time.
 pub const REFUSALS_SHOWN_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
 const REPORTED: usize = 4;

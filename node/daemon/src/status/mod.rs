@@ -1,7 +1,7 @@
 //! `cygnet status`: the state of the cluster as one node sees it, with a verdict.
 //!
-//! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second. Reports
-//!    bypass the replicated log, so they need no quorum.
+//! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second.
+//!    Reports bypass the replicated log, so they need no quorum.
 //! 2. `verdict` derives the conditions from the facts. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
 
@@ -27,17 +27,17 @@ use cygnet_ha::vip::{Role, VipView};
 use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
-use crate::clients::report::Learnt;
+use crate::clients::report::TrafficReport;
 use crate::forward::status::ForwardFacts;
 use crate::health::types::{HealthReport, ServerCheck};
 use crate::hooks::types::{FailingHook, HooksReport};
 use crate::machines::types::MachineFacts;
-use crate::upgrade::types::ProcessBefore;
+use crate::upgrade::types::OldProcessView;
 use ability::Unable;
 
 pub use conditions::Condition;
 pub use local::{ConditionsReport, REFUSALS_SHOWN_FOR, TrafficFaults};
-pub(crate) use services::lost_by_move;
+pub(crate) use services::services_lost_by_move;
 pub use verdict::renewal;
 pub(crate) use vips::has_standby;
 
@@ -73,7 +73,7 @@ impl fmt::Display for Verdict {
 pub struct Reason {
     /// The verdict that this reason alone would cause.
     pub verdict: Verdict,
-    /// What is wrong.
+    /// The problem.
     pub what: String,
     /// The remedy; may be empty.
     pub remedy: String,
@@ -88,7 +88,7 @@ pub struct Status {
     pub summary: String,
     /// Why the verdict is not OK, the worst first.
     pub reasons: Vec<Reason>,
-    /// The same for programs: one entry for each kind and subject, where a reason may group many.
+    /// The reasons for programs: one entry for each kind and subject, where a reason may group many.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The facts on which the verdict is based.
@@ -172,7 +172,7 @@ pub struct Facts {
     pub forward: Option<ForwardFacts>,
     /// Earlier processes of this node that still have connections.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub before: Vec<ProcessBefore>,
+    pub before: Vec<OldProcessView>,
     /// Recent refusals of clients, and logs that cannot be written.
     #[serde(default, skip_serializing_if = "TrafficFaults::is_empty")]
     pub faults: TrafficFaults,
@@ -237,12 +237,12 @@ pub struct MemberFacts {
     pub here: bool,
     /// Whether it is connected; true for this node.
     pub connected: bool,
-    /// Another of its addresses, which is in use because the first one does not answer.
+    /// Another of its addresses, which is in use because the first one does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<SocketAddr>,
-    /// Time since it was last heard; `None`: never, or this node.
+    /// Time since the member's last message; `None`: there was none, or it is this node.
     pub heard_age_ms: Option<u64>,
-    /// Its own report; `None`: none has arrived yet.
+    /// The member's last report; `None`: none has arrived yet.
     pub report: Option<NodeReport>,
     /// The age of the report; `None` for this node.
     pub report_age_ms: Option<u64>,
@@ -266,7 +266,7 @@ pub struct NodeReport {
     /// A digest that distinguishes configurations with the same version; 0: not reported.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub config_digest: u64,
-    /// Its role for each virtual address.
+    /// The node's role for each virtual address.
     pub roles: BTreeMap<String, Role>,
     /// Number of client connections at the time of the report.
     #[serde(default)]
@@ -274,10 +274,10 @@ pub struct NodeReport {
     /// Number of servers to which it can send new clients.
     #[serde(default)]
     pub servers_usable: u64,
-    /// Its clock at the time of the report, ms since 1970. The ages of the following fields refer to it.
+    /// The node's clock at the time of the report, ms since 1970. The ages of the following fields refer to it.
     #[serde(default)]
     pub unix_ms: u64,
-    /// Its health check results; `None`: not reported, or no checks.
+    /// The node's health check results; `None`: not reported, or no checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthReport>,
     /// How far it is with its hooks; `None`: there are none.
@@ -289,7 +289,7 @@ pub struct NodeReport {
     /// The services that it cannot serve; `None`: not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<Unable>,
-    /// Its real addresses, without virtual ones; `None`: not reported.
+    /// The node's real addresses, without virtual ones; `None`: not reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub addresses: Option<Vec<IpAddr>>,
     /// The expiry of each service's certificate, seconds since 1970.
@@ -298,10 +298,10 @@ pub struct NodeReport {
     /// Host names that it fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unresolved: Vec<String>,
-    /// What it has learnt from its connections.
-    #[serde(default, skip_serializing_if = "Learnt::is_empty")]
-    pub learnt: Learnt,
-    /// Its part in announcing conditions; `None`: it takes none.
+    /// Blacklisted servers, and clients near their rate limit.
+    #[serde(rename = "learnt", default, skip_serializing_if = "TrafficReport::is_empty")]
+    pub traffic: TrafficReport,
+    /// The node's part in announcing conditions; `None`: it takes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<ConditionsReport>,
     /// The newest events about its virtual addresses, oldest first, so that the other nodes know them if it
@@ -324,8 +324,8 @@ pub const UNRESOLVED_REPORTED: usize = 8;
 pub const MOVES_REPORTED: usize = 16;
 
 impl NodeReport {
-    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its conditions, then its servers,
-    /// clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
+    /// Encodes the report. If it exceeds [`REPORT_BYTES_MAX`], it loses its events first, then its conditions, then
+    /// its servers, clients and roles, with a note in `ready_reason`: an incomplete report is better than none.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let fitting =
@@ -339,9 +339,9 @@ impl NodeReport {
             return bytes;
         }
         let ready_reason = "too many virtual addresses for a report of their roles".to_owned();
-        let learnt = Learnt::default();
+        let traffic = TrafficReport::default();
         let (roles, certificates) = (BTreeMap::new(), BTreeMap::new());
-        let mut short = Self { ready_reason, roles, certificates, health: None, learnt, ..short };
+        let mut short = Self { ready_reason, roles, certificates, health: None, traffic, ..short };
         if let Some(claims) = short.hooks.as_mut().and_then(|hooks| hooks.claims.as_mut()) {
             claims.vips.clear();
         }
@@ -355,7 +355,7 @@ impl NodeReport {
             return None;
         }
         let mut report: Self = serde_json::from_slice(bytes).ok()?;
-        // Older versions lack the field, and say it in the text alone.
+        // Older versions lack the field, and only send the text.
         report.drained |= report.ready_reason.starts_with(DRAINED);
         Some(report)
     }
@@ -379,7 +379,7 @@ pub struct ServiceFacts {
     pub connections: u64,
     /// Connections since start.
     pub total: u64,
-    /// Clients that wait for a place at a server (`queue`).
+    /// Number of clients in the queue (`queue`).
     #[serde(default)]
     pub waiting: u64,
     /// Connections since start that no server accepted.
@@ -413,7 +413,8 @@ pub struct ServiceFacts {
     /// Addresses in `listen` that are neither virtual nor on an interface of this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub missing: Vec<IpAddr>,
-    /// Of a service that may have one primary: the server that has its clients, or had them last, followed by second primaries.
+    /// For a service that may have one primary: the server that has its clients, or had them last, followed by second
+    /// primaries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub primaries: Vec<String>,
     /// Problems of its servers; at most [`TROUBLES_SHOWN`].
@@ -424,8 +425,8 @@ pub struct ServiceFacts {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateFacts>,
     /// Why new certificate files could not be loaded. The previous ones stay in use until the node restarts.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub spoilt: Option<String>,
+    #[serde(rename = "spoilt", default, skip_serializing_if = "Option::is_none")]
+    pub reload_error: Option<String>,
 }
 
 /// Maximum number of servers of a service whose problems are listed.
@@ -497,7 +498,7 @@ pub struct DirectFacts {
     pub interface: Option<String>,
     /// Frames received since this node began to forward.
     pub received: u64,
-    /// Frames sent to servers, and answers.
+    /// Frames sent to servers, and ARP replies.
     pub sent: u64,
     /// Frames that were too long, or for which the interface had no room.
     pub lost: u64,
@@ -515,8 +516,7 @@ pub struct SoftFacts {
     /// Clients that were replaced before their time since the node started.
     #[serde(default)]
     pub evicted: u64,
-    /// Look-ups and changes that were skipped since the node started, because another thread used the same
-    /// entry.
+    /// Lookups and changes that were skipped since the node started, because another thread used the same entry.
     #[serde(default)]
     pub busy: u64,
     /// Changes that wait to be shared.

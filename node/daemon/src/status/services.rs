@@ -76,8 +76,8 @@ fn served_by<'f>(facts: &'f Facts, service: &ServiceFacts) -> Option<&'f str> {
         let report = report_of(facts, member);
         report.is_some_and(|report| holds_any(report, &service.vips) && can_serve(report, &service.name))
     };
-    let told = others(facts).find(serves).map(|member| member.name.as_str());
-    told.or_else(|| is_held_by_a_stranger(facts, service).then_some("another node"))
+    let reported = others(facts).find(serves).map(|member| member.name.as_str());
+    reported.or_else(|| is_held_by_a_stranger(facts, service).then_some("another node"))
 }
 
 /// Whether nothing is known of the other nodes but that one of them holds an address of the service, and advertises so.
@@ -170,8 +170,8 @@ fn primaries(service: &ServiceFacts, found: &mut Findings) {
 fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
     let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
     // The addresses of an unreachable node count too, because it will return with them.
-    let told = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
-    let Some(elsewhere) = balancers().map(told).collect::<Option<Vec<_>>>() else { return };
+    let reported = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
+    let Some(elsewhere) = balancers().map(reported).collect::<Option<Vec<_>>>() else { return };
     let unknown =
         service.missing.iter().filter(|address| !elsewhere.iter().flatten().any(|at| at == *address));
     let unknown: Vec<String> = unknown.map(ToString::to_string).collect();
@@ -188,7 +188,7 @@ fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings
 }
 
 fn certificates(service: &ServiceFacts, found: &mut Findings) {
-    if let Some(why) = &service.spoilt {
+    if let Some(why) = &service.reload_error {
         let what =
             format!("service {}: the old certificate is in use, the new one cannot be: {why}", service.name);
         found.add(
@@ -225,12 +225,12 @@ fn programs(facts: &Facts, found: &mut Findings) {
         found.add(
             inability(why, is_held),
             name,
-            reason(what, format!("look at that program on {}", facts.node)),
+            reason(what, format!("check that program on {}", facts.node)),
         );
     }
 }
 
-/// What this node says itself that it cannot serve.
+/// The services that this node cannot serve, from its own report.
 fn own_unable(facts: &Facts) -> Option<&Unable> {
     facts.members.iter().find(|member| member.here)?.report.as_ref()?.unable.as_ref()
 }
@@ -301,7 +301,7 @@ fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let mut causes: BTreeMap<(bool, &str), Vec<&str>> = BTreeMap::new();
     for (name, why) in &unable.services {
         let holds = match here(name) {
-            // It is already listed for this node.
+            // The service is already listed for this node.
             Some(service) if service.unable.is_some() => continue,
             Some(service) => holds_any(report, &service.vips),
             None => match name.strip_prefix(VIP) {
@@ -369,7 +369,7 @@ pub(crate) fn unable(facts: &Facts) -> Vec<String> {
 
 /// The services that become unavailable when the addresses move to `member`, because this node can serve them
 /// and that one cannot, with the reason. `None`: there are none, or that node does not report it.
-pub(crate) fn lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
+pub(crate) fn services_lost_by_move(facts: &Facts, member: &MemberFacts) -> Option<String> {
     let unable = member.report.as_ref().filter(|_| member.connected)?.unable.as_ref()?;
     let serves = |name: &&String| match name.starts_with(VIP) {
         true => own_unable(facts).is_none_or(|own| !own.services.contains_key(*name)),

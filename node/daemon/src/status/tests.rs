@@ -28,8 +28,8 @@ fn a_node_that_has_left_the_agreement_says_why_and_does_not_blame_the_others() {
         facts.quorum.stopped = Some("the disk is full".to_owned());
     });
     assert_eq!(verdict, Verdict::Degraded);
-    let told = "lb1 takes no part in the cluster any more: the disk is full; traffic goes on";
-    assert_eq!(reasons, [told]);
+    let reported = "lb1 takes no part in the cluster any more: the disk is full; traffic goes on";
+    assert_eq!(reasons, [reported]);
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_ticket_key_that_nobody_can_replace_degrades() {
 }
 
 #[test]
-fn a_certificate_is_told_of_before_it_ends_degrades_in_its_last_days_and_is_down_after_them() {
+fn a_certificate_is_reported_of_before_it_ends_degrades_in_its_last_days_and_is_down_after_them() {
     let with = |stage, left_s| {
         judged(|facts| {
             let file = "/etc/cygnet/web.crt".to_owned();
@@ -248,7 +248,7 @@ fn trouble(server: &str, last: u8) -> Trouble {
         server: server.into(),
         host: format!("10.1.0.{last}"),
         what: "down: it refuses connections, for 12s".into(),
-        remedy: "look at the server".into(),
+        remedy: "check the server".into(),
         here: true,
         spare: false,
         failed: false,
@@ -377,8 +377,8 @@ fn a_holder_that_cannot_serve_something_is_down_and_a_standby_only_degrades() {
         facts.services[0].unable = Some("cannot listen on 192.0.2.100:80: Address already in use".into());
     });
     assert_eq!(verdict, Verdict::Degraded);
-    let told = "lb1 cannot serve web: cannot listen on 192.0.2.100:80: Address already in use";
-    assert_eq!(reasons, [told]);
+    let reported = "lb1 cannot serve web: cannot listen on 192.0.2.100:80: Address already in use";
+    assert_eq!(reasons, [reported]);
     let (verdict, _, reasons) = judged(|facts| {
         lb2_holds(facts);
         elsewhere(facts, "web", "no usable server");
@@ -412,7 +412,7 @@ fn an_address_to_listen_on_that_nobody_has_is_named_and_one_that_the_other_node_
 }
 
 #[test]
-fn what_is_odd_and_breaks_nothing_is_told_and_the_verdict_stays() {
+fn what_is_odd_and_breaks_nothing_is_reported_and_the_verdict_stays() {
     let (verdict, _, reasons) = judged(|facts| {
         let end = |not_after| CertificateFacts {
             file: "web.crt".into(),
@@ -438,10 +438,10 @@ fn what_is_odd_and_breaks_nothing_is_told_and_the_verdict_stays() {
 #[test]
 fn a_new_certificate_that_does_not_fit_degrades_before_the_node_is_restarted() {
     let (verdict, _, reasons) =
-        judged(|facts| facts.services[0].spoilt = Some("web.key is not the key of web.crt".into()));
+        judged(|facts| facts.services[0].reload_error = Some("web.key is not the key of web.crt".into()));
     assert_eq!(verdict, Verdict::Degraded);
-    let told = "service web: the old certificate is in use, the new one cannot be: web.key is not the key of web.crt";
-    assert_eq!(reasons, [told]);
+    let reported = "service web: the old certificate is in use, the new one cannot be: web.key is not the key of web.crt";
+    assert_eq!(reasons, [reported]);
 }
 
 #[test]
@@ -501,7 +501,7 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 }
 
 #[test]
-fn a_drained_server_is_the_operators_wish() {
+fn a_drained_server_is_the_operators_choice() {
     let (verdict, ..) = judged(|facts| {
         facts.services[0].servers_usable = 1;
         facts.services[0].servers_drained = 1;
@@ -560,8 +560,8 @@ fn a_standby_that_is_missing_says_why() {
         // An older version sends only the text.
         *report = NodeReport::decode(&report.encode()).unwrap();
     });
-    let told = "lb2 is not ready: drained by anna: new disk; `cygnet node ready` there";
-    assert_eq!(drained, [("vip www (192.0.2.100) has no standby that is ready".into(), told.into())]);
+    let reported = "lb2 is not ready: drained by anna: new disk; `cygnet node ready` there";
+    assert_eq!(drained, [("vip www (192.0.2.100) has no standby that is ready".into(), reported.into())]);
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
     } else if is_split {
         let what = format!("{name} has several holders: {}, {}", facts.node, holders.join(", "));
         let remedy = format!(
-            "they do not hear each other on {}: look at the switch between them, and at `interface` in both node files",
+            "they do not hear each other on {}: check the switch between them, and `interface` in both node files",
             vip.interface
         );
         found.add(Kind::TwoHolders, &subject, down(what, remedy));
@@ -110,7 +110,7 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         found.add(
             Kind::VipDown,
             &subject,
-            degraded(what, format!("they move together; look at the link of {}", vip.interface)),
+            degraded(what, format!("they move together; check the link of {}", vip.interface)),
         );
     } else if !is_held {
         found.add(Kind::NoHolder, &subject, down(format!("{name} has no holder"), "cygnet vip"));
@@ -155,12 +155,12 @@ fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
     let is_link_local = matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     !is_link_local
         && facts.members.iter().filter(|member| !member.here && !member.witness).all(|member| {
-            let told = member.report.as_ref().and_then(|report| report.addresses.as_ref());
-            told.is_some_and(|own| !own.contains(&address)) && member.address.ip() != address
+            let reported = member.report.as_ref().and_then(|report| report.addresses.as_ref());
+            reported.is_some_and(|own| !own.contains(&address)) && member.address.ip() != address
         })
 }
 
-/// What keeps the other nodes from standing by, as far as they say so, with the remedy.
+/// The reasons that the other nodes report for not being ready, with the remedy.
 fn why_no_standby(facts: &Facts) -> String {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
     let said = others.filter_map(|member| {
@@ -206,12 +206,13 @@ mod tests {
     #[test]
     fn a_node_that_is_cut_off_says_that_another_one_holds_the_addresses() {
         let status = Status::of(cut_off());
-        let told: Vec<&str> = status.reasons.iter().map(|reason| reason.what.as_str()).collect();
-        assert_eq!(status.verdict, Verdict::Degraded, "{told:?}");
+        let reported: Vec<&str> = status.reasons.iter().map(|reason| reason.what.as_str()).collect();
+        assert_eq!(status.verdict, Verdict::Degraded, "{reported:?}");
         let inside = "vip inside (192.0.2.100): no holder is heard on eth1, but 10.0.0.1 holds www";
         assert!(
-            told.contains(&inside) && told.iter().any(|told| told.contains("lb1 cannot serve web")),
-            "{told:?}"
+            reported.contains(&inside)
+                && reported.iter().any(|reported| reported.contains("lb1 cannot serve web")),
+            "{reported:?}"
         );
         let mut alone = cut_off();
         alone.vips.iter_mut().for_each(|vip| vip.holder = None);

@@ -5,7 +5,7 @@ use cygnet_ha::vip::Role;
 
 use super::types::SwitchOver;
 use crate::api::types::{ApiError, ErrorCode};
-use crate::status::{Facts, MemberFacts, lost_by_move};
+use crate::status::{Facts, MemberFacts, services_lost_by_move};
 
 /// Refuses a move to a node that would serve worse than this one. The elections decide whether that node is a
 /// standby at all.
@@ -13,29 +13,33 @@ use crate::status::{Facts, MemberFacts, lost_by_move};
 /// # Errors
 /// [`ErrorCode::NotFound`]: there is no such node or virtual address. [`ErrorCode::Refused`]: the target is
 /// this node, or would serve worse.
-pub(crate) fn allow(facts: &Facts, wish: &SwitchOver) -> Result<(), ApiError> {
+pub(crate) fn allow(facts: &Facts, request: &SwitchOver) -> Result<(), ApiError> {
     let known = |name: &&String| facts.vips.iter().any(|vip| vip.name == **name);
-    if let Some(unknown) = wish.vips.iter().find(|name| !known(name)) {
+    if let Some(unknown) = request.vips.iter().find(|name| !known(name)) {
         let names: Vec<&str> = facts.vips.iter().map(|vip| vip.name.as_str()).collect();
         let error = format!("no virtual address {unknown}");
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {}", names.join(", "))));
     }
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
-    let Some(to) = &wish.to else {
+    let Some(to) = &request.to else {
         let all_worse = others().all(|member| worse(facts, member).is_some());
-        let why = others().find_map(|member| worse(facts, member)).filter(|_| all_worse && !wish.force);
+        let why = others().find_map(|member| worse(facts, member)).filter(|_| all_worse && !request.force);
         return why.map_or(Ok(()), |why| Err(refusal(why)));
     };
     if *to == facts.node {
         let error = format!("{to} is the node that is asked");
-        return Err(ApiError::new(ErrorCode::Refused, error, "ask the node that holds the address"));
+        return Err(ApiError::new(
+            ErrorCode::Refused,
+            error,
+            "run the command on the node that holds the address",
+        ));
     }
     let Some(member) = others().find(|member| member.name == *to) else {
         let names: Vec<&str> = others().map(|member| member.name.as_str()).collect();
         let error = format!("no node {to} that could hold an address");
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {}", names.join(", "))));
     };
-    worse(facts, member).filter(|_| !wish.force).map_or(Ok(()), |why| Err(refusal(why)))
+    worse(facts, member).filter(|_| !request.force).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
 fn refusal(why: String) -> ApiError {
@@ -43,29 +47,29 @@ fn refusal(why: String) -> ApiError {
 }
 
 /// Chooses the target if some nodes would serve worse: without `force`, the addresses must not move to these.
-pub(crate) fn with_target(facts: &Facts, wish: SwitchOver) -> SwitchOver {
+pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
-    if wish.to.is_some() || wish.force || !others().any(|member| worse(facts, member).is_some()) {
-        return wish;
+    if request.to.is_some() || request.force || !others().any(|member| worse(facts, member).is_some()) {
+        return request;
     }
     let stands_by = |member: &&MemberFacts| {
         let report = member.report.as_ref().filter(|report| report.ready);
         report.is_some_and(|report| report.roles.values().any(|role| *role == Role::Standby))
     };
     let good = others().filter(stands_by).find(|member| worse(facts, member).is_none());
-    SwitchOver { to: good.map(|member| member.name.clone()), ..wish }
+    SwitchOver { to: good.map(|member| member.name.clone()), ..request }
 }
 
 /// The services that become unavailable after the move, with the reasons.
 pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness);
     let takes = others.filter(|member| to.is_none_or(|to| to == member.name));
-    takes.filter_map(|member| lost_by_move(facts, member)).collect()
+    takes.filter_map(|member| services_lost_by_move(facts, member)).collect()
 }
 
 /// Why a node would serve worse than this one.
 fn worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
-    if let Some(lost) = lost_by_move(facts, member) {
+    if let Some(lost) = services_lost_by_move(facts, member) {
         return Some(lost);
     }
     if let Some(forward) = &facts.forward {
@@ -92,7 +96,7 @@ mod tests {
     use crate::status::ability::Unable;
     use crate::tests::fake::facts;
 
-    fn wish(to: Option<&str>, force: bool) -> SwitchOver {
+    fn request(to: Option<&str>, force: bool) -> SwitchOver {
         let to = to.map(str::to_owned);
         SwitchOver { to, vips: Vec::new(), force, dry_run: false, author: "alice".into() }
     }
@@ -106,16 +110,16 @@ mod tests {
     #[test]
     fn a_move_to_a_node_with_fewer_servers_needs_force() {
         for to in [None, Some("lb2")] {
-            assert!(allow(&with_servers(2), &wish(to, false)).is_ok());
-            let refusal = allow(&with_servers(1), &wish(to, false)).unwrap_err();
+            assert!(allow(&with_servers(2), &request(to, false)).is_ok());
+            let refusal = allow(&with_servers(1), &request(to, false)).unwrap_err();
             assert_eq!(refusal.code, ErrorCode::Refused);
             assert!(refusal.error.contains("1 servers usable, 2 here"), "{}", refusal.error);
-            assert!(allow(&with_servers(1), &wish(to, true)).is_ok());
+            assert!(allow(&with_servers(1), &request(to, true)).is_ok());
         }
         // A server that is down from both nodes neither causes nor prevents a move.
         let mut both = with_servers(1);
         both.services[0].servers_usable = 1;
-        assert!(allow(&both, &wish(None, false)).is_ok());
+        assert!(allow(&both, &request(None, false)).is_ok());
     }
 
     /// Facts in which the other node has no certificate for the service.
@@ -128,16 +132,16 @@ mod tests {
 
     #[test]
     fn a_move_to_a_node_that_cannot_serve_something_needs_force_and_says_what_is_lost() {
-        let told = "lb2 cannot serve web: no certificate: web.key: Permission denied";
+        let reported = "lb2 cannot serve web: no certificate: web.key: Permission denied";
         for to in [None, Some("lb2")] {
-            let refusal = allow(&without_certificate(), &wish(to, false)).unwrap_err();
-            assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, told));
-            assert!(allow(&without_certificate(), &wish(to, true)).is_ok());
-            assert_eq!(lost(&without_certificate(), to), [told]);
+            let refusal = allow(&without_certificate(), &request(to, false)).unwrap_err();
+            assert_eq!((refusal.code, refusal.error.as_str()), (ErrorCode::Refused, reported));
+            assert!(allow(&without_certificate(), &request(to, true)).is_ok());
+            assert_eq!(lost(&without_certificate(), to), [reported]);
         }
         let mut neither = without_certificate();
         neither.services[0].unable = Some("no certificate".into());
-        assert!(allow(&neither, &wish(None, false)).is_ok(), "nothing is lost that is not lost already");
+        assert!(allow(&neither, &request(None, false)).is_ok(), "nothing is lost that is not lost already");
     }
 
     #[test]
@@ -147,10 +151,10 @@ mod tests {
             let connections = Figures { own: 3, nodes: vec![node], ..Figures::default() };
             Facts { forward: Some(ForwardFacts { connections, ..ForwardFacts::default() }), ..facts() }
         };
-        assert!(allow(&knows_all(true), &wish(None, false)).is_ok());
-        let refusal = allow(&knows_all(false), &wish(None, false)).unwrap_err();
+        assert!(allow(&knows_all(true), &request(None, false)).is_ok());
+        let refusal = allow(&knows_all(false), &request(None, false)).unwrap_err();
         assert!(refusal.error.contains("does not know the 3 connections"), "{}", refusal.error);
-        assert!(allow(&knows_all(false), &wish(None, true)).is_ok());
+        assert!(allow(&knows_all(false), &request(None, true)).is_ok());
     }
 
     #[test]
@@ -158,17 +162,17 @@ mod tests {
         let mut three = without_certificate();
         let third = MemberFacts { id: 3, name: "lb3".into(), ..facts().members[1].clone() };
         three.members.push(third);
-        assert!(allow(&three, &wish(None, false)).is_ok());
-        assert_eq!(with_target(&three, wish(None, false)).to.as_deref(), Some("lb3"));
-        assert_eq!(with_target(&three, wish(None, true)).to, None);
-        assert_eq!(with_target(&facts(), wish(None, false)).to, None, "any will do");
+        assert!(allow(&three, &request(None, false)).is_ok());
+        assert_eq!(with_target(&three, request(None, false)).to.as_deref(), Some("lb3"));
+        assert_eq!(with_target(&three, request(None, true)).to, None);
+        assert_eq!(with_target(&facts(), request(None, false)).to, None, "any will do");
     }
 
     #[test]
     fn what_does_not_exist_is_named() {
-        assert_eq!(allow(&facts(), &wish(Some("lb1"), false)).unwrap_err().code, ErrorCode::Refused);
-        assert_eq!(allow(&facts(), &wish(Some("lb9"), false)).unwrap_err().code, ErrorCode::NotFound);
-        let vip = SwitchOver { vips: vec!["mail".into()], ..wish(None, false) };
+        assert_eq!(allow(&facts(), &request(Some("lb1"), false)).unwrap_err().code, ErrorCode::Refused);
+        assert_eq!(allow(&facts(), &request(Some("lb9"), false)).unwrap_err().code, ErrorCode::NotFound);
+        let vip = SwitchOver { vips: vec!["mail".into()], ..request(None, false) };
         assert_eq!(allow(&facts(), &vip).unwrap_err().code, ErrorCode::NotFound);
     }
 }

@@ -27,7 +27,7 @@ pub trait SwitchoverApi: Send + Sync + 'static {
 
     /// Moves addresses to another node, and waits until that is done or has failed, some seconds at most. The
     /// caller has checked that the other node would not serve worse.
-    fn switch_over(&self, wish: SwitchOver) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
+    fn switch_over(&self, request: SwitchOver) -> impl Future<Output = ApiResult<SwitchedOver>> + Send;
 }
 
 pub(crate) struct Switchover {
@@ -43,18 +43,18 @@ impl SwitchoverApi for Switchover {
         self.status.facts()
     }
 
-    async fn switch_over(&self, wish: SwitchOver) -> ApiResult<SwitchedOver> {
+    async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
         self.upgrade.check_idle()?;
         let vips = self.node.vips.as_ref().ok_or_else(on_a_witness)?;
         let node = self.node.config.name.clone();
         let connections = self.status.report().connections;
-        let SwitchOver { to, vips: names, dry_run, author, .. } = wish;
+        let SwitchOver { to, vips: names, dry_run, author, .. } = request;
         if !dry_run {
             let to = to.as_deref().unwrap_or("the best standby");
             self.node.events.record(
                 Severity::Info,
                 "node",
-                format!("asked to switch over to {to}"),
+                format!("switchover requested to {to}"),
                 format!("by {author}"),
             );
         }

@@ -17,11 +17,11 @@ pub fn routes<A: SwitchoverApi>(api: Arc<A>) -> Router {
 }
 
 async fn switch_over<A: SwitchoverApi>(State(api): State<Arc<A>>, request: Body<SwitchOver>) -> Response {
-    command(request, async |wish: SwitchOver| {
+    command(request, async |request: SwitchOver| {
         let facts = api.facts_before_move().await;
-        checks::allow(&facts, &wish)?;
-        let wish = checks::with_target(&facts, wish);
-        let mut done = api.switch_over(wish).await?;
+        checks::allow(&facts, &request)?;
+        let request = checks::with_target(&facts, request);
+        let mut done = api.switch_over(request).await?;
         let lost = done.moved.iter().flat_map(|one| checks::lost(&facts, Some(&one.to)));
         done.lost = lost.collect();
         done.lost.dedup();

@@ -23,7 +23,7 @@ pub struct SwitchOver {
     pub author: String,
 }
 
-/// The answer to [`SwitchOver`].
+/// The response to [`SwitchOver`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SwitchedOver {
     /// The node that held the addresses.

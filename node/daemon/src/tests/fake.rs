@@ -18,14 +18,14 @@ use axum::extract::State;
 use axum::routing::{MethodRouter, get, post};
 use cygnet_config::model::NodeConfig;
 use cygnet_config::parse_node;
-use cygnet_daemon::access::types::{AccessGiven, NewAccess};
+use cygnet_daemon::access::types::{AccessGranted, NewAccess};
 use cygnet_daemon::api::types::{Admin, ApiError, ErrorCode};
 use cygnet_daemon::api::{self, ApiResult, Body, Command, Params, bind, command, params, respond, serve};
 use cygnet_daemon::certificates::types::{
-    KeptCertificate, KeptContent, KeptList, PutCertificate, RemoveCertificate,
+    CertificateContent, PutCertificate, RemoveCertificate, StoredCertificate, StoredCertificates,
 };
 use cygnet_daemon::clients::types::{CLIENTS_PAGE_MAX, ClientView, Clients, ClientsQuery};
-use cygnet_daemon::cluster::types::{MemberChange, MemberChanged, NewToken, TokenMade};
+use cygnet_daemon::cluster::types::{MemberChange, MemberChanged, NewToken, TokenCreated};
 use cygnet_daemon::configuration::routes::ConfigApi;
 use cygnet_daemon::configuration::trial::findings::Trial;
 use cygnet_daemon::configuration::types::{
@@ -63,7 +63,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use samples::*;
 
-/// The answers of the fake node, which tests can change.
+/// The state of the fake node, which tests can change.
 pub(crate) struct World {
     pub(crate) facts: Facts,
     pub(crate) versions: Vec<ConfigVersion>,
@@ -80,8 +80,8 @@ pub(crate) struct World {
     /// All changes fail with this error.
     pub(crate) refusal: Option<ApiError>,
     /// The queries for events, for tests that wait for one.
-    pub(crate) asked_after: Vec<u64>,
-    /// What other nodes say of their connections.
+    pub(crate) polled_after: Vec<u64>,
+    /// The other nodes' connections.
     pub(crate) elsewhere: Vec<Result<Connections, SilentNode>>,
     /// The open connections.
     pub(crate) open: Vec<Open>,
@@ -97,7 +97,7 @@ pub(crate) struct World {
     /// The authority that signs for nodes and for remote users.
     pub(crate) authority: Authority,
     /// The certificates that the cluster stores.
-    pub(crate) certificates: Vec<KeptCertificate>,
+    pub(crate) certificates: Vec<StoredCertificate>,
     /// The result of a drill.
     pub(crate) drilled: Drilled,
 }
@@ -140,7 +140,7 @@ impl World {
             peers: vec![PeerCheck { node: "lb2".into(), reached: true, objection: None }],
             other_is_slow: false,
             refusal: None,
-            asked_after: Vec::new(),
+            polled_after: Vec::new(),
             elsewhere: Vec::new(),
             open: [(0x1a3, 7, 51234), (0x2b, 8, 40000)].map(open).into(),
             drains: Vec::new(),
@@ -227,8 +227,8 @@ impl ConfigApi for FakeNode {
         if let Some(report) = world.facts.members[1].report.as_mut().filter(|_| !slow) {
             report.config_version = version;
         }
-        let (nodes, unasked) = (configuration::routes::nodes(&world.facts), Vec::new());
-        Ok(Applied { version, changed: true, nodes, unasked, notes: Vec::new(), confirmation })
+        let (nodes, unreached) = (configuration::routes::nodes(&world.facts), Vec::new());
+        Ok(Applied { version, changed: true, nodes, unreached, notes: Vec::new(), confirmation })
     }
 
     async fn confirm_config(&self, version: u64, _author: &str) -> ApiResult<u64> {
@@ -279,12 +279,12 @@ impl ServersApi for FakeNode {
         Ok(())
     }
 
-    async fn set_machine(&self, address: IpAddr, wish: SetMachine) -> ApiResult<()> {
+    async fn set_machine(&self, address: IpAddr, request: SetMachine) -> ApiResult<()> {
         let mut world = self.world();
         world.refuse()?;
         world.facts.machines.retain(|machine| machine.address != address);
-        if wish.admin == Admin::Drain {
-            let SetMachine { machine, author, comment, moves, .. } = wish;
+        if request.admin == Admin::Drain {
+            let SetMachine { machine, author, comment, moves, .. } = request;
             let drain = MachineDrain { machine, author, comment, for_ms: 60_000, moves };
             let services = vec!["web".to_owned()];
             world.facts.machines.push(MachineFacts {
@@ -311,11 +311,11 @@ impl SwitchoverApi for FakeNode {
         self.facts()
     }
 
-    async fn switch_over(&self, wish: SwitchOver) -> ApiResult<SwitchedOver> {
+    async fn switch_over(&self, request: SwitchOver) -> ApiResult<SwitchedOver> {
         let world = self.world();
         world.refuse()?;
-        let to = wish.to.unwrap_or_else(|| "lb2".to_owned());
-        let took_ms = if wish.dry_run { 0 } else { 12 };
+        let to = request.to.unwrap_or_else(|| "lb2".to_owned());
+        let took_ms = if request.dry_run { 0 } else { 12 };
         let (connections, uncounted, breaks) = (312, world.uncounted.clone(), world.breaks.clone());
         let mut moved = vec![Moved { vip: "www".into(), to, took_ms, connections, uncounted, breaks }];
         let refused = world.refused.clone();
@@ -395,41 +395,41 @@ impl FakeNode {
         Ok(Drains::new("lb1".into(), &world.facts.vips, drains))
     }
 
-    async fn drill(&self, wish: Drill) -> ApiResult<Drilled> {
-        let wish = drill::routes::with_target(self, wish).await?;
+    async fn drill(&self, request: Drill) -> ApiResult<Drilled> {
+        let request = drill::routes::with_target(self, request).await?;
         let world = self.world();
         world.refuse()?;
         let mut drilled = world.drilled.clone();
-        drilled.author = wish.author;
-        if wish.dry_run {
+        drilled.author = request.author;
+        if request.dry_run {
             (drilled.verdict, drilled.reasons, drilled.seen) = (None, Vec::new(), Vec::new());
             drilled.moves.retain(|one| one.leg == Leg::There);
         }
         Ok(drilled)
     }
 
-    fn upgrade(&self, wish: Upgrade) -> ApiResult<Upgraded> {
+    fn upgrade(&self, request: Upgrade) -> ApiResult<Upgraded> {
         self.world().refuse()?;
         let program = |pid| Program { version: "0.1.0".into(), pid };
         Ok(Upgraded {
             node: "lb1".into(),
-            binary: wish.binary.unwrap_or_else(|| "/usr/bin/cygnet".into()),
+            binary: request.binary.unwrap_or_else(|| "/usr/bin/cygnet".into()),
             from: program(100),
             to: program(200),
             connections: 312,
             sockets: 4,
             held: vec!["www".into()],
             took_ms: 180,
-            log_away_ms: if wish.dry_run { 0 } else { 90 },
-            dry_run: wish.dry_run,
+            log_away_ms: if request.dry_run { 0 } else { 90 },
+            dry_run: request.dry_run,
             notes: Vec::new(),
         })
     }
 
-    fn test_hook(&self, wish: TestHook) -> ApiResult<HookTested> {
-        let failed = (wish.name == "chat").then(|| "exit status 1: no network".to_owned());
+    fn test_hook(&self, request: TestHook) -> ApiResult<HookTested> {
+        let failed = (request.name == "chat").then(|| "exit status 1: no network".to_owned());
         let output = "no network".to_owned();
-        Ok(HookTested { node: "lb1".to_owned(), hook: wish.name, took_ms: 400, failed, output })
+        Ok(HookTested { node: "lb1".to_owned(), hook: request.name, took_ms: 400, failed, output })
     }
 
     fn clients(&self, query: ClientsQuery) -> ApiResult<Clients> {
@@ -440,15 +440,15 @@ impl FakeNode {
         Ok(Clients { clients: world.clients[start..end].to_vec(), next, total: world.clients.len() as u64 })
     }
 
-    fn put_certificate(&self, new: PutCertificate) -> ApiResult<KeptCertificate> {
+    fn put_certificate(&self, new: PutCertificate) -> ApiResult<StoredCertificate> {
         let mut world = self.world();
         world.refuse()?;
-        let kept = KeptCertificate {
+        let kept = StoredCertificate {
             name: new.name,
             author: new.author,
             unix_ms: 1_795_372_600_000,
             services: if new.replace { vec!["web".into()] } else { Vec::new() },
-            content: Some(KeptContent {
+            content: Some(CertificateContent {
                 names: vec!["www.example.org".into(), "example.org".into()],
                 not_after: 1_803_148_600,
                 left_s: 90 * 86_400,
@@ -461,7 +461,7 @@ impl FakeNode {
         Ok(kept)
     }
 
-    fn give_access(&self, new: NewAccess) -> ApiResult<AccessGiven> {
+    fn give_access(&self, new: NewAccess) -> ApiResult<AccessGranted> {
         let world = self.world();
         world.refuse()?;
         let key = PKey::public_key_from_pem(new.public_key.as_bytes()).unwrap();
@@ -469,7 +469,7 @@ impl FakeNode {
         let text = |certificate: &X509| String::from_utf8(certificate.to_pem().unwrap()).unwrap();
         let role = Some("operator".to_owned()).filter(|_| new.name == "anna");
         let (certificate, authority) = (text(&certificate), text(&world.authority.certificate));
-        Ok(AccessGiven {
+        Ok(AccessGranted {
             certificate,
             authority,
             listen: "10.0.0.1:7301".parse().ok(),
@@ -480,7 +480,7 @@ impl FakeNode {
 
     fn events(&self, query: EventsQuery) -> ApiResult<Events> {
         let mut world = self.world();
-        world.asked_after.push(query.after);
+        world.polled_after.push(query.after);
         let events = world.events.iter().filter(|event| event.sequence > query.after);
         let events = events.take(query.page_size()).cloned().collect();
         let last = world.events.last().map_or(0, |event| event.sequence);
@@ -546,7 +546,9 @@ pub(crate) fn router(node: Shared) -> Router {
         )
         .route(
             "/v1/certificates",
-            query(|node, NoQuery {}| ready(Ok(KeptList { certificates: node.world().certificates.clone() }))),
+            query(|node, NoQuery {}| {
+                ready(Ok(StoredCertificates { certificates: node.world().certificates.clone() }))
+            }),
         )
         .route("/v1/certificates", change(|node, new| ready(node.put_certificate(new))))
         .route("/v1/certificates/remove", change(|_, which: RemoveCertificate| ready(Ok(which))))
@@ -559,7 +561,7 @@ pub(crate) fn router(node: Shared) -> Router {
         .route(
             "/v1/cluster/tokens",
             change(|_, _: NewToken| {
-                ready(Ok(TokenMade { token: "cyg1".into(), address: ([10, 0, 0, 1], 7300).into() }))
+                ready(Ok(TokenCreated { token: "cyg1".into(), address: ([10, 0, 0, 1], 7300).into() }))
             }),
         )
         .route("/v1/node", change(|node, change| async move { node.set_node(change).await }))

@@ -1,4 +1,4 @@
-//! What a fake node says of itself.
+//! Sample data for the fake node.
 
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ pub(crate) fn facts() -> Facts {
             troubles: Vec::new(),
             checks: Vec::new(),
             certificates: Vec::new(),
-            spoilt: None,
+            reload_error: None,
         }],
         far_vips: Vec::new(),
         countries_problem: None,

@@ -1,4 +1,4 @@
-//! The exact JSON of each answer, because programs depend on it. A new field changes these texts; renaming or
+//! The exact JSON of each response, because programs depend on it. A new field changes these texts; renaming or
 //! removing one requires a new schema.
 
 use cygnet_config::diff::{Change, ChangeKind, ChangeSize, FieldChange};
@@ -120,7 +120,7 @@ fn the_answers_about_the_configuration_keep_their_shape() {
             version: 3,
             changed: true,
             nodes: vec![node],
-            unasked: vec!["lb3".into()],
+            unreached: vec!["lb3".into()],
             confirmation: Some(Confirmation { version: 3, back_to: 2, left_ms: 9 })
         }),
         json!({"schema": 1, "version": 3, "changed": true,

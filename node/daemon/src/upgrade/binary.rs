@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use cygnet_netlink::account::own_user;
 
-/// Writable by the group or by everybody.
+/// Writable by the group or by other users.
 const WRITABLE_BY_OTHERS: u32 = 0o022;
 
 /// The real path of the file, if it may be started.

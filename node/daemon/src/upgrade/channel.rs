@@ -114,7 +114,7 @@ fn send(socket: &impl AsFd, bytes: &[u8], sockets: &[BorrowedFd<'_>]) -> io::Res
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(SOCKETS_PER_MESSAGE))];
     let mut ancillary = SendAncillaryBuffer::new(&mut space);
     if !sockets.is_empty() && !ancillary.push(SendAncillaryMessage::ScmRights(sockets)) {
-        return Err(io::Error::other("too many descriptors for one word"));
+        return Err(io::Error::other("too many descriptors for one message"));
     }
     Ok(sendmsg(socket, &[IoSlice::new(bytes)], &mut ancillary, SendFlags::NOSIGNAL | SendFlags::DONTWAIT)?)
 }

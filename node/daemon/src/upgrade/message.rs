@@ -45,7 +45,7 @@ pub struct Held {
     pub addresses: Vec<IpAddr>,
 }
 
-/// What the new process is to take over.
+/// The state that the new process is to take over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The level of messages that the old process understands.
@@ -87,12 +87,13 @@ pub struct Go {
     /// The servers that are not up, with their states. Older versions know `down` alone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub states: Option<Vec<(String, String, cygnet_traffic::health::State)>>,
-    /// Primaries that have left the configuration, and whose sessions end when there is a new one: service, name and address.
+    /// Primaries that have left the configuration, and whose sessions end when there is a new one: service, name and
+    /// address.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_primaries: Vec<(String, String, SocketAddr)>,
 }
 
-/// What a descriptor is for.
+/// The purpose of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Name {
@@ -153,7 +154,7 @@ pub enum Message {
         level: u32,
         program: Program,
     },
-    /// What the new process is to take over.
+    /// The state that the new process is to take over.
     State(Box<State>),
     /// The new process could take over.
     Prepared,
@@ -216,16 +217,16 @@ impl Message {
 /// Why a message cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    #[error("a word of {length} bytes, and {MESSAGE_MAX} is the limit")]
+    #[error("a message of {length} bytes, and {MESSAGE_MAX} is the limit")]
     TooLong {
         /// In bytes.
         length: usize,
     },
-    /// It is no valid message.
-    #[error("no word of this version: {0}")]
+    /// The bytes are no valid message.
+    #[error("no message of this version: {0}")]
     Malformed(String),
-    /// It has more descriptors than allowed.
-    #[error("a word with {count} descriptors, and {SOCKETS_PER_MESSAGE} is the limit")]
+    /// The message has more descriptors than allowed.
+    #[error("a message with {count} descriptors, and {SOCKETS_PER_MESSAGE} is the limit")]
     TooMany { count: usize },
 }
 
@@ -357,20 +358,20 @@ mod tests {
 
     #[test]
     fn a_field_of_a_later_version_is_no_fault_and_a_word_is() {
-        let told = |text: &str| {
+        let reported = |text: &str| {
             let mut decoder = Decoder::default();
             decoder.feed(&(text.len() as u32).to_be_bytes());
             decoder.feed(text.as_bytes());
             decoder.message()
         };
         assert_eq!(
-            told(r#"{"left":{"connections":2,"since":5}}"#),
+            reported(r#"{"left":{"connections":2,"since":5}}"#),
             Ok(Some(Message::Left { connections: 2 }))
         );
         let state = r#"{"state":{"level":1,"program":{"version":"0.1.0","pid":7},"node":"lb1","state_dir":"/s","text":"","ready":true,"listen_problems":0,"held":[]}}"#;
-        let Ok(Some(Message::State(state))) = told(state) else { panic!("the words of 0.1.0 are known") };
+        let Ok(Some(Message::State(state))) = reported(state) else { panic!("the words of 0.1.0 are known") };
         assert_eq!((state.node.as_str(), state.feature_level, state.queries), ("lb1", 8, false));
-        assert!(matches!(told(r#"{"farewell":{}}"#), Err(MessageError::Malformed(_))));
+        assert!(matches!(reported(r#"{"farewell":{}}"#), Err(MessageError::Malformed(_))));
     }
 
     proptest! {

@@ -1,29 +1,29 @@
-//! `cygnet upgrade`: replaces the running program by a new one.
+//! `cygnet upgrade`: replaces the running program without losing a connection.
 //!
-//! The running process starts the new program next to itself and hands over to it in steps. First the new one
-//! only gets what it needs to check whether it can take over (`giver.rs` and `taker.rs` are the state
-//! machines, `message.rs` has the messages). Then it gets the listening sockets with their queues, then the
-//! log, and at last the addresses, which stay in place while both processes advertise. Until the new one
-//! reports that it holds them, any failure leaves everything as it was. The old process keeps running without
-//! all of that until its connections have ended.
+//! The old process starts the new program, and hands over in steps:
 //!
-//! `give.rs` drives the old process, and `retire.rs` what is left of it afterwards; `succeed.rs` and
-//! `settle.rs` drive the new one. The new one keeps track of all old processes (`old.rs`), and lists and ends
-//! their connections through `query.rs`.
+//! 1. The new process gets the configuration, and checks whether it could run it.
+//! 2. It gets the listening sockets with their queues, and then the replicated log, which the old process closes.
+//! 3. Its elections start as active for the addresses that the old process holds. Both advertise for a moment. Until
+//!    the new process reports that it holds them, any failure leaves everything as it was.
+//! 4. The old process keeps only its connections, until they end. The new one tracks all old processes
+//!    (`old_processes`), and lists and ends their connections (`query`).
+//!
+//! `predecessor` and `successor` are the two sides. Each has a pure state machine (`*_machine`); `message` is their protocol.
 
 mod binary;
 mod channel;
-mod give;
-mod giver;
 pub mod message;
-mod old;
+mod old_processes;
+mod predecessor;
+mod predecessor_machine;
 mod query;
 mod retire;
 pub mod routes;
 pub(crate) mod settle;
 mod state;
-mod succeed;
-mod taker;
+mod successor;
+mod successor_machine;
 pub mod types;
 
 use std::sync::Arc;
@@ -31,12 +31,12 @@ use std::sync::Arc;
 use crate::context::{NodeContext, Traffic};
 use crate::health::Monitor;
 
-pub(crate) use give::upgrade;
-pub(crate) use old::{Missing, OldProcesses};
+pub(crate) use old_processes::{Missing, OldProcesses};
+pub(crate) use predecessor::upgrade;
 pub(crate) use retire::Retirement;
 pub(crate) use settle::{Settled, settle};
 pub(crate) use state::{Started, UpgradeState};
-pub(crate) use succeed::{Inheritance, Succession, beside};
+pub(crate) use successor::{Inheritance, Succession, spawn_second_stage};
 
 /// The parts of a node whose state one process hands to the next.
 pub(crate) struct Upgrader {

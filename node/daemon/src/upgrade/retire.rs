@@ -1,4 +1,4 @@
-//! What is left of a process that has handed over: its connections, and nothing else.
+//! The old process after the hand-over, when only its connections are left.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::process::signals::Signals;
 use crate::process::systemd;
 
 /// How often the new process gets the number of remaining connections.
-const TELL_EVERY: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the process outlives its connections to finish a response to the new one.
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Used for "no deadline": ten years.
@@ -59,7 +59,7 @@ impl Retirement {
         };
         let mut channel = Some(self.channel);
         let (mut queries, responding) = (JoinSet::new(), Arc::new(Mutex::new(())));
-        let mut tick = interval(TELL_EVERY);
+        let mut tick = interval(REPORT_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -73,7 +73,7 @@ impl Retirement {
                 }
                 _ = tick.tick() => {
                     if let Some(open) = &channel && let Err(error) = open.send_now(&Message::Left { connections: busy(traffic) }) {
-                        tracing::debug!(%error, "nobody is told how many connections are left");
+                        tracing::debug!(%error, "cannot report the number of remaining connections");
                     }
                 }
                 received = receive(&mut channel) => match received {

@@ -10,13 +10,13 @@ use tokio::time::sleep;
 use super::Upgrader;
 use super::channel::Channel;
 use super::message::{Go, Message, State};
-use super::old::{self, Handed};
-use super::succeed::Succession;
-use super::taker::{Step, Taker};
+use super::old_processes::{self, HandedProcess};
+use super::successor::Succession;
+use super::successor_machine::{Step, SuccessorMachine};
 use crate::context::NodeContext;
 
 /// How often to check whether everything is ready, besides every change.
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,29 +32,29 @@ pub(crate) enum Settled {
 /// Takes the node over.
 pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settled {
     let node = &upgrader.node;
-    let Succession { mut channel, mut taker, state, go, earlier, .. } = succession;
-    let mut said = false;
+    let Succession { mut channel, mut machine, state, go, earlier, .. } = succession;
+    let mut is_reported = false;
     let left = loop {
-        if !said && let Some(took) = took(node, &state, &go) {
-            said = true;
-            if took.is_ok()
+        if !is_reported && let Some(has_taken_over) = has_taken_over(node, &state, &go) {
+            is_reported = true;
+            if has_taken_over.is_ok()
                 && let Some(vips) = &node.vips
             {
                 // The old process releases the addresses when it gets this message, and its guard ends.
                 vips.arm().await;
             }
-            let message = took.err().map_or(Message::Took, |why| Message::Refused { why });
+            let message = has_taken_over.err().map_or(Message::Took, |why| Message::Refused { why });
             // If the old process has gone, the next read reports it.
             let _ = channel.send(&message, &[]).await;
         }
         let step = tokio::select! {
             received = channel.receive() => match received {
-                Ok(Some(received)) => taker.received(received.message),
-                Ok(None) | Err(_) => taker.closed(),
+                Ok(Some(received)) => machine.received(received.message),
+                Ok(None) | Err(_) => machine.closed(),
             },
             // After the message the node belongs to this process, or will in a moment.
-            () = upgrader.state.called_off(), if !said => return Settled::Undone,
-            () = sleep(LOOK_AGAIN), if !said => Step::Wait,
+            () = upgrader.state.cancelled(), if !is_reported => return Settled::Undone,
+            () = sleep(POLL_INTERVAL), if !is_reported => Step::Wait,
         };
         match step {
             Step::Settle(left) => break left,
@@ -81,29 +81,32 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
         Some(0) => "no connection goes on there".to_owned(),
         Some(left) if state.queries => format!("{left} connections go on there until they end"),
         Some(left) => {
-            format!("{left} connections go on there until they end; {}", old::too_old(state.program.pid))
+            format!(
+                "{left} connections go on there until they end; {}",
+                old_processes::too_old(state.program.pid)
+            )
         }
         None => "it has died meanwhile, and its connections with it".to_owned(),
     };
     node.events.record(Severity::Info, "node", what, why);
     if let Some(connections) = left {
-        old::watch(
+        old_processes::watch(
             upgrader,
-            Handed { program: state.program, connections, queries: state.queries },
+            HandedProcess { program: state.program, connections, queries: state.queries },
             channel,
-            taker,
+            machine,
         );
     }
     for (handed, socket) in earlier {
         if let Ok(channel) = Channel::of(socket) {
-            old::watch(upgrader, handed, channel, Taker::settled());
+            old_processes::watch(upgrader, handed, channel, SuccessorMachine::settled());
         }
     }
     Settled::Done
 }
 
 /// Whether this process serves everything that the old one does. `None`: not yet. An error: it cannot.
-fn took(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(), String>> {
+fn has_taken_over(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(), String>> {
     let running = node.running.borrow().clone();
     if running.made_from.version() != node.replicated.borrow().version() {
         return None;

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc};
 use tokio::time::timeout;
 
-use super::old::OldProcesses;
+use super::old_processes::OldProcesses;
 use super::retire::Retirement;
-use super::succeed::SUCCESSOR;
+use super::successor::SUCCESSOR;
 use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode};
 
@@ -24,19 +24,20 @@ pub(crate) struct Started {
 
 impl Started {
     /// From the command line, the program first.
-    pub(crate) fn by(mut words: impl Iterator<Item = OsString>) -> Self {
-        let called = PathBuf::from(words.next().unwrap_or_default());
+    pub(crate) fn by(mut arguments: impl Iterator<Item = OsString>) -> Self {
+        let called = PathBuf::from(arguments.next().unwrap_or_default());
         // A name without a slash was looked up in PATH; the kernel knows the resulting path.
         let program = match called.components().count() {
             0 | 1 => std::env::current_exe().unwrap_or(called),
             _ => called,
         };
-        let is_ours = |word: &OsString| word.to_str().is_some_and(|word| word.starts_with(SUCCESSOR));
-        Self { program, arguments: words.filter(|word| !is_ours(word)).collect() }
+        let is_ours =
+            |argument: &OsString| argument.to_str().is_some_and(|argument| argument.starts_with(SUCCESSOR));
+        Self { program, arguments: arguments.filter(|argument| !is_ours(argument)).collect() }
     }
 }
 
-/// See the module.
+/// All old processes of this node that still have connections.
 pub(crate) struct UpgradeState {
     pub(super) started: Started,
     /// The cluster file beside the node's own.
@@ -44,8 +45,8 @@ pub(crate) struct UpgradeState {
     /// The API's listening socket, until another process has taken over.
     api: std::sync::Mutex<Option<OwnedFd>>,
     /// Held during a hand-over, so that there is one at a time.
-    turn: Semaphore,
-    called_off: Notify,
+    lock: Semaphore,
+    cancelled: Notify,
     retire: mpsc::Sender<Retirement>,
     pub(crate) old: Arc<OldProcesses>,
 }
@@ -58,10 +59,10 @@ impl UpgradeState {
         api: OwnedFd,
     ) -> (Self, mpsc::Receiver<Retirement>) {
         let (retire, retirement) = mpsc::channel(1);
-        let (turn, called_off) = (Semaphore::new(1), Notify::new());
+        let (lock, cancelled) = (Semaphore::new(1), Notify::new());
         let old = Arc::default();
         let api = std::sync::Mutex::new(Some(api));
-        (Self { started, cluster_file, api, turn, called_off, retire, old }, retirement)
+        (Self { started, cluster_file, api, lock, cancelled, retire, old }, retirement)
     }
 
     /// A copy of the API's socket, for the next process.
@@ -70,16 +71,16 @@ impl UpgradeState {
         api.as_ref().ok_or(std::io::ErrorKind::NotConnected)?.try_clone()
     }
 
-    /// Leaves the old processes and the API's socket to the next process. While an old process listens on that socket, the node
-    /// cannot be started after a crash of the new one.
+    /// Leaves the old processes and the API's socket to the next process. While an old process listens on that socket,
+    /// the node cannot be started after a crash of the new one.
     pub(crate) fn let_go(&self) {
-        self.old.leave_off();
+        self.old.stop_tracking();
         self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
     }
 
     /// Whether a new process is taking over, or has done so.
     pub(crate) fn is_busy(&self) -> bool {
-        self.turn.available_permits() == 0
+        self.lock.available_permits() == 0
     }
 
     /// Refuses a command that moves addresses while this process is about to hand them over.
@@ -101,25 +102,25 @@ impl UpgradeState {
     }
 
     /// Starts a hand-over, which lasts until the permit is dropped. `None`: one is in progress.
-    pub(super) fn turn(&self) -> Option<SemaphorePermit<'_>> {
-        self.turn.try_acquire().ok()
+    pub(super) fn lock(&self) -> Option<SemaphorePermit<'_>> {
+        self.lock.try_acquire().ok()
     }
 
-    /// Cancels hand-overs from and to this process, because it is to stop, and prevents further ones. Waits
-    /// for the end of one that gives this node away, at most for `patience`.
-    pub(crate) async fn call_off(&self, patience: Duration) {
-        self.called_off.notify_one();
-        if let Ok(Ok(turn)) = timeout(patience, self.turn.acquire()).await {
-            turn.forget();
+    /// Cancels hand-overs from and to this process because it stops, and prevents further ones. Waits at most `limit`
+    /// for the end of a hand-over to a new process.
+    pub(crate) async fn cancel(&self, limit: Duration) {
+        self.cancelled.notify_one();
+        if let Ok(Ok(lock)) = timeout(limit, self.lock.acquire()).await {
+            lock.forget();
         }
     }
 
     /// Returns when this process is to stop; once.
-    pub(super) async fn called_off(&self) {
-        self.called_off.notified().await;
+    pub(super) async fn cancelled(&self) {
+        self.cancelled.notified().await;
     }
 
-    /// Tells the node that another process has taken over.
+    /// Notifies the main task that another process has taken over.
     pub(super) async fn retire(&self, retirement: Retirement) -> bool {
         self.retire.send(retirement).await.is_ok()
     }
@@ -133,20 +134,20 @@ mod tests {
     async fn a_stop_waits_for_the_end_of_a_hand_over_and_no_other_begins() {
         let api = std::fs::File::open("/dev/null").unwrap().into();
         let (upgrades, _retirement) = UpgradeState::new(Started::by(std::iter::empty()), PathBuf::new(), api);
-        let turn = upgrades.turn().unwrap();
+        let lock = upgrades.lock().unwrap();
         let hands_over = async {
-            upgrades.called_off().await;
+            upgrades.cancelled().await;
             assert!(upgrades.is_busy());
-            drop(turn);
+            drop(lock);
         };
-        tokio::join!(upgrades.call_off(Duration::from_secs(3600)), hands_over);
-        assert!(upgrades.turn().is_none());
+        tokio::join!(upgrades.cancel(Duration::from_secs(3600)), hands_over);
+        assert!(upgrades.lock().is_none());
     }
 
     #[test]
     fn a_program_is_started_again_with_its_arguments_but_without_successor() {
-        let words = ["/usr/bin/cygnet", "run", "--config", "/etc/cygnet/node.toml", "--successor=2"];
-        let started = Started::by(words.iter().map(OsString::from));
+        let arguments = ["/usr/bin/cygnet", "run", "--config", "/etc/cygnet/node.toml", "--successor=2"];
+        let started = Started::by(arguments.iter().map(OsString::from));
         assert_eq!(started.program, PathBuf::from("/usr/bin/cygnet"));
         assert_eq!(started.arguments, ["run", "--config", "/etc/cygnet/node.toml"]);
         let looked_for = Started::by(["cygnet"].iter().map(OsString::from));

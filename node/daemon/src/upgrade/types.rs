@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Program {
     /// The version of the package.
     pub version: String,
-    /// Its process id.
+    /// The process id.
     pub pid: u32,
 }
 
@@ -41,8 +41,7 @@ pub struct Upgrade {
     pub author: String,
 }
 
-/// The answer to [`Upgrade`]. It may come from a process that is older than the command, and lack newer
-/// fields.
+/// The response to [`Upgrade`]. It may come from a process that is older than the command, and lack newer fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Upgraded {
@@ -65,15 +64,15 @@ pub struct Upgraded {
     pub log_away_ms: u64,
     /// Whether this was a dry run.
     pub dry_run: bool,
-    /// What somebody who reloads the node may have expected, and did not get.
+    /// Warnings for the operator, such as a cluster file that was edited but not applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
 /// An earlier process of this node that still has connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProcessBefore {
-    /// Its process id.
+pub struct OldProcessView {
+    /// The process id.
     pub pid: u32,
     /// The version of the package.
     pub version: String,
@@ -89,24 +88,24 @@ mod tests {
 
     #[test]
     fn a_process_of_0_1_is_asked_in_its_own_words_and_a_later_command_is_understood() {
-        let wish = Upgrade { dry_run: true, author: "anna".into(), ..Upgrade::default() };
-        // It refuses any other field.
-        let told = r#"{"binary":null,"deadline_ms":null,"dry_run":true,"author":"anna"}"#;
-        assert_eq!(serde_json::to_string(&wish).unwrap(), told);
-        assert_eq!(serde_json::from_str::<Upgrade>(told).unwrap(), wish);
-        let later = told.replace('}', r#","keep_flows":false}"#);
-        assert_eq!(serde_json::from_str::<Upgrade>(&later).unwrap(), wish);
+        let request = Upgrade { dry_run: true, author: "anna".into(), ..Upgrade::default() };
+        // An older node refuses any other field.
+        let reported = r#"{"binary":null,"deadline_ms":null,"dry_run":true,"author":"anna"}"#;
+        assert_eq!(serde_json::to_string(&request).unwrap(), reported);
+        assert_eq!(serde_json::from_str::<Upgrade>(reported).unwrap(), request);
+        let later = reported.replace('}', r#","keep_flows":false}"#);
+        assert_eq!(serde_json::from_str::<Upgrade>(&later).unwrap(), request);
     }
 
     #[test]
     fn the_answer_of_0_1_is_understood_and_so_is_a_later_one() {
-        let told = r#"{"node":"lb1","binary":"/usr/bin/cygnet","from":{"version":"0.1.0","pid":7},"to":{"version":"0.2.0","pid":8},"connections":3,"sockets":2,"held":["www"],"took_ms":140,"log_away_ms":20,"dry_run":false}"#;
-        let done: Upgraded = serde_json::from_str(told).unwrap();
+        let reported = r#"{"node":"lb1","binary":"/usr/bin/cygnet","from":{"version":"0.1.0","pid":7},"to":{"version":"0.2.0","pid":8},"connections":3,"sockets":2,"held":["www"],"took_ms":140,"log_away_ms":20,"dry_run":false}"#;
+        let done: Upgraded = serde_json::from_str(reported).unwrap();
         assert_eq!((done.to.pid, done.connections, done.held.len()), (8, 3, 1));
-        assert_eq!(serde_json::to_string(&done).unwrap(), told, "and 0.1 understands ours");
-        let later = told.replace("\"dry_run\"", "\"flows\":1,\"dry_run\"");
+        assert_eq!(serde_json::to_string(&done).unwrap(), reported, "and 0.1 understands ours");
+        let later = reported.replace("\"dry_run\"", "\"flows\":1,\"dry_run\"");
         assert_eq!(serde_json::from_str::<Upgraded>(&later).unwrap(), done);
-        let less = told.replace("\"log_away_ms\":20,", "");
+        let less = reported.replace("\"log_away_ms\":20,", "");
         assert_eq!(serde_json::from_str::<Upgraded>(&less).unwrap().took_ms, 140);
     }
 }

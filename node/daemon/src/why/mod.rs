@@ -2,7 +2,7 @@
 
 pub(crate) mod move_costs;
 pub mod moves;
-pub mod periods;
+pub mod primaries;
 pub(crate) mod routes;
 
 use cygnet_config::shortened;
@@ -24,7 +24,7 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
     let machines: Vec<_> = facts.machines.iter().filter(|machine| is_meant(machine)).cloned().collect();
     let exists = |name: &str| facts.services.iter().any(|service| service.name == name);
     let is_meant = |name: &str| exists(name) && which.as_deref().is_none_or(|which| which == name);
-    let services = periods::histories(events, is_meant, |node| moves::now_by(&facts, node));
+    let services = primaries::histories(events, is_meant, |node| moves::now_by(&facts, node));
     if let (Some(name), true) = (&which, stories.is_empty() && machines.is_empty() && services.is_empty()) {
         if exists(name) {
             let error = format!("no change of roles is remembered for service {name}");
@@ -42,13 +42,13 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
 /// `GET /v1/why?vip=NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Why {
-    /// The node that answers.
+    /// The node that responds.
     pub node: String,
     /// One story per virtual address.
     pub stories: Vec<moves::Story>,
     /// Each service with roles has its history of primaries here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub services: Vec<periods::ServiceHistory>,
+    pub services: Vec<primaries::ServiceHistory>,
     /// The machines that are drained in all services.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub machines: Vec<MachineFacts>,

@@ -14,7 +14,7 @@ use crate::status::{Facts, age};
 
 /// Records the connections of the former holder whenever this node takes an address over. Runs until it is
 /// dropped.
-pub(crate) async fn note(node: Arc<NodeContext>, status: Arc<StatusCollector>) {
+pub(crate) async fn record(node: Arc<NodeContext>, status: Arc<StatusCollector>) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else {
         return std::future::pending().await;
     };
@@ -56,7 +56,10 @@ fn costs(facts: &Facts, vip: &VipView) -> Vec<(String, &'static str)> {
         let (name, connections) = (&member.name, report.connections);
         let before = age(member.report_age_ms.unwrap_or(0));
         let what = format!("{name} had {connections} connections at its last report, {before} before");
-        Some((what, "if that node is dead, they are lost; if it lives, it tells what becomes of them"))
+        Some((
+            what,
+            "if that node is dead, they are lost; if it is alive, its events show what becomes of them",
+        ))
     });
     cost.collect()
 }
@@ -79,8 +82,8 @@ mod tests {
         assert!(whats(&facts, &www).is_empty(), "it stood by");
         let report = facts.members[1].report.as_mut().expect("a report");
         (report.connections, report.roles) = (25, [("www".to_owned(), Role::Active)].into());
-        let told = whats(&facts, &www);
-        assert_eq!(told, ["lb2 had 25 connections at its last report, 300ms before"]);
+        let reported = whats(&facts, &www);
+        assert_eq!(reported, ["lb2 had 25 connections at its last report, 300ms before"]);
         assert!(whats(&facts, &VipView { name: "mail".to_owned(), ..www.clone() }).is_empty());
         www.moved.sends_on = Some(SendsOnView { to: "lb2".to_owned(), connections: 24, since_ms: 3 });
         assert_eq!(whats(&facts, &www), ["24 connections go on through lb2 until they end"]);

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::status::{Facts, MemberFacts, age};
 
-/// Events belong to a move from this long before it ...
+/// Events this long before a move belong to it, ms.
 const BEFORE_MS: u64 = 30_000;
-/// ... until this long after it.
+/// Events this long after a move belong to it, ms.
 const AFTER_MS: u64 = 10_000;
 /// Maximum distance between two events of the same move.
 const ONE_MOVE_MS: u64 = 15_000;
@@ -59,8 +59,8 @@ pub struct Move {
     pub age_ms: u64,
     /// The reason, from the new holder.
     pub why: String,
-    /// Time between the previous holder's release and the take-over, according to its own event; `None`:
-    /// there is no such event.
+    /// Time between the previous holder's release and the take-over, according to its local event; `None`: there is no
+    /// such event.
     pub gap_ms: Option<u64>,
     /// The effect on connections, as far as it is known.
     pub cost: Option<String>,
@@ -75,7 +75,7 @@ pub struct ReportedEvent {
     pub severity: Severity,
     /// The kind of the event, if it has one.
     pub kind: String,
-    /// What happened.
+    /// The text of the event.
     pub what: String,
     /// The reason.
     pub why: String,
@@ -84,13 +84,13 @@ pub struct ReportedEvent {
 /// Explains the last move of all virtual addresses, or of one.
 #[must_use]
 pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
-    let told = told(facts);
+    let events = events(facts);
     let silent = silent(facts);
     let vips = facts.vips.iter().filter(|view| vip.is_none_or(|name| view.name == name));
     let story = |view: &cygnet_ha::vip::VipView| {
         let subject = format!("vip {}", view.name);
-        let of_vip = told.iter().filter(|(about, _)| *about == subject).map(|(_, told)| told.clone());
-        let (last_move, course) = tell(of_vip.collect(), holder_of(facts, &view.name));
+        let of_vip = events.iter().filter(|(about, _)| *about == subject).map(|(_, events)| events.clone());
+        let (last_move, course) = last_move_of(of_vip.collect(), holder_of(facts, &view.name));
         let (vip, address, holder) = (view.name.clone(), view.address, view.holder);
         let addresses = view.addresses.clone();
         Story { vip, address, addresses, holder, last_move, course, silent: silent.clone() }
@@ -119,11 +119,11 @@ pub(crate) fn now_by(facts: &Facts, node: &str) -> u64 {
 }
 
 /// All reported and remembered events, oldest first, with their subjects.
-fn told(facts: &Facts) -> Vec<(String, ReportedEvent)> {
+fn events(facts: &Facts) -> Vec<(String, ReportedEvent)> {
     let mut all = Vec::new();
-    let mut fresh = HashSet::new();
-    let mut tell = |node: &str, now_ms: u64, event: &Event| {
-        if !fresh.insert((node.to_owned(), event.unix_ms, event.sequence, event.kind.clone())) {
+    let mut seen = HashSet::new();
+    let mut last_move_of = |node: &str, now_ms: u64, event: &Event| {
+        if !seen.insert((node.to_owned(), event.unix_ms, event.sequence, event.kind.clone())) {
             return;
         }
         let age_ms = now_ms.saturating_sub(event.unix_ms);
@@ -132,12 +132,12 @@ fn told(facts: &Facts) -> Vec<(String, ReportedEvent)> {
     };
     for member in &facts.members {
         let (Some(report), Some(now_ms)) = (&member.report, clock(member)) else { continue };
-        report.moves.iter().for_each(|event| tell(&member.name, now_ms, event));
+        report.moves.iter().for_each(|event| last_move_of(&member.name, now_ms, event));
     }
     for (node, event) in &facts.remembered {
-        tell(node, now_by(facts, node), event);
+        last_move_of(node, now_by(facts, node), event);
     }
-    all.sort_by_key(|(_, told)| std::cmp::Reverse(told.age_ms));
+    all.sort_by_key(|(_, events)| std::cmp::Reverse(events.age_ms));
     all
 }
 
@@ -147,7 +147,7 @@ fn silent(facts: &Facts) -> Vec<String> {
         (None, _) => {
             let remembered = facts.remembered.iter().any(|(node, _)| *node == member.name);
             let rest = if remembered { "; its part is what all remember, by its own clock" } else { "" };
-            Some(format!("{} has told nothing{rest}", member.name))
+            Some(format!("{} has sent no report{rest}", member.name))
         }
         (Some(_), Some(ms)) if !member.connected => {
             Some(format!("{} is not connected; its part is as of {} ago", member.name, age(ms)))
@@ -160,11 +160,11 @@ fn silent(facts: &Facts) -> Vec<String> {
 /// The previous holder before `taker`, and the event of its release, if there is one: a node that joins an
 /// election as a standby releases nothing.
 fn former<'t>(
-    told: &'t [ReportedEvent],
-    taker: &str,
+    events: &'t [ReportedEvent],
+    new_holder: &str,
 ) -> (Option<&'t ReportedEvent>, Option<&'t ReportedEvent>) {
     let (mut had, mut gave) = (None::<&ReportedEvent>, None);
-    for other in told.iter().filter(|other| other.node != taker) {
+    for other in events.iter().filter(|other| other.node != new_holder) {
         if other.kind == TAKES {
             (had, gave) = (Some(other), None);
         } else if GIVES.contains(&other.kind.as_str()) && had.is_some_and(|had| had.node == other.node) {
@@ -176,27 +176,29 @@ fn former<'t>(
 
 /// The end of a split: the node that took the address last has given way to `holder`, which never let go of it.
 fn reunion(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> {
-    let taker = &since_taken.first()?.node;
-    let holder = holder.filter(|holder| holder != taker)?;
-    let gave = since_taken.iter().find(|told| told.node == *taker && GIVES.contains(&told.kind.as_str()))?;
+    let new_holder = &since_taken.first()?.node;
+    let holder = holder.filter(|holder| holder != new_holder)?;
+    let gave = since_taken
+        .iter()
+        .find(|events| events.node == *new_holder && GIVES.contains(&events.kind.as_str()))?;
     Some(Move {
         to: holder.to_owned(),
-        from: Some(taker.clone()),
+        from: Some(new_holder.clone()),
         age_ms: gave.age_ms,
-        why: format!("both held the address, and {taker} gave way: {}", gave.why),
+        why: format!("both held the address, and {new_holder} gave way: {}", gave.why),
         gap_ms: None,
         cost: None,
     })
 }
 
-fn tell(told: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<ReportedEvent>) {
-    let Some(at) = told.iter().rposition(|told| told.kind == TAKES) else { return (None, told) };
-    let taken = told[at].clone();
+fn last_move_of(events: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<ReportedEvent>) {
+    let Some(at) = events.iter().rposition(|events| events.kind == TAKES) else { return (None, events) };
+    let taken = events[at].clone();
     let near = |other: &&ReportedEvent| other.age_ms.abs_diff(taken.age_ms) <= ONE_MOVE_MS;
-    let (had, gave) = former(&told, &taken.node);
+    let (had, gave) = former(&events, &taken.node);
     let gave = gave.filter(near);
-    let cost = told.iter().filter(near).rfind(|told| told.node == taken.node && told.kind == COST);
-    let last_move = reunion(&told[at..], holder).unwrap_or_else(|| Move {
+    let cost = events.iter().filter(near).rfind(|events| events.node == taken.node && events.kind == COST);
+    let last_move = reunion(&events[at..], holder).unwrap_or_else(|| Move {
         to: taken.node.clone(),
         from: gave.or(had).map(|other| other.node.clone()),
         age_ms: taken.age_ms,
@@ -206,17 +208,18 @@ fn tell(told: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<Re
         cost: cost.map(|cost| cost.what.clone()),
     });
     let moved_ms = last_move.age_ms;
-    let belongs =
-        |told: &ReportedEvent| told.age_ms <= taken.age_ms + BEFORE_MS && told.age_ms + AFTER_MS >= moved_ms;
-    (Some(last_move), told.into_iter().filter(belongs).collect())
+    let belongs = |events: &ReportedEvent| {
+        events.age_ms <= taken.age_ms + BEFORE_MS && events.age_ms + AFTER_MS >= moved_ms
+    };
+    (Some(last_move), events.into_iter().filter(belongs).collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn events(told: &[(&str, u64, &str)]) -> Vec<ReportedEvent> {
-        let all = told.iter().map(|(node, age_ms, kind)| ReportedEvent {
+    fn events(events: &[(&str, u64, &str)]) -> Vec<ReportedEvent> {
+        let all = events.iter().map(|(node, age_ms, kind)| ReportedEvent {
             node: (*node).to_owned(),
             age_ms: *age_ms,
             severity: Severity::Info,
@@ -227,15 +230,15 @@ mod tests {
         all.collect()
     }
 
-    fn last_move(told: &[(&str, u64, &str)]) -> Option<(Option<String>, Option<u64>)> {
-        tell(events(told), None).0.map(|last| (last.from, last.gap_ms))
+    fn last_move(rows: &[(&str, u64, &str)]) -> Option<(Option<String>, Option<u64>)> {
+        last_move_of(events(rows), None).0.map(|last| (last.from, last.gap_ms))
     }
 
     #[test]
     fn after_a_split_the_address_is_with_the_node_that_never_gave_it_up() {
         let split =
             events(&[("lb1", 900_000, "active"), ("lb2", 60_000, "active"), ("lb2", 2000, "standby")]);
-        let (last, course) = tell(split, Some("lb1"));
+        let (last, course) = last_move_of(split, Some("lb1"));
         let last = last.unwrap();
         assert_eq!((last.to.as_str(), last.from.as_deref(), last.age_ms), ("lb1", Some("lb2"), 2000));
         assert_eq!(course.len(), 2);
@@ -250,8 +253,8 @@ mod tests {
     fn an_address_that_was_taken_back_before_its_holder_died_was_not_free_since_it_was_given_up() {
         let lb1 = [("lb1", 9000, "active"), ("lb1", 8000, "standby"), ("lb1", 6000, "active")];
         let lb2 = [("lb2", 8100, "active"), ("lb2", 5900, "standby"), ("lb2", 1000, "active")];
-        let mut told: Vec<_> = lb1.into_iter().chain(lb2).collect();
-        told.sort_by_key(|(_, age_ms, _)| std::cmp::Reverse(*age_ms));
-        assert_eq!(last_move(&told), Some((Some("lb1".to_owned()), None)));
+        let mut events: Vec<_> = lb1.into_iter().chain(lb2).collect();
+        events.sort_by_key(|(_, age_ms, _)| std::cmp::Reverse(*age_ms));
+        assert_eq!(last_move(&events), Some((Some("lb1".to_owned()), None)));
     }
 }

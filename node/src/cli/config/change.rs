@@ -10,7 +10,7 @@ use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::{notes, on_trial, print_difference, read};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::configuration::routes::{nodes, not_too_much};
+use cygnet_daemon::configuration::routes::{check_removals, nodes};
 use cygnet_daemon::configuration::types::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
     ConfirmConfig, NodeApplied, RollBack, RolledBack,
@@ -21,20 +21,20 @@ use cygnet_daemon::status::{Status, age};
 /// some seconds.
 const WAIT_SECONDS: &str = "30";
 /// How long a change waits for the other nodes without `--wait`.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval between two checks.
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// `cygnet config apply`.
 #[derive(Debug, Args)]
 pub(super) struct ApplyArgs {
     /// The cluster file
     file: PathBuf,
-    /// Only check and show; exits with 3 if anything would change
+    /// Only check and show the changes; exits with 3 if there are any
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    how: How,
+    options: ChangeOptions,
 }
 
 /// `cygnet config rollback`.
@@ -42,50 +42,49 @@ pub(super) struct ApplyArgs {
 pub(super) struct RollbackArgs {
     /// The version whose text is to run again
     version: Option<u64>,
-    /// Only check and show; exits with 3 if anything would change
+    /// Only check and show the changes; exits with 3 if there are any
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    how: How,
+    options: ChangeOptions,
 }
 
 // Options of a change. Not a doc comment, because clap would use it as the help of the whole command.
 #[derive(Debug, Args)]
-struct How {
+struct ChangeOptions {
     /// Refuse unless this version is running
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
-    /// Do not ask
+    /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-    /// Why, for the history
+    /// The reason, for the history
     #[arg(long, value_name = "TEXT")]
     comment: Option<String>,
     /// Undo the change after this time, unless `cygnet config confirm` is run before
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     confirm_within: Option<Duration>,
-    /// Also if it removes more than half of the virtual addresses, services or servers, or if a changed health check
-    /// fails on servers that work
+    /// Even if it removes more than half of the virtual addresses, services or servers, or if a changed health check
+    /// fails on working servers
     #[arg(long)]
     force: bool,
-    /// Wait until all nodes that can be reached run it, 30 s if no other time is given; exits with 7 and their names if some
-    /// do not
+    /// Wait until all reachable nodes run the version [default: 30 s]; exits with 7 and names those that do not
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = WAIT_SECONDS)]
     wait: Option<u64>,
 }
 
-impl How {
+impl ChangeOptions {
     fn confirm_within_ms(&self) -> Option<u64> {
         self.confirm_within.map(milliseconds)
     }
 }
 
 pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
-    let (text, how) = (read(&args.file)?, &args.how);
+    let (text, options) = (read(&args.file)?, &args.options);
     let difference: ConfigDiff = session.client.post("/v1/config/diff", &text)?;
-    if let Some(expected) = how.if_version.filter(|expected| *expected != difference.version) {
+    if let Some(expected) = options.if_version.filter(|expected| *expected != difference.version) {
         let error = format!("version {} is running, not {expected}", difference.version);
-        let remedy = "look at `cygnet config diff FILE` and apply again";
+        let remedy = "check `cygnet config diff FILE` and apply again";
         return Err(ApiError::new(ErrorCode::Refused, error, remedy).into());
     }
     if !session.screen.is_json() {
@@ -95,29 +94,29 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
             session.screen.line(&format!("note: {note}"))?;
         }
     }
-    if !how.force {
-        not_too_much(&difference.excessive)?;
+    if !options.force {
+        check_removals(&difference.excessive)?;
     }
     if args.dry_run {
         return dry_run(&text, &difference, session);
     }
     if difference.changed {
         let count = difference.changes.len();
-        session.confirm(how.yes, &format!("apply {count} change(s) to v{}?", difference.version))?;
+        session.confirm(options.yes, &format!("apply {count} change(s) to v{}?", difference.version))?;
     }
     let change = ApplyConfig {
         text: text.text,
         file: text.file,
         author: session.author.to_owned(),
-        comment: how.comment.clone().unwrap_or_default(),
-        // The change must apply to the version that was shown and confirmed. If somebody else changed it in
-        // between, the node refuses.
+        comment: options.comment.clone().unwrap_or_default(),
+        // The change must apply to the version that was shown and confirmed. After a concurrent change, the node
+        // refuses.
         if_version: Some(difference.version),
-        confirm_within_ms: how.confirm_within_ms(),
-        force: how.force,
+        confirm_within_ms: options.confirm_within_ms(),
+        force: options.force,
     };
     let applied: Applied = session.client.post("/v1/config/apply", &change)?;
-    finish(applied, how, session)
+    finish(applied, options, session)
 }
 
 fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>) -> Outcome {
@@ -138,17 +137,17 @@ fn dry_run(text: &ConfigText, difference: &ConfigDiff, session: &mut Session<'_>
 }
 
 pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcome {
-    let how = &args.how;
-    let mut wish = RollBack {
+    let options = &args.options;
+    let mut request = RollBack {
         version: args.version,
         author: session.author.to_owned(),
-        comment: how.comment.clone().unwrap_or_default(),
-        if_version: how.if_version,
-        confirm_within_ms: how.confirm_within_ms(),
-        force: how.force,
+        comment: options.comment.clone().unwrap_or_default(),
+        if_version: options.if_version,
+        confirm_within_ms: options.confirm_within_ms(),
+        force: options.force,
         dry_run: true,
     };
-    let RolledBack { back_to, difference, .. } = session.client.post("/v1/config/rollback", &wish)?;
+    let RolledBack { back_to, difference, .. } = session.client.post("/v1/config/rollback", &request)?;
     if args.dry_run {
         let text: ConfigVersion = session.client.get(&format!("/v1/config?version={back_to}"))?;
         let text = ConfigText { text: text.text, file: format!("v{back_to}") };
@@ -161,38 +160,38 @@ pub(super) fn rollback(args: &RollbackArgs, session: &mut Session<'_>) -> Outcom
         print_difference(&difference, session)?;
     }
     let question = format!("go back to v{back_to}, as v{}?", difference.version + 1);
-    session.confirm(how.yes, &question)?;
+    session.confirm(options.yes, &question)?;
     // The rollback must have the effect that was shown and confirmed.
-    (wish.version, wish.if_version, wish.dry_run) = (Some(back_to), Some(difference.version), false);
-    let rolled: RolledBack = session.client.post("/v1/config/rollback", &wish)?;
+    (request.version, request.if_version, request.dry_run) = (Some(back_to), Some(difference.version), false);
+    let rolled: RolledBack = session.client.post("/v1/config/rollback", &request)?;
     match rolled.applied {
-        Some(applied) => finish(applied, how, session),
-        None => Err(ApiError::new(ErrorCode::Error, "the node only looked at it", "").into()),
+        Some(applied) => finish(applied, options, session),
+        None => Err(ApiError::new(ErrorCode::Error, "the node only made a dry run", "").into()),
     }
 }
 
 pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> Outcome {
-    let wish = ConfirmConfig { version, author: session.author.to_owned() };
-    let confirmed: ConfigConfirmed = session.client.post("/v1/config/confirm", &wish)?;
-    session.screen.answer(&confirmed, &format!("v{} is confirmed", confirmed.version))?;
+    let request = ConfirmConfig { version, author: session.author.to_owned() };
+    let confirmed: ConfigConfirmed = session.client.post("/v1/config/confirm", &request)?;
+    session.screen.json_or_line(&confirmed, &format!("v{} is confirmed", confirmed.version))?;
     Ok(Exit::Ok)
 }
 
 /// Waits if requested, and prints which nodes run the version.
-fn finish(mut applied: Applied, how: &How, session: &mut Session<'_>) -> Outcome {
-    let unable = match how.wait {
+fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'_>) -> Outcome {
+    let unable = match options.wait {
         Some(seconds) => wait(&mut applied, Duration::from_secs(seconds), session)?,
         // The other nodes follow a moment later. Without `--wait`, it is no error if some do not.
-        None if applied.changed => match wait(&mut applied, PATIENCE, session) {
+        None if applied.changed => match wait(&mut applied, TIMEOUT, session) {
             Err(Stop::Failed(error)) if error.code == ErrorCode::TimedOut => Vec::new(),
             waited => waited?,
         },
         None => Vec::new(),
     };
-    if session.screen.has_written(&applied)? {
+    if session.screen.write_if_json(&applied)? {
         return Ok(Exit::Ok);
     }
-    if applied.changed || how.wait.is_some() {
+    if applied.changed || options.wait.is_some() {
         let nodes: Vec<String> = applied.nodes.iter().map(node_applied).collect();
         let word = if applied.changed { "applied" } else { "runs" };
         session.screen.line(&format!("v{} {word}: {}", applied.version, nodes.join(", ")))?;
@@ -203,8 +202,8 @@ fn finish(mut applied: Applied, how: &How, session: &mut Session<'_>) -> Outcome
     for line in unable {
         session.screen.line(&line)?;
     }
-    if !applied.unasked.is_empty() {
-        let names = applied.unasked.join(", ");
+    if !applied.unreached.is_empty() {
+        let names = applied.unreached.join(", ");
         session.screen.line(&format!(
             "could not be asked: {names}; it follows when it is back, and its status says if it cannot"
         ))?;
@@ -217,8 +216,8 @@ fn finish(mut applied: Applied, how: &How, session: &mut Session<'_>) -> Outcome
 
 /// Polls until all connected nodes run the version. Returns the services that they cannot serve, one per
 /// line.
-fn wait(applied: &mut Applied, patience: Duration, session: &mut Session<'_>) -> Result<Vec<String>, Stop> {
-    let deadline = Instant::now() + patience;
+fn wait(applied: &mut Applied, limit: Duration, session: &mut Session<'_>) -> Result<Vec<String>, Stop> {
+    let deadline = Instant::now() + limit;
     loop {
         let status: Status = session.client.get("/v1/status")?;
         applied.nodes = nodes(&status.facts);
@@ -229,13 +228,13 @@ fn wait(applied: &mut Applied, patience: Duration, session: &mut Session<'_>) ->
             return Ok(status.unable());
         }
         if Instant::now() >= deadline {
-            let (version, seconds) = (applied.version, patience.as_secs());
+            let (version, seconds) = (applied.version, limit.as_secs());
             let error =
                 format!("v{version} is committed, but after {seconds} s not run by {}", behind.join(", "));
             let remedy = "see `cygnet status` and `cygnet events` there";
             return Err(ApiError::new(ErrorCode::TimedOut, error, remedy).into());
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -33,13 +33,13 @@ pub(super) fn explain(name: &str, error: pcap::Error) -> ApiError {
         }
         pcap::Error::Truncated(_) => (
             format!("is not complete: {error}"),
-            "what was recorded before is told above; the recorder was perhaps killed".to_owned(),
+            "what was recorded before is shown above; the recorder was perhaps killed".to_owned(),
         ),
         pcap::Error::Magic(_) | pcap::Error::Version(_) => {
             (format!("cannot be read: {error}"), "record with `tcpdump -w`".to_owned())
         }
         pcap::Error::Record(_) => {
-            (format!("is damaged: {error}"), "what was recorded before is told above".to_owned())
+            (format!("is damaged: {error}"), "what was recorded before is shown above".to_owned())
         }
     };
     ApiError::new(ErrorCode::Error, format!("{name} {what}"), remedy)
@@ -106,7 +106,7 @@ fn fill(input: &mut dyn Read, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 /// The type of a frame that passes a node's capture filter.
-pub(super) enum Heard {
+pub(super) enum FrameKind {
     /// A packet of protocol 112.
     Advertisement,
     /// An ARP packet or neighbour advertisement that claims one of the addresses.
@@ -114,7 +114,7 @@ pub(super) enum Heard {
 }
 
 /// The MAC and the packet of an Ethernet frame, if a node that watches `addresses` would receive it.
-pub(super) fn heard<'f>(frame: &'f [u8], addresses: &[IpAddr]) -> Option<(Heard, Mac, &'f [u8])> {
+pub(super) fn classify<'f>(frame: &'f [u8], addresses: &[IpAddr]) -> Option<(FrameKind, Mac, &'f [u8])> {
     /// IEEE 802.1ad allows two VLAN tags.
     const TAGS_MAX: usize = 2;
     const ICMPV6: u8 = 58;
@@ -128,13 +128,17 @@ pub(super) fn heard<'f>(frame: &'f [u8], addresses: &[IpAddr]) -> Option<(Heard,
     }
     let (kind, packet) = rest.split_first_chunk()?;
     let claimed: IpAddr = match kind {
-        [0x08, 0x00] if *packet.get(9)? == PROTOCOL_VRRP => return Some((Heard::Advertisement, mac, packet)),
-        [0x86, 0xdd] if *packet.get(6)? == PROTOCOL_VRRP => return Some((Heard::Advertisement, mac, packet)),
+        [0x08, 0x00] if *packet.get(9)? == PROTOCOL_VRRP => {
+            return Some((FrameKind::Advertisement, mac, packet));
+        }
+        [0x86, 0xdd] if *packet.get(6)? == PROTOCOL_VRRP => {
+            return Some((FrameKind::Advertisement, mac, packet));
+        }
         [0x86, 0xdd] if *packet.get(6)? == ICMPV6 && *packet.get(40)? == NEIGHBOUR_ADVERTISEMENT => {
             <[u8; 16]>::try_from(packet.get(48..64)?).ok()?.into()
         }
         [0x08, 0x06] => <[u8; 4]>::try_from(packet.get(14..18)?).ok()?.into(),
         _ => return None,
     };
-    addresses.contains(&claimed).then_some((Heard::Neighbour, mac, packet))
+    addresses.contains(&claimed).then_some((FrameKind::Neighbour, mac, packet))
 }

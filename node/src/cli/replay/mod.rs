@@ -1,11 +1,11 @@
 //! `cygnet vip replay`: runs the watcher over a recorded capture, by the capture's own clock.
 //!
-//! [`capture`] splits the file into records, so that a capture of any size takes the same memory. [`course`]
+//! [`capture`] splits the file into records, so that a capture of any size takes the same memory. [`timeline`]
 //! is pure: records in, findings out. [`mod@print`] writes the findings.
 
 mod capture;
-mod course;
 mod print;
+mod timeline;
 
 use std::fs::File;
 use std::net::IpAddr;
@@ -17,8 +17,8 @@ use cygnet_config::{FileKind, auth_settings, file_kind, parse_cluster};
 use cygnet_ha::vip::watch::WatchSettings;
 
 use capture::{Broken, explain, records};
-use course::Replay;
 use print::Printer;
+use timeline::Replay;
 
 use super::Session;
 use super::config::read;

@@ -13,8 +13,8 @@ use cygnet_ha::vip::watch::{Counters, RouterView};
 use serde::Serialize;
 
 use super::NANOS_PER_MS;
-use super::course::{Finding, Replay};
-use crate::cli::output::{Cell, Screen, Shown, Table, all_or_dash, moment, or_dash, printable, rivals};
+use super::timeline::{Finding, Replay};
+use crate::cli::output::{Cell, ColumnSpec, Screen, Table, all_or_dash, moment, or_dash, printable, rivals};
 
 /// Width of the subject column. A longer subject only shifts its own line.
 const SUBJECT_WIDTH: usize = 12;
@@ -117,7 +117,7 @@ impl Printer<'_, '_> {
         if self.screen.is_json() {
             return self.summary_json(replay, complete, &views);
         }
-        let columns: [Shown<'_, (&Vip, &RouterView)>; 11] = [
+        let columns: [ColumnSpec<'_, (&Vip, &RouterView)>; 11] = [
             ("VIP", &|(vip, _)| Cell::from(&vip.name)),
             ("ADDRESS", &|(vip, _)| Cell::from(shown(&vip.addresses))),
             ("PROTOCOL", &|(vip, _)| Cell::from(protocol_word(vip.protocol))),

@@ -39,7 +39,7 @@ fn each_command_that_changes_something_has_a_line_with_who_and_what_came_of_it()
 }
 
 #[test]
-fn a_look_and_a_dry_run_leave_no_line() {
+fn a_read_and_a_dry_run_leave_no_line() {
     let looks: &[&[&str]] = &[
         &["status"],
         &["events"],

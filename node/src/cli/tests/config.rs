@@ -251,9 +251,9 @@ fn a_trial_is_shown_everywhere_until_it_is_confirmed() {
     );
     let ran = run(&served, &["config", "apply", &file, "--yes", "--confirm-within", "5m"]);
     assert_eq!(ran.exit, Exit::Ok, "{}", ran.err);
-    let told = "v42 is on trial: v41 comes back in 5m0s unless it is confirmed; cygnet config confirm\n";
-    assert!(ran.out.ends_with(told), "{}", ran.out);
-    assert!(run(&served, &["config", "history"]).out.ends_with(told));
+    let reported = "v42 is on trial: v41 comes back in 5m0s unless it is confirmed; cygnet config confirm\n";
+    assert!(ran.out.ends_with(reported), "{}", ran.out);
+    assert!(run(&served, &["config", "history"]).out.ends_with(reported));
     let status = run(&served, &["status", "--check"]);
     assert_eq!(status.exit, Exit::Ok, "nothing is broken");
     assert!(status.out.contains("config v42 is on trial: v41 comes back in 5m0s"), "{}", status.out);
@@ -313,9 +313,9 @@ fn versions_are_compared_and_a_rollback_can_be_tried() {
     let file = served.file("c.toml", &changed());
     assert_eq!(run(&served, &["config", "apply", &file, "--yes"]).exit, Exit::Ok);
     let there = run(&served, &["config", "diff", "41", "42"]);
-    let told = "changes to v41:\n  ~ service web, server s2: weight 1 -> 3\n";
-    assert_eq!((there.exit, there.out.as_str()), (Exit::Differs, told), "{}", there.err);
-    assert_eq!(run(&served, &["config", "diff", "v41"]).out, told, "the running one is the later one");
+    let reported = "changes to v41:\n  ~ service web, server s2: weight 1 -> 3\n";
+    assert_eq!((there.exit, there.out.as_str()), (Exit::Differs, reported), "{}", there.err);
+    assert_eq!(run(&served, &["config", "diff", "v41"]).out, reported, "the running one is the later one");
     assert_eq!(run(&served, &["config", "diff", "42", "42"]).exit, Exit::Ok);
     assert_eq!(run(&served, &["config", "diff", "40", "42"]).exit, Exit::Error);
     assert_eq!(run(&served, &["config", "diff", &file, "42"]).exit, Exit::Usage);
@@ -347,8 +347,8 @@ fn a_change_that_removes_most_is_refused_in_numbers_unless_it_is_forced() {
     for arguments in [["config", "apply", &file, "--yes"], ["config", "apply", &file, "--dry-run"]] {
         let ran = run(&served, &arguments);
         assert_eq!(ran.exit, Exit::Refused);
-        let told = "error: this change removes 2 of 2 servers\n  is it the right file, and whole? if so, add --force (needed above 50 %)\n";
-        assert_eq!(ran.err, told);
+        let reported = "error: this change removes 2 of 2 servers\n  is it the right file, and whole? if so, add --force (needed above 50 %)\n";
+        assert_eq!(ran.err, reported);
     }
     assert_eq!(served.node.world().versions.len(), 1);
     assert_eq!(run(&served, &["config", "apply", &file, "--yes", "--force"]).exit, Exit::Ok);
@@ -361,8 +361,8 @@ fn apply_waits_until_all_that_can_be_reached_run_it_and_names_who_does_not() {
     served.node.world().other_is_slow = true;
     let ran = run(&served, &["config", "apply", &file, "--yes", "--wait=0"]);
     assert_eq!(ran.exit, Exit::TimedOut);
-    let told = "error: v42 is committed, but after 0 s not run by lb2 v41 (300ms ago)\n";
-    assert!(ran.err.starts_with(told), "{}", ran.err);
+    let reported = "error: v42 is committed, but after 0 s not run by lb2 v41 (300ms ago)\n";
+    assert!(ran.err.starts_with(reported), "{}", ran.err);
     // A node that is not connected does not delay the command.
     served.node.world().facts.members[1].connected = false;
     let ran = run(&served, &["config", "apply", &file, "--yes", "--wait"]);

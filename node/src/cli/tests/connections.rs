@@ -58,7 +58,7 @@ fn top_shows_who_causes_the_load_on_one_small_screen() {
     assert_eq!(run(&served, &["top", "-o", "json"]).exit, Exit::Usage);
 }
 
-/// What lb2 says: one connection, which the kernel forwards.
+/// The response of lb2: one connection, which the kernel forwards.
 fn elsewhere() -> Connections {
     let row = Row {
         client: Some("192.0.2.9:40000".into()),
@@ -72,7 +72,7 @@ fn elsewhere() -> Connections {
 }
 
 #[test]
-fn the_connections_of_both_nodes_are_told_apart_and_a_silent_node_is_named() {
+fn the_connections_of_both_nodes_are_reported_apart_and_a_silent_node_is_named() {
     let served = Served::start();
     let proxied = Row { id: Some("1a3".into()), kernel: false, bytes_in: 5, ..elsewhere().rows[0].clone() };
     let rows = vec![elsewhere().rows[0].clone(), proxied];

@@ -55,7 +55,8 @@ fn a_node_that_hangs_up_or_talks_nonsense_is_an_error() {
             std::io::Write::write_all(&mut stream, answer).unwrap();
         }
     });
-    for expected in ["the connection to", "the node's answer cannot be read", "the node's answer ended early"]
+    for expected in
+        ["the connection to", "the node's response cannot be read", "the node's response ended early"]
     {
         let ran = run_on(&path, &["status"], &PLAIN);
         assert_eq!(ran.exit, Exit::Error);

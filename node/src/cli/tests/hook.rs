@@ -2,7 +2,7 @@ use cygnet_ha::events::{Event, Severity};
 
 use super::{Served, run};
 use cygnet_daemon::exit::Exit;
-use cygnet_daemon::hooks::types::{HookNews, HookView};
+use cygnet_daemon::hooks::types::{HookEvent, HookView};
 
 #[test]
 fn the_list_says_what_waits_and_why() {
@@ -25,7 +25,7 @@ fn the_list_says_what_waits_and_why() {
         name: "cloud".into(),
         events: vec!["active".into()],
         runs: "/etc/cygnet/move.sh".into(),
-        last: Some(HookNews { node: "lb2".into(), event }),
+        last: Some(HookEvent { node: "lb2".into(), event }),
         ..HookView::default()
     };
     let chat = HookView {

@@ -22,7 +22,7 @@ mod fake;
 use std::io::{self, Write};
 use std::path::Path;
 
-use super::{Exit, Surroundings, execute, misunderstood, parse};
+use super::{Environment, Exit, execute, parse, print_usage};
 use fake::Served;
 
 impl Served {
@@ -69,7 +69,7 @@ fn run_into(
     err: &mut dyn Write,
 ) -> Exit {
     let arguments = || std::iter::once("cygnet").chain(arguments.iter().copied());
-    let surroundings = Surroundings {
+    let environment = Environment {
         api: Some(socket.to_path_buf()),
         node: None,
         identity: None,
@@ -79,8 +79,8 @@ fn run_into(
         author: "alice".into(),
     };
     match parse(arguments()) {
-        Ok(cli) => execute(&cli, &surroundings, &mut terminal.answer.unwrap_or("").as_bytes(), out, err),
-        Err(error) => misunderstood(&error, arguments().map(Into::into), out, err),
+        Ok(cli) => execute(&cli, &environment, &mut terminal.answer.unwrap_or("").as_bytes(), out, err),
+        Err(error) => print_usage(&error, arguments().map(Into::into), out, err),
     }
 }
 

@@ -55,8 +55,8 @@ fn watched(more: &[&str]) -> Ran {
     std::thread::scope(|scope| {
         let watch =
             scope.spawn(|| run_on(&socket, &[&["vip", "watch", "--for", "2s"], more].concat(), &terminal));
-        // By the time it requests the events after 2, it has its first answer.
-        while !served.node.world().asked_after.contains(&2) && !watch.is_finished() {
+        // By the time it requests the events after 2, it has its first response.
+        while !served.node.world().polled_after.contains(&2) && !watch.is_finished() {
             std::thread::sleep(Duration::from_millis(5));
         }
         let mut world = served.node.world();
@@ -83,7 +83,7 @@ fn watch_tells_the_state_first_and_each_change_once() {
     assert_eq!(kinds, ["state", "event", "state"]);
 }
 
-fn told(sequence: u64, unix_ms: u64, kind: &str, what: &str, why: &str) -> Event {
+fn reported(sequence: u64, unix_ms: u64, kind: &str, what: &str, why: &str) -> Event {
     let (severity, subject) = (Severity::Info, "vip www".to_owned());
     Event { sequence, unix_ms, severity, subject, kind: kind.into(), what: what.into(), why: why.into() }
 }
@@ -96,16 +96,16 @@ fn moved(served: &Served) {
     members[0].report = Some(NodeReport {
         unix_ms: 100_000,
         moves: vec![
-            told(1, 10_000, "active", "active: holds 192.0.2.100 on eth0", "nobody advertised"),
-            told(2, 79_500, "down", "down: gives up 192.0.2.100", "not ready: worker 1 hangs"),
+            reported(1, 10_000, "active", "active: holds 192.0.2.100 on eth0", "nobody advertised"),
+            reported(2, 79_500, "down", "down: gives up 192.0.2.100", "not ready: worker 1 hangs"),
         ],
         ..NodeReport::default()
     });
     let report = members[1].report.as_mut().unwrap();
     report.unix_ms = hour + 99_700;
     report.moves = vec![
-        told(7, hour + 79_900, "active", "active: holds 192.0.2.100 on eth0", "10.0.0.1 has resigned"),
-        told(8, hour + 79_901, "cost", "lb1 had 25 connections at its last report, 300ms before", ""),
+        reported(7, hour + 79_900, "active", "active: holds 192.0.2.100 on eth0", "10.0.0.1 has resigned"),
+        reported(8, hour + 79_901, "cost", "lb1 had 25 connections at its last report, 300ms before", ""),
     ];
 }
 
@@ -156,24 +156,24 @@ fn why_tells_a_move_that_only_the_shared_memory_has() {
     served.node.world().facts.members[1].report = None;
     let ran = run(&served, &["why"]);
     assert!(
-        ran.out.contains("lb2 has told nothing; its part is what all remember, by its own clock"),
+        ran.out.contains("lb2 has sent no report; its part is what all remember, by its own clock"),
         "{}",
         ran.out
     );
 }
 
 #[test]
-fn what_is_told_and_remembered_stands_once_in_a_story() {
+fn what_is_reported_and_remembered_stands_once_in_a_story() {
     let served = Served::start();
     moved(&served);
     let before = run(&served, &["why"]).out;
     {
         let mut world = served.node.world();
-        let told = |at: usize| world.facts.members[at].report.clone().unwrap().moves;
+        let reported = |at: usize| world.facts.members[at].report.clone().unwrap().moves;
         let of = |node: &'static str, events: Vec<Event>| {
             events.into_iter().map(move |event| (node.to_owned(), event))
         };
-        let remembered = of("lb1", told(0)).chain(of("lb2", told(1))).collect();
+        let remembered = of("lb1", reported(0)).chain(of("lb2", reported(1))).collect();
         world.facts.remembered = remembered;
     }
     assert_eq!(run(&served, &["why"]).out, before);
@@ -384,16 +384,16 @@ fn what_the_other_node_cannot_serve_is_said_before_an_address_moves_there() {
     let services = [("web".to_owned(), "no certificate: web.key: denied".to_owned())].into();
     let unable = Some(Unable { services, more: 0 });
     served.node.world().facts.members[1].report.as_mut().unwrap().unable = unable;
-    let told = "lb2 cannot serve web: no certificate: web.key: denied";
+    let reported = "lb2 cannot serve web: no certificate: web.key: denied";
     for command in [&["switchover"][..], &["node", "drain"]] {
         let ran = run(&served, &[command, &["--yes"]].concat());
         assert_eq!(ran.exit, Exit::Refused);
-        assert!(ran.err.contains(told) && ran.err.contains("--force"), "{}", ran.err);
+        assert!(ran.err.contains(reported) && ran.err.contains("--force"), "{}", ran.err);
         let ran = run(&served, &[command, &["--force"]].concat());
-        assert!(ran.err.contains(told) && ran.err.contains("add --yes"), "{}", ran.err);
+        assert!(ran.err.contains(reported) && ran.err.contains("add --yes"), "{}", ran.err);
     }
     let ran = run(&served, &["switchover", "--force", "--yes"]);
-    assert_eq!((ran.exit, ran.out.lines().last()), (Exit::Ok, Some(told)));
+    assert_eq!((ran.exit, ran.out.lines().last()), (Exit::Ok, Some(reported)));
 }
 
 #[test]

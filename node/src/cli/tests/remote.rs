@@ -27,13 +27,13 @@ fn credentials(authority: &Authority) -> Credentials {
 /// Lets the fake node accept remote clients until the process ends.
 fn listen(served: &Served) -> SocketAddr {
     let (node, authority) = (Arc::clone(&served.node), served.node.world().authority.clone());
-    let (told, address) = std::sync::mpsc::sync_channel(1);
+    let (reported, address) = std::sync::mpsc::sync_channel(1);
     let own = credentials(&authority);
     std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-            told.send(listener.local_addr().unwrap()).unwrap();
+            reported.send(listener.local_addr().unwrap()).unwrap();
             let only = |name: &str| vec![Whom::Certificate(name.to_owned())];
             let roles = Roles { operators: only("anna"), readers: only("eve") };
             let events = node.world().commands.clone();
@@ -51,7 +51,7 @@ fn access(served: &Served, name: &str) -> String {
     file
 }
 
-fn from_afar(served: &Served, node: SocketAddr, identity: &str, command: &[&str]) -> Ran {
+fn check_remote_change(served: &Served, node: SocketAddr, identity: &str, command: &[&str]) -> Ran {
     let node = node.to_string();
     run(served, &[&["--node", &node, "--identity", identity], command].concat())
 }
@@ -61,7 +61,7 @@ fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_comm
     let served = Served::start();
     let node = listen(&served);
     let [anna, eve, mallory] = ["anna", "eve", "mallory"].map(|name| access(&served, name));
-    let ask = |who: &str, command: &[&str]| from_afar(&served, node, who, command);
+    let ask = |who: &str, command: &[&str]| check_remote_change(&served, node, who, command);
     assert_eq!(std::fs::metadata(&anna).unwrap().permissions().mode() & 0o777, 0o600);
     for reader in [&anna, &eve] {
         let ran = ask(reader, &["status"]);
@@ -114,14 +114,15 @@ fn a_rollback_from_afar_brings_no_command_back_and_a_reader_sees_no_secret() {
             applied.out,
             applied.err
         );
-        let [whole, masked] = [&anna, &eve].map(|who| from_afar(&served, node, who, &["config", "show"]).out);
+        let [whole, masked] =
+            [&anna, &eve].map(|who| check_remote_change(&served, node, who, &["config", "show"]).out);
         assert!(
             whole.contains("s3cret") && masked.contains("\"/bin/true\", \"(hidden)\""),
             "{whole}{masked}"
         );
         assert!(apply(&masked, &[]).err.contains("a reader's copy"));
         assert_eq!(apply(&plain, more).exit, Exit::Ok);
-        let ran = from_afar(&served, node, &anna, &["config", "rollback", "--yes"]);
+        let ran = check_remote_change(&served, node, &anna, &["config", "rollback", "--yes"]);
         assert!(ran.exit == Exit::Refused && ran.err.contains("command of hook mail"), "{}", ran.err);
     }
 }
@@ -132,11 +133,11 @@ fn silent_connections_keep_no_operator_from_its_handshake() {
     let (node, anna) = (listen(&served), access(&served, "anna"));
     let _silent: Vec<_> = (0..200).map(|_| TcpStream::connect(node).unwrap()).collect();
     let began = std::time::Instant::now();
-    assert_eq!(from_afar(&served, node, &anna, &["status"]).exit, Exit::Ok);
+    assert_eq!(check_remote_change(&served, node, &anna, &["status"]).exit, Exit::Ok);
     assert!(began.elapsed().as_secs() < 30, "each of them could wait for its timeout");
 }
 
-/// The answer to a client that requests the status with this certificate. The client trusts any server.
+/// The response to a client that requests the status with this certificate. The client trusts any server.
 fn hears(node: SocketAddr, shown: Option<&Credentials>) -> Vec<u8> {
     let mut connector = SslConnector::builder(SslMethod::tls()).unwrap();
     connector.set_verify(SslVerifyMode::NONE);
@@ -170,9 +171,9 @@ fn whoever_shows_no_certificate_for_a_user_of_this_cluster_is_answered_nothing()
         assert_eq!(hears(node, shown.as_ref()), b"");
     }
     assert!(hears(node, Some(&user(&authority, 9))).starts_with(b"HTTP/1.1 200"));
-    let told = served.node.world().commands.after(0);
-    assert_eq!(told.len(), 1, "one line a minute, whoever knocks: {told:?}");
-    assert!(told[0].what.contains("refused a connection from 127.0.0.1"), "{told:?}");
+    let reported = served.node.world().commands.after(0);
+    assert_eq!(reported.len(), 1, "one line a minute, whoever knocks: {reported:?}");
+    assert!(reported[0].what.contains("refused a connection from 127.0.0.1"), "{reported:?}");
 }
 
 #[test]

@@ -80,7 +80,7 @@ fn join(header: &[u8], records: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn recorded_exchanges_are_told_as_they_went() {
+fn recorded_exchanges_are_reported_as_they_went() {
     let own = &["--own", "192.0.2.9"][..];
     let captures = [
         ("vrrp2-crash-nopreempt", V2, &[][..]),
@@ -105,7 +105,7 @@ fn recorded_exchanges_are_told_as_they_went() {
 #[test]
 fn each_finding_is_one_line_of_json_with_the_state_of_its_moment() {
     let ran = replay(&fixture("vrrp3-100ms-crash"), V3_FAST, &["-o", "json"]);
-    let told: Vec<String> = lines(&ran.out)
+    let reported: Vec<String> = lines(&ran.out)
         .iter()
         .map(|line| {
             let [kind, name, packet, time, holder] =
@@ -121,7 +121,7 @@ fn each_finding_is_one_line_of_json_with_the_state_of_its_moment() {
         "vip null null null 192.0.2.1",
         "capture null null null null",
     ];
-    assert_eq!((ran.exit, told), (Exit::Ok, expected.map(str::to_owned).to_vec()));
+    assert_eq!((ran.exit, reported), (Exit::Ok, expected.map(str::to_owned).to_vec()));
     let last = lines(&ran.out).pop().unwrap();
     assert_eq!((&last["packets"], &last["valid"], &last["complete"]), (&65.into(), &50.into(), &true.into()));
 }
@@ -176,7 +176,7 @@ fn other_files_are_refused_with_what_helps() {
 }
 
 #[test]
-fn a_damaged_capture_is_told_up_to_the_damage() {
+fn a_damaged_capture_is_reported_up_to_the_damage() {
     let good = std::fs::read(fixture("vrrp3-100ms-crash")).unwrap();
     let ran = replay_bytes(&good[..good.len() - 1], V3_FAST, &[]);
     assert_eq!(ran.exit, Exit::Error);

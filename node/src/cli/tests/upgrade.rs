@@ -5,7 +5,7 @@ use crate::cli::{Command, parse};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::exit::Exit;
 use cygnet_daemon::run::{RunArgs, Stage};
-use cygnet_daemon::upgrade::types::ProcessBefore;
+use cygnet_daemon::upgrade::types::OldProcessView;
 
 #[test]
 fn an_upgrade_says_what_would_happen_does_it_and_says_what_has() {
@@ -25,17 +25,18 @@ fn an_upgrade_says_what_would_happen_does_it_and_says_what_has() {
 }
 
 #[test]
-fn status_tells_of_a_process_that_has_connections_still() {
+fn status_shows_a_process_that_has_connections_still() {
     let served = Served::start();
-    let before = ProcessBefore { pid: 100, version: "0.1.0".into(), connections: 312, since_ms: 240_000 };
+    let before = OldProcessView { pid: 100, version: "0.1.0".into(), connections: 312, since_ms: 240_000 };
     served.node.world().facts.before = vec![before];
-    let told = "312 connections go on in the process before, 0.1.0 (pid 100), which handed over 4m0s ago\n";
-    assert!(run(&served, &["status"]).out.contains(told));
+    let reported =
+        "312 connections go on in the process before, 0.1.0 (pid 100), which handed over 4m0s ago\n";
+    assert!(run(&served, &["status"]).out.contains(reported));
     assert!(run(&served, &["status", "-o", "json"]).out.contains("\"before\""));
 }
 
 #[test]
-fn the_place_of_a_successor_is_an_option_that_nobody_sees() {
+fn the_place_of_a_successor_is_an_option_that_is_hidden() {
     let cli = parse(["cygnet", "run", "--config", "/etc/n.toml", "--successor=second"]).unwrap();
     let Command::Run(RunArgs { successor, .. }) = cli.command else { panic!("{cli:?}") };
     assert_eq!(successor, Some(Stage::Second));

@@ -45,7 +45,7 @@ fn large(served: &Served) {
         server: format!("web-{:02}-{}.dc1", n / 4, n % 4),
         host: host(n),
         what: silence.describe(),
-        remedy: "look at the server".into(),
+        remedy: "check the server".into(),
         here: true,
         spare: false,
         failed: false,
@@ -238,7 +238,7 @@ fn servers_are_listed_with_their_state() {
     served.node.world().servers.iter_mut().for_each(|server| server.waiting = 12);
     let list = run(&served, &["server", "list"]).out;
     assert!(list.contains("ready 40 %"), "{list}");
-    assert_eq!(list.matches("web: 12 clients wait, all places are taken (`max`)").count(), 1, "{list}");
+    assert_eq!(list.matches("web: 12 clients wait, all servers are at their `max`").count(), 1, "{list}");
     served.node.world().facts.services[0].waiting = 12;
     assert!(run(&served, &["status"]).out.contains("12 (+12 waiting)"));
     assert_eq!(run(&served, &["server", "list", "--failed"]).out, "none of 2 servers has failed\n");
@@ -277,13 +277,13 @@ fn a_server_that_fails_its_checks_is_shown_with_the_reason_and_what_others_see()
             whole_host: true,
         }];
     }
-    let told = "down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
+    let reported = "down from here, up from lb2: HTTP 503 instead of 200-399, for 12s, 3 of 3 failed";
     let list = unfolded(&run(&served, &["server", "list"]).out);
-    assert!(list.contains(&format!("web s1: {told}")), "{list}");
+    assert!(list.contains(&format!("web s1: {reported}")), "{list}");
     assert!(list.contains("web s2: ready (up from here, down from lb2)"), "{list}");
     let status = unfolded(&run(&served, &["status"]).out);
     assert!(
-        status.contains(&format!("service web: server s1 is {told} look at this node's way")),
+        status.contains(&format!("service web: server s1 is {reported} look at this node's way")),
         "{status}"
     );
     let ran = run(&served, &["server", "drain", "web", "s2"]);
@@ -445,10 +445,10 @@ fn followed_events_appear_as_they_happen_also_after_a_restart_of_the_node() {
     let follower = std::thread::spawn(move || {
         run_on(&socket, &["events", "--follow", "-o", "json"], &Terminal { answer: None, colour: false })
     });
-    // `--follow` polls twice a second. By the time it requests the events after 2, it has its first answer.
+    // `--follow` polls twice a second. By the time it requests the events after 2, it has its first response.
     let asked = |served: &Served, after: u64| {
         let deadline = Instant::now() + Duration::from_secs(10);
-        while !served.node.world().asked_after.contains(&after) {
+        while !served.node.world().polled_after.contains(&after) {
             assert!(Instant::now() < deadline, "nobody asked for events after {after}");
             std::thread::sleep(Duration::from_millis(5));
         }
@@ -536,8 +536,11 @@ fn a_machine_is_drained_in_all_services_with_a_reason_that_is_shown_everywhere()
     let said = "s1 (10.1.0.11) is drained: web s1\n6 connections through lb1 being ended, so that clients go elsewhere\n";
     assert_eq!((done.exit, done.out.as_str()), (Exit::Ok, said));
     for words in [&["status"][..], &["server", "list"], &["why"], &["why", "s1"], &["why", "10.1.0.11"]] {
-        let told = unfolded(&run(&served, words).out);
-        assert!(told.contains("drained by") && told.contains("for 1m0s: new disk"), "{words:?}: {told}");
+        let reported = unfolded(&run(&served, words).out);
+        assert!(
+            reported.contains("drained by") && reported.contains("for 1m0s: new disk"),
+            "{words:?}: {reported}"
+        );
     }
     let again = run(&served, &drain);
     assert!(again.out.starts_with("s1 (10.1.0.11) is drained already"), "{}", again.out);

@@ -23,7 +23,7 @@ pub(super) struct VipArgs {
 }
 
 impl VipArgs {
-    /// Whether the command prints what happens for as long as somebody reads it.
+    /// Whether the command keeps printing until its reader goes away.
     pub(super) fn only_watches(&self) -> bool {
         matches!(self.verb, Some(Verb::Watch(_) | Verb::Replay(_)))
     }
@@ -36,7 +36,7 @@ enum Verb {
     Status,
     /// Follow them: a line whenever a role, a holder or a rival changes, and for each event
     Watch(WatchArgs),
-    /// What the watcher makes of a recorded capture; needs no node
+    /// Analyse the advertisements in a packet capture; needs no running node
     Replay(ReplayArgs),
 }
 
@@ -49,12 +49,12 @@ pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 fn status(session: &mut Session<'_>) -> Outcome {
-    let answer: Vips = session.client.get("/v1/vips")?;
-    if session.screen.has_written(&answer)? {
+    let response: Vips = session.client.get("/v1/vips")?;
+    if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
-    session.screen.table(&table(&answer.vips))?;
-    table::moved(&answer.vips, &mut session.screen)?;
-    table::anomalies(&answer.vips, &mut session.screen)?;
+    session.screen.table(&table(&response.vips))?;
+    table::moved(&response.vips, &mut session.screen)?;
+    table::anomalies(&response.vips, &mut session.screen)?;
     Ok(Exit::Ok)
 }

@@ -7,13 +7,13 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::vip::{AnomalyView, Mode, Role, VipView, shown};
 
 use crate::cli::drain::deadline;
-use crate::cli::output::{Cell, Colour, Screen, Shown, Table, all_or_dash, or_dash, rivals};
+use crate::cli::output::{Cell, Colour, ColumnSpec, Screen, Table, all_or_dash, or_dash, rivals};
 use cygnet_daemon::status::age;
 
 pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
     // While there are no rivals, only `-o wide` shows the column.
     let rivals_title = if vips.iter().any(|vip| !vip.rivals.is_empty()) { "RIVALS" } else { "+RIVALS" };
-    let columns: [Shown<'_, VipView>; 25] = [
+    let columns: [ColumnSpec<'_, VipView>; 25] = [
         ("VIP", &|vip| Cell::from(&vip.name)),
         ("ADDRESS", &|vip| Cell::from(shown(&vip.addresses))),
         ("INTERFACE", &|vip| Cell::from(&vip.interface)),
@@ -42,7 +42,8 @@ pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
         // The hosts that claim the address by ARP or neighbour advertisements.
         ("+ANSWERS", &|vip| {
             let answers = vip.wire.answers.iter();
-            let answers = answers.map(|answer| format!("{} ({} ago)", answer.mac, age(answer.heard_ms)));
+            let answers =
+                answers.map(|response| format!("{} ({} ago)", response.mac, age(response.heard_ms)));
             Cell::from(all_or_dash(answers))
         }),
         ("+DISCARDED", &|vip| {

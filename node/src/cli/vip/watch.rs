@@ -19,7 +19,7 @@ use cygnet_daemon::events::types::{EVENTS_PAGE_MAX, Events};
 use cygnet_daemon::status::Vips;
 
 /// Polling interval. The node updates its views as often.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Width of the subject column. A longer subject only shifts its own line.
 const SUBJECT_WIDTH: usize = 12;
 
@@ -68,7 +68,7 @@ pub(super) fn run(args: &WatchArgs, session: &mut Session<'_>) -> Outcome {
         let page = events(after, session)?;
         let screen = &mut session.screen;
         for event in page.events.iter().filter(|event| is_about_an_address(event)) {
-            tell_event(event, screen)?;
+            print_event(event, screen)?;
         }
         // A restarted node counts from 1 again. Its events are printed from the first one.
         let newest = page.events.last().map(|event| event.sequence);
@@ -76,7 +76,7 @@ pub(super) fn run(args: &WatchArgs, session: &mut Session<'_>) -> Outcome {
         for view in &vips {
             let state = State::of(view);
             if known.get(&view.name) != Some(&state) {
-                tell_state(&state, screen)?;
+                print_state(&state, screen)?;
                 known.insert(view.name.clone(), state);
             }
         }
@@ -85,7 +85,7 @@ pub(super) fn run(args: &WatchArgs, session: &mut Session<'_>) -> Outcome {
         if end.is_some_and(|end| Instant::now() >= end) {
             return Ok(Exit::Ok);
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
@@ -99,7 +99,7 @@ fn is_about_an_address(event: &Event) -> bool {
     ["vip", "interface"].contains(&event.subject.split(' ').next().unwrap_or_default())
 }
 
-fn tell_state(state: &State, screen: &mut Screen<'_>) -> io::Result<()> {
+fn print_state(state: &State, screen: &mut Screen<'_>) -> io::Result<()> {
     let unix_ms = now();
     if screen.is_json() {
         #[derive(Serialize)]
@@ -130,7 +130,7 @@ fn tell_state(state: &State, screen: &mut Screen<'_>) -> io::Result<()> {
     writeln!(screen.out, "{time}  {role}  {subject:SUBJECT_WIDTH$}  here; {holder}{rivals} ({reason})")
 }
 
-fn tell_event(event: &Event, screen: &mut Screen<'_>) -> io::Result<()> {
+fn print_event(event: &Event, screen: &mut Screen<'_>) -> io::Result<()> {
     if screen.is_json() {
         /// `kind` is the type of the line here. The event's own kind is called `name`, as in `vip replay`.
         #[derive(Serialize)]

@@ -55,7 +55,7 @@ impl Pair {
         }
     }
 
-    fn turn(&mut self) {
+    fn step(&mut self) {
         self.now = self.now + TURN;
         let reports = self
             .nodes
@@ -74,7 +74,7 @@ impl Pair {
             let peers = &BTreeMap::from([(1 - id as u64, reports[1 - id].clone())]);
             let sightings = node.sees.iter().map(sighting).collect();
             let new =
-                tracker.turn(View { sightings, peers, is_isolated: false, history: &history }, self.now);
+                tracker.step(View { sightings, peers, is_isolated: false, history: &history }, self.now);
             self.announced.extend(new);
             (node.report, node.disk) = (tracker.marks(), tracker.records());
         }
@@ -82,7 +82,7 @@ impl Pair {
 
     /// Runs for so many seconds, and returns all announcements so far: `+` began, `-` ended.
     fn run(&mut self, seconds: u32) -> String {
-        (0..2 * seconds).for_each(|_| self.turn());
+        (0..2 * seconds).for_each(|_| self.step());
         let sign =
             |announced: &Announcement| if matches!(announced, Announcement::Began(_)) { '+' } else { '-' };
         self.announced.iter().map(sign).collect()

@@ -1,4 +1,5 @@
-//! The trial of new and changed health checks before a configuration is committed: its results, and what they decide. Pure.
+//! The trial of new and changed health checks before a configuration is committed: its results, and what they decide.
+//! Pure.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ const FINDINGS_SHOWN: usize = 8;
 
 /// The trial on one server.
 #[derive(Clone, Debug)]
-pub struct Tried {
+pub struct TrialResult {
     pub server: String,
     /// The outcome of the new check.
     pub outcome: Outcome,
@@ -28,7 +29,7 @@ pub struct Tried {
 pub struct Finding {
     pub service: String,
     pub what: String,
-    /// It refuses the change.
+    /// True if the finding is a reason to refuse the change.
     pub is_harmful: bool,
 }
 
@@ -44,14 +45,14 @@ pub fn passes(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Passed(_) | Outcome::MultiPrimary(_))
 }
 
-/// Judges the trial of one service.
+/// Derives the findings from the trial of one service.
 #[must_use]
-pub fn findings(service: &str, tried: &[Tried]) -> Vec<Finding> {
-    let may_pass = |one: &Tried| passes(&one.outcome) || matches!(one.outcome, Outcome::NotAsked(_));
+pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
+    let may_pass = |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, Outcome::NotAsked(_));
     let none_passes = !tried.iter().any(may_pass);
     // By kind, with the first reason.
     let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
-    for Tried { server, outcome, passes_now } in tried {
+    for TrialResult { server, outcome, passes_now } in tried {
         let (kind, reason) = match outcome {
             Outcome::Passed(_) | Outcome::MultiPrimary(_) => continue,
             // The check works, and so does the server.
@@ -119,8 +120,11 @@ mod tests {
 
     fn decided(outcomes: &[(Outcome, bool)]) -> Result<Vec<String>, String> {
         let tried = outcomes.iter().cloned().enumerate();
-        let tried =
-            tried.map(|(at, (outcome, passes_now))| Tried { server: format!("s{at}"), outcome, passes_now });
+        let tried = tried.map(|(at, (outcome, passes_now))| TrialResult {
+            server: format!("s{at}"),
+            outcome,
+            passes_now,
+        });
         let findings = findings("db", &tried.collect::<Vec<_>>());
         let trial = |node: &str| Ok(Trial { node: node.to_owned(), findings: findings.clone() });
         decide(vec![trial("lb1"), trial("lb2")]).map_err(|refusal| refusal.error)

@@ -1,7 +1,7 @@
 //! Tries new and changed health checks once on each node, before their configuration is committed.
 //!
-//! A server that does not pass the new check gets the running one right afterwards. So a wrong check is told from a server
-//! that is down, whatever the age of this node's last results.
+//! A server that does not pass the new check gets the running one right afterwards. That distinguishes a wrong check
+//! from a server that is down, whatever the age of this node's last results.
 
 pub mod findings;
 
@@ -21,15 +21,15 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
 use super::ConfigManager;
-use super::preflight::look_around;
+use super::preflight::read_network;
 use crate::connections::types::{Gap, SilentNode};
 use crate::context::Traffic;
 use crate::health::target::target;
 use crate::network::sources::{NetworkView, source_towards, virtual_addresses};
-use crate::peer::message::{Done, Errand};
+use crate::peer::message::{PeerRequest, PeerResponse};
 use crate::reconciler::running::check;
 use crate::secrets::passwords;
-use findings::{Trial, Tried, findings, passes};
+use findings::{Trial, TrialResult, findings, passes};
 
 /// The time limit for all checks of a node together.
 const TIMEOUT: Duration = Duration::from_secs(12);
@@ -45,9 +45,9 @@ pub(crate) async fn everywhere(manager: &ConfigManager, text: &str) -> Vec<Resul
     if !check(&manager.node.config, text).is_ok_and(|checked| has_changes(checked.cluster)) {
         return Vec::new();
     }
-    let body = |done| if let Done::Trial(trial) = done { Some(trial) } else { None };
+    let body = |done| if let PeerResponse::Trial(trial) = done { Some(trial) } else { None };
     let others =
-        manager.peers.broadcast(None, Errand::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
+        manager.peers.broadcast(None, PeerRequest::TryChecks(text.to_owned()), TIMEOUT + PEER_MARGIN, body);
     let (own, others) = tokio::join!(here(manager, text.to_owned()), others);
     let own = own.map_err(|why| SilentNode { node: manager.node.config.name.clone(), gap: Gap::Node, why });
     let others = others.into_iter().map(|response| response.map(|response| response.body));
@@ -99,17 +99,18 @@ fn is_changed(service: &Service, running: &ClusterConfig) -> bool {
     let request = |check: &Check| {
         (check.kind.clone(), check.steps.clone(), check.password.clone(), check.tls.clone(), check.timeout)
     };
-    let way =
+    let transport =
         |server: &Server| (server.check_port, server.proxy_protocol, server.proxy_v1, server.tls.clone());
     let is_reached_otherwise = |server: &Server| {
-        all_servers(old).any(|before| before.address == server.address && way(before) != way(server))
+        all_servers(old)
+            .any(|before| before.address == server.address && transport(before) != transport(server))
     };
     old.check.as_ref().map(request) != Some(request(check))
         || old.source != service.source
         || all_servers(service).any(is_reached_otherwise)
 }
 
-/// A server with its new check, and its running one. Their errors say why they cannot be made.
+/// A server with its new check and its running one. An error is the reason why the check cannot run.
 struct Candidate {
     server: String,
     new: Result<Target, String>,
@@ -117,7 +118,7 @@ struct Candidate {
 }
 
 impl Candidate {
-    async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> Tried {
+    async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> TrialResult {
         let _permit = permits.acquire().await;
         let late = |_| Outcome::NotAsked(format!("the trial ends after {} s", TIMEOUT.as_secs()));
         let outcome = match &self.new {
@@ -130,7 +131,7 @@ impl Candidate {
             }
             _ => false,
         };
-        Tried { server: self.server, outcome, passes_now }
+        TrialResult { server: self.server, outcome, passes_now }
     }
 }
 
@@ -181,7 +182,7 @@ fn candidates(
 
 /// A plan that only serves the trial. It shares no state with the running one.
 fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String> {
-    let network = NetworkView::from(look_around()?);
+    let network = NetworkView::from(read_network()?);
 
     let known_virtual = virtual_addresses(config, &manager.node.known_virtual(), &network);
     let source = |service: &Service, server: &Server| {

@@ -1,7 +1,8 @@
 //! A stub resolver that finds what the C library finds: `/etc/hosts` first, then the name servers in their order.
 //!
-//! `getaddrinfo` itself has no time to live, no SRV records, and no way to keep queries off a virtual address. Resolver libraries
-//! choose name servers by speed and have search rules of their own, so only the wire format is taken from one.
+//! `getaddrinfo` itself has no time to live, no SRV records, and no way to keep queries off a virtual address.
+//! Resolver libraries choose name servers by speed and have search rules of their own, so only the wire format is
+//! taken from one.
 
 mod exchange;
 mod hosts;
@@ -27,24 +28,24 @@ use hosts::Hosts;
 use resolv_conf::ResolvConf;
 
 /// How many targets of SRV records are looked up at once.
-const TARGETS_AT_ONCE: usize = 8;
+const CONCURRENT_TARGETS_MAX: usize = 8;
 /// The longest chain of CNAME records.
 const ALIASES_MAX: usize = 16;
 
 /// The source address towards an address; `None`: there is no route.
 pub(super) type SourceOf = Box<dyn Fn(IpAddr) -> Option<IpAddr> + Send + Sync>;
 
-/// The result of a look-up.
+/// The result of a lookup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     /// Sorted, so that all nodes number them alike; those of `/etc/hosts` in the order of the file.
     pub(super) places: Vec<Place>,
     pub(super) ttl: Duration,
-    /// It is from this node's `/etc/hosts`.
+    /// True if the addresses are from this node's `/etc/hosts`.
     pub(super) is_own: bool,
 }
 
-/// Why a look-up has failed.
+/// Why a lookup has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     /// NXDOMAIN.
@@ -92,7 +93,7 @@ impl Resolver {
         self.conf.nameservers.iter().skip(1).map(|_| self.conf.timeout).sum()
     }
 
-    /// Looks a name up; one that begins with `_` is that of SRV records. `before`: its addresses so far.
+    /// Resolves a name; one that begins with `_` has SRV records. `before` has its current addresses.
     pub(super) async fn resolve(
         &self,
         name: &str,
@@ -143,7 +144,7 @@ impl Resolver {
     }
 }
 
-/// The look-up of one name, which may take many queries.
+/// The lookup of one name, which may take many queries.
 struct Lookup<'r> {
     resolver: &'r Resolver,
     /// The name server to begin with: one that has timed out does not delay the further queries too.
@@ -206,7 +207,7 @@ impl Lookup<'_> {
             return Err(Failure::NoData(reason));
         }
         let mut all = Found { places: Vec::new(), ttl, is_own: true };
-        for some in records.chunks(TARGETS_AT_ONCE) {
+        for some in records.chunks(CONCURRENT_TARGETS_MAX) {
             for result in join_all(some.iter().map(|srv| self.target(srv, before))).await {
                 match result {
                     Ok(Found { places, ttl, is_own }) => {

@@ -83,8 +83,8 @@ impl ResolvConf {
 
     /// The full names to query for `name`, in order.
     ///
-    /// Unlike in the C library, a name with a dot is never searched for: if it vanished, a name below a search domain could take
-    /// over its clients.
+    /// Unlike in the C library, a name with a dot is never searched for: if it vanished, a name below a search domain
+    /// could take over its clients.
     pub(super) fn candidates(&self, name: &str) -> Vec<String> {
         if name.contains('.') || self.search.is_empty() {
             return vec![name.to_owned()];

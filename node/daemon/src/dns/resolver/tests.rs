@@ -10,7 +10,8 @@ use super::*;
 /// The behaviour of a name server.
 #[derive(Clone, Copy, Debug)]
 enum Server {
-    /// Has these lines of `NAME DATA`: an address, an alias, or `PORT:TARGET` of an SRV record. `SERVFAIL` fails the name.
+    /// Has these lines of `NAME DATA`: an address, an alias, or `PORT:TARGET` of an SRV record. `SERVFAIL` fails the
+    /// name.
     Zone(&'static str),
     /// The same, 100 ms later.
     Slow(&'static str),

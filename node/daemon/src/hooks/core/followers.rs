@@ -1,8 +1,8 @@
-//! Hooks that follow the holder of a virtual address (`latest_only` with `active`), such as one that moves the address in a
-//! cloud.
+//! Hooks that follow the holder of a virtual address (`latest_only` with `active`), such as one that moves the address
+//! in a cloud.
 //!
-//! The order of events cannot say whose run must be the last: after a split, the node that keeps the address has no new
-//! event. So only the holder runs such a hook, outside of the hook's queue, until its own run is the last one:
+//! The order of events cannot say whose run must be the last: after a split, the node that keeps the address has no
+//! new event. So only the holder runs such a hook, outside of the hook's queue, until its own run is the last one:
 //!
 //! | the holder sees | it runs the hook |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | that another node has run it since its own last run began ([`Claims`]) | when that node has let go, and its run has ended |
 //! | that another node is silent, and may run it unnoticed | after [`REPEAT_FIRST`], then at doubling intervals |
 //!
-//! Two holders that hear each other do not take turns: each waits for the other to let go.
+//! Two holders that are connected do not take turns: each waits for the other to let go.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,20 +74,20 @@ struct Follower {
     last_ended: Time,
     /// The other nodes' runs that were known when the last own one began.
     seen: Marks,
-    /// Another speaker advertised the address at the last look.
+    /// Another speaker advertised the address at the last update.
     contested: bool,
     retry: Retry,
 }
 
 /// All hooks that follow an address, on one node.
 pub(super) struct Followers {
-    /// This node, and its life.
+    /// This node's id, and the incarnation of its process.
     own: (u64, u64),
     origin: u64,
     steps: BTreeMap<String, u64>,
     /// By the name of the hook and the subject of the address.
     all: BTreeMap<(String, String), Follower>,
-    /// From the process before, until the hooks are configured.
+    /// From the old process, until the hooks are configured.
     settled: Vec<Settled>,
     /// The last reported claims of the other nodes.
     others: BTreeMap<u64, Claims>,
@@ -96,7 +96,7 @@ pub(super) struct Followers {
 }
 
 impl Followers {
-    /// `stored`: `None` unless the process before has ended in order.
+    /// `stored`: `None` unless the old process has ended in order.
     pub(super) fn new(own: (u64, u64), stored: Option<StoredFollowers>) -> Self {
         let StoredFollowers { origin, steps, settled } =
             stored.unwrap_or_else(|| StoredFollowers { origin: own.1, ..StoredFollowers::default() });
@@ -120,7 +120,7 @@ impl Followers {
         self.steps.retain(|name, _| config.vips.iter().any(|vip| vip.name == *name));
     }
 
-    /// Takes an own event; whether it changes a role that a hook follows.
+    /// Processes a local event. Returns whether it changes a role that a hook follows.
     pub(super) fn happened(&mut self, event: &Event, now: Time) -> bool {
         let Some(role) = role_of(event) else { return false };
         let mut is_followed = false;
@@ -141,7 +141,7 @@ impl Followers {
     pub(super) fn tested(&mut self, hook: &str, now: Time) {
         for follower in self.all.values_mut().filter(|follower| follower.hook.name == hook) {
             *self.steps.entry(follower.vip.clone()).or_default() += 1;
-            follower.retry.hurry();
+            follower.retry.expedite();
             if follower.retry.failing.is_some() {
                 follower.repeat("its last run has failed", now);
             }
@@ -149,7 +149,7 @@ impl Followers {
     }
 
     /// Finds the runs that are due.
-    pub(super) fn look(&mut self, view: &View<'_>, now: Time) {
+    pub(super) fn update(&mut self, view: &View<'_>, now: Time) {
         let claims = |(id, peer): (&u64, &Peer)| Some((*id, peer.report.as_ref()?.claims.clone()?));
         self.others = view.peers.iter().filter_map(claims).collect();
         let is_silent = view.peers.values().any(|peer| !peer.connected && !has_stopped(peer));

@@ -15,21 +15,22 @@ use super::retry::{Ended, Failure, PAUSE_MAX, Retry};
 use super::{Action, Run, role_of, subject_of};
 use crate::hooks::types::Progress;
 
-/// Maximum number of ordinary events that wait for one hook; beyond that the oldest are lost. At some 300 bytes each: 75 KiB.
+/// Maximum number of ordinary events that wait for one hook; beyond that the oldest are lost. At some 300 bytes each:
+/// 75 KiB.
 pub(super) const WAITING_MAX: usize = 256;
-/// The same for alerts, all-clears and changes of role, which ordinary events never displace. It allows several outages of all
-/// services, seen by two nodes.
+/// Maximum number of alerts, all-clears and changes of role, which ordinary events never displace. Allows for several
+/// outages of all services, seen by two nodes.
 pub(super) const VITAL_MAX: usize = 4096;
-/// Lost events are told at most so often.
-const LOST_TOLD_EVERY: Duration = Duration::from_secs(60);
+/// Minimum interval between two alerts about lost events.
+const LOST_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What tells events apart: the node, its life, and its own count.
+/// Identifies an event: the node, the incarnation of its process, and the sequence number.
 pub(in crate::hooks) type Id = (u64, u64, u64);
 
 /// An event for which a hook is still to run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Waiting {
-    /// Its number in the agreed order; `None`: this node alone knows of it.
+    /// The event's number in the shared history; `None`: it is not committed yet.
     pub(super) number: Option<u64>,
     pub(super) node: u64,
     pub(super) life: u64,
@@ -64,26 +65,26 @@ pub(super) struct StoredQueue {
     roles: BTreeMap<String, Role>,
 }
 
-/// Whose turn an event is.
+/// The node that is to run the hook for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Whose {
+pub(super) enum Runner {
     /// This node runs its hook.
-    Ours,
-    /// Another node that is heard does.
-    Theirs,
-    /// That is not clear yet.
-    Nobodys,
+    Local,
+    /// A connected peer runs it.
+    Peer,
+    /// Not decided yet.
+    Undecided,
 }
 
-/// One hook.
+/// The pending events of one hook.
 pub(super) struct Queue {
     hook: Arc<Hook>,
-    /// What was agreed on up to this number is not known here.
+    /// Committed events up to this number are older than the queue.
     from: u64,
-    /// The own events of this life up to this one are older than the hook.
+    /// Local events up to this sequence number are older than the hook.
     began: u64,
     waiting: VecDeque<Waiting>,
-    /// Of a local hook: this node's last role, by the subject of the address. An upgrade reports the same role again.
+    /// For a local hook, this node's last role by the subject of the address. An upgrade reports the same role again.
     roles: BTreeMap<String, Role>,
     running: Option<(Id, Time)>,
     /// The event of the last attempt.
@@ -91,7 +92,7 @@ pub(super) struct Queue {
     pub(super) retry: Retry,
     passed: u64,
     lost: u64,
-    lost_told: Option<Time>,
+    lost_reported: Option<Time>,
 }
 
 impl Queue {
@@ -107,12 +108,12 @@ impl Queue {
             retry: Retry::default(),
             passed: 0,
             lost: 0,
-            lost_told: None,
+            lost_reported: None,
         }
     }
 
-    /// Continues the queue of the process before. A local hook does so only after an upgrade: after a restart, the roles in
-    /// its events are no longer those of the node.
+    /// Continues the queue of the old process. A local hook does so only after an upgrade: after a restart, the roles
+    /// in its events are no longer those of the node.
     pub(super) fn restored(hook: &Hook, stored: StoredQueue, is_upgrade: bool, now: Time) -> Self {
         let mut queue = Self::new(hook, stored.from, 0);
         if is_upgrade || !hook.local {
@@ -131,7 +132,7 @@ impl Queue {
         &self.hook
     }
 
-    /// Takes new settings. `number`: the newest agreed event; `last`: the newest own one.
+    /// Takes new settings. `number`: the newest committed event; `last`: the newest own one.
     pub(super) fn configure(&mut self, hook: &Hook, node: u64, number: u64, last: u64) {
         if (&self.hook.events, &self.hook.about, self.hook.local) != (&hook.events, &hook.about, hook.local) {
             // Other events may count now, which were passed over here.
@@ -141,24 +142,24 @@ impl Queue {
             self.roles.clear();
         }
         if *self.hook != *hook {
-            // Perhaps this was the remedy.
+            // The new settings may have fixed the failure.
             self.retry = Retry::default();
             self.hook = Arc::new(hook.clone());
         }
     }
 
-    /// The log is another one, whose events have other numbers.
-    pub(super) fn begin_anew(&mut self, number: u64) {
+    /// The epoch of the log has changed, so its events have other numbers.
+    pub(super) fn reset_numbers(&mut self, number: u64) {
         self.from = number;
         self.waiting.iter_mut().for_each(|waiting| waiting.number = None);
     }
 
-    /// An own event; whether that changes anything here.
+    /// Queues a new local event. Returns whether anything has changed.
     pub(super) fn happened_here(&mut self, own: (u64, u64), event: &Event, now: Time) -> bool {
         event.sequence > self.began && self.push(own, event, now)
     }
 
-    /// The same for an own event that may be older than the hook.
+    /// Queues a local event, even one that is older than the hook. Returns whether anything has changed.
     pub(super) fn push(&mut self, (node, life): (u64, u64), event: &Event, now: Time) -> bool {
         let role = role_of(event).filter(|_| self.hook.local);
         if role.is_some_and(|role| self.roles.insert(event.subject.clone(), role) == Some(role)) {
@@ -185,7 +186,8 @@ impl Queue {
         }
     }
 
-    /// The nodes have agreed on an event of this age; whether that changes anything here. `is_done`: the hook has run for it elsewhere.
+    /// Processes a committed event of this age, and returns whether the queue has changed. `is_done`: the hook has run
+    /// for it elsewhere.
     pub(super) fn agreed(
         &mut self,
         own: (u64, u64),
@@ -203,13 +205,13 @@ impl Queue {
         }
         let known = self.waiting.iter().position(|waiting| waiting.id() == id);
         let known = known.and_then(|at| self.waiting.remove(at));
-        // Of the own ones all were known that are to be done still.
+        // A pending local event is in the queue already.
         let is_new = (*node, *life) != own && self.hook.wants(event);
         let since = known.as_ref().map_or(now, |known| known.since);
         if is_done || known.is_none() && (!is_new || *number <= self.from || self.is_too_old(age)) {
             return known.is_some();
         }
-        // Before the own ones on which nobody has agreed yet.
+        // Before the local events that are not committed yet.
         let is_fresh = |waiting: &Waiting| waiting.number.is_none() && waiting.is_of(own);
         let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
         let waiting =
@@ -219,14 +221,14 @@ impl Queue {
         true
     }
 
-    /// Whether an event that was agreed on so long ago is not begun any more: a node that comes back after a week finds all
-    /// that has happened meanwhile, and perhaps nobody who knows what is done.
+    /// Whether a committed event is too old to run the hook for. A node that returns after a week finds all events
+    /// since then, and perhaps no peer that knows which are done.
     fn is_too_old(&self, age: Duration) -> bool {
         age > self.hook.retry_for.max(PAUSE_MAX)
     }
 
-    /// Another node, in this life, reports what is done; whether that was news.
-    pub(super) fn strike(&mut self, node: (u64, u64), progress: &Progress) -> bool {
+    /// Drops the events that a peer reports as done. Returns whether there were any.
+    pub(super) fn drop_done(&mut self, node: (u64, u64), progress: &Progress) -> bool {
         let (before, running) = (self.waiting.len(), self.running.map(|(id, _)| id));
         self.waiting.retain(|waiting| {
             let is_done = waiting.number.is_some_and(|number| progress.covers(number))
@@ -259,7 +261,7 @@ impl Queue {
         self.waiting.make_contiguous().sort_by_key(|waiting| !waiting.is_of(own));
     }
 
-    /// The event whose turn it is, unless one is at it.
+    /// The next event, unless a run is in progress.
     pub(super) fn first(&self) -> Option<&Waiting> {
         self.waiting.front().filter(|_| self.running.is_none())
     }
@@ -269,7 +271,8 @@ impl Queue {
         now.since(waiting.since)
     }
 
-    /// Whether the first event needs no run from this queue: a newer one has made it pointless, or the hook follows the holder.
+    /// Whether the first event needs no run from this queue: a newer one has made it pointless, or the hook follows
+    /// the holder.
     pub(super) fn is_outdated(&self) -> bool {
         let first = self.waiting.front().filter(|_| self.hook.latest_only);
         first.is_some_and(|first| {
@@ -279,7 +282,7 @@ impl Queue {
     }
 
     /// Passes over the first event.
-    pub(super) fn leave_out(&mut self) {
+    pub(super) fn skip(&mut self) {
         self.waiting.pop_front();
     }
 
@@ -326,7 +329,8 @@ impl Queue {
         record
     }
 
-    /// The event that waits for another attempt. Another node may be done with it meanwhile, or a newer one have replaced it.
+    /// The event that waits for another attempt. Another node may be done with it meanwhile, or a newer one have
+    /// replaced it.
     pub(super) fn retried(&self) -> Option<Id> {
         self.tried
             .filter(|id| self.retry.is_retrying() && self.waiting.iter().any(|waiting| waiting.id() == *id))
@@ -339,17 +343,18 @@ impl Queue {
         }
     }
 
-    /// Tells of events that had no room. `is_theirs`: another node is at it, and tells it.
-    pub(super) fn tell_lost(&mut self, now: Time, is_theirs: bool) -> Option<Action> {
-        if is_theirs {
+    /// Returns an alert about events that did not fit into the queue. `peer_runs`: a peer is running the queue, and
+    /// reports them.
+    pub(super) fn report_lost(&mut self, now: Time, peer_runs: bool) -> Option<Action> {
+        if peer_runs {
             self.lost = 0;
         }
-        let is_due = self.lost_told.is_none_or(|told| now.since(told) >= LOST_TOLD_EVERY);
+        let is_due = self.lost_reported.is_none_or(|reported| now.since(reported) >= LOST_REPORT_INTERVAL);
         if self.lost == 0 || !is_due {
             return None;
         }
         let (late, lost) = (self.waiting.len(), std::mem::take(&mut self.lost));
-        self.lost_told = Some(now);
+        self.lost_reported = Some(now);
         Some(Action::Record {
             hook: self.hook.name.clone(),
             severity: Severity::Alert,
@@ -369,7 +374,8 @@ impl Queue {
         running.is_some_and(|waiting| waiting.node == node && is_role_for(waiting, subject))
     }
 
-    /// The progress for the other nodes. `number` and `seen`: the last agreed and the last own event that were looked at.
+    /// The progress for the other nodes. `number` and `seen`: the last committed and the last local event that were
+    /// processed.
     pub(super) fn progress(&self, own: (u64, u64), number: u64, seen: u64) -> Progress {
         if self.hook.local {
             return Progress::default();

@@ -56,7 +56,7 @@ impl Retry {
     }
 
     /// Ends the pause, unless the server has requested it.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn expedite(&mut self) {
         self.again = Time::ZERO;
     }
 

@@ -12,10 +12,10 @@ mod following;
 mod own_node;
 
 const TICK: Duration = Duration::from_millis(50);
-/// What another node sends is known after so many ticks.
+/// Messages of another node arrive after this many ticks.
 const LATE: usize = 2;
 
-/// SplitMix64: whoever has the seed has the run.
+/// SplitMix64: the seed determines the run.
 struct Random(u64);
 
 impl Random {
@@ -33,13 +33,13 @@ struct Node {
     life: u64,
     core: Option<Core>,
     disk: Stored,
-    /// The events of this life.
+    /// The events of this process.
     own: Vec<Event>,
     /// How many of them are in the log.
-    told: usize,
-    /// What the history was in the last ticks: this node is a little behind.
+    reported: usize,
+    /// The history in the last ticks: this node lags a little.
     histories: Vec<Arc<Chronicle>>,
-    /// What it told in the last ticks.
+    /// The node's reports in the last ticks.
     reports: Vec<HooksReport>,
     running: Option<(Run, Time)>,
 }
@@ -59,15 +59,15 @@ struct World {
     nodes: Vec<Node>,
     log: State,
     hooks: Vec<Hook>,
-    /// The nodes cannot hear each other.
+    /// The nodes are partitioned.
     parted: bool,
-    /// Since when all have lived and heard each other.
+    /// Since when all nodes have been up and connected.
     whole_since: Time,
     /// A third voter keeps the log going while one of the two is alone.
     witness: bool,
     attempts: Vec<Attempt>,
-    /// What was told of the hook, and by which node.
-    told: Vec<(u64, &'static str)>,
+    /// The events about the hook, each with its node.
+    reported: Vec<(u64, &'static str)>,
     events: u64,
     failures: u64,
 }
@@ -89,7 +89,7 @@ impl World {
             core: None,
             disk: Stored::default(),
             own: Vec::new(),
-            told: 0,
+            reported: 0,
             histories: Vec::new(),
             reports: Vec::new(),
             running: None,
@@ -105,7 +105,7 @@ impl World {
             whole_since: now,
             witness,
             attempts: Vec::new(),
-            told: Vec::new(),
+            reported: Vec::new(),
             events: 0,
             failures: 0,
         };
@@ -118,7 +118,7 @@ impl World {
         let (now, history) = (self.now, Arc::clone(self.log.chronicle()));
         let node = &mut self.nodes[at];
         node.life += 1;
-        (node.own, node.told, node.histories, node.reports) = (Vec::new(), 0, vec![history], Vec::new());
+        (node.own, node.reported, node.histories, node.reports) = (Vec::new(), 0, vec![history], Vec::new());
         node.core = Some(Core::new((node.id, node.life), node.disk.clone(), now));
         self.whole_since = now;
         let hooks = self.hooks.clone();
@@ -148,7 +148,7 @@ impl World {
         !self.parted && self.lives(0) && self.lives(1)
     }
 
-    /// The witness hears the second node when the two are parted.
+    /// In a partition, the witness is on the side of the second node.
     fn has_quorum(&self, at: usize) -> bool {
         self.is_whole() || self.witness && self.lives(at) && (at == 1 || !self.lives(1))
     }
@@ -161,7 +161,7 @@ impl World {
         let (subject, kind, why) = ("vip www".to_owned(), "command".to_owned(), String::new());
         let unix_ms = self.now.ms();
         node.own.push(Event { sequence, unix_ms, severity: Severity::Info, subject, kind, what, why });
-        self.look(at);
+        self.update(at);
     }
 
     fn with_view<T>(&mut self, at: usize, work: impl FnOnce(&mut Core, &View<'_>) -> T) -> T {
@@ -188,9 +188,9 @@ impl World {
         result
     }
 
-    fn look(&mut self, at: usize) {
+    fn update(&mut self, at: usize) {
         let now = self.now;
-        self.with_view(at, |core, view| core.look(view, now));
+        self.with_view(at, |core, view| core.update(view, now));
     }
 
     fn tick(&mut self) {
@@ -202,8 +202,8 @@ impl World {
             if self.has_quorum(at) {
                 let node = &mut self.nodes[at];
                 let events: Vec<_> =
-                    node.own[node.told..].iter().take(BATCH_EVENTS_MAX).map(WireEvent::of).collect();
-                node.told += events.len();
+                    node.own[node.reported..].iter().take(BATCH_EVENTS_MAX).map(WireEvent::of).collect();
+                node.reported += events.len();
                 let batch = Kind::Events(EventBatch { life: node.life, events });
                 let origin = Some(Origin { node: node.id, sequence: self.now.0 });
                 self.log.apply(self.log.index() + 1, &Command { origin, ..Command::new(batch) }).unwrap();
@@ -211,13 +211,13 @@ impl World {
                 let old = node.histories.len().saturating_sub(LATE + 1);
                 node.histories.drain(..old);
             }
-            self.look(at);
+            self.update(at);
             self.end_attempt(at);
-            let actions = self.nodes[at].core.as_mut().unwrap().turn(self.now);
+            let actions = self.nodes[at].core.as_mut().unwrap().step(self.now);
             for action in actions {
                 match action {
                     Action::Run(run) => self.begin_attempt(at, run),
-                    Action::Record { kind, .. } => self.told.push((self.nodes[at].id, kind)),
+                    Action::Record { kind, .. } => self.reported.push((self.nodes[at].id, kind)),
                 }
             }
             let node = &mut self.nodes[at];
@@ -257,7 +257,7 @@ impl World {
         (0..ticks).for_each(|_| self.tick());
     }
 
-    /// Everybody lives and hears each other until nothing is left to be done.
+    /// Runs with all nodes up and connected until no event is pending.
     fn calm_down(&mut self) {
         self.part(false);
         for at in 0..2 {
@@ -294,7 +294,7 @@ impl World {
 }
 
 #[test]
-fn each_of_100_moves_is_told_once_and_in_order_while_the_nodes_hear_each_other() {
+fn each_of_100_moves_is_reported_once_and_in_order_while_the_nodes_hear_each_other() {
     for seed in 0..30 {
         let mut world = World::new(seed, seed % 2 == 0, hook(false));
         world.failures = seed % 3 * 10;
@@ -338,7 +338,7 @@ fn none_of_100_moves_is_lost_whatever_dies_or_is_parted() {
         world.calm_down();
         let done = world.done();
         assert_eq!(done.iter().copied().collect::<BTreeSet<_>>(), (1..=100).collect(), "seed {seed}");
-        // What one life of a node told is done in its order.
+        // The events of one process run in their order.
         let mut last = BTreeMap::new();
         for event in world.log.chronicle().after(0) {
             let id: u64 = event.event.what.parse().unwrap();
@@ -440,7 +440,7 @@ fn no_node_says_that_a_hook_fails_after_another_one_is_done_with_it() {
 }
 
 #[test]
-fn what_waits_is_bounded_and_the_loss_is_told_by_one_node() {
+fn what_waits_is_bounded_and_the_loss_is_reported_by_one_node() {
     let mut world = World::new(4, false, hook(false));
     world.failures = 100;
     for _ in 0..queue::WAITING_MAX + 44 {
@@ -449,7 +449,7 @@ fn what_waits_is_bounded_and_the_loss_is_told_by_one_node() {
     world.run(20);
     let waiting = world.nodes.iter().map(|node| node.disk.hooks["cloud"].waiting.len());
     assert_eq!(waiting.collect::<Vec<_>>(), [queue::WAITING_MAX; 2]);
-    let lost: Vec<_> = world.told.iter().filter(|(_, kind)| *kind == "hook-lost").collect();
+    let lost: Vec<_> = world.reported.iter().filter(|(_, kind)| *kind == "hook-lost").collect();
     assert_eq!(lost, [&(1, "hook-lost")]);
 }
 
@@ -473,7 +473,7 @@ fn a_new_hook_begins_with_what_comes_and_one_that_wants_other_events_too() {
 }
 
 #[test]
-fn a_server_that_both_nodes_find_down_is_told_once() {
+fn a_server_that_both_nodes_find_down_is_reported_once() {
     let mut state = State::default();
     let mut put = |node: u64, sequence: u64, kind: &str, what: &str| {
         let (subject, kind, what, why) =
@@ -484,8 +484,8 @@ fn a_server_that_both_nodes_find_down_is_told_once() {
         let origin = Some(Origin { node, sequence });
         state.apply(state.index() + 1, &Command { origin, ..Command::new(batch) }).unwrap();
         let chronicle = state.chronicle();
-        let told = chronicle.after(chronicle.newest() - 1).next().unwrap();
-        twins::is_known(chronicle, told)
+        let reported = chronicle.after(chronicle.newest() - 1).next().unwrap();
+        duplicates::is_duplicate(chronicle, reported)
     };
     assert!(!put(1, 1, "server-down", "server s1 (10.0.0.1:80) is down from here"));
     assert!(!put(1, 2, "server-down", "server s2 (10.0.0.2:80) is down from here"));

@@ -20,7 +20,7 @@ pub(crate) struct ListenProblem {
     pub(crate) occupant: Option<Occupant>,
 }
 
-/// What people are told: the same words are the same problem.
+/// Two problems are equal if they have the same text, so that each is reported once.
 impl PartialEq for ListenProblem {
     fn eq(&self, other: &Self) -> bool {
         (&self.service, &self.address, &self.text) == (&other.service, &other.address, &other.text)
@@ -46,7 +46,7 @@ impl ListenProblem {
             && occupant.is_none()
             && let Some(known) = before.iter().find(has_left)
         {
-            // It has just left the port. The next attempt succeeds, or has another reason.
+            // The other program has just released the port. The next attempt succeeds, or has another reason.
             return Self { service, occupant: None, ..known.clone() };
         }
         let why = match occupant {

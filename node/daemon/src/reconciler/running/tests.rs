@@ -77,7 +77,7 @@ fn runs(verdict: Verdict) -> Checked {
 }
 
 fn running(replicated: &Arc<Replicated>) -> Running {
-    let checked = runs(judge(&node(), replicated, &Running::default()));
+    let checked = runs(evaluate(&node(), replicated, &Running::default()));
     Running {
         made_from: Arc::clone(replicated),
         version: replicated.version(),
@@ -95,7 +95,7 @@ fn problem(last: u16) -> ListenProblem {
 #[test]
 fn nothing_is_judged_before_the_first_configuration() {
     let replicated = Replicated::default();
-    assert!(matches!(judge(&node(), &replicated, &Running::default()), Verdict::Known));
+    assert!(matches!(evaluate(&node(), &replicated, &Running::default()), Verdict::Known));
     let (ready, reason) = Running::default().readiness(None);
     assert!(!ready);
     assert_eq!(reason, "no configuration has been applied yet");
@@ -106,7 +106,7 @@ fn a_version_is_judged_once_and_a_drain_is_no_reason_to_judge_it_again() {
     let mut log = Log::new();
     let running = running(&log.put(TWO_ADDRESSES));
     let drained = log.drain();
-    assert!(matches!(judge(&node(), &drained, &running), Verdict::Known));
+    assert!(matches!(evaluate(&node(), &drained, &running), Verdict::Known));
     assert_eq!(drained.admin("web", "s1"), plan::Admin::Drain);
 }
 
@@ -115,13 +115,13 @@ fn a_version_that_does_not_run_here_is_judged_again_and_the_next_one_gets_its_ch
     let mut log = Log::new();
     let mut running = running(&log.put(TWO_ADDRESSES));
     let bad = log.put(VIRTUAL_SOURCE);
-    let Verdict::Refused(problem) = judge(&node(), &bad, &running) else { panic!("it cannot run") };
+    let Verdict::Refused(problem) = evaluate(&node(), &bad, &running) else { panic!("it cannot run") };
     assert!(problem.contains("\"10.0.0.1\" is virtual (vip www)"), "{problem}");
     running.made_from = bad;
     running.problem = Some(problem);
     assert!(running.readiness(None).0, "the old one goes on");
-    assert!(matches!(judge(&node(), &log.drain(), &running), Verdict::Refused(_)));
-    assert_eq!(runs(judge(&node(), &log.put(TWO_ADDRESSES), &running)).cluster.services.len(), 1);
+    assert!(matches!(evaluate(&node(), &log.drain(), &running), Verdict::Refused(_)));
+    assert_eq!(runs(evaluate(&node(), &log.put(TWO_ADDRESSES), &running)).cluster.services.len(), 1);
 }
 
 #[test]
@@ -130,7 +130,7 @@ fn another_text_under_the_same_number_is_another_configuration() {
     // A recovery has taken the number back, and the surviving node has used it again.
     let recovered = Log::new().put(&TWO_ADDRESSES.replace("web", "shop"));
     assert_eq!(recovered.version(), running.version);
-    assert_eq!(runs(judge(&node(), &recovered, &running)).cluster.services[0].name, "shop");
+    assert_eq!(runs(evaluate(&node(), &recovered, &running)).cluster.services[0].name, "shop");
 }
 
 #[test]
@@ -141,18 +141,20 @@ fn a_version_runs_when_the_file_that_it_lacked_is_there() {
     let text = format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = {key:?} }}]\n");
     let node = parse_node(&format!("interface = \"eth0\"\n{NODE}"), "node.toml").unwrap();
     let made_from = Log::new().put(&text);
-    let Verdict::Refused(problem) = judge(&node, &made_from, &Running::default()) else { panic!("no key") };
+    let Verdict::Refused(problem) = evaluate(&node, &made_from, &Running::default()) else {
+        panic!("no key")
+    };
     let running = Running { made_from: Arc::clone(&made_from), problem: Some(problem), ..Running::default() };
     std::fs::write(&key, "hex:".to_owned() + &"5e".repeat(32)).unwrap();
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-    assert_eq!(runs(judge(&node, &made_from, &running)).vips.len(), 1);
+    assert_eq!(runs(evaluate(&node, &made_from, &running)).vips.len(), 1);
 }
 
 #[test]
 fn a_section_for_an_address_that_comes_later_or_has_gone_keeps_no_node_from_serving() {
     let node = parse_node(&format!("{NODE}[vip.mail]\ninterface = \"eth1\"\n"), "node.toml").unwrap();
     let replicated = Log::new().put(TWO_ADDRESSES);
-    assert_eq!(runs(judge(&node, &replicated, &Running::default())).cluster.services.len(), 1);
+    assert_eq!(runs(evaluate(&node, &replicated, &Running::default())).cluster.services.len(), 1);
     assert_eq!(unused_sections(&node, &ClusterConfig::default()).len(), 1, "but it is told");
 }
 
@@ -180,10 +182,10 @@ fn a_node_is_ready_while_one_listener_is_open_and_no_worker_hangs() {
 #[test]
 fn a_listen_problem_is_news_once() {
     let (first, second) = (problem(80), problem(81));
-    assert_eq!(news(&[], std::slice::from_ref(&first)), [&first]);
-    assert!(news(std::slice::from_ref(&first), std::slice::from_ref(&first)).is_empty());
+    assert_eq!(added(&[], std::slice::from_ref(&first)), [&first]);
+    assert!(added(std::slice::from_ref(&first), std::slice::from_ref(&first)).is_empty());
     let both = [first.clone(), second.clone()];
-    assert_eq!(news(std::slice::from_ref(&first), &both), [&second]);
+    assert_eq!(added(std::slice::from_ref(&first), &both), [&second]);
 }
 
 #[test]
@@ -203,17 +205,17 @@ fn a_source_is_lost_when_it_was_there_or_when_the_reason_is_another() {
 #[test]
 fn a_worker_without_progress_in_three_checks_hangs_and_a_pause_of_all_does_not_count() {
     let mut watchdog = Watchdog::default();
-    watchdog.look([Time(1), Time(1)]);
+    watchdog.observe([Time(1), Time(1)]);
     for turn in 2..5 {
         assert_eq!(watchdog.hung(), None);
-        watchdog.look([Time(turn), Time(1)]);
+        watchdog.observe([Time(turn), Time(1)]);
     }
     assert_eq!(watchdog.hung(), Some(1));
-    watchdog.look([Time(6), Time(6)]);
+    watchdog.observe([Time(6), Time(6)]);
     assert_eq!(watchdog.hung(), None, "it turns again");
     // The machine slept: one check happens before the workers have run, the next one after.
-    watchdog.look([Time(6), Time(6)]);
+    watchdog.observe([Time(6), Time(6)]);
     assert_eq!(watchdog.hung(), None);
-    watchdog.look([Time(90), Time(90)]);
+    watchdog.observe([Time(90), Time(90)]);
     assert_eq!(watchdog.hung(), None);
 }

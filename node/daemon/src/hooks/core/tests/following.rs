@@ -18,7 +18,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Both nodes hear each other, and the first one holds the address.
+    /// Both nodes are connected, and the first one holds the address.
     fn new(seed: u64) -> Self {
         let nodes = [1, 2].map(|id| Rig::new((id, id), HOOK, Stored::default(), Time::ZERO)).into();
         let (random, running) = (Random(seed), Vec::new());

@@ -71,9 +71,9 @@ impl Rig {
     pub(super) fn tick(&mut self) -> Vec<Run> {
         self.now = self.now + TICK;
         let now = self.now;
-        self.with_view(|core, view| core.look(view, now));
+        self.with_view(|core, view| core.update(view, now));
         let run = |action| if let Action::Run(run) = action { Some(run) } else { None };
-        self.core.turn(now).into_iter().filter_map(run).collect()
+        self.core.step(now).into_iter().filter_map(run).collect()
     }
 
     /// The runs that begin within this time, all of which succeed at once.

@@ -18,23 +18,23 @@ use tokio::sync::oneshot;
 use super::Upgrader;
 use super::binary::trusted;
 use super::channel::{Channel, Received};
-use super::giver::{Giver, Step};
 use super::message::{Go, Held, LEVEL, Message, Name, Program, SOCKETS_PER_MESSAGE, State};
-use super::old::OLD_PROCESSES_MAX;
+use super::old_processes::OLD_PROCESSES_MAX;
+use super::predecessor_machine::{PredecessorMachine, Step};
 use super::retire::Retirement;
-use super::succeed::{FIRST_STAGE, SUCCESSOR};
+use super::successor::{FIRST_STAGE, SUCCESSOR};
 use super::types::{Upgrade, Upgraded};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::configuration::cluster_file;
 use crate::context::NodeContext;
 
-/// How long a new program that is told to end may take before it is killed; and how long to wait after that.
-const ABORT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long a new process may take to exit on request before it is killed, and how long to wait after that.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a move without connections may take: [`STRAGGLERS`], a check a second, and the message to the
 /// other node.
-const MOVE_PATIENCE: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
+const MOVE_TIMEOUT: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
 /// How long it may take until only the connections are left: two commands to tasks that wait for nothing.
-const RELEASE_PATIENCE: Duration = Duration::from_secs(10);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// This program, as it introduces itself.
 pub(super) fn own_program() -> Program {
@@ -45,22 +45,22 @@ pub(super) fn own_program() -> Program {
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: an upgrade is not possible now, or the new program does not start.
-pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, wish: Upgrade) -> Result<Upgraded, ApiError> {
+pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result<Upgraded, ApiError> {
     let node = Arc::clone(&upgrader.node);
-    let Some(_turn) = upgrader.state.turn() else {
+    let Some(_lock) = upgrader.state.lock() else {
         return Err(refusal("an upgrade is under way already", "`cygnet status` says when it is over"));
     };
-    calm(&node).await;
+    wait_for_moves(&node).await;
     let held = held(&node);
     obstacle(&upgrader)?;
-    let program = wish.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
-    let file = match &wish.binary {
+    let program = request.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
+    let file = match &request.binary {
         Some(named) => trusted(named).map_err(|why| refusal(&why, "nothing was changed"))?,
         None => program.clone(),
     };
-    let what = format!("asked to hand over to {}", program.display());
-    if !wish.dry_run {
-        node.events.record(Severity::Info, "node", what, format!("by {}", wish.author));
+    let what = format!("upgrade requested to {}", program.display());
+    if !request.dry_run {
+        node.events.record(Severity::Info, "node", what, format!("by {}", request.author));
     }
     let (channel, theirs) = Channel::pair().map_err(|error| failure(&error))?;
     let child = Command::new(&file)
@@ -74,20 +74,20 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, wish: Upgrade) -> Result<Up
         refusal(&format!("{} cannot be started: {error}", program.display()), "nothing was changed")
     })?;
     let began = Instant::now();
-    let giver = Giver::new(Time::ZERO, wish.dry_run);
-    let give = Give {
+    let machine = PredecessorMachine::new(Time::ZERO, request.dry_run);
+    let predecessor = Predecessor {
         node: Arc::clone(&node),
         upgrader: Arc::clone(&upgrader),
         channel,
         child,
         child_ended: false,
         other: None,
-        giver,
+        machine,
         began,
         held,
         sockets: 0,
     };
-    let upgraded = give.run(&wish).await?;
+    let upgraded = predecessor.run(&request).await?;
     let difference = cluster_file::difference(&node, upgrader.state.cluster_file.clone()).await;
     let notes = difference.map(|(what, why)| format!("{what}; {why}")).into_iter().collect();
     Ok(Upgraded { binary: program, notes, ..upgraded })
@@ -113,14 +113,14 @@ fn held(node: &NodeContext) -> Vec<Held> {
 }
 
 /// Waits for the end of moves that have no connections left. Others would take too long.
-async fn calm(node: &NodeContext) {
+async fn wait_for_moves(node: &NodeContext) {
     let Some(mut views) = node.vips.as_ref().map(VipHandle::views) else { return };
     let is_calm = |views: &Arc<Vec<VipView>>| {
         let moves: Vec<usize> = views.iter().filter_map(|view| view.moved.connections()).collect();
         moves.is_empty() || moves.iter().any(|connections| *connections > 0)
     };
     // If a move is still in progress, [`obstacle`] reports it.
-    let _ = tokio::time::timeout(MOVE_PATIENCE, views.wait_for(is_calm)).await;
+    let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
 /// Why a hand-over would lose something now.
@@ -142,27 +142,28 @@ fn obstacle(upgrader: &Upgrader) -> Result<(), ApiError> {
 }
 
 /// A hand-over in progress.
-struct Give {
+struct Predecessor {
     node: Arc<NodeContext>,
     upgrader: Arc<Upgrader>,
     channel: Channel,
-    /// The started program. It starts the new process, so that this is no child of ours, and ends.
+    /// The first stage of the new program. It starts the new process and exits, so that the new process is no child of
+    /// this one.
     child: Child,
     child_ended: bool,
     /// The new process.
     other: Option<OtherProcess>,
-    giver: Giver,
+    machine: PredecessorMachine,
     began: Instant,
     held: Vec<Held>,
     sockets: usize,
 }
 
-impl Give {
+impl Predecessor {
     fn now(&self) -> Time {
         Time::ZERO + self.began.elapsed()
     }
 
-    async fn run(mut self, wish: &Upgrade) -> Result<Upgraded, ApiError> {
+    async fn run(mut self, request: &Upgrade) -> Result<Upgraded, ApiError> {
         loop {
             let mut step = self.next().await;
             if step == Step::Introduce {
@@ -174,43 +175,43 @@ impl Give {
             match step {
                 Step::Wait | Step::Introduce | Step::HandOver => {}
                 Step::Report => {
-                    self.abort("it was only asked").await;
+                    self.abort("it was a dry run").await;
                     return Ok(self.report(true));
                 }
-                Step::Fail { why, log_is_away } => return Err(self.fail(why, log_is_away).await),
-                Step::Release => return self.release(wish).await,
+                Step::Fail { why, is_log_closed } => return Err(self.fail(why, is_log_closed).await),
+                Step::Release => return self.release(request).await,
             }
         }
     }
 
     /// Waits for the next event.
     async fn next(&mut self) -> Step {
-        let deadline = self.giver.deadline().unwrap_or(Time::ZERO).since(self.now());
+        let deadline = self.machine.deadline().unwrap_or(Time::ZERO).since(self.now());
         tokio::select! {
             received = self.channel.receive() => match received {
                 Ok(Some(Received { message, .. })) => {
-                    let step = self.giver.received(self.now(), &message);
-                    if let (None, Some(successor)) = (&self.other, self.giver.successor()) {
+                    let step = self.machine.received(self.now(), &message);
+                    if let (None, Some(successor)) = (&self.other, self.machine.successor()) {
                         self.other = OtherProcess::open(successor.pid).ok();
                     }
                     step
                 }
                 Ok(None) => {
                     let why = self.how_it_ended().await;
-                    self.giver.lost(why)
+                    self.machine.lost(why)
                 }
-                Err(error) => self.giver.lost(format!("it cannot be understood: {error}")),
+                Err(error) => self.machine.lost(format!("it cannot be understood: {error}")),
             },
             ended = self.child.wait(), if !self.child_ended => {
                 self.child_ended = true;
                 match ended {
-                    // It has started the new process, whose message follows.
+                    // The first stage has started the new process, whose message follows.
                     Ok(status) if status.success() => Step::Wait,
-                    ended => self.giver.lost(ending(ended.ok())),
+                    ended => self.machine.lost(ending(ended.ok())),
                 }
             }
-            () = self.upgrader.state.called_off() => self.giver.failed("this node is being stopped".to_owned()),
-            () = tokio::time::sleep(deadline) => self.giver.timeout(self.now()),
+            () = self.upgrader.state.cancelled() => self.machine.failed("this node is being stopped".to_owned()),
+            () = tokio::time::sleep(deadline) => self.machine.timeout(self.now()),
         }
     }
 
@@ -219,7 +220,7 @@ impl Give {
         if self.child_ended {
             return "the new process has ended".to_owned();
         }
-        match tokio::time::timeout(ABORT_PATIENCE, self.child.wait()).await {
+        match tokio::time::timeout(ABORT_TIMEOUT, self.child.wait()).await {
             Ok(ended) => {
                 self.child_ended = true;
                 ending(ended.ok())
@@ -246,14 +247,14 @@ impl Give {
             held: self.held.clone(),
             queries: true,
         };
-        let said = self.channel.send(&Message::State(Box::new(state)), &[]).await;
-        self.said(said)
+        let sent = self.channel.send(&Message::State(Box::new(state)), &[]).await;
+        self.sent(sent)
     }
 
-    fn said(&mut self, said: std::io::Result<()>) -> Step {
-        match said {
+    fn sent(&mut self, sent: std::io::Result<()>) -> Step {
+        match sent {
             Ok(()) => Step::Wait,
-            Err(error) => self.giver.lost(format!("it does not listen: {error}")),
+            Err(error) => self.machine.lost(format!("it does not listen: {error}")),
         }
     }
 
@@ -261,20 +262,22 @@ impl Give {
     async fn hand_over(&mut self) -> Step {
         let sockets = match self.all_sockets().await {
             Ok(sockets) => sockets,
-            Err(error) => return self.giver.failed(format!("the listening sockets cannot be had: {error}")),
+            Err(error) => {
+                return self.machine.failed(format!("the listening sockets cannot be had: {error}"));
+            }
         };
         self.sockets = sockets.iter().filter(|(name, _)| name.listen_at().is_some()).count();
         for batch in sockets.chunks(SOCKETS_PER_MESSAGE) {
             let (names, sockets): (Vec<Name>, Vec<_>) =
                 batch.iter().map(|(name, socket)| (name.clone(), socket.as_fd())).unzip();
             if let Err(error) = self.channel.send(&Message::Sockets(names), &sockets).await {
-                return self.giver.lost(format!("it does not take the sockets: {error}"));
+                return self.machine.lost(format!("it does not take the sockets: {error}"));
             }
         }
         self.node.log.share_events().await;
-        self.giver.closes_log(self.now());
+        self.machine.closes_log(self.now());
         if let Err(why) = self.node.log.suspend().await {
-            return self.giver.failed(why);
+            return self.machine.failed(why);
         }
         self.held = held(&self.node);
         let states = self.upgrader.health.not_up();
@@ -287,8 +290,8 @@ impl Give {
             states: Some(states),
             former_primaries: self.upgrader.health.former_primaries(),
         };
-        let said = self.channel.send(&Message::Go(go), &[]).await;
-        self.said(said)
+        let sent = self.channel.send(&Message::Go(go), &[]).await;
+        self.sent(sent)
     }
 
     async fn all_sockets(&self) -> std::io::Result<Vec<(Name, OwnedFd)>> {
@@ -312,42 +315,45 @@ impl Give {
             node: self.node.config.name.clone(),
             binary: PathBuf::new(),
             from: own_program(),
-            to: self.giver.successor().cloned().unwrap_or_default(),
+            to: self.machine.successor().cloned().unwrap_or_default(),
             connections: busy as u64,
             sockets: self.sockets,
             held: self.held.iter().map(|held| held.name.clone()).collect(),
             took_ms: milliseconds(self.began.elapsed()),
-            log_away_ms: self.giver.log_away().map_or(0, |since| milliseconds(self.now().since(since))),
+            log_away_ms: self
+                .machine
+                .log_closed_at()
+                .map_or(0, |since| milliseconds(self.now().since(since))),
             dry_run,
             notes: Vec::new(),
         }
     }
 
     /// The new process has taken over everything.
-    async fn release(self, wish: &Upgrade) -> Result<Upgraded, ApiError> {
+    async fn release(self, request: &Upgrade) -> Result<Upgraded, ApiError> {
         let report = self.report(false);
         let what = format!("{} has taken over; {} connections go on here", report.to, report.connections);
-        self.node.events.record(Severity::Info, "node", what, format!("asked by {}", wish.author));
+        self.node.events.record(Severity::Info, "node", what, format!("requested by {}", request.author));
         let (done, released) = oneshot::channel();
-        let deadline = wish.deadline_ms.map(Duration::from_millis);
+        let deadline = request.deadline_ms.map(Duration::from_millis);
         let retirement =
             Retirement { channel: self.channel, successor: report.to.clone(), deadline, done: Some(done) };
         if self.upgrader.state.retire(retirement).await {
-            // The API ends with this answer.
-            let _ = tokio::time::timeout(RELEASE_PATIENCE, released).await;
+            // The API stops after the response to this request.
+            let _ = tokio::time::timeout(RELEASE_TIMEOUT, released).await;
         }
         Ok(report)
     }
 
     /// Continues as before.
-    async fn fail(mut self, why: String, log_is_away: bool) -> ApiError {
+    async fn fail(mut self, why: String, is_log_closed: bool) -> ApiError {
         self.abort(&why).await;
         // The problems have a line each; the event log and the terminal get one line.
         let mut error = format!("the new program does not take over: {}", why.replace('\n', "; "));
-        let mut remedy = "nothing was changed; its own words are in this node's log";
-        if log_is_away && let Err(log) = self.node.log.resume().await {
+        let mut remedy = "nothing was changed; its output is in this node's log";
+        if is_log_closed && let Err(log) = self.node.log.resume().await {
             error = format!("{error}; and the log cannot be opened again: {log}");
-            remedy = "traffic goes on; restart the node when that suits";
+            remedy = "traffic goes on; restart the node when convenient";
         }
         self.node.events.record(Severity::Alert, "node", error.as_str(), remedy);
         refusal(&error, remedy)
@@ -357,13 +363,13 @@ impl Give {
     /// the log open.
     async fn abort(&mut self, why: &str) {
         let message = Message::Abort { why: why.to_owned() };
-        let told = tokio::time::timeout(ABORT_PATIENCE, self.channel.send(&message, &[])).await;
-        tracing::debug!(?told, "the new process is told that nothing comes of it");
+        let sent = tokio::time::timeout(ABORT_TIMEOUT, self.channel.send(&message, &[])).await;
+        tracing::debug!(?sent, "sent the abort to the new process");
         if let Some(other) = self.other.take() {
             let ended = tokio::task::spawn_blocking(move || -> std::io::Result<()> {
-                if !other.wait(ABORT_PATIENCE)? {
+                if !other.wait(ABORT_TIMEOUT)? {
                     other.kill()?;
-                    other.wait(ABORT_PATIENCE)?;
+                    other.wait(ABORT_TIMEOUT)?;
                 }
                 Ok(())
             });
@@ -372,7 +378,7 @@ impl Give {
             }
         }
         if !self.child_ended {
-            // It probably hung before it introduced itself.
+            // The program probably hung before its first message.
             let _ = self.child.kill().await;
         }
     }

@@ -9,7 +9,7 @@ use cygnet_ha::vip::watch::{Anomaly, Reason, WatchEvent, WatchSettings, Watcher}
 use cygnet_netlink::pcap;
 
 use super::NANOS_PER_MS;
-use super::capture::{Heard, heard};
+use super::capture::{FrameKind, classify};
 
 /// A clock that goes back by at least this much was set. Smaller steps mean that packets were written out of
 /// order.
@@ -21,13 +21,13 @@ pub(super) struct Finding {
     pub(super) packet: Option<u64>,
     /// Time since the first packet.
     pub(super) at: Time,
-    pub(super) what: What,
+    pub(super) what: FindingKind,
     /// The holder of the address and the rivals after the event.
     pub(super) holder: Option<IpAddr>,
     pub(super) rivals: Vec<IpAddr>,
 }
 
-pub(super) enum What {
+pub(super) enum FindingKind {
     Event(WatchEvent),
     Discard {
         router: Option<usize>,
@@ -80,11 +80,11 @@ impl Replay {
         let mut findings = Vec::new();
         self.packets += 1;
         if let Some(back) = self.advance(record.time_ns) {
-            self.find(None, self.now, What::ClockSet(back), &mut findings);
+            self.find(None, self.now, FindingKind::ClockSet(back), &mut findings);
         }
         self.timers(&mut findings);
-        let Some((kind, mac, bytes)) = heard(record.bytes, &self.addresses) else { return findings };
-        let is_advertisement = matches!(kind, Heard::Advertisement);
+        let Some((kind, mac, bytes)) = classify(record.bytes, &self.addresses) else { return findings };
+        let is_advertisement = matches!(kind, FrameKind::Advertisement);
         let is_cut = record.bytes.len() < record.original_length as usize;
         self.advertisements += u64::from(is_advertisement);
         let packet = Some(self.packets);
@@ -95,7 +95,7 @@ impl Replay {
             self.cut += 1;
             // One report is enough, because the recorder's setting is the same for all packets.
             if self.cut == 1 {
-                self.find(packet, self.now, What::Cut, &mut findings);
+                self.find(packet, self.now, FindingKind::Cut, &mut findings);
             }
             return findings;
         }
@@ -105,17 +105,17 @@ impl Replay {
         self.neighbours_discarded += u64::from(heard.discarded.is_some() && !is_advertisement);
         if let Some(reason) = heard.discarded.filter(|reason| *reason != Reason::UnknownId) {
             self.discards_unreported += 1;
-            let what = What::Discard { router: heard.about, source: heard.source, reason };
+            let what = FindingKind::Discard { router: heard.about, source: heard.source, reason };
             self.find(packet, self.now, what, &mut findings);
         }
         for event in heard.events {
             // Each discarded packet has its own finding, while the watcher limits its reports.
-            let told =
+            let reported =
                 |anomaly: &Anomaly| matches!(anomaly, Anomaly::Discarded(_) | Anomaly::OtherAddresses { .. });
-            if matches!(&event, WatchEvent::Anomaly { anomaly, .. } if told(anomaly)) {
+            if matches!(&event, WatchEvent::Anomaly { anomaly, .. } if reported(anomaly)) {
                 self.discards_unreported = self.discards_unreported.saturating_sub(1);
             } else {
-                self.find(packet, self.now, What::Event(event), &mut findings);
+                self.find(packet, self.now, FindingKind::Event(event), &mut findings);
             }
         }
         findings
@@ -141,7 +141,7 @@ impl Replay {
     fn timers(&mut self, findings: &mut Vec<Finding>) {
         while let Some(due) = self.watcher.poll_timeout().filter(|due| *due <= self.now) {
             for event in self.watcher.timeout(due) {
-                self.find(None, due, What::Event(event), findings);
+                self.find(None, due, FindingKind::Event(event), findings);
             }
             if self.watcher.poll_timeout() == Some(due) {
                 break;
@@ -149,7 +149,7 @@ impl Replay {
         }
     }
 
-    fn find(&self, packet: Option<u64>, at: Time, what: What, findings: &mut Vec<Finding>) {
+    fn find(&self, packet: Option<u64>, at: Time, what: FindingKind, findings: &mut Vec<Finding>) {
         let view = what.router().and_then(|router| self.watcher.get(router));
         let holder = view.and_then(|view| view.holder).map(|holder| holder.source);
         let rivals = view.map_or_else(Vec::new, |view| view.rivals.clone());
@@ -166,7 +166,7 @@ impl Replay {
     }
 }
 
-impl What {
+impl FindingKind {
     pub(super) fn router(&self) -> Option<usize> {
         match self {
             Self::Event(event) => event.router(),

@@ -1,24 +1,31 @@
-//! Whether the answer for a host name makes sense. One that does not changes nothing: servers stay where they were.
+//! Validates the addresses that DNS returns for a host name. An invalid result changes nothing: the servers keep their
+//! addresses.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use cygnet_ha::state::Place;
 
-/// What is known of this node's addresses when an answer comes.
+/// This node's own addresses, to which no host name may lead.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
+pub(super) struct OwnAddresses {
     /// The virtual addresses.
     pub(super) virtual_addresses: BTreeSet<IpAddr>,
     /// Where services listen.
     pub(super) listeners: BTreeSet<SocketAddr>,
 }
 
-/// Checks an answer. `is_own`: it is from `/etc/hosts` of this node. `ports`: those at which the name's servers are.
+/// Checks the addresses of a name. `is_own`: they are from this node's `/etc/hosts`. `ports`: the ports of the name's
+/// servers.
 ///
 /// # Errors
-/// Why it cannot be used.
-pub(super) fn judge(places: &[Place], is_own: bool, ports: &[u16], known: &Known) -> Result<(), String> {
+/// The reason why they cannot be used.
+pub(super) fn validate(
+    places: &[Place],
+    is_own: bool,
+    ports: &[u16],
+    known: &OwnAddresses,
+) -> Result<(), String> {
     if places.is_empty() {
         return Err("it has no addresses".to_owned());
     }
@@ -42,7 +49,7 @@ pub(super) fn judge(places: &[Place], is_own: bool, ports: &[u16], known: &Known
     Ok(())
 }
 
-/// What kind of address it is, if no server of the cluster can have it.
+/// Names the kind of an address that no server can have.
 fn absurd(address: IpAddr, is_own: bool) -> Option<&'static str> {
     // Debian gives the host's own name 127.0.1.1, which is another machine on each node.
     let is_common = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)].contains(&address);
@@ -62,13 +69,13 @@ mod tests {
     use super::*;
 
     fn judged(addresses: &[&str], is_own: bool) -> Result<(), String> {
-        let known = Known {
+        let known = OwnAddresses {
             virtual_addresses: ["10.0.0.100".parse().unwrap()].into(),
             listeners: ["10.0.0.1:80".parse().unwrap()].into(),
         };
         let places: Vec<Place> =
             addresses.iter().map(|address| Place::from(address.parse::<IpAddr>().unwrap())).collect();
-        judge(&places, is_own, &[80], &known)
+        validate(&places, is_own, &[80], &known)
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The old processes of this node, which keep their connections after an upgrade.
 //!
-//! Each has a task that polls its number of connections to each server, so that counting is a look-up, and that passes
+//! Each has a task that polls its number of connections to each server, so that counting is a lookup, and that passes
 //! requests on to it, one at a time (`query.rs`).
 
 use std::collections::{BTreeMap, HashMap};
@@ -22,8 +22,8 @@ use super::Upgrader;
 use super::channel::{Channel, send_now};
 use super::message::{Message, Name, Program};
 use super::query::{Count, Filter, Link, Request, Response, listener};
-use super::taker::{Step, Taker};
-use super::types::ProcessBefore;
+use super::successor_machine::{Step, SuccessorMachine};
+use super::types::OldProcessView;
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
 
@@ -40,7 +40,7 @@ const REQUESTS_QUEUED: usize = 16;
 pub(crate) type Missing = (u32, String);
 
 /// An old process, as the hand-over describes it.
-pub(super) struct Handed {
+pub(super) struct HandedProcess {
     pub(super) program: Program,
     pub(super) connections: u64,
     /// Whether it serves queries.
@@ -61,11 +61,11 @@ struct Process {
     connections: AtomicU64,
     /// `None`: its version serves no queries.
     calls: Option<mpsc::Sender<Call>>,
-    /// Its latest counts, and when they arrived.
+    /// The latest counts of the process, and when they arrived.
     counts: watch::Sender<Option<(Instant, Sessions)>>,
 }
 
-/// See the module.
+/// All old processes of this node that still have connections.
 #[derive(Default)]
 pub(crate) struct OldProcesses {
     processes: Mutex<BTreeMap<u32, Arc<Process>>>,
@@ -84,7 +84,12 @@ fn no_response() -> String {
 }
 
 /// Keeps track of an old process until it has ended.
-pub(super) fn watch(upgrader: &Upgrader, handed: Handed, mut channel: Channel, mut taker: Taker) {
+pub(super) fn watch(
+    upgrader: &Upgrader,
+    handed: HandedProcess,
+    mut channel: Channel,
+    mut machine: SuccessorMachine,
+) {
     let Ok(socket) = channel.copy() else { return };
     let (calls, mut queue) = mpsc::channel(REQUESTS_QUEUED);
     let process = Arc::new(Process {
@@ -102,9 +107,9 @@ pub(super) fn watch(upgrader: &Upgrader, handed: Handed, mut channel: Channel, m
         let listen = async {
             loop {
                 let step = match channel.receive().await {
-                    Ok(Some(received)) => taker.received(received.message),
+                    Ok(Some(received)) => machine.received(received.message),
                     // A message that cannot be decoded is treated like the end.
-                    Ok(None) | Err(_) => taker.closed(),
+                    Ok(None) | Err(_) => machine.closed(),
                 };
                 match step {
                     Step::Left(Some(connections)) => {
@@ -151,8 +156,8 @@ impl Process {
             tokio::select! {
                 _ = tick.tick() => {}
                 Some((request, caller)) = queue.recv() => {
-                    // A caller that has timed out was told that nothing happened. The sessions of a server that was
-                    // taken out must end even so, because the checks request that only once.
+                    // A caller that has timed out has reported that nothing happened. The sessions of a server that
+                    // was taken out must end even so, because the checks request that only once.
                     if caller.is_closed() && !matches!(request, Request::CloseServers(_)) {
                         continue;
                     }
@@ -251,8 +256,8 @@ impl OldProcesses {
         self.processes().is_empty()
     }
 
-    pub(crate) fn views(&self) -> Vec<ProcessBefore> {
-        let view = |process: &Arc<Process>| ProcessBefore {
+    pub(crate) fn views(&self) -> Vec<OldProcessView> {
+        let view = |process: &Arc<Process>| OldProcessView {
             pid: process.program.pid,
             version: process.program.version.clone(),
             connections: process.connections.load(Ordering::Relaxed),
@@ -351,7 +356,7 @@ impl OldProcesses {
     }
 
     /// Stops tracking them, because the next process does from now on.
-    pub(super) fn leave_off(&self) {
+    pub(super) fn stop_tracking(&self) {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
         self.processes().clear();
     }

@@ -1,5 +1,4 @@
-//! Host names of a configuration that is about to be applied. Their addresses are agreed on before it is, so that no server is
-//! missing for a moment.
+//! Resolves the new host names of a configuration before it is applied, so that no server is missing for a moment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,20 +12,20 @@ use tokio::task::JoinSet;
 
 use super::{HostNames, accept, known, lock, propose, resolver, uses};
 use crate::api::types::{ApiError, ErrorCode};
-use crate::reconciler::running::{FILE, told};
+use crate::reconciler::running::{FILE, problem_lines};
 
 /// How long the operator waits for the last name server.
 const TIMEOUT: Duration = Duration::from_millis(2500);
 /// How long, at most, for those before it.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// Looks up the names that nobody knows yet. One that does not exist is an objection; one for which nobody answers is not: its server
-/// is down until somebody does.
+/// Resolves the new host names of a configuration. A name that does not exist is an objection. A name server that does
+/// not respond is not: the server stays down until it does.
 ///
 /// # Errors
-/// Another node does not know host names.
+/// Another node does not support host names.
 pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<String>, ApiError> {
-    // What cannot be read is told elsewhere.
+    // Another check reports syntax errors.
     let Ok(config) = parse_cluster(text, FILE) else { return Ok(None) };
     if host_names(&config).is_empty() {
         return Ok(None);
@@ -41,10 +40,10 @@ pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<St
     if problems.is_empty() {
         problems = look_up(hosts, &config, text).await;
     }
-    Ok((!problems.is_empty()).then(|| told(&problems)))
+    Ok((!problems.is_empty()).then(|| problem_lines(&problems)))
 }
 
-/// Returns the names that lead nowhere, and keeps the addresses of the others for [`agree_on_found`].
+/// Returns the names that lead nowhere, and keeps the addresses of the others for [`commit_resolved`].
 async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<Problem> {
     let state = Arc::clone(&hosts.node.replicated.borrow());
     let mut new = uses::by_name(config);
@@ -83,11 +82,11 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     problems
 }
 
-/// Has the nodes agree on the addresses that [`objection`] has found for the names of this configuration.
+/// Commits the addresses that [`objection`] has found for the names of this configuration.
 ///
 /// # Errors
-/// The nodes cannot agree on anything now.
-pub(crate) async fn agree_on_found(hosts: &HostNames, config: &ClusterConfig) -> Result<(), ApiError> {
+/// There is no quorum.
+pub(crate) async fn commit_resolved(hosts: &HostNames, config: &ClusterConfig) -> Result<(), ApiError> {
     let found = std::mem::take(&mut *lock(&hosts.found));
     let agreed = hosts.node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name).is_none();

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of events that say which servers have the clients of a service with roles.
 pub const SERVING: &str = "serving";
-/// The most periods of a service in an answer.
+/// The most periods of a service in a response.
 const PERIODS_MAX: usize = 100;
 
 /// The history of a service with roles.
@@ -32,8 +32,8 @@ pub struct Period {
     pub why: String,
 }
 
-/// The histories of the services that are meant. Each event comes with its node, and may come twice.
-/// `now_by` gives the current time by the clock of a node: the clocks may differ, so only ages are compared.
+/// The histories of the services that `is_meant` selects. Each event comes with its node, and may come twice. `now_by`
+/// gives the current time by the clock of a node: the clocks may differ, so only ages are compared.
 pub(crate) fn histories(
     mut events: Vec<(String, Event)>,
     is_meant: impl Fn(&str) -> bool,
@@ -82,13 +82,13 @@ mod tests {
 
     fn assert_periods(lb1_is_ahead_ms: u64) {
         let by = |node: &str, ms: u64| if node == "lb1" { ms + lb1_is_ahead_ms } else { ms };
-        let told = [
+        let reported = [
             ("lb2", 90, "db", "pg2"),
             ("lb1", 10, "db", "pg1"),
             ("lb2", 50, "db", "pg1"),
             ("lb1", 20, "gone", "x"),
         ];
-        let events = told.map(|(node, unix_ms, service, what)| {
+        let events = reported.map(|(node, unix_ms, service, what)| {
             let (subject, kind, what) = (format!("service {service}"), SERVING.to_owned(), what.to_owned());
             let event = Event {
                 sequence: 1,

@@ -43,28 +43,34 @@ pub(super) enum Step {
     Fail {
         why: String,
         /// Whether the log must be opened again.
-        log_is_away: bool,
+        is_log_closed: bool,
     },
 }
 
 /// The state of one hand-over.
 #[derive(Debug)]
-pub(super) struct Giver {
+pub(super) struct PredecessorMachine {
     phase: Phase,
     dry_run: bool,
     deadline: Time,
     successor: Option<Program>,
-    log_away: Option<Time>,
+    log_closed_at: Option<Time>,
 }
 
-impl Giver {
+impl PredecessorMachine {
     /// `dry_run`: the new program only checks whether it could take over.
     #[must_use]
     pub(super) fn new(now: Time, dry_run: bool) -> Self {
-        Self { phase: Phase::Calls, dry_run, deadline: now + PREPARE_MAX, successor: None, log_away: None }
+        Self {
+            phase: Phase::Calls,
+            dry_run,
+            deadline: now + PREPARE_MAX,
+            successor: None,
+            log_closed_at: None,
+        }
     }
 
-    /// When to call [`Giver::timeout`]; `None` when the hand-over has ended.
+    /// When to call [`PredecessorMachine::timeout`]; `None` when the hand-over has ended.
     #[must_use]
     pub(super) fn deadline(&self) -> Option<Time> {
         (self.phase != Phase::Over).then_some(self.deadline)
@@ -78,13 +84,13 @@ impl Giver {
 
     /// Records that the log is being closed for the new process.
     pub(super) fn closes_log(&mut self, now: Time) {
-        self.log_away = Some(now);
+        self.log_closed_at = Some(now);
     }
 
     /// Since when the log is closed here; `None`: it never was.
     #[must_use]
-    pub(super) fn log_away(&self) -> Option<Time> {
-        self.log_away
+    pub(super) fn log_closed_at(&self) -> Option<Time> {
+        self.log_closed_at
     }
 
     /// Handles a message of the new process.
@@ -115,7 +121,7 @@ impl Giver {
                 self.phase = Phase::Over;
                 Step::Release
             }
-            _ => self.fail("it said something out of turn".to_owned()),
+            _ => self.fail("it sent an unexpected message".to_owned()),
         }
     }
 
@@ -132,7 +138,7 @@ impl Giver {
         self.lost(why)
     }
 
-    /// Checks the deadline of [`Giver::deadline`].
+    /// Checks the deadline of [`PredecessorMachine::deadline`].
     pub(super) fn timeout(&mut self, now: Time) -> Step {
         if now < self.deadline || self.phase == Phase::Over {
             return Step::Wait;
@@ -146,7 +152,7 @@ impl Giver {
 
     fn fail(&mut self, why: String) -> Step {
         self.phase = Phase::Over;
-        Step::Fail { why, log_is_away: self.log_away.is_some() }
+        Step::Fail { why, is_log_closed: self.log_closed_at.is_some() }
     }
 }
 
@@ -164,50 +170,50 @@ mod tests {
 
     #[test]
     fn a_hand_over_goes_step_by_step_and_is_over_then() {
-        let mut giver = Giver::new(START, false);
-        assert_eq!(giver.received(START, &here(LEVEL + 1)), Step::Introduce);
-        assert_eq!(giver.received(START, &Message::Prepared), Step::HandOver);
-        assert_eq!(giver.deadline(), Some(START + TAKE_MAX));
-        assert_eq!(giver.received(START, &Message::Took), Step::Release);
-        assert_eq!((giver.deadline(), giver.lost("gone".into())), (None, Step::Wait));
+        let mut machine = PredecessorMachine::new(START, false);
+        assert_eq!(machine.received(START, &here(LEVEL + 1)), Step::Introduce);
+        assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
+        assert_eq!(machine.deadline(), Some(START + TAKE_MAX));
+        assert_eq!(machine.received(START, &Message::Took), Step::Release);
+        assert_eq!((machine.deadline(), machine.lost("gone".into())), (None, Step::Wait));
     }
 
     #[test]
     fn a_dry_run_ends_before_anything_is_handed_over() {
-        let mut giver = Giver::new(START, true);
-        giver.received(START, &here(LEVEL));
-        assert_eq!(giver.received(START, &Message::Prepared), Step::Report);
-        assert_eq!(giver.received(START, &Message::Took), Step::Wait);
+        let mut machine = PredecessorMachine::new(START, true);
+        machine.received(START, &here(LEVEL));
+        assert_eq!(machine.received(START, &Message::Prepared), Step::Report);
+        assert_eq!(machine.received(START, &Message::Took), Step::Wait);
     }
 
     #[test]
     fn a_program_that_is_too_old_or_refuses_or_ends_or_hangs_changes_nothing() {
-        let log_is_away = |step: Step| match step {
-            Step::Fail { why, log_is_away } => (why, log_is_away),
+        let is_log_closed = |step: Step| match step {
+            Step::Fail { why, is_log_closed } => (why, is_log_closed),
             other => panic!("{other:?}"),
         };
-        let (why, away) = log_is_away(Giver::new(START, false).received(START, &here(0)));
+        let (why, away) = is_log_closed(PredecessorMachine::new(START, false).received(START, &here(0)));
         assert!(why.contains("it is older") && !away, "{why}");
-        let mut giver = Giver::new(START, false);
-        assert_eq!(giver.timeout(START), Step::Wait);
-        let (why, away) = log_is_away(giver.timeout(START + PREPARE_MAX));
+        let mut machine = PredecessorMachine::new(START, false);
+        assert_eq!(machine.timeout(START), Step::Wait);
+        let (why, away) = is_log_closed(machine.timeout(START + PREPARE_MAX));
         assert_eq!((&*why, away), ("it did not prepare itself within 20 s", false));
-        let mut giver = Giver::new(START, false);
-        giver.received(START, &here(LEVEL));
-        giver.received(START, &Message::Prepared);
-        giver.closes_log(START);
-        let (why, away) = log_is_away(giver.received(START, &Message::Refused { why: "no disk".into() }));
+        let mut machine = PredecessorMachine::new(START, false);
+        machine.received(START, &here(LEVEL));
+        machine.received(START, &Message::Prepared);
+        machine.closes_log(START);
+        let (why, away) = is_log_closed(machine.received(START, &Message::Refused { why: "no disk".into() }));
         assert_eq!((&*why, away), ("no disk", true));
     }
 
     #[test]
     fn a_failure_before_the_log_is_closed_leaves_the_log_alone() {
-        let mut giver = Giver::new(START, false);
-        giver.received(START, &here(LEVEL));
-        assert_eq!(giver.received(START, &Message::Prepared), Step::HandOver);
-        let failed = giver.failed("the listening sockets cannot be had".into());
+        let mut machine = PredecessorMachine::new(START, false);
+        machine.received(START, &here(LEVEL));
+        assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
+        let failed = machine.failed("the listening sockets cannot be had".into());
         let why = "the listening sockets cannot be had".into();
-        assert_eq!(failed, Step::Fail { why, log_is_away: false });
+        assert_eq!(failed, Step::Fail { why, is_log_closed: false });
     }
 
     fn message() -> impl Strategy<Value = Message> {
@@ -226,29 +232,29 @@ mod tests {
             messages in prop::collection::vec(message(), 0..12),
             closes_log: bool,
         ) {
-            let mut giver = Giver::new(START, false);
+            let mut machine = PredecessorMachine::new(START, false);
             let (mut handed_over, mut ends) = (false, 0);
             for message in &messages {
-                match giver.received(START, message) {
+                match machine.received(START, message) {
                     Step::HandOver => {
                         handed_over = true;
                         if closes_log {
-                            giver.closes_log(START);
+                            machine.closes_log(START);
                         }
                     }
                     Step::Release => {
                         prop_assert!(handed_over && *message == Message::Took);
                         ends += 1;
                     }
-                    Step::Fail { log_is_away, .. } => {
-                        prop_assert_eq!(log_is_away, handed_over && closes_log);
+                    Step::Fail { is_log_closed, .. } => {
+                        prop_assert_eq!(is_log_closed, handed_over && closes_log);
                         ends += 1;
                     }
                     Step::Wait | Step::Introduce | Step::Report => {}
                 }
             }
             prop_assert!(ends <= 1);
-            prop_assert_eq!(giver.deadline().is_none(), ends == 1);
+            prop_assert_eq!(machine.deadline().is_none(), ends == 1);
         }
     }
 }

@@ -16,11 +16,11 @@ use cygnet_traffic::proxy::InheritedSockets;
 use tokio::net::UnixListener;
 
 use super::channel::{Channel, Received};
-use super::give::own_program;
 use super::message::{Go, LEVEL, Message, Name, State};
-use super::old::Handed;
+use super::old_processes::HandedProcess;
+use super::predecessor::own_program;
 use super::state::Started;
-use super::taker::{Step, Taker};
+use super::successor_machine::{Step, SuccessorMachine};
 use crate::api;
 use crate::configuration::preflight::preflight;
 use crate::process::systemd;
@@ -36,7 +36,7 @@ const SECOND_STAGE: &str = "second";
 ///
 /// # Errors
 /// The second stage cannot be started.
-pub(crate) fn beside() -> anyhow::Result<()> {
+pub(crate) fn spawn_second_stage() -> anyhow::Result<()> {
     let socket = take_standard_input().context("the socket to the process that runs cannot be had")?;
     let called = std::env::args_os().next().unwrap_or_default();
     let started = Started::by(std::env::args_os());
@@ -50,33 +50,33 @@ pub(crate) fn beside() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What this process got from the old one.
+/// The sockets and the state that this process got from the old one.
 pub(crate) struct Succession {
     pub(super) channel: Channel,
-    pub(super) taker: Taker,
+    pub(super) machine: SuccessorMachine,
     pub(super) state: State,
     pub(super) go: Go,
     sockets: InheritedSockets,
     peers: Vec<TcpListener>,
     api: Option<OwnedFd>,
     /// The processes before the old one that still have connections.
-    pub(super) earlier: Vec<(Handed, OwnedFd)>,
+    pub(super) earlier: Vec<(HandedProcess, OwnedFd)>,
 }
 
 impl Succession {
-    /// Introduces this program, checks whether it could take over, and waits for everything; `None`: the
-    /// upgrade has ended. `read` reads and checks the node's own file.
+    /// Introduces this program, checks whether it could take over, and waits for everything; `None`: the upgrade has
+    /// ended. `read` reads and checks the node's own file.
     ///
     /// # Errors
-    /// This node cannot take over; the old process was told why.
+    /// This node cannot take over; the old process has got the reason.
     pub(crate) async fn receive(
         read: impl FnOnce() -> anyhow::Result<NodeConfig>,
     ) -> anyhow::Result<Option<(Arc<NodeConfig>, Self)>> {
         let socket = take_standard_input().context("there is no socket to a process that runs")?;
         let mut channel = Channel::of(socket).context("standard input is no socket")?;
-        let mut taker = Taker::new(systemd::is_managed());
+        let mut machine = SuccessorMachine::new(systemd::is_managed());
         channel.send(&Message::Here { level: LEVEL, program: own_program() }, &[]).await?;
-        let Some((Step::Check(state), _)) = next(&mut channel, &mut taker).await? else { return Ok(None) };
+        let Some((Step::Check(state), _)) = next(&mut channel, &mut machine).await? else { return Ok(None) };
         let config = match prepare(read, &state).await {
             Ok(config) => config,
             Err(error) => {
@@ -84,11 +84,11 @@ impl Succession {
                 return Err(error);
             }
         };
-        taker.prepared();
+        machine.prepared();
         channel.send(&Message::Prepared, &[]).await?;
         let mut given = Self {
             channel,
-            taker,
+            machine,
             state: *state,
             go: Go::default(),
             sockets: InheritedSockets::default(),
@@ -97,7 +97,7 @@ impl Succession {
             earlier: Vec::new(),
         };
         loop {
-            match next(&mut given.channel, &mut given.taker).await? {
+            match next(&mut given.channel, &mut given.machine).await? {
                 Some((Step::Keep(names), sockets)) => given.keep(names, sockets),
                 Some((Step::Begin(go), _)) => {
                     given.go = go;
@@ -114,7 +114,7 @@ impl Succession {
                 Name::Peers => self.peers.push(socket.into()),
                 Name::Api => self.api = Some(socket),
                 Name::Earlier { program, connections, queries } => {
-                    self.earlier.push((Handed { program, connections, queries }, socket));
+                    self.earlier.push((HandedProcess { program, connections, queries }, socket));
                 }
                 served => {
                     if let Some(at) = served.listen_at() {
@@ -141,7 +141,7 @@ impl Succession {
         }
     }
 
-    /// What the parts of the node start with.
+    /// Takes the sockets and the state with which the parts of the node start.
     pub(crate) fn inheritance(&mut self) -> Inheritance {
         Inheritance {
             sockets: self.sockets.clone(),
@@ -169,7 +169,7 @@ impl Succession {
     }
 }
 
-/// What the parts of a node start with; empty at a normal start.
+/// The sockets and the state that the old process has left; empty at a normal start.
 #[derive(Default)]
 pub(crate) struct Inheritance {
     /// The sockets for clients.
@@ -186,12 +186,15 @@ pub(crate) struct Inheritance {
     pub(crate) level: Option<u32>,
 }
 
-/// The next action that the old process asks for; `None`: the upgrade has ended.
-async fn next(channel: &mut Channel, taker: &mut Taker) -> io::Result<Option<(Step, Vec<OwnedFd>)>> {
+/// The next action that the old process requests; `None`: the upgrade has ended.
+async fn next(
+    channel: &mut Channel,
+    machine: &mut SuccessorMachine,
+) -> io::Result<Option<(Step, Vec<OwnedFd>)>> {
     loop {
         let (step, sockets) = match channel.receive().await? {
-            Some(Received { message, sockets }) => (taker.received(message), sockets),
-            None => (taker.closed(), Vec::new()),
+            Some(Received { message, sockets }) => (machine.received(message), sockets),
+            None => (machine.closed(), Vec::new()),
         };
         match step {
             Step::Wait => {}

@@ -24,7 +24,7 @@ enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Wait,
-    /// Check whether this can be taken over, and then call [`Taker::prepared`].
+    /// Check whether this can be taken over, and then call [`SuccessorMachine::prepared`].
     Check(Box<State>),
     /// Keep the received descriptors.
     Keep(Vec<Name>),
@@ -43,12 +43,12 @@ pub(super) enum Step {
 
 /// The state of one upgrade.
 #[derive(Debug)]
-pub(super) struct Taker {
+pub(super) struct SuccessorMachine {
     phase: Phase,
     is_managed: bool,
 }
 
-impl Taker {
+impl SuccessorMachine {
     /// `is_managed`: a service manager supervises the node.
     #[must_use]
     pub(super) fn new(is_managed: bool) -> Self {
@@ -88,7 +88,7 @@ impl Taker {
                 self.phase = Phase::Settled;
                 Step::Settle(Some(connections))
             }
-            _ => self.leave("the process before said something out of turn".to_owned()),
+            _ => self.leave("the old process sent an unexpected message".to_owned()),
         }
     }
 
@@ -96,7 +96,7 @@ impl Taker {
     pub(super) fn closed(&mut self) -> Step {
         match std::mem::replace(&mut self.phase, Phase::Gone) {
             Phase::Greets | Phase::Checks | Phase::Waits => {
-                Step::Leave("the process before has ended".to_owned())
+                Step::Leave("the old process has ended".to_owned())
             }
             Phase::Begins if self.is_managed => Step::Stop,
             // This process already has the log, and the old one's guard removes the addresses: the node
@@ -123,45 +123,45 @@ mod tests {
         Message::State(Box::default())
     }
 
-    fn begins(is_managed: bool) -> Taker {
-        let mut taker = Taker::new(is_managed);
-        assert_eq!(taker.received(state()), Step::Check(Box::default()));
-        taker.prepared();
-        assert_eq!(taker.received(Message::Sockets(vec![Name::Api])), Step::Keep(vec![Name::Api]));
-        assert_eq!(taker.received(Message::Go(Go::default())), Step::Begin(Go::default()));
-        taker
+    fn begins(is_managed: bool) -> SuccessorMachine {
+        let mut machine = SuccessorMachine::new(is_managed);
+        assert_eq!(machine.received(state()), Step::Check(Box::default()));
+        machine.prepared();
+        assert_eq!(machine.received(Message::Sockets(vec![Name::Api])), Step::Keep(vec![Name::Api]));
+        assert_eq!(machine.received(Message::Go(Go::default())), Step::Begin(Go::default()));
+        machine
     }
 
     #[test]
     fn a_succession_goes_step_by_step_and_the_old_process_is_counted_to_its_end() {
-        let mut taker = begins(true);
-        assert_eq!(taker.received(Message::Released { connections: 3 }), Step::Settle(Some(3)));
-        assert_eq!(taker.received(Message::Left { connections: 2 }), Step::Left(Some(2)));
-        assert_eq!((taker.closed(), taker.closed()), (Step::Left(None), Step::Wait));
+        let mut machine = begins(true);
+        assert_eq!(machine.received(Message::Released { connections: 3 }), Step::Settle(Some(3)));
+        assert_eq!(machine.received(Message::Left { connections: 2 }), Step::Left(Some(2)));
+        assert_eq!((machine.closed(), machine.closed()), (Step::Left(None), Step::Wait));
     }
 
     #[test]
     fn an_old_process_that_dies_is_waited_for_no_more_or_succeeded_without_a_word() {
-        assert!(matches!(Taker::new(false).closed(), Step::Leave(_)));
+        assert!(matches!(SuccessorMachine::new(false).closed(), Step::Leave(_)));
         assert_eq!(begins(false).closed(), Step::Settle(None));
     }
 
     #[test]
     fn a_service_manager_that_starts_the_node_anew_finds_nobody_in_its_way() {
-        assert!(matches!(Taker::new(true).closed(), Step::Leave(_)));
-        let mut taker = begins(true);
-        assert_eq!((taker.closed(), taker.closed()), (Step::Stop, Step::Wait));
+        assert!(matches!(SuccessorMachine::new(true).closed(), Step::Leave(_)));
+        let mut machine = begins(true);
+        assert_eq!((machine.closed(), machine.closed()), (Step::Stop, Step::Wait));
     }
 
     #[test]
     fn an_abort_ends_it_until_the_old_process_has_let_go() {
         let abort = || Message::Abort { why: "late".into() };
-        assert_eq!(Taker::new(false).received(abort()), Step::Leave("late".into()));
-        let mut taker = begins(true);
-        assert_eq!((taker.received(abort()), taker.closed()), (Step::Leave("late".into()), Step::Wait));
-        let mut taker = begins(true);
-        taker.received(Message::Released { connections: 0 });
-        assert_eq!(taker.received(abort()), Step::Wait);
+        assert_eq!(SuccessorMachine::new(false).received(abort()), Step::Leave("late".into()));
+        let mut machine = begins(true);
+        assert_eq!((machine.received(abort()), machine.closed()), (Step::Leave("late".into()), Step::Wait));
+        let mut machine = begins(true);
+        machine.received(Message::Released { connections: 0 });
+        assert_eq!(machine.received(abort()), Step::Wait);
     }
 
     fn message() -> impl Strategy<Value = Message> {
@@ -179,11 +179,11 @@ mod tests {
     proptest! {
         #[test]
         fn whatever_is_said_it_begins_once_and_settles_only_after_that(messages in prop::collection::vec(message(), 0..12)) {
-            let mut taker = Taker::new(false);
+            let mut machine = SuccessorMachine::new(false);
             let (mut begun, mut settled, mut left) = (0, 0, false);
             for message in messages {
-                match taker.received(message) {
-                    Step::Check(_) => taker.prepared(),
+                match machine.received(message) {
+                    Step::Check(_) => machine.prepared(),
                     Step::Begin(_) => begun += 1,
                     Step::Settle(_) => settled += 1,
                     Step::Leave(_) => left = true,
