@@ -66,10 +66,10 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    /// The figure that counts, in the unit of the workload: the proxy's CPU time per operation, or memory a connection.
+    /// The figure that counts, in the unit of the workload: the proxy's CPU time per operation, or the memory that a connection adds.
     pub(super) fn value(&self, workload: Workload) -> f64 {
         match &self.memory {
-            Some(memory) => memory.all_kib(self.done.operations),
+            Some(memory) => memory.added_kib(self.done.operations),
             None => workload.cost(self.proxy_ns, &self.done),
         }
     }

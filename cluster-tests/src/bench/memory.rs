@@ -28,14 +28,14 @@ pub(super) struct Memory {
 }
 
 impl Memory {
-    /// What each connection has added.
+    /// The memory that each connection has added.
     pub(super) fn added_kib(&self, connections: u64) -> f64 {
         self.after_kib.saturating_sub(self.before_kib) as f64 / connections as f64
     }
 
-    /// Everything, the program itself included, divided by the connections.
-    pub(super) fn all_kib(&self, connections: u64) -> f64 {
-        self.after_kib as f64 / connections as f64
+    /// The size of the program without connections.
+    pub(super) fn base_mib(&self) -> f64 {
+        self.before_kib as f64 / 1024.0
     }
 }
 
@@ -93,6 +93,5 @@ mod tests {
     fn what_a_connection_adds_is_told_from_what_the_program_needs_anyway() {
         let memory = Memory { before_kib: 4_000, after_kib: 5_000 };
         assert!((memory.added_kib(1_000) - 1.0).abs() < 1e-9);
-        assert!((memory.all_kib(1_000) - 5.0).abs() < 1e-9);
     }
 }

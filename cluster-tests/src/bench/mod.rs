@@ -15,6 +15,7 @@ mod echo;
 mod forward;
 mod identity;
 mod load;
+mod markdown;
 mod measure;
 mod memory;
 mod origin;

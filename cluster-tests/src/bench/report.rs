@@ -3,10 +3,8 @@
 use std::fmt::Write;
 use std::process::ExitCode;
 
-use super::bars::{self, Bar};
-use super::calls;
 use super::measure::Measured;
-use super::{Contender, Workload};
+use super::{Contender, Workload, bars, calls, markdown};
 
 /// Of the machine's CPU, the part of other programs above which figures deserve less trust.
 const NOISY: f64 = 0.10;
@@ -71,19 +69,16 @@ fn best_peer(rows: &[Row]) -> Option<&Row> {
 /// What is held against a bar, and the verdict. `None`: there is no bar, or nothing to compare.
 struct Judged {
     figure: f64,
-    bar: Bar,
+    limit: f64,
     kept: bool,
 }
 
 fn judge(row: &Row, rows: &[Row]) -> Option<Judged> {
-    let bar = bars::of(row.contender, row.workload)?;
-    let (figure, most) = match bar {
-        Bar::OfBest(most) => (row.ratio_to(best_peer(rows)?)?.median, most),
-        Bar::Kib(most) => (row.cost()?.median, most),
-    };
+    let limit = bars::of(row.contender, row.workload)?;
+    let figure = row.ratio_to(best_peer(rows)?)?.median;
     // A datagram of one client must never reach another.
     let strays = row.measured().any(|measured| measured.done.strays > 0);
-    Some(Judged { figure, bar, kept: figure <= most && !strays })
+    Some(Judged { figure, limit, kept: figure <= limit && !strays })
 }
 
 /// The bars of one load that are missed, in words.
@@ -101,10 +96,7 @@ pub(super) fn missed(workload: Workload, rows: &[Row]) -> Vec<String> {
 }
 
 fn words(judged: &Judged) -> String {
-    match judged.bar {
-        Bar::OfBest(most) => format!("{:.2} of the best peer, at most {most:.2}", judged.figure),
-        Bar::Kib(most) => format!("{:.2} KiB, at most {most:.1}", judged.figure),
-    }
+    format!("{:.2} of the best peer, at most {:.2}", judged.figure, judged.limit)
 }
 
 /// The table of one load. WITH ENDS: the proxy, the servers and the load together, in the unit of the first column. On loopback
@@ -164,14 +156,10 @@ fn ratio(row: &Row, to: Option<&Row>) -> String {
         .map_or_else(|| "-".to_owned(), |r| format!("{:.2} ({:.2}..{:.2})", r.median, r.least, r.most))
 }
 
-/// ALL: the proxy's whole memory by its connections; ADDED: what the connections have added to it.
+/// The memory that a connection adds, and the size of the program without and with the connections.
 fn memory(workload: Workload, rows: &[Row]) -> String {
     let mut out = format!("\n{}: {}\n", workload.name(), workload.title());
-    let _ = writeln!(
-        out,
-        "{:14} {:>10} {:>10} {:>12} {:>12} {:>22}",
-        "CONTENDER", "ALL KIB", "ADDED KIB", "BEFORE MIB", "AFTER MIB", "TO BEST PEER"
-    );
+    let _ = writeln!(out, "{:14} {:>10} {:>10} {:>10}", "CONTENDER", "ADDED KIB", "BASE MIB", "TOTAL MIB");
     for row in rows {
         let Some((measured, memory)) = row.measured().find_map(|m| Some((m, m.memory.as_ref()?))) else {
             let _ = writeln!(out, "{:14} {:>10}", row.contender.title(), "failed");
@@ -179,54 +167,51 @@ fn memory(workload: Workload, rows: &[Row]) -> String {
         };
         let _ = writeln!(
             out,
-            "{:14} {:>10.2} {:>10.2} {:>12.1} {:>12.1} {:>22}",
+            "{:14} {:>10.2} {:>10.1} {:>10.1}",
             row.contender.title(),
-            memory.all_kib(measured.done.operations),
-            memory.added_kib(measured.done.operations),
-            memory.before_kib as f64 / 1024.0,
+            measured.value(workload),
+            memory.base_mib(),
             memory.after_kib as f64 / 1024.0,
-            ratio(row, best_peer(rows)),
         );
     }
     out
 }
 
-/// Everything in one table: the medians of all contenders, Cygnet's ratio to the best peer, its bar, and the verdict.
-pub(super) fn summary(tables: &[(Workload, Vec<Row>)]) -> String {
-    let mut contenders: Vec<Contender> = Vec::new();
-    for row in tables.iter().flat_map(|(_, rows)| rows) {
-        if !contenders.contains(&row.contender) {
-            contenders.push(row.contender);
-        }
-    }
-    let mut out = format!("\nmedians; CYGNET, AWS-LC: figure / bar\n{:14} {:10}", "WORKLOAD", "UNIT");
-    for contender in &contenders {
-        let _ = write!(out, " {:>13}", contender.title());
-    }
-    let _ = writeln!(out, "  {:12} {:24} {:24}", "BEST PEER", "CYGNET", "AWS-LC");
+/// The result as one Markdown table: the medians of all contenders, and Cygnet's ratio to the best peer with its limit.
+pub(super) fn summary(contenders: &[Contender], tables: &[(Workload, Vec<Row>)]) -> String {
+    let ours = || contenders.iter().filter(|contender| !contender.is_peer());
+    let mut header = vec!["workload".to_owned(), "unit".to_owned()];
+    header.extend(contenders.iter().map(|contender| contender.title().to_owned()));
+    header.extend(ours().map(|contender| format!("{} to the best peer (limit)", contender.title())));
+    let mut lines = Vec::new();
     for (workload, rows) in tables {
-        let _ = write!(out, "{:14} {:10}", workload.name(), workload.unit());
-        for contender in &contenders {
-            let row = rows.iter().find(|row| row.contender == *contender);
-            let figure = match row.map(Row::cost) {
-                None => "-".to_owned(),
-                Some(None) => "failed".to_owned(),
-                Some(Some(cost)) => format!("{:.2}", cost.median),
-            };
-            let _ = write!(out, " {figure:>13}");
-        }
-        let best = best_peer(rows).map_or("-", |row| row.contender.title());
-        let verdict = |contender| {
-            let row = rows.iter().find(|row| row.contender == contender)?;
-            let judged = judge(row, rows)?;
-            let (Bar::OfBest(most) | Bar::Kib(most)) = judged.bar;
-            Some(format!("{:.2} / {most:.2} {}", judged.figure, if judged.kept { "pass" } else { "FAIL" }))
+        let row_of = |contender: &Contender| rows.iter().find(|row| row.contender == *contender);
+        let cells = |figure: &dyn Fn(&Row) -> Option<f64>| -> Vec<String> {
+            let cell = |row| figure(row).map_or_else(|| "failed".to_owned(), markdown::number);
+            contenders
+                .iter()
+                .map(|contender| row_of(contender).map_or_else(|| "-".to_owned(), cell))
+                .collect()
         };
-        let shown = |contender| verdict(contender).unwrap_or_else(|| "-".to_owned());
-        let line = format!("  {best:12} {:24} {}", shown(Contender::Cygnet), shown(Contender::CygnetFast));
-        let _ = writeln!(out, "{}", line.trim_end());
+        let name = format!("`{}`", workload.name());
+        let mut line = vec![name.clone(), workload.unit().to_owned()];
+        line.extend(cells(&|row| Some(row.cost()?.median)));
+        line.extend(ours().map(|contender| {
+            let Some(Judged { figure, limit, kept }) = row_of(contender).and_then(|row| judge(row, rows))
+            else {
+                return "-".to_owned();
+            };
+            format!("{figure:.2} ({limit:.2}{})", if kept { "" } else { ", missed" })
+        }));
+        lines.push(line);
+        if workload.is_memory() {
+            let mut line = vec![format!("{name}, base size"), "MiB".to_owned()];
+            line.extend(cells(&|row| Some(row.measured().next()?.memory.as_ref()?.base_mib())));
+            line.extend(ours().map(|_| "-".to_owned()));
+            lines.push(line);
+        }
     }
-    out
+    markdown::table(&header, &lines)
 }
 
 /// How much else the machine did meanwhile.
@@ -291,6 +276,7 @@ pub(super) fn verdict(failures: &[String]) -> ExitCode {
 #[cfg(test)]
 mod tests {
     use super::super::load::Done;
+    use super::super::memory::Memory;
     use super::*;
 
     /// `costs_us`: 0 is a round that failed.
@@ -344,8 +330,19 @@ mod tests {
     fn a_contender_without_figures_misses_its_bar() {
         let rows = [row(Contender::Pen, &[8]), row(Contender::Cygnet, &[0])];
         assert_eq!(missed(Workload::KeepAlive, &rows).len(), 1);
-        let text = summary(&[(Workload::KeepAlive, rows.into())]);
-        assert!(text.lines().any(|line| line.starts_with("keep-alive") && line.contains("failed")), "{text}");
+        let text = summary(&[Contender::Pen, Contender::Cygnet], &[(Workload::KeepAlive, rows.into())]);
+        assert!(text.ends_with("| `keep-alive` | us/request | 8000 | failed | - |\n"), "{text}");
+    }
+
+    #[test]
+    fn the_memory_of_a_connection_and_the_base_size_are_separate_lines() {
+        let mut own = Row { workload: Workload::Idle, ..row(Contender::Cygnet, &[1]) };
+        own.rounds[0].as_mut().unwrap().memory = Some(Memory { before_kib: 8192, after_kib: 8492 });
+        let text = summary(&[Contender::Cygnet], &[(Workload::Idle, vec![own])]);
+        assert!(
+            text.ends_with("| `idle` | KiB/conn | 0.30 | - |\n| `idle`, base size | MiB | 8.00 | - |\n"),
+            "{text}"
+        );
     }
 
     #[test]

@@ -46,7 +46,7 @@ pub(super) fn run(args: &RunArgs) -> Result<ExitCode> {
         }
         tables.push((workload, rows));
     }
-    print!("{}", report::summary(&tables));
+    print!("\n{}", report::summary(&args.contenders, &tables));
     if args.limit {
         failures.extend(tables.iter().flat_map(|(workload, rows)| report::missed(*workload, rows)));
     }

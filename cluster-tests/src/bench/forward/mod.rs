@@ -126,6 +126,7 @@ fn measure(args: &ForwardArgs) -> Result<ExitCode> {
         }
         print!("{}", figures.table(*deed));
     }
+    print!("\n{}", figures.summary());
     if let Some(path) = &args.json {
         std::fs::write(path, figures.json()?).with_context(|| path.display().to_string())?;
     }

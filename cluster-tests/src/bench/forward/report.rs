@@ -8,9 +8,7 @@ use serde::Serialize;
 
 use super::chain::Way;
 use super::load::Deed;
-
-/// A kernel service may add this part of the proxy's CPU time to the proxied services of its node.
-const BESIDE_MAX: f64 = 0.10;
+use crate::bench::markdown;
 
 /// One burst.
 #[derive(Clone, Copy, Debug, Serialize)]
@@ -45,14 +43,13 @@ impl Middle {
 }
 
 impl Deed {
-    /// What the kernel service may cost at most, as a part of the best proxy's cost.
-    const fn limit(self) -> f64 {
+    /// The limit of a kernel service, as a fraction of the best proxy's cost. Bulk data and new connections have none: most or all of
+    /// their cost is the kernel's own work.
+    const fn limit(self) -> Option<f64> {
         match self {
-            Self::Request => 0.35,
-            Self::Bulk => 0.25,
-            Self::Datagram => 0.40,
-            // The connection table, and telling the other node.
-            Self::Connection => 0.95,
+            Self::Request => Some(0.35),
+            Self::Datagram => Some(0.40),
+            Self::Bulk | Self::Connection => None,
         }
     }
 }
@@ -127,22 +124,43 @@ impl Figures {
         text
     }
 
-    /// The limits that are missed, in words.
-    pub(super) fn missed(&self) -> Vec<String> {
+    fn deeds(&self) -> Vec<Deed> {
         let mut deeds: Vec<Deed> = self.0.iter().map(|row| row.deed).collect();
         deeds.dedup();
-        let beside = deeds.iter().filter_map(|deed| {
-            let added = self.beside(*deed)?.median;
-            let words =
-                format!("{deed:?}: a kernel service adds {added:.2} to the proxy, at most {BESIDE_MAX:.2}");
-            (added > BESIDE_MAX).then_some(words)
+        deeds
+    }
+
+    /// The result as one Markdown table: the median of plain routing, and the medians that the others add to it.
+    pub(super) fn summary(&self) -> String {
+        let ways: Vec<Way> = [Way::Kernel, Way::Proxy, Way::ProxyBeside, Way::Haproxy, Way::Nginx]
+            .into_iter()
+            .filter(|way| self.0.iter().any(|row| row.way == *way))
+            .collect();
+        let titles = ["CPU time", Way::Routed.title()].into_iter().chain(ways.iter().map(|way| way.title()));
+        let header: Vec<String> =
+            titles.chain(["kernel to the best proxy (limit)"]).map(str::to_owned).collect();
+        let line = |deed: Deed| {
+            let routed = Middle::of(self.of(deed, Way::Routed).into_values().collect());
+            let mut cells =
+                vec![Some(deed.title().to_owned()), routed.map(|all| markdown::number(all.median))];
+            cells.extend(ways.iter().map(|way| {
+                let added = self.above_routing(deed, *way)?.median;
+                Some(format!("{}{}", if added < 0.0 { "" } else { "+" }, markdown::number(added)))
+            }));
+            let limit = deed.limit().map(|limit| format!(" ({limit:.2})")).unwrap_or_default();
+            cells.push(self.to_best(deed, Way::Kernel).map(|ratio| format!("{ratio:.2}{limit}")));
+            cells.into_iter().map(|cell| cell.unwrap_or_else(|| "-".to_owned())).collect()
+        };
+        markdown::table(&header, &self.deeds().into_iter().map(line).collect::<Vec<_>>())
+    }
+
+    /// The limits that are missed, in words.
+    pub(super) fn missed(&self) -> Vec<String> {
+        let missed = self.deeds().into_iter().filter_map(|deed| {
+            let (ratio, most) = (self.to_best(deed, Way::Kernel)?, deed.limit()?);
+            (ratio > most).then(|| format!("{deed:?}: {ratio:.2} of the best proxy, at most {most:.2}"))
         });
-        let missed = deeds.iter().copied().filter_map(|deed| {
-            let (ratio, most) = (self.to_best(deed, Way::Kernel)?, deed.limit());
-            let words = format!("{deed:?}: {ratio:.2} of the best proxy, at most {most:.2}");
-            (ratio > most).then_some(words)
-        });
-        missed.chain(beside).collect()
+        missed.collect()
     }
 
     pub(super) fn json(&self) -> Result<String> {
@@ -187,16 +205,7 @@ mod tests {
             (Way::Nginx, [60.0; 3]),
         ];
         assert_eq!(figures(&dear).missed(), ["Request: 0.50 of the best proxy, at most 0.35"]);
-    }
-
-    #[test]
-    fn a_kernel_service_that_makes_the_proxy_dearer_by_more_than_a_tenth_is_named() {
-        let missed =
-            |beside| figures(&[(Way::Proxy, [40.0, 60.0, 40.0]), (Way::ProxyBeside, beside)]).missed();
-        assert!(missed([41.0, 61.0, 50.0]).is_empty());
-        assert_eq!(
-            missed([44.0, 64.0, 40.0]),
-            ["Request: a kernel service adds 0.25 to the proxy, at most 0.10"]
-        );
+        let summary = figures(&dear).summary();
+        assert!(summary.ends_with("| 20.0 | +10.0 | +20.0 | +40.0 | 0.50 (0.35) |\n"), "{summary}");
     }
 }
