@@ -64,10 +64,6 @@ if [ -n "${CYGNET_RUNS:-}" ]; then threads=1; fi
 result=0
 if cargo nextest --version >/dev/null 2>&1; then
     # .config/nextest.toml: what needs the machine for itself runs alone; no retries.
-    if [ -z "${CYGNET_RUNS:-}" ]; then
-        NEXTEST_PROFILE=${NEXTEST_PROFILE:-all} threads=$((threads * 2 + 1))
-        export NEXTEST_PROFILE
-    fi
     set -- --cargo-profile "$PROFILE" --locked --no-fail-fast --test-threads "$threads"
     # One selection for both, or cargo would build the dependencies twice with different features.
     if [ -n "${PACKAGE:-}" ]; then set -- "$@" -E "package($PACKAGE)"; fi
