@@ -23,7 +23,7 @@ pub const VIP6: &str = "fd00:2::100";
 /// The port of the services and of their servers.
 pub const PORT: u16 = 5000;
 /// The servers with the last part of their addresses. The last one is not in use at the beginning.
-const SERVERS: [(&str, u16); 4] = [("db1", 21), ("db2", 22), ("db3", 23), ("db4", 24)];
+pub const SERVERS: [(&str, u16); 4] = [("db1", 21), ("db2", 22), ("db3", 23), ("db4", 24)];
 /// The services: one for connections, one for datagrams.
 const SERVICES: [(&str, &str); 2] = [("db", "tcp"), ("dns", "udp")];
 /// The nodes make their figures once a second: only later ones tell of all who are connected.
@@ -216,15 +216,23 @@ impl Forwarding {
     /// # Errors
     /// If it does not get to know them.
     pub fn told(&self, node: &str) -> Result<()> {
+        self.synced(node, self.connected)
+    }
+
+    /// Waits until `node` has at least `count` connections, and the other node knows all of them.
+    ///
+    /// # Errors
+    /// If that does not happen in time.
+    pub fn synced(&self, node: &str, count: u64) -> Result<()> {
         let (mut last, start) = (String::new(), Instant::now());
         let told = until(TOLD_LIMIT, &format!("the connections of {node} to be known"), || {
             let status = self.all.node(node)?.json(&["status"])?;
             let connections = &status["forward"]["connections"];
             last = connections.to_string();
             let knows_all = connections["nodes"][0]["knows_all"] == true && start.elapsed() > FIGURES;
-            Ok((connections["own"].as_u64() >= Some(self.connected) && knows_all).then_some(()))
+            Ok((connections["own"].as_u64() >= Some(count) && knows_all).then_some(()))
         });
-        told.map_err(|error| error.context(format!("{} clients; {last}", self.connected)))
+        told.map_err(|error| error.context(format!("{count} clients; {last}")))
     }
 
     /// The power of a node fails: it is frozen, so that nothing of it can say goodbye, its links are cut, and all its processes are dead.

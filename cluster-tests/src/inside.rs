@@ -1,9 +1,9 @@
-//! Tasks of a test whose sockets are a node's: a runtime in its network namespace.
+//! Runs code of a test in the network namespace of a node, so that its sockets belong to that node.
 
 use std::fs::File;
 use std::os::fd::AsFd;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
 
@@ -13,7 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 /// # Errors
 /// If there is no such node.
 pub fn runtime(node: &str) -> Result<Runtime> {
-    let space = File::open(format!("/run/netns/{node}")).with_context(|| format!("no node {node}"))?;
+    let space = namespace(node)?;
     let enter = move || {
         let entered = move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network));
         assert!(entered.is_ok(), "cannot enter the node: {entered:?}");
@@ -24,4 +24,21 @@ pub fn runtime(node: &str) -> Result<Runtime> {
         .enable_all()
         .on_thread_start(enter)
         .build()?)
+}
+
+/// Calls `body` on a thread in `node`. The sockets that it opens can be used from any thread afterwards.
+///
+/// # Errors
+/// If there is no such node, or the error of `body`.
+pub fn call<T: Send>(node: &str, body: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    let space = namespace(node)?;
+    let run = || {
+        move_into_link_name_space(space.as_fd(), Some(LinkNameSpaceType::Network))?;
+        body()
+    };
+    std::thread::scope(|scope| scope.spawn(run).join()).map_err(|_| anyhow!("a thread in {node} panicked"))?
+}
+
+fn namespace(node: &str) -> Result<File> {
+    File::open(format!("/run/netns/{node}")).with_context(|| format!("no node {node}"))
 }

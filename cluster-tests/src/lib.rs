@@ -39,6 +39,7 @@ pub mod probe;
 pub mod process;
 pub mod random;
 pub mod scenario;
+pub mod site;
 pub mod solo;
 pub mod stand_in;
 pub mod standstill;

@@ -116,6 +116,35 @@ impl Lab {
         Ok(())
     }
 
+    /// Limits the traffic towards a node to 100 Mbit/s, so that a large response has many segments in flight.
+    ///
+    /// # Errors
+    /// If the kernel has no `tbf`.
+    pub fn limit_rate(&self, node: &str, interface: &str) -> Result<()> {
+        let line =
+            format!("qdisc add dev {} root tbf rate 100mbit burst 4k latency 2s", port(node, interface));
+        command::run("tc", &line.split(' ').collect::<Vec<_>>()).map(drop)
+    }
+
+    /// Makes a node send packets of the usual size. A veth link otherwise carries 64 KiB as one packet.
+    ///
+    /// # Errors
+    /// If there is no such interface.
+    pub fn disable_gso(&self, node: &str, interface: &str) -> Result<()> {
+        self.ip(node, &format!("link set {interface} gso_max_segs 1")).map(drop)
+    }
+
+    /// Shortens the two timeouts of 300 s that conntrack applies while it believes that a segment is unacknowledged.
+    /// An entry that tracks its connection correctly keeps the five days of an established one while it is idle.
+    ///
+    /// # Errors
+    /// If the module `nf_conntrack` is not loaded.
+    pub fn shorten_conntrack_timeouts(&self, node: &str, timeout: std::time::Duration) -> Result<()> {
+        let settings = ["unacknowledged", "max_retrans"]
+            .map(|name| format!("net.netfilter.nf_conntrack_tcp_timeout_{name}={}", timeout.as_secs()));
+        self.sysctl(node, &settings.each_ref().map(String::as_str))
+    }
+
     /// The names of the nodes.
     pub fn nodes(&self) -> impl Iterator<Item = &str> {
         self.links.keys().map(String::as_str)
@@ -191,6 +220,14 @@ impl Lab {
         });
         outcome.with_context(|| format!("holders at the end: {:?}", self.holders(address)))
     }
+}
+
+/// Runs `nft -f` in a node, and returns its output.
+///
+/// # Errors
+/// If `nft` refuses the script.
+pub fn nft(node: &str, script: &str) -> Result<String> {
+    command::run_with_input("nsenter", &[&format!("--net=/run/netns/{node}"), "--", "nft", "-f", "-"], script)
 }
 
 /// The switch's end of a node's link.

@@ -3,6 +3,7 @@
 //!
 //! `make crashes` is the long form: 20 crashes for each distance of advertisements, 1,000 connections each.
 
+mod aftermath;
 mod firewall;
 mod many;
 mod real;

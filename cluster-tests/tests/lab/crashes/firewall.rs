@@ -1,9 +1,9 @@
 //! A firewall on the balancers that forwards nothing by itself, as Docker and many administrators have it.
 
 use anyhow::Result;
-use cygnet_lab::command;
 use cygnet_lab::enter;
 use cygnet_lab::forwarding::Forwarding;
+use cygnet_lab::net::nft;
 use cygnet_lab::pair::BALANCERS;
 
 /// What docs/forward.md asks for.
@@ -19,8 +19,7 @@ fn connections_pass_a_firewall_that_accepts_translated_ones_also_after_a_crash()
     enter::lab(|| {
         let mut pair = Forwarding::build(100, &[])?;
         for node in BALANCERS {
-            let nft = [&format!("--net=/run/netns/{node}"), "--", "nft", "-f", "-"];
-            command::run_with_input("nsenter", &nft, RULES)?;
+            nft(node, RULES)?;
         }
         pair.apply()?;
         pair.move_to("lb1")?;
