@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use super::topology::{DATABASES, Name};
+use super::topology::{DATABASES, Name, SLACK};
 use super::world::lock;
 use crate::enter;
 use crate::pair::{BACK, WITNESS};
@@ -35,6 +35,10 @@ pub(super) enum Fact {
     Cut(Name, Name),
     /// The balancers cannot reach each other.
     Split,
+    /// A firewall on the node drops all forwarded packets.
+    Firewalled(Name),
+    /// The node's nftables ruleset is being replaced, with Cygnet's tables missing or outdated in the new one.
+    Reloading(Name),
     /// The node cannot reach the machine.
     Unreachable(Name, Name),
     Dead(Name),
@@ -70,6 +74,15 @@ impl Fact {
         match self {
             Self::NodeDown(node) => node != WITNESS,
             _ => matches!(self, Self::Cut(..) | Self::Split | Self::Starved),
+        }
+    }
+
+    /// Whether packets between clients and `machine` may be lost.
+    pub(super) fn drops_packets_of(self, machine: Name) -> bool {
+        match self {
+            Self::Unreachable(_, name) => name == machine,
+            Self::Firewalled(_) => true,
+            _ => self.separates_nodes(),
         }
     }
 
@@ -201,6 +214,25 @@ impl Timeline {
 
     pub(super) fn is(&self, fact: Fact) -> bool {
         self.facts().any(|current| current == fact)
+    }
+
+    /// Whether the node may have lacked its own nftables rules, or had outdated ones, between `from` and `until`.
+    /// A node repairs them at once, or when it is started again.
+    pub(super) fn had_foreign_rules(&self, node: Name, from: Time, until: Time) -> bool {
+        let mut reloads = self.spans.iter().filter(|span| span.fact == Fact::Reloading(node));
+        reloads.any(|reload| {
+            let delays = self.spans.iter().filter(|span| {
+                [Fact::NodeDown(node), Fact::Upgrading(node), Fact::Starved].contains(&span.fact)
+            });
+            let repaired = delays.fold(reload.until.saturating_add(SLACK), |repaired, delay| {
+                if delay.from <= repaired {
+                    repaired.max(delay.until.saturating_add(SLACK))
+                } else {
+                    repaired
+                }
+            });
+            reload.from <= until && from <= repaired
+        })
     }
 
     /// The total time of starvation since `since`.

@@ -14,6 +14,7 @@ use super::rounds::Rounds;
 use super::schedule::Schedule;
 use super::topology::REACTION;
 use super::world::World;
+use super::world::clients::QUIET_TIMEOUT;
 
 /// How long the cluster has to converge after the last action of a round.
 const CONVERGENCE: Duration = Duration::from_secs(40);
@@ -74,12 +75,13 @@ pub fn run(schedule: &Schedule, programs: &Programs, only: Option<&str>) -> Resu
                 for step in steps.extract_if(.., |step| step.is_finished()) {
                     step.join().map_err(|_| anyhow!("an action panicked"))??;
                 }
-                judge.judge(number);
+                // In the last round, the quiet sessions get the time to show the effects of earlier ones.
+                judge.judge(number, if number > schedule.rounds.len() { QUIET_TIMEOUT } else { REACTION });
                 if judge.violations.iter().any(|violation| Some(violation.promise.as_str()) == only) {
-                    break;
+                    return Ok(());
                 }
             }
-            Ok(())
+            judge.judge_end(schedule.rounds.len() + 1)
         };
         let outcome: Result<()> = play();
         world.finish();
@@ -115,9 +117,9 @@ impl<'a> Judge<'a> {
         self.world.begin().context("cannot begin the run")
     }
 
-    fn judge(&mut self, round: usize) {
+    fn judge(&mut self, round: usize, quiet_period: Duration) {
         self.world.history.log("quiet");
-        thread::sleep(REACTION);
+        thread::sleep(quiet_period);
         let mut deadline = Instant::now() + CONVERGENCE;
         while let Some((promise, evidence)) = self.first_broken(Class::Liveness) {
             // Starvation restarts the convergence, but not for ever.
@@ -130,10 +132,21 @@ impl<'a> Judge<'a> {
             }
             thread::sleep(POLL);
         }
-        while let Some((promise, evidence)) = self.first_broken(Class::Safety) {
+        self.record_all(Class::Safety, round);
+        self.world.history.log("judged");
+    }
+
+    /// Stops the nodes, and judges the state of their hosts.
+    fn judge_end(&mut self, round: usize) -> Result<()> {
+        self.world.stop_nodes()?;
+        self.record_all(Class::Final, round);
+        Ok(())
+    }
+
+    fn record_all(&mut self, class: Class, round: usize) {
+        while let Some((promise, evidence)) = self.first_broken(class) {
             self.record(promise, round, &evidence);
         }
-        self.world.history.log("judged");
     }
 
     fn first_broken(&self, class: Class) -> Option<(&'static Promise, anyhow::Error)> {

@@ -1,9 +1,10 @@
 //! The machines and services of the test, and the timers from which the promises derive their tolerances.
 //!
 //! ```text
-//!                     ┌── lb1 ──┐               ┌── db1, db2 (Redis)
-//!   client ── front ──┤         ├──── back ─────┼── web1 to web4 (nginx)
-//!       192.0.2.0/24  └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND)
+//!        client ──┐           ┌── lb1 ──┐               ┌── db1, db2 (Redis)
+//!   home ── nat ──┼── front ──┤         ├──── back ─────┼── web1 to web4 (nginx)
+//!         outer ──┘           └── lb2 ──┘  10.1.0.0/24  └── w1 (witness), ns (BIND), inner
+//!               192.0.2.0/24
 //! ```
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -25,6 +26,10 @@ pub(super) const SHORTEST_OUTAGE: Duration = CHECK_INTERVAL.saturating_mul(FALL 
 pub(super) const REACTION: Duration = CHECK_INTERVAL.saturating_mul(3 + FALL).saturating_add(SLACK);
 /// The time in which a node follows a change in DNS: it caches a response for at least 5 s.
 pub(super) const DNS_REACTION: Duration = Duration::from_secs(5).saturating_add(REACTION);
+/// The nodes' conntrack timeout for a connection with an unacknowledged segment, instead of the kernel's 300 s.
+pub(super) const CONNTRACK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The silence of a quiet session. An entry that has wrongly got [`CONNTRACK_TIMEOUT`] expires in it.
+pub(super) const SILENCE: Duration = CONNTRACK_TIMEOUT.saturating_add(Duration::from_secs(2));
 
 pub(super) const NAME_SERVER: Name = "ns";
 pub(super) const DATABASES: [Name; 2] = ["db1", "db2"];
@@ -81,7 +86,7 @@ const CACHE: Service = Service {
     machines: &DATABASES,
     backup: None,
 };
-const STORE: Service = Service { name: "store", kernel: true, port: 6380, ..CACHE };
+pub(super) const STORE: Service = Service { name: "store", kernel: true, port: 6380, ..CACHE };
 const SHOP: Service =
     Service { name: "shop", port: 81, protocol: Protocol::Http, machines: &["web1", "web2"], ..STORE };
 pub(super) const API: Service = Service { name: "api", port: 82, kernel: false, backup: Some(SPARE), ..SHOP };

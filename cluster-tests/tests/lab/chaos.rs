@@ -43,3 +43,23 @@ fn sessions_from_before_an_upgrade_are_listed_and_follow_the_roles() -> Result<(
 fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split() -> Result<()> {
     keeps_its_promises(&"0s cut-node holder for 4000ms\n2s unplug-front standby until judged\njudge".parse()?)
 }
+
+#[test]
+fn quiet_sessions_outlive_a_reboot_and_the_return_of_the_address() -> Result<()> {
+    keeps_its_promises(&"3s reboot-node holder until judged\njudge".parse()?)
+}
+
+#[test]
+fn a_node_is_no_router_after_a_reload_of_its_firewall_while_it_was_stopped() -> Result<()> {
+    keeps_its_promises(&"0s stop-node standby for 2500ms\n1500ms reload-firewall standby\njudge".parse()?)
+}
+
+#[test]
+fn a_saved_ruleset_does_not_bring_a_drained_server_back() -> Result<()> {
+    keeps_its_promises(&"0s restore-ruleset holder for 3s\n1s drain web1 until judged\njudge".parse()?)
+}
+
+#[test]
+fn a_holder_whose_firewall_blocks_forwarding_hands_over() -> Result<()> {
+    keeps_its_promises(&"3s block-forwarding holder until judged\njudge".parse()?)
+}

@@ -56,8 +56,10 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
         session.machine == machine && session.worked > returned && !timeline.was_mixed(session.opened)
     });
     // A node that missed the end of a connection counts it until a timeout.
-    let may_be_stale =
-        timeline.spans.iter().any(|span| span.fact.separates_nodes() || span.fact.fails_checks_of(machine));
+    let may_be_stale = timeline
+        .spans
+        .iter()
+        .any(|span| span.fact.drops_packets_of(machine) || span.fact.fails_checks_of(machine));
     match (output?.status.code(), survivor) {
         (Some(0), Some(session)) => turn.wrong_result(&format!("it succeeded while {session} worked")),
         (Some(TIMED_OUT), None) if !may_be_stale => {

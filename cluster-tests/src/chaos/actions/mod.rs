@@ -3,6 +3,7 @@
 
 mod databases;
 mod drains;
+mod firewalls;
 mod names;
 mod network;
 mod nodes;
@@ -71,6 +72,7 @@ pub(super) fn all() -> impl Iterator<Item = &'static Action> {
         names::ACTIONS,
         nodes::ACTIONS,
         network::ACTIONS,
+        firewalls::ACTIONS,
         servers::ACTIONS,
         databases::ACTIONS,
     ];

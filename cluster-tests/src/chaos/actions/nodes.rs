@@ -39,7 +39,7 @@ fn stop(turn: &Turn<'_>) -> Result<()> {
 fn reboot(turn: &Turn<'_>) -> Result<()> {
     let World { nodes, network, .. } = turn.world;
     let node = turn.target()?;
-    let _claims = (turn.claim("process", node)?, turn.claim("links", node)?);
+    let _claims = (turn.claim("process", node)?, turn.claim("links", node)?, turn.claim("firewall", node)?);
     let _down = turn.during(Fact::NodeDown(node));
     nodes.signal_all(node, Signal::Stop)?;
     network.disconnect(node)?;

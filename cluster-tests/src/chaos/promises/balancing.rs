@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Result, bail, ensure};
 
-use super::{Class, Promise, Scene};
+use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{API, DNS_REACTION, Name, REACTION, SLACK};
 use crate::chaos::world::clients::{Request, Sender};
@@ -61,7 +61,10 @@ fn drain(scene: &Scene<'_>) -> Result<()> {
         for (request, machine) in new_clients(scene) {
             let applies = machine == drained && only.is_none_or(|service| service == request.service.name);
             ensure!(
-                !applies || request.sent < known || request.finished > span.until,
+                !applies
+                    || request.sent < known
+                    || request.finished > span.until
+                    || met_foreign_rules(&scene.timeline, request),
                 "{machine} was drained at {}, and got a new client of {} at {}",
                 At(span.from),
                 request.service.name,

@@ -1,4 +1,4 @@
-//! The promise about `cygnet connections list`.
+//! Promises that clients, nodes and servers agree on which connections exist.
 
 use std::net::SocketAddr;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 use super::sessions::works;
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{Fact, Timeline};
-use crate::chaos::topology::{DNS_REACTION, Name, REACTION};
+use crate::chaos::topology::{DNS_REACTION, Name, REACTION, machines};
 use crate::chaos::world::clients::{Session, State};
 use crate::chaos::world::servers;
 
@@ -18,6 +18,14 @@ pub(super) const LISTED: Promise = Promise {
     class: Class::Liveness,
     mixed: false,
     check: listed,
+};
+
+pub(super) const ENDED: Promise = Promise {
+    name: "sessions-end",
+    text: "A session that was reset or closed is gone at its server too.",
+    class: Class::Liveness,
+    mixed: false,
+    check: ended,
 };
 
 #[derive(Debug, Deserialize)]
@@ -77,6 +85,24 @@ fn listed(scene: &Scene<'_>) -> Result<()> {
     Ok(())
 }
 
+fn ended(scene: &Scene<'_>) -> Result<()> {
+    let (sessions, timeline) = (&scene.traffic.sessions, &scene.timeline);
+    for machine in machines() {
+        let peers = servers::peers(machine)?;
+        for (index, session) in sessions.iter().enumerate().filter(|(_, session)| session.machine == machine)
+        {
+            let is_reused = || sessions[index + 1..].iter().any(|later| later.peer == session.peer);
+            let is_left = peers.contains(&session.peer) && is_gone(timeline, session) && !is_reused();
+            ensure!(
+                !is_left || timeline.was_mixed(session.opened),
+                "{machine} still has {session}: {:?}",
+                session.state
+            );
+        }
+    }
+    Ok(())
+}
+
 /// Whether the session ended a while ago, and in a way that the nodes could see.
 fn is_gone(timeline: &Timeline, session: &Session) -> bool {
     let ended = match session.state {
@@ -85,12 +111,7 @@ fn is_gone(timeline: &Timeline, session: &Session) -> bool {
         State::Broken(at, _) => at,
     };
     // A node that is down or cut off misses the last packets of a connection, and keeps it until a timeout.
-    let was_missed = timeline.around(session.worked, ended + REACTION, REACTION).any(|span| {
-        // So does a kernel that gets the address while the connection closes (docs/forward.md).
-        let has_moved = matches!(span.fact, Fact::Holds(_)) && span.from + REACTION >= session.worked;
-        span.fact.separates_nodes()
-            || (session.service.kernel && has_moved)
-            || matches!(span.fact, Fact::Unreachable(_, name) if name == session.machine)
-    });
+    let mut spans = timeline.around(session.worked, ended + REACTION, REACTION);
+    let was_missed = spans.any(|span| span.fact.drops_packets_of(session.machine));
     ended + REACTION < timeline.now && !was_missed
 }

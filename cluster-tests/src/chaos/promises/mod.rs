@@ -6,6 +6,7 @@ mod addresses;
 mod alerts;
 mod balancing;
 mod connections;
+mod hosts;
 mod service;
 mod sessions;
 mod verdict;
@@ -15,7 +16,7 @@ use anyhow::{Result, ensure};
 
 use super::history::{Fact, Timeline};
 use super::topology::Name;
-use super::world::clients::Traffic;
+use super::world::clients::{Request, Traffic};
 use super::world::{World, lock};
 use crate::pair::BALANCERS;
 
@@ -25,6 +26,8 @@ pub(super) enum Class {
     Safety,
     /// It holds for the present state, once the cluster has converged.
     Liveness,
+    /// It holds at the end of a run, when all nodes are stopped.
+    Final,
 }
 
 pub(super) struct Promise {
@@ -54,6 +57,9 @@ pub(super) fn all() -> impl Iterator<Item = &'static Promise> {
         &balancing::STICKY,
         &balancing::BACKUP,
         &connections::LISTED,
+        &connections::ENDED,
+        &hosts::NO_ROUTER,
+        &hosts::RESTORED,
         &COMMANDS,
     ]
     .into_iter()
@@ -82,6 +88,12 @@ pub(super) fn cluster_is_up(scene: &Scene<'_>) -> Result<()> {
     [addresses::ONE_HOLDER, service::SERVED, verdict::VERDICT]
         .iter()
         .try_for_each(|promise| (promise.check)(scene))
+}
+
+/// Whether the request may have been forwarded by the outdated rules of a restored ruleset, before the node repaired them.
+fn met_foreign_rules(timeline: &Timeline, request: &Request) -> bool {
+    let had_them = |node| timeline.had_foreign_rules(node, request.sent, request.finished);
+    request.service.kernel && BALANCERS.into_iter().any(had_them)
 }
 
 /// The input of a promise: the records up to now, and the running world.

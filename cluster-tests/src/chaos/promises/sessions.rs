@@ -4,7 +4,9 @@ use anyhow::{Result, ensure};
 
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
-use crate::chaos::topology::{Name, Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer};
+use crate::chaos::topology::{
+    CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer,
+};
 use crate::chaos::world::clients::{Session, State};
 use crate::pair::{BACK, FRONT};
 
@@ -39,7 +41,9 @@ fn survive(scene: &Scene<'_>) -> Result<()> {
 
 fn respond(scene: &Scene<'_>) -> Result<()> {
     let timeline = &scene.timeline;
-    for session in scene.traffic.sessions.iter().filter(|session| session.state == State::Open) {
+    // A quiet session has a short timeout of its own, which `survive` judges.
+    let busy = scene.traffic.sessions.iter().filter(|session| !session.is_quiet);
+    for session in busy.filter(|session| session.state == State::Open) {
         let is_fine = works(timeline, session) || may_hang(timeline, session, timeline.now);
         ensure!(is_fine, "{session} has had no response since {}", At(session.worked));
     }
@@ -54,12 +58,16 @@ pub(super) fn works(timeline: &Timeline, session: &Session) -> bool {
 /// Whether the session may be without a response at `time`.
 fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
     let delays = |span: &Span| {
-        let is_in_the_way = match span.fact {
-            Fact::Frozen(machine) | Fact::Unreachable(_, machine) => machine == session.machine,
-            fact => fact.separates_nodes(),
+        let length = span.until - span.from;
+        let length = match span.fact {
+            // The other node takes the address, and a forwarded session with it.
+            Fact::NodeDown(_) if session.service.kernel => length.min(REACTION),
+            _ => length,
         };
+        let is_in_the_way =
+            span.fact == Fact::Frozen(session.machine) || span.fact.drops_packets_of(session.machine);
         // TCP doubles its timeout, so the next retransmission may be as far away as the fault was long.
-        is_in_the_way && span.until.saturating_add(span.until - span.from) >= time
+        is_in_the_way && span.from.saturating_add(length.saturating_mul(2)).saturating_add(SLACK) >= time
     };
     may_end(timeline, session, time) || timeline.around(session.worked, time, SLACK).any(delays)
 }
@@ -72,7 +80,7 @@ fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
         timeline.around(session.worked, time + SLACK / 2, REACTION).filter(has_begun).collect();
     let by_path = match session.proxy() {
         Some(node) => breaks_proxy(&spans, node),
-        None => breaks_forwarding(&spans, session),
+        None => breaks_forwarding(&spans, session) || outlasts_conntrack(&spans, session),
     };
     by_path || lost_server(&spans, session, time)
 }
@@ -119,20 +127,32 @@ fn breaks_forwarding(spans: &[&Span], session: &Session) -> bool {
     is_unknown || !faults.windows(2).all(is_same)
 }
 
+/// Whether a holder may have dropped the session's packets for so long that its conntrack entry rightly expired.
+fn outlasts_conntrack(spans: &[&Span], session: &Session) -> bool {
+    spans.iter().any(|span| {
+        let keeps_the_address =
+            matches!(span.fact, Fact::Unreachable(_, machine) if machine == session.machine);
+        // The gaps between retransmissions double, so the last one can be as long as the fault.
+        keeps_the_address && span.until - span.from >= CONNTRACK_TIMEOUT
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::chaos::topology::{INSIDE, SERVICES};
+    use crate::chaos::world::clients::Response;
     use crate::pair::back_address;
 
     /// Whether `faults` may end a session of `service` that was opened at 10 s, worked at 50 s and failed at 51 s.
     fn is_entitled(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
         let service = SERVICES.into_iter().find(|known| known.name == service).unwrap();
         let peer = (if service.kernel { INSIDE.address } else { back_address("lb1") }, 1).into();
-        let (opened, worked, expires) = (Time::from_secs(10), Time::from_secs(50), Time::MAX);
-        let machine = service.machines[0];
-        let session =
-            Session { service, client: peer, machine, peer, opened, worked, state: State::Open, expires };
+        let first = Response { machine: service.machines[0], peer, is_success: true };
+        let session = Session {
+            worked: Time::from_secs(50),
+            ..Session::new(service, peer, first, Time::from_secs(10))
+        };
         let usual = [(Fact::Primary("db1"), 0, 99), (Fact::Holds("lb1"), 0, 99)];
         may_end(&Timeline::of(&[&usual, faults].concat()), &session, Time::from_secs(51))
     }

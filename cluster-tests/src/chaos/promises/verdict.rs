@@ -104,6 +104,9 @@ fn check_names(scene: &Scene<'_>, status: &Status) -> Result<()> {
             (timeline.is(Fact::NodeDown(node)), status.lost.iter().any(|lost| lost == node));
         ensure!(!is_down || status.mentions(node), "{node} is down, and not named");
         ensure!(is_down || !is_lost, "{node} runs, but counts as not connected");
+        let names_firewall = status.problems.iter().any(|problem| problem.contains("firewall"));
+        let is_blocked = !is_down && timeline.is(Fact::Firewalled(node));
+        ensure!(!is_blocked || names_firewall, "a firewall on {node} blocks forwarding, and is not named");
     }
     let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
     for machine in machines() {

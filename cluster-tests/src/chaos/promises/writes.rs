@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 
-use super::{Class, Promise, Scene};
+use super::{Class, Promise, Scene, met_foreign_rules};
 use crate::chaos::history::{At, Fact, Time, Timeline};
 use crate::chaos::topology::{Name, Protocol, REACTION};
 use crate::chaos::world::clients::{Request, Sender};
@@ -31,7 +31,10 @@ fn no_stray_write(scene: &Scene<'_>, role: &str, by_second_primary: bool) -> Res
         let was_second = spans.any(|span| span.fact == Fact::SecondPrimary(machine));
         // The older program of a mixed pair keeps sessions out of its successor's reach.
         let is_outdated = matches!(request.sender, Sender::Session(opened) if timeline.was_mixed(opened));
-        was_second == by_second_primary && !is_outdated && !may_write_to(timeline, machine, request)
+        was_second == by_second_primary
+            && !is_outdated
+            && !met_foreign_rules(timeline, request)
+            && !may_write_to(timeline, machine, request)
     };
     let writes = scene.traffic.requests.iter().filter(|request| request.service.protocol == Protocol::Redis);
     let strays: Vec<_> = writes.filter(is_stray).collect();

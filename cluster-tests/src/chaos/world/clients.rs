@@ -1,4 +1,4 @@
-//! The clients, and the record of what they saw: new clients with one request, sticky clients, and long sessions.
+//! The clients, and the record of what they saw: new clients with one request, sticky clients, busy sessions and quiet ones.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -6,16 +6,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use socket2::SockRef;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
 use super::lock;
 use crate::chaos::history::{At, History, Time};
-use crate::chaos::topology::{Name, PUBLIC, Protocol, SERVICES, SITE, Service, machine_at};
+use crate::chaos::topology::{Name, PUBLIC, Protocol, SERVICES, SILENCE, SITE, STORE, Service, machine_at};
 use crate::inside;
 use crate::pair::{BALANCERS, CLIENT, back_address};
+use crate::site::BEHIND_NAT;
 
 /// The pause between the new clients of a service.
 const ARRIVAL: Duration = Duration::from_millis(250);
@@ -28,6 +30,12 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(90);
 const SESSION_ARRIVAL: Duration = Duration::from_secs(4);
 /// Sessions last for these times in turn, so that young and old ones exist at every moment.
 const LIFETIMES_S: [u64; 4] = [70, 30, 12, 6];
+/// The quiet sessions of each site. They are spread over [`SILENCE`], so that one has bulk data soon after any event.
+const QUIET_SESSIONS: u32 = 4;
+/// More than an unscaled TCP window.
+const BULK: usize = 128 << 10;
+/// The time from the bulk request of a quiet session until it gives up waiting for the server's message.
+pub(in crate::chaos) const QUIET_TIMEOUT: Duration = SILENCE.saturating_add(Duration::from_secs(3));
 const STICKY_CLIENTS: u8 = 6;
 /// Every other connection has a new address, counted from here.
 const FIRST_CLIENT: Ipv4Addr = Ipv4Addr::new(10, 129, 0, 0);
@@ -82,6 +90,7 @@ pub(in crate::chaos) enum State {
 #[derive(Clone, Debug)]
 pub(in crate::chaos) struct Session {
     pub service: &'static Service,
+    /// The client's address as the nodes see it.
     pub client: SocketAddr,
     pub machine: Name,
     pub peer: SocketAddr,
@@ -91,9 +100,23 @@ pub(in crate::chaos) struct Session {
     pub state: State,
     /// The client closes it instead of sending a request after this time.
     pub expires: Time,
+    /// The session alternates between bulk data and a silence that the server ends.
+    pub is_quiet: bool,
 }
 
 impl Session {
+    /// A busy session that has had its first response, and never expires.
+    pub(in crate::chaos) fn new(
+        service: &'static Service,
+        client: SocketAddr,
+        first: Response,
+        opened: Time,
+    ) -> Self {
+        let Response { machine, peer, .. } = first;
+        let (worked, state, expires) = (opened, State::Open, Time::MAX);
+        Self { service, client, machine, peer, opened, worked, state, expires, is_quiet: false }
+    }
+
     /// The node whose proxy carries the session; none if the kernel forwards it.
     pub(in crate::chaos) fn proxy(&self) -> Option<Name> {
         BALANCERS.into_iter().find(|node| back_address(node) == self.peer.ip())
@@ -104,7 +127,8 @@ impl std::fmt::Display for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { service, client, machine, .. } = self;
         let (path, opened) = (self.proxy().unwrap_or("the kernel"), At(self.opened));
-        write!(f, "the {} session of {client} to {machine} through {path} (opened at {opened})", service.name)
+        let (quiet, service) = (if self.is_quiet { "quiet " } else { "" }, service.name);
+        write!(f, "the {quiet}{service} session of {client} to {machine} through {path} (opened at {opened})")
     }
 }
 
@@ -119,6 +143,8 @@ pub(in crate::chaos) struct Traffic {
 
 pub(in crate::chaos) struct Clients {
     runtime: Runtime,
+    /// Runs the clients behind NAT.
+    home: Runtime,
     shared: Arc<Shared>,
 }
 
@@ -133,7 +159,11 @@ impl Clients {
     pub(super) fn start(history: Arc<History>) -> Result<Self> {
         let shared =
             Shared { history, traffic: Mutex::default(), next_address: FIRST_CLIENT.to_bits().into() };
-        let clients = Self { runtime: inside::runtime(CLIENT)?, shared: Arc::new(shared) };
+        let clients = Self {
+            runtime: inside::runtime(CLIENT)?,
+            home: inside::runtime(BEHIND_NAT.client)?,
+            shared: Arc::new(shared),
+        };
         for service in SERVICES {
             let shared = Arc::clone(&clients.shared);
             clients.runtime.spawn(async move {
@@ -170,6 +200,18 @@ impl Clients {
                 }
             });
         }
+        for (runtime, nat) in [(&self.runtime, None), (&self.home, Some(BEHIND_NAT.router_address()))] {
+            for number in 0..QUIET_SESSIONS {
+                let shared = Arc::clone(&self.shared);
+                runtime.spawn(async move {
+                    let mut delay = SILENCE * number / QUIET_SESSIONS;
+                    loop {
+                        shared.quiet_session(nat, std::mem::take(&mut delay)).await;
+                        sleep(THINK_TIME).await;
+                    }
+                });
+            }
+        }
         std::thread::sleep(THINK_TIME);
     }
 
@@ -205,13 +247,8 @@ impl Shared {
     async fn session(self: Arc<Self>, service: &'static Service, lifetime: Duration) {
         let opened = self.history.now();
         let Ok((mut connection, first)) = Connection::open(service, self.new_address()).await else { return };
-        let (client, Response { machine, peer, .. }) = (connection.client, first);
-        let (worked, state, expires) = (opened, State::Open, opened + lifetime);
-        let index = {
-            let sessions = &mut lock(&self.traffic).sessions;
-            sessions.push(Session { service, client, machine, peer, opened, worked, state, expires });
-            sessions.len() - 1
-        };
+        let session = Session::new(service, connection.client, first, opened);
+        let index = self.add(Session { expires: opened + lifetime, ..session });
         let end = loop {
             sleep(THINK_TIME).await;
             let sent = self.history.now();
@@ -225,12 +262,53 @@ impl Shared {
             }
             lock(&self.traffic).sessions[index].worked = sent;
         };
+        self.end(index, end);
+    }
+
+    /// Runs a quiet session of [`STORE`] until it fails. `nat` is the public address of the client's router, if it has one.
+    async fn quiet_session(&self, nat: Option<Ipv4Addr>, delay: Duration) {
+        let opened = self.history.now();
+        let from = if nat.is_some() { Ipv4Addr::UNSPECIFIED } else { self.new_address() };
+        let Ok((mut connection, first)) = Connection::open(&STORE, from).await else { return };
+        // The router keeps the port, because it has only one client.
+        let client = (nat.unwrap_or(from), connection.client.port()).into();
+        let index = self.add(Session { is_quiet: true, ..Session::new(&STORE, client, first, opened) });
+        sleep(delay).await;
+        let end = loop {
+            match timeout(QUIET_TIMEOUT, connection.bulk_then_silence()).await {
+                Ok(Ok(Wakeup::Timeout)) => lock(&self.traffic).sessions[index].worked = self.history.now(),
+                Ok(Ok(Wakeup::Demoted)) => {
+                    lock(&self.traffic).sessions[index].worked = self.history.now();
+                    break State::Closed;
+                }
+                Ok(Err(error)) => break State::Broken(self.history.now(), format!("{error:#}")),
+                Err(_) => break State::TimedOut(self.history.now()),
+            }
+        };
+        self.end(index, end);
+    }
+
+    /// Records a new session, and returns its index.
+    fn add(&self, session: Session) -> usize {
+        let sessions = &mut lock(&self.traffic).sessions;
+        sessions.push(session);
+        sessions.len() - 1
+    }
+
+    fn end(&self, index: usize, end: State) {
         let session = &mut lock(&self.traffic).sessions[index];
         if end != State::Closed {
             self.history.log(format_args!("{session}: {end:?}"));
         }
         session.state = end;
     }
+}
+
+/// The reason why Redis has ended a silence.
+enum Wakeup {
+    Timeout,
+    /// The server has become a replica, and closes the connection.
+    Demoted,
 }
 
 struct Connection {
@@ -271,6 +349,22 @@ impl Connection {
                 while self.line().await? != "\r\n" {}
                 parse_response(&self.line().await?, true)
             }
+        }
+    }
+
+    /// Fetches bulk data from Redis, and then blocks on an empty list until the server's timeout of [`SILENCE`].
+    async fn bulk_then_silence(&mut self) -> Result<Wakeup> {
+        self.stream.write_all(format!("EVAL \"return string.rep('x', {BULK})\" 0\r\n").as_bytes()).await?;
+        // The client delays its ACKs, as it does in a session of requests and responses.
+        SockRef::from(self.stream.get_ref()).set_tcp_quickack(false)?;
+        let length = self.line().await?;
+        ensure!(length == format!("${BULK}\r\n"), "unexpected response {length:?}");
+        self.stream.read_exact(&mut vec![0; BULK + 2]).await?;
+        self.stream.write_all(format!("BLPOP empty {}\r\n", SILENCE.as_secs()).as_bytes()).await?;
+        match self.line().await?.as_str() {
+            "*-1\r\n" => Ok(Wakeup::Timeout),
+            error if error.starts_with("-UNBLOCKED") => Ok(Wakeup::Demoted),
+            other => bail!("unexpected response {other:?}"),
         }
     }
 

@@ -2,10 +2,12 @@
 
 pub(super) mod clients;
 pub(super) mod hooks;
+pub(super) mod host;
 pub(super) mod network;
 pub(super) mod nodes;
 pub(super) mod servers;
 mod starvation;
+mod transit;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -20,6 +22,7 @@ use self::network::Network;
 use self::nodes::Nodes;
 use self::servers::Servers;
 use self::starvation::Starvation;
+use self::transit::Transit;
 use super::config::{self, Features};
 use super::history::{Fact, History};
 use super::run::Programs;
@@ -34,6 +37,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) struct World {
     /// The first field, so that the clients stop before the rest does.
     pub clients: Clients,
+    pub transit: Transit,
     pub history: Arc<History>,
     pub network: Network,
     pub nodes: Nodes,
@@ -52,6 +56,7 @@ impl World {
     pub(super) fn start(witness: bool, programs: &Programs) -> Result<Self> {
         let history = Arc::new(History::new()?);
         let network = Network::build(witness)?;
+        let transit = Transit::start(&mut network.lab(), &history)?;
         let servers = Servers::start_all()?;
         history.set(Fact::Primary(DATABASES[0]), true);
         history.set(Fact::Unlisted(SPARE), true);
@@ -70,6 +75,7 @@ impl World {
             claims: Mutex::default(),
             wrong_results: Mutex::default(),
             is_over: AtomicBool::new(false),
+            transit,
             history,
             network,
             nodes,
@@ -101,6 +107,14 @@ impl World {
             starvation.poll(&self.history);
             std::thread::sleep(SAMPLE_INTERVAL);
         }
+    }
+
+    /// Stops all nodes for good.
+    pub(super) fn stop_nodes(&self) -> Result<()> {
+        self.nodes.members.iter().try_for_each(|node| {
+            self.history.set(Fact::NodeDown(node), true);
+            self.nodes.stop(node)
+        })
     }
 
     pub(super) fn finish(&self) {

@@ -1,17 +1,24 @@
 //! The namespaces and links of the lab, and the switch's filters.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
+use super::host::HostState;
 use super::lock;
-use crate::chaos::topology::{NAME_SERVER, Name, address, machines};
+use crate::chaos::topology::{CONNTRACK_TIMEOUT, DATABASES, NAME_SERVER, Name, address, machines};
 use crate::command;
 use crate::net::{Lab, Link, port};
 use crate::pair::{BACK, BALANCERS, CLIENT, FRONT, MANY_CLIENTS, WITNESS, add_balancer, back_address};
+use crate::site::BEHIND_NAT;
 
-pub(in crate::chaos) struct Network(Mutex<Lab>);
+pub(in crate::chaos) struct Network {
+    lab: Mutex<Lab>,
+    /// The state of each node of the cluster after its last boot, before Cygnet ran.
+    booted: Mutex<BTreeMap<Name, HostState>>,
+}
 
 impl Network {
     pub(super) fn build(witness: bool) -> Result<Self> {
@@ -23,23 +30,37 @@ impl Network {
         for machine in machines().chain([NAME_SERVER]) {
             lab.add_node(machine, &[Link::new(BACK, "back", &format!("{}/24", address(machine)))])?;
         }
-        let network = Self(Mutex::new(lab));
+        BEHIND_NAT.build(&mut lab)?;
+        // The bulk data of quiet sessions arrives as it would over a real link.
+        DATABASES.iter().try_for_each(|machine| lab.disable_gso(machine, BACK))?;
+        [CLIENT, BEHIND_NAT.client].iter().try_for_each(|client| lab.limit_rate(client, FRONT))?;
+        let network = Self { lab: Mutex::new(lab), booted: Mutex::default() };
         BALANCERS.into_iter().chain(witness.then_some(WITNESS)).try_for_each(|node| network.boot(node))?;
         Ok(network)
     }
 
     pub(in crate::chaos) fn lab(&self) -> MutexGuard<'_, Lab> {
-        lock(&self.0)
+        lock(&self.lab)
     }
 
     /// Gives a node of the cluster a new kernel state and its links.
     pub(in crate::chaos) fn boot(&self, node: Name) -> Result<()> {
+        let mut lab = self.lab();
         if node == WITNESS {
-            return self
-                .lab()
-                .add_node(node, &[Link::new(BACK, "back", &format!("{}/24", back_address(node)))]);
+            lab.add_node(node, &[Link::new(BACK, "back", &format!("{}/24", back_address(node)))])?;
+        } else {
+            add_balancer(&mut lab, node)?;
+            lab.shorten_conntrack_timeouts(node, CONNTRACK_TIMEOUT)?;
         }
-        add_balancer(&mut self.lab(), node)
+        drop(lab);
+        lock(&self.booted).insert(node, HostState::of(node)?);
+        Ok(())
+    }
+
+    /// The differences between the node's state now and after its last boot.
+    pub(in crate::chaos) fn changes_since_boot(&self, node: Name) -> Result<Vec<String>> {
+        let now = HostState::of(node)?;
+        Ok(lock(&self.booted).get(node).context("no such node")?.changes(&now))
     }
 
     /// Takes all links of a node out of the switch.

@@ -99,6 +99,12 @@ impl Nodes {
         command
     }
 
+    /// Runs `cygnet forward clean` on a node that is stopped.
+    pub(in crate::chaos) fn clean(&self, node: Name) -> Result<Output> {
+        let mut command = in_node(node, &self.programs.current);
+        Ok(command.args(["forward", "clean", "--config", &cygnet::config_file(node)]).output()?)
+    }
+
     pub(in crate::chaos) fn apply(&self, node: Name, text: &str) -> Result<Output> {
         self.command(node, &["config", "apply", &cluster_file(text)?.display().to_string(), "--yes"])
     }

@@ -92,10 +92,7 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     redis(0, &["replicaof", "no", "one"])?;
     first.wait_end(LIMIT)?;
     second.wait_end(LIMIT)?;
-    // Where the kernel forwards, the server can miss its reset (docs/forward.md).
-    if forward.is_empty() {
-        has_sessions(1, 0)?;
-    }
+    has_sessions(1, 0)?;
     let _third = session(0)?;
     has_sessions(0, 1)
 }
