@@ -52,23 +52,12 @@ enum Pace {
     Prompt,
     /// It measures times, or keeps the whole machine busy: nothing may run beside it.
     Alone,
-    /// As [`Pace::Alone`], and it claims something that holds only while the machine runs. Where its host does not let it, that cannot
-    /// be tested.
-    Unstopped,
-}
-
-impl Pace {
-    fn is_alone(self) -> bool {
-        matches!(self, Self::Alone | Self::Unstopped)
-    }
 }
 
 /// Runs a test's body in a lab of its own, beside others. To be called once, directly from a `#[test]` function.
 ///
-/// Where the machine allows neither root nor user namespaces it says so, loudly, and passes.
-///
 /// # Errors
-/// What the body returned, or that it ended badly inside.
+/// The body's error, or that the machine allows neither root nor user namespaces.
 pub fn lab(body: impl FnOnce() -> Result<()>) -> Result<()> {
     lab_with(Rights::AsWeAre, body)
 }
@@ -90,13 +79,12 @@ pub fn alone(body: impl FnOnce() -> Result<()>) -> Result<()> {
     isolate(Rights::AsWeAre, Pace::Alone, body)
 }
 
-/// As [`alone`], for a claim that only a machine can be held to that runs: where each attempt failed, and the host had stopped the
-/// machine in each, it says so, loudly, and passes.
+/// As [`alone`], with a choice of rights.
 ///
 /// # Errors
 /// As [`alone`].
-pub fn unstopped(rights: Rights, body: impl FnOnce() -> Result<()>) -> Result<()> {
-    isolate(rights, Pace::Unstopped, body)
+pub fn alone_with(rights: Rights, body: impl FnOnce() -> Result<()>) -> Result<()> {
+    isolate(rights, Pace::Alone, body)
 }
 
 /// As [`lab`], with a choice of rights.
@@ -111,31 +99,24 @@ fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Res
     if is_inside() {
         return inside(body);
     }
-    if let Err(reason) = possible(rights) {
-        eprintln!("SKIPPED: no namespaces here: {reason:#}");
-        return Ok(());
-    }
+    possible(rights).context("the lab needs root or user namespaces")?;
     let name = test_name()?;
     ensure!(
         runner_knows(pace),
         "{name}: .config/nextest.toml and the test itself disagree on whether it runs alone"
     );
-    let _turn = turn(!pace.is_alone())?;
+    let _turn = turn(pace != Pace::Alone)?;
     if pace == Pace::Patient {
         return outside(rights, &name);
     }
-    for attempt in 1..=ATTEMPTS {
+    for attempt in 1..ATTEMPTS {
         let watch = Watch::start();
         let outcome = outside(rights, &name);
         let (Err(error), Some(spoilt)) = (&outcome, watch.end()) else { return outcome };
         println!("attempt {attempt} of {ATTEMPTS}: {error:#}; {spoilt}");
         figures::add(&name, &format!("attempt {attempt} failed; {spoilt}"));
-        if attempt == ATTEMPTS && pace != Pace::Unstopped {
-            return outcome;
-        }
     }
-    println!("NOT TESTED: this machine was stopped in each of {ATTEMPTS} attempts");
-    Ok(())
+    outside(rights, &name)
 }
 
 /// Runs the same test again, inside.
@@ -278,7 +259,7 @@ fn show_logs() {
 
 /// Whether the test runner treats this test as it must be treated. Others than nextest have no groups: there [`turn`] alone counts.
 fn runner_knows(pace: Pace) -> bool {
-    std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == pace.is_alone())
+    std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == (pace == Pace::Alone))
 }
 
 /// Two that measure at once on a small machine measure each other: whoever does has it to himself, and the others share it.

@@ -10,8 +10,6 @@ const INSIDE: &str = "CYGNET_TEST_NAMESPACE";
 
 /// Runs `body` in a fresh network namespace with `lo` up. The body must be written in place, in the test function
 /// itself: the test's name is read off the closure's type.
-///
-/// Skips, loudly, only if neither root nor user namespaces are available.
 pub(crate) fn in_namespace<F: FnOnce()>(body: F) {
     let closure = std::any::type_name::<F>();
     let path = closure.strip_suffix("::{{closure}}").expect("a closure written inside a test");
@@ -21,10 +19,8 @@ pub(crate) fn in_namespace<F: FnOnce()>(body: F) {
         return body();
     }
     let program = std::env::current_exe().expect("the path of the test binary");
-    let Some(flags) = ["-nm", "-Urnm"].into_iter().find(|flags| unshare(flags, "true", &[])) else {
-        eprintln!("SKIPPED {test}: neither root nor user namespaces are available");
-        return;
-    };
+    let flags = ["-nm", "-Urnm"].into_iter().find(|flags| unshare(flags, "true", &[]));
+    let flags = flags.expect("the test needs root or user namespaces");
     let output = Command::new("unshare")
         .arg(flags)
         .arg("--kill-child")

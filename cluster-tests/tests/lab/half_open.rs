@@ -95,10 +95,7 @@ fn echo() -> Result<()> {
 fn ten_thousand_half_open_tls_handshakes_stay_under_the_bound_of_each_worker() -> Result<()> {
     enter::lab(|| {
         let files = cygnet_netlink::limits::raise_open_files()?.hard;
-        if files < CLIENTS as u64 + 100 {
-            eprintln!("SKIPPED: {files} open files are too few");
-            return Ok(());
-        }
+        ensure!(files >= CLIENTS as u64 + 100, "the hard limit of {files} open files is too low");
         echo()?;
         let (tls, _) = Dress::new(Path::new(enter::FILES), true, false, false)?.keys();
         let keys = format!("listen = [\"{}\"]\n{tls}", SocketAddr::from(FRONT));

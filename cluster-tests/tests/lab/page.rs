@@ -1,5 +1,5 @@
 //! The page for browsers, in one: what breaks shows within two seconds, texts of others stay texts, and nothing comes from elsewhere.
-//! `make page-check` runs it; without Chromium it is skipped.
+//! `make page-check` installs Chromium and runs it.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -134,11 +134,10 @@ fn markup_stays_text(browser: &mut Browser) -> Result<()> {
 }
 
 #[test]
+#[ignore = "make page-check"]
 fn what_breaks_is_on_the_page_within_two_seconds_and_nothing_comes_from_elsewhere() -> Result<()> {
-    let Some(program) = browser::program() else {
-        eprintln!("skipped: there is no Chromium (Debian: chromium), nor does {} name one", browser::PROGRAM);
-        return Ok(());
-    };
+    let program = browser::program()
+        .with_context(|| format!("Chromium is not installed, and {} is not set", browser::PROGRAM))?;
     enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let ends = (SystemTime::now() + GOOD_FOR).duration_since(UNIX_EPOCH)?.as_secs();

@@ -31,11 +31,10 @@ const SECTIONS: [&str; 11] = [
 ];
 
 #[test]
+#[ignore = "make pen-suite"]
 fn pens_own_test_suite_passes() -> Result<()> {
-    let Some(script) = std::env::var_os(VARIABLE).map(PathBuf::from) else {
-        eprintln!("SKIPPED: set {VARIABLE} to the path of Pen's testsuite.sh (docs/develop/hacking.md)");
-        return Ok(());
-    };
+    let script = std::env::var_os(VARIABLE).filter(|path| !path.is_empty()).map(PathBuf::from);
+    let script = script.with_context(|| format!("set {VARIABLE} to the path of Pen's testsuite.sh"))?;
     enter::patient(|| {
         ensure!(enter::is_root(), "the suite needs ports below 1024 and another user");
         pen::add_addresses()?;

@@ -140,15 +140,17 @@ fn holds_out(what: &str, interval_ms: u64) -> Result<()> {
 }
 
 #[test]
+#[ignore = "make bars"]
 fn a_machine_with_far_too_much_to_do_keeps_the_address_with_advertisements_every_10_ms() -> Result<()> {
-    enter::unstopped(Rights::AsWeAre, || holds_out("overload, adverts every 10 ms in real time", 10))
+    enter::alone(|| holds_out("overload, adverts every 10 ms in real time", 10))
 }
 
 /// As with these rights where the kernel serves those early whose turns are short (Linux since 6.12). Elsewhere as the event at the
 /// start says: below 50 ms a busy machine may flap, for nothing of ours runs within the three advertisements then.
 #[test]
+#[ignore = "make bars"]
 fn without_real_time_rights_it_keeps_it_too() -> Result<()> {
-    enter::unstopped(Rights::UserNamespace, || {
+    enter::alone_with(Rights::UserNamespace, || {
         let urgency = thread::spawn(make_urgent).join().map_err(|_| anyhow!("it panicked"))??;
         ensure!(urgency != Urgency::RealTime, "the lab has these rights");
         let interval_ms = if urgency == Urgency::Early { 10 } else { 50 };

@@ -495,19 +495,19 @@ fn the_guard_is_as_urgent_as_the_system_allows() {
     in_namespace(|| {
         let mut node = node("hold");
         let allowed = std::thread::spawn(crate::scheduling::make_urgent).join().expect("no panic");
-        if matches!(allowed, Ok(crate::scheduling::Urgency::RealTime)) {
-            let threads = || fs::read_dir(format!("/proc/{}/task", node.guard)).expect("threads").flatten();
-            let policy = |stat: String| {
-                let (_, rest) = stat.rsplit_once(')').expect("a name in brackets");
-                // Field 41 of proc(5): SCHED_RR.
-                rest.split_whitespace().nth(38) == Some("2")
-            };
-            wait_until("one of its threads is urgent", || {
-                threads().any(|thread| fs::read_to_string(thread.path().join("stat")).is_ok_and(policy))
-            });
-        } else {
-            eprintln!("SKIPPED: real-time scheduling is not allowed here");
-        }
+        assert!(
+            matches!(allowed, Ok(crate::scheduling::Urgency::RealTime)),
+            "the test needs real-time scheduling"
+        );
+        let threads = || fs::read_dir(format!("/proc/{}/task", node.guard)).expect("threads").flatten();
+        let policy = |stat: String| {
+            let (_, rest) = stat.rsplit_once(')').expect("a name in brackets");
+            // Field 41 of proc(5): SCHED_RR.
+            rest.split_whitespace().nth(38) == Some("2")
+        };
+        wait_until("one of its threads is urgent", || {
+            threads().any(|thread| fs::read_to_string(thread.path().join("stat")).is_ok_and(policy))
+        });
         node.process.kill().expect("kill -9");
         expect_cleaned(node.guard);
         node.process.wait().expect("reaped");

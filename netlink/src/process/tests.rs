@@ -76,10 +76,7 @@ fn the_zone_is_kept_when_its_files_are_out_of_reach() {
 
 #[test]
 fn after_becoming_a_user_nothing_of_root_is_left() {
-    if !is_root() {
-        eprintln!("SKIPPED: only root can become somebody else");
-        return;
-    }
+    assert!(is_root(), "the test needs root");
     if std::env::var_os(PART).is_none() {
         alone("after_becoming_a_user_nothing_of_root_is_left", "user", &[]);
         return;

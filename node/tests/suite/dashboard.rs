@@ -121,8 +121,7 @@ fn prometheus_understands_the_dashboard() {
     let file = folder.path().join("rules.yml");
     // JSON is YAML, too.
     std::fs::write(&file, json!({"groups": [{"name": "dashboard", "rules": rules}]}).to_string()).unwrap();
-    match Command::new("promtool").args(["check", "rules"]).arg(&file).output() {
-        Ok(checked) => assert!(checked.status.success(), "{checked:?}"),
-        Err(error) => eprintln!("skipped: promtool (Debian: prometheus) cannot be run: {error}"),
-    }
+    let checked = Command::new("promtool").args(["check", "rules"]).arg(&file).output();
+    let checked = checked.expect("promtool is missing: make deps");
+    assert!(checked.status.success(), "{checked:?}");
 }

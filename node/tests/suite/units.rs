@@ -20,13 +20,14 @@ fn units(into: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// What systemd finds wrong; `None`: it is not installed. That our programs are not installed is no fault of the file.
-fn verified(unit: &Path) -> Option<Vec<String>> {
-    let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(unit).output().ok()?;
+/// The faults that systemd finds in a unit file, except that our programs are not installed.
+fn verified(unit: &Path) -> Vec<String> {
+    let output = Command::new("systemd-analyze").args(["verify", "--man=no"]).arg(unit).output();
+    let output = output.expect("systemd-analyze is missing: make deps");
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     let name = unit.file_name().unwrap().to_str().unwrap();
     let ours = |line: &&str| line.contains(name) && !line.contains("is not executable");
-    Some(said.lines().filter(ours).map(str::to_owned).collect())
+    said.lines().filter(ours).map(str::to_owned).collect()
 }
 
 #[test]
@@ -65,10 +66,9 @@ fn everybody_may_enter_the_folder_of_the_api_whose_socket_decides() {
 fn systemd_finds_nothing_wrong_with_them_and_would_find_it() {
     let folder = tempfile::tempdir().unwrap();
     for unit in units(folder.path()) {
-        let Some(faults) = verified(&unit) else { return eprintln!("SKIPPED: no systemd-analyze") };
-        assert_eq!(faults, Vec::<String>::new());
+        assert_eq!(verified(&unit), Vec::<String>::new());
         let text = fs::read_to_string(&unit).unwrap();
         fs::write(&unit, text.replace("\nRestart=", "\nRestrat=")).unwrap();
-        assert_ne!(verified(&unit), Some(Vec::new()), "{unit:?}");
+        assert!(!verified(&unit).is_empty(), "{unit:?}");
     }
 }

@@ -1,5 +1,5 @@
 //! The programs that people really use, each with a state that only this one connection has: a temporary table, a variable, a name. Their server
-//! is one of Debian's packages. Whichever is not installed is named, and left out.
+//! is one of Debian's packages.
 
 use std::fs::File;
 use std::io::Write;
@@ -180,16 +180,15 @@ impl Talk {
 #[test]
 fn databases_shells_and_downloads_go_on_when_the_power_of_the_holder_fails() -> Result<()> {
     enter::lab(|| {
-        // In a user namespace of our own there is root and nobody else, and some of them want another user.
-        let has_users = std::fs::read_to_string("/proc/self/uid_map")?.split_whitespace().nth(2) != Some("1");
-        let (here, missing): (Vec<&Program>, Vec<&Program>) =
-            PROGRAMS.iter().partition(|program| has_users && Path::new(program.server).exists());
-        let mut ports: Vec<u16> = here.iter().map(|program| program.port).collect();
+        for program in &PROGRAMS {
+            ensure!(Path::new(program.server).exists(), "{} is missing: make deps", program.server);
+        }
+        let mut ports: Vec<u16> = PROGRAMS.iter().map(|program| program.port).collect();
         ports.extend([5201, 8000]);
         let mut pair = Forwarding::start_with(100, &ports)?;
         let folder = Path::new(enter::FILES);
         let mut servers = Vec::new();
-        for program in &here {
+        for program in &PROGRAMS {
             servers.push(program.start(&folder.join(program.port.to_string()))?);
         }
         // A download and iperf3 go on all the time, the others wait until it is over.
@@ -206,7 +205,7 @@ fn databases_shells_and_downloads_go_on_when_the_power_of_the_holder_fails() -> 
         servers.push(Process::start("files", shell(SERVER, &files))?);
         servers.push(Process::start("iperf3", shell(SERVER, "exec iperf3 -s"))?);
         [5201, 8000].into_iter().try_for_each(|port| listens(SERVER, port))?;
-        let mut talks = here
+        let mut talks = PROGRAMS
             .iter()
             .map(|program| program.talk(&folder.join(program.port.to_string())))
             .collect::<Result<Vec<_>>>()?;
@@ -225,13 +224,8 @@ fn databases_shells_and_downloads_go_on_when_the_power_of_the_holder_fails() -> 
         ensure!(curl.wait()?.success(), "curl has failed");
         ensure!(std::fs::read(folder.join("got"))? == body, "the download is not what was sent");
         ensure!(iperf.wait()?.success(), "{}", std::fs::read_to_string(folder.join("iperf.log"))?);
-        let names = |programs: &[&Program]| {
-            programs.iter().map(|program| program.name).collect::<Vec<_>>().join(", ")
-        };
-        figure("went on through a power failure", &format!("curl, iperf3, {}", names(&here)));
-        if !missing.is_empty() {
-            eprintln!("NOT TESTED, as they are not installed: the servers of {}", names(&missing));
-        }
+        let names = PROGRAMS.map(|program| program.name).join(", ");
+        figure("went on through a power failure", &format!("curl, iperf3, {names}"));
         Ok(())
     })
 }

@@ -1,6 +1,5 @@
 //! CARP: among our own nodes, and with the real ucarp.
 
-use std::process::Command;
 use std::time::Duration;
 
 use super::lab::{Lab, in_lab, wait};
@@ -28,10 +27,6 @@ fn with_carp_the_better_node_holds_the_address_and_a_stop_is_a_bow_out() {
 #[test]
 fn with_ucarp_on_one_vhid_there_is_one_holder_after_each_step() {
     in_lab("carp::with_ucarp_on_one_vhid_there_is_one_holder_after_each_step", || {
-        if Command::new("ucarp").arg("--help").output().is_err() {
-            eprintln!("SKIPPED: ucarp is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "u"]);
         // advskew 154.
         lab.start("a", "hold 100 1000 preempt carp secret");

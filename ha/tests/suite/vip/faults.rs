@@ -216,10 +216,7 @@ fn elections_at_twenty_milliseconds_stand_still_on_a_busy_machine() {
         lab.start("b", "hold 100 20 preempt");
         lab.wait_for_holder("a");
         lab.wait_for_follower("b", lab.address("a"));
-        if lab.says("a", "is not scheduled in real time") {
-            eprintln!("SKIPPED: real-time scheduling is not allowed here");
-            return;
-        }
+        assert!(!lab.says("a", "is not scheduled in real time"), "the test needs real-time scheduling");
         let busy = || Command::new("sh").args(["-c", "while :; do :; done"]).spawn().expect("a shell");
         let mut loops: Vec<_> = (0..4).map(|_| busy()).collect();
         let begun = lab.events("b").len();

@@ -1,7 +1,6 @@
 //! Cygnet and the real keepalived in one group.
 
 use std::net::IpAddr;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use cygnet_ha::vip::Role;
@@ -11,10 +10,6 @@ use super::lab::{Lab, VIP, VIP_LINK_LOCAL, VIP_SIX, VIP_TWO, in_lab, wait};
 #[test]
 fn with_keepalived_in_one_group_there_is_one_holder_each_way() {
     in_lab("keepalived::with_keepalived_in_one_group_there_is_one_holder_each_way", || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "k"]);
         lab.start("a", "hold 100 100 preempt");
         lab.wait_for_holder("a");
@@ -43,10 +38,6 @@ fn with_keepalived_in_one_group_there_is_one_holder_each_way() {
 /// keepalived discards adverts with another list than its own: then both would hold the addresses.
 fn lists_agree(test: &str, settings: &str, addresses: [IpAddr; 2]) {
     in_lab(test, || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "k"]);
         let all = |lab: &Lab, name: &str| addresses.iter().all(|address| lab.has_address(name, *address));
         let none = |lab: &Lab, name: &str| !addresses.iter().any(|address| lab.has_address(name, *address));
@@ -88,10 +79,6 @@ fn with_keepalived_an_ipv6_list_that_begins_with_a_link_local_address_is_one_gro
 /// Two unicast peers, each preferred once, each going and coming back.
 fn peers_agree(test: &str, (version, settings): (u8, &str), addresses: &[IpAddr], nodes: [IpAddr; 2]) {
     in_lab(test, || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "k"]);
         let [own, peer] = nodes;
         if own.is_ipv6() {
@@ -147,10 +134,6 @@ fn with_keepalived_as_unicast_peer_over_ipv6_there_is_one_holder_each_way() {
 #[test]
 fn with_keepalived_in_one_group_of_version_two_there_is_one_holder_at_a_time() {
     in_lab("keepalived::with_keepalived_in_one_group_of_version_two_there_is_one_holder_at_a_time", || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "k"]);
         lab.start("a", "hold 100 1000 preempt v2 secret");
         lab.wait_for_holder("a");
@@ -170,10 +153,6 @@ fn with_keepalived_in_one_group_of_version_two_there_is_one_holder_at_a_time() {
 #[test]
 fn keepalived_need_not_wait_for_three_intervals_when_our_process_is_killed() {
     in_lab("keepalived::keepalived_need_not_wait_for_three_intervals_when_our_process_is_killed", || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["a", "k"]);
         lab.start("a", "hold 100 1000 preempt v2 secret");
         lab.wait_for_holder("a");
@@ -203,10 +182,6 @@ fn a_split_brain_heals_and_hosts_know_the_one_that_stays() {
         heal_splits(&lab, "a", "b");
         lab.end("b");
 
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         lab.keepalived("k", 150);
         lab.wait_for_holder("k");
         // keepalived announces when it takes the address, and once more after 5 s.
@@ -235,10 +210,6 @@ fn heal_splits(lab: &Lab, worse: &str, better: &str) {
 #[test]
 fn an_address_that_keepalived_has_on_a_link_of_its_own_is_watched() {
     in_lab("keepalived::an_address_that_keepalived_has_on_a_link_of_its_own_is_watched", || {
-        if Command::new("keepalived").arg("--version").output().is_err() {
-            eprintln!("SKIPPED: keepalived is not installed");
-            return;
-        }
         let mut lab = Lab::new(&["k"]);
         lab.start_beside("k", "watcher", "watch 100 1000 preempt");
         wait("the address is nowhere", || lab.view("watcher").role == Role::Standby);

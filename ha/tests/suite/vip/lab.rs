@@ -35,8 +35,12 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// Two looks at who holds an address are some 30 ms apart. The quickest neighbour takes over after 200 ms.
 const HALT: Duration = Duration::from_millis(150);
 
-/// Runs `body` in fresh network and mount namespaces, by running this binary again for this test alone (its name below `vip`). Skips, loudly, only
-/// where neither root nor user namespaces are to be had.
+/// Fails the test at once if `program` is not installed.
+fn require(program: &str) {
+    assert!(Command::new(program).arg("--help").output().is_ok(), "{program} is missing: make deps");
+}
+
+/// Runs `body` in fresh network and mount namespaces, by running this binary again for this test alone (its name below `vip`).
 pub(crate) fn in_lab(test: &str, body: impl FnOnce()) {
     let test = &format!("vip::{test}");
     if std::env::var_os(INSIDE).is_some_and(|inside| inside == test.as_str()) {
@@ -44,10 +48,8 @@ pub(crate) fn in_lab(test: &str, body: impl FnOnce()) {
     }
     let works =
         |flags: &&str| Command::new("unshare").args([flags, "true"]).status().is_ok_and(|s| s.success());
-    let Some(flags) = ["-nm", "-Urnm"].into_iter().find(works) else {
-        eprintln!("SKIPPED {test}: neither root nor user namespaces are available");
-        return;
-    };
+    let flags = ["-nm", "-Urnm"].into_iter().find(works);
+    let flags = flags.expect("the test needs root or user namespaces");
     let output = Command::new("unshare")
         .args([flags, "--kill-child"])
         .arg(std::env::current_exe().expect("this binary"))
@@ -384,6 +386,7 @@ impl Lab {
 
     /// Starts a ucarp of the same vhid in a namespace. It preempts, and gives the address back at its end.
     pub(crate) fn ucarp(&mut self, name: &str, advskew: u8, password: &str) {
+        require("ucarp");
         for (verb, path) in [("add", "/run/up"), ("del", "/run/down")] {
             std::fs::write(path, format!("#!/bin/sh\nexec ip addr {verb} {VIP}/32 dev \"$1\"\n"))
                 .expect("written");
@@ -486,6 +489,7 @@ impl Lab {
     }
 
     pub(crate) fn run_keepalived(&mut self, name: &str, configuration: &str) {
+        require("keepalived");
         std::fs::write("/run/keepalived.conf", configuration).expect("written");
         let log = || std::fs::File::options().append(true).create(true).open(KEEPALIVED_LOG).expect("a log");
         let child = Command::new("ip")

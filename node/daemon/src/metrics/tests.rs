@@ -121,10 +121,7 @@ fn a_collector_is_reported_what_the_documentation_names_and_nothing_else() {
 fn the_names_keep_the_rules_of_prometheus() {
     let mut promtool = Command::new("promtool");
     let piped = promtool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped());
-    let Ok(mut check) = piped.spawn() else {
-        eprintln!("skipped: promtool is not installed (Debian: prometheus)");
-        return;
-    };
+    let mut check = piped.spawn().expect("promtool is missing: make deps");
     let address = listener();
     let (_, text) = ask(address, "GET /metrics");
     check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();

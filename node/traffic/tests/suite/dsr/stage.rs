@@ -176,10 +176,8 @@ pub(crate) fn in_namespace(test: &str) -> bool {
     }
     let program = std::env::current_exe().expect("known");
     let may = |flags: &str| Command::new("unshare").args([flags, "true"]).status().is_ok_and(|s| s.success());
-    let Some(flags) = ["-nm", "-Urnm"].into_iter().find(|flags| may(flags)) else {
-        eprintln!("SKIPPED {test}: neither root nor user namespaces are available");
-        return false;
-    };
+    let flags = ["-nm", "-Urnm"].into_iter().find(|flags| may(flags));
+    let flags = flags.expect("the test needs root or user namespaces");
     let output = Command::new("unshare")
         .args([flags, "--kill-child"])
         .arg(program)
