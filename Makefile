@@ -5,7 +5,7 @@
 .DEFAULT_GOAL := help
 SEEDS ?= 10000
 FROM ?= 0
-.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check examples-check check sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
+.PHONY: help deps bench-deps build release demo quick test test-fast-tls page-check pen-suite examples-check check audit dashboard-check kernels sim chaos bench bench-quick matrix bars crashes integrity manual man vagrant-check install deb deb-check packets fuzz-build clean
 
 SHELL := /bin/sh
 export PATH := $(or $(CARGO_HOME),$(or $(HOME),/root)/.cargo)/bin:$(PATH):/usr/local/sbin:/usr/sbin:/sbin
@@ -19,7 +19,7 @@ ARGS ?=
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
-deps: ## install what building, the demo and the tests need (Debian 12)
+deps: ## install what building, the demo, make test and make check need (Debian 12)
 	@scripts/deps.sh build
 
 bench-deps: ## the same, and the peers, wrk and strace for the benchmarks
@@ -47,14 +47,30 @@ test-fast-tls: ## all TLS tests over AWS-LC (needs cmake and clang; builds for s
 page-check: ## the page in a browser: what breaks shows within 2 s (Chromium; PICTURES=folder keeps what it looks like)
 	@scripts/deps.sh page
 	cargo build --locked -p cygnet
-	CYGNET_PICTURES=$(if $(PICTURES),$(abspath $(PICTURES))) cargo nextest run --locked -p cygnet-cluster-tests --test lab -E 'test(/^page::/)'
+	CYGNET_PICTURES=$(if $(PICTURES),$(abspath $(PICTURES))) cargo nextest run --locked -p cygnet-cluster-tests --test lab --run-ignored all -E 'test(/^page::/)'
+
+pen-suite: deps ## Pen's own test suite against our pen: PEN_SUITE=/path/to/testsuite.sh, from Pen's repository
+	@PEN_SUITE=$(abspath $(PEN_SUITE)) PROFILE=$(PROFILE) TEST_ARGS="--run-ignored all pen_suite::" scripts/test.sh
 
 examples-check: ## all examples before real servers, also the large ones (installs Patroni, Postfix, RabbitMQ, FreeRADIUS, rsyslog, xrdp, nginx)
 	@scripts/deps.sh examples
 	@PROFILE=$(PROFILE) CYGNET_SWITCHES=20 TEST_ARGS="--run-ignored all deployments::" scripts/test.sh
 
-check: deps ## formatting, lints, dependencies, documentation
+check: deps ## formatting, lints, documentation, scripts, alert rules
 	@scripts/check.sh
+
+audit: ## licences, sources and advisories of the dependencies (needs cargo-deny, which downloads the advisories)
+	cargo deny --workspace check
+
+dashboard-check: ## the Grafana dashboard against Grafana's model of the format (installs it with pip, below target/)
+	@scripts/deps.sh dashboard
+	python3 -m venv $(TARGET)/venv
+	$(TARGET)/venv/bin/pip install --quiet grafana-foundation-sdk
+	$(TARGET)/venv/bin/python packaging/grafana/check.py
+
+kernels: ## the tests of kernel forwarding on the kernels of Debian 12 and 13, under emulation (FILTER=name, SUITES=trixie)
+	@scripts/deps.sh kernels
+	@PROFILE=$(PROFILE) scripts/kernels.sh $(FILTER)
 
 sim: deps ## whole clusters under SEEDS=10000 random seeds, from FROM=0; SEED=4711 runs one and shows it (docs/develop/simulator.md)
 	cargo run --locked --quiet --profile $(PROFILE) -p cygnet-ha --features sim --example sim -- \
@@ -77,9 +93,11 @@ matrix: bench-deps release ## each fault on Cygnet, keepalived + HAProxy and uca
 bars: bench-deps release ## every published limit, measured: 20 failovers of each kind, calls, CPU (20 minutes)
 	@scripts/bars.sh
 
-crashes: release ## 20 power failures of the holder for each distance of adverts, 1,000 connections each, every byte compared (15 minutes; RUNS=3 CONNECTIONS=200)
+crashes: release ## 20 power failures of the holder for each distance of adverts, 1,000 connections each; then 20 minutes of silence after a crash and after a move (35 minutes; RUNS=3 CONNECTIONS=200)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_RUNS=$(or $(RUNS),20) CYGNET_CONNECTIONS=$(or $(CONNECTIONS),1000) \
 		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 1 -E 'test(/^crashes::/)'
+	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet \
+		cargo nextest run --release --locked -p cygnet-cluster-tests --test lab --test-threads 2 --run-ignored only -E 'test(/^crashes::/)'
 
 integrity: release ## 10,000 connections and flows byte by byte, also while servers die, and 200 reloads under load (a few minutes)
 	CYGNET_BIN=$(abspath $(TARGET))/release/cygnet CYGNET_CONNECTIONS=10000 CYGNET_RELOADS=200 \

@@ -1,12 +1,14 @@
 #!/bin/sh
 # Installs what is missing on Debian 12, and only that. Does nothing, quickly, when all is there.
 #
-#   scripts/deps.sh            what building, the demo and the tests need
+#   scripts/deps.sh            what building, the demo, `make test` and `make check` need
 #   scripts/deps.sh run        what a node needs to run (no compiler)
 #   scripts/deps.sh bench      the same, and what the benchmarks need: nginx's stream module, wrk, strace
 #   scripts/deps.sh fast-tls   the same as without a word, and what `--features fast-tls` needs: cmake, clang
 #   scripts/deps.sh page       the same as without a word, and a browser for `make page-check`
 #   scripts/deps.sh examples   the same as without a word, and the servers of `make examples-check`
+#   scripts/deps.sh kernels    the same as without a word, and the emulator of `make kernels`
+#   scripts/deps.sh dashboard  what `make dashboard-check` needs
 #   scripts/deps.sh man        what `make man` needs
 #   scripts/deps.sh debian     what `make deb-check` needs
 #   scripts/deps.sh vagrant    what `make vagrant-check` needs
@@ -72,6 +74,12 @@ want_build() {
     want tcpdump have tcpdump
     want openssl have openssl
     want sslscan have sslscan
+    want openssh-server have sshd
+    want openssh-client have ssh
+    # Linters of scripts, unit files, metrics and alert rules.
+    want shellcheck have shellcheck
+    want systemd have systemd-analyze
+    want prometheus have promtool
 }
 
 want_bench() {
@@ -92,6 +100,14 @@ want_fast_tls() {
 want_page() {
     want_build
     want chromium have chromium
+}
+
+want_kernels() {
+    want_build
+    want qemu-system-x86 have qemu-system-x86_64
+    want busybox-static dpkg-query --listfiles busybox-static
+    want kmod have depmod
+    want xz-utils have xz
 }
 
 want_examples() {
@@ -129,7 +145,8 @@ units_of() {
         case $package in
             haproxy | keepalived | pen | ucarp | redis-server | postgresql) say "$package.service" ;;
             mariadb-server) say mariadb.service ;;
-            pgbouncer | redis-sentinel | patroni | rsync) say "$package.service" ;;
+            pgbouncer | redis-sentinel | patroni | rsync | prometheus) say "$package.service" ;;
+            openssh-server) say ssh.service ;;
             etcd-server) say etcd.service ;;
             bind9) say named.service ;;
             dovecot-imapd) say dovecot.service dovecot.socket ;;
@@ -205,6 +222,8 @@ case $level in
     bench) want_bench ;;
     fast-tls) want_fast_tls ;;
     page) want_page ;;
+    kernels) want_kernels ;;
+    dashboard) want python3-venv python3 -c 'import ensurepip' ;;
     examples) want_examples ;;
     man) want lowdown have lowdown ;;
     debian) want_debian ;;
@@ -216,5 +235,5 @@ esac
 
 if [ -n "$missing" ] && [ -n "$only_check" ]; then die "missing:$missing"; fi
 # Before the packages: a machine that cannot build them needs none.
-case $level in build | bench | fast-tls | page | examples) check_rust ;; esac
+case $level in build | bench | fast-tls | page | kernels | examples) check_rust ;; esac
 if [ -n "$missing" ]; then install_missing; fi
