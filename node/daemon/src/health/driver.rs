@@ -158,10 +158,8 @@ impl Driver {
 
     fn read_reports(&mut self) {
         let (node, monitor) = (&self.node, &self.monitor);
-        let before = monitor.servers().reports.link;
-        let reports = Reports::read(node, before, monitor.now());
         let mut servers = monitor.servers();
-        servers.reports = reports;
+        servers.reports = Reports::read(node, &servers.reports, monitor.now());
         let has_old = |(service, server): &Key, address: &_| self.sessions.has_old(service, server, address);
         self.flips.extend(servers.follow(monitor.now(), has_old));
         self.history.record(&node.events, &servers, monitor.now());

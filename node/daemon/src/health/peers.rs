@@ -18,6 +18,8 @@ const STALE_MS: u64 = 1500;
 const DEAD_MS: u64 = 3000;
 /// How long after its start a node waits for the reports of the others.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
+/// How long a node waits for a peer that runs another version of the configuration, before it judges without it.
+const CHANGE_TIME: Duration = Duration::from_secs(3);
 
 pub(super) struct Reports {
     pub(super) link: Link,
@@ -25,6 +27,10 @@ pub(super) struct Reports {
     pub(super) is_alone: bool,
     /// This node holds a virtual address.
     pub(super) is_active: bool,
+    /// A peer runs another version of the configuration, and is expected to follow in a moment. Its reports may then
+    /// say nothing about a server, which must not count as its failure.
+    pub(super) is_changing: bool,
+    differs_since: Option<Time>,
     peers: Vec<Peer>,
 }
 
@@ -43,12 +49,15 @@ impl Reports {
             link: if is_upgrade { Link::Lost } else { Link::Awaited },
             is_alone: false,
             is_active: false,
+            is_changing: false,
+            differs_since: None,
             peers: Vec::new(),
         }
     }
 
-    /// Reads the latest reports. `before` is the link of the last reading.
-    pub(super) fn read(node: &NodeContext, before: Link, now: Time) -> Self {
+    /// Reads the latest reports. `last` is the previous reading.
+    pub(super) fn read(node: &NodeContext, last: &Self, now: Time) -> Self {
+        let before = last.link;
         let (status, version) = (node.log.status(), node.running.borrow().version);
         let others = || status.members.iter().filter(|member| member.id != status.id);
         let is_silent = |member: &MemberStatus| member.last_heard_ms.is_none_or(|ms| ms > SILENT_MS);
@@ -71,7 +80,11 @@ impl Reports {
             Link::Lost
         };
         let is_active = node.is_active();
-        Self { link, is_alone: others().next().is_some() && others().all(is_silent), is_active, peers }
+        let differs_since =
+            peers.iter().any(|peer| !peer.is_comparable).then(|| last.differs_since.unwrap_or(now));
+        let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
+        let is_alone = others().next().is_some() && others().all(is_silent);
+        Self { link, is_alone, is_active, is_changing, differs_since, peers }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {

@@ -413,7 +413,8 @@ impl Service {
                 verdict,
                 refuses: plan.check.is_none()
                     && verdict.and_then(Verdict::reason).is_some_and(|why| **why == *connect_test::REFUSED),
-                passes_elsewhere: is_shared(server) && reports.comparable().any(passes),
+                passes_elsewhere: is_shared(server)
+                    && (reports.is_changing || reports.comparable().any(passes)),
             }
         });
         // A name in a claim may mean another server while the nodes have different lists.
