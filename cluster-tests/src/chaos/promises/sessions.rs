@@ -91,7 +91,11 @@ fn lost_server(spans: &[&Span], session: &Session, time: Time) -> bool {
     let was_primary = |span: &&Span| {
         span.fact == Fact::Primary(machine) && span.from <= session.opened + SLACK && span.until > time
     };
-    let has_other_role = service.protocol == Protocol::Redis && !spans.iter().any(was_primary);
+    // The server may be the primary again by the time that its client notices.
+    let was_demoted =
+        |span: &&Span| span.fact == Fact::Primary(machine) && (session.opened..=time).contains(&span.until);
+    let has_other_role = service.protocol == Protocol::Redis
+        && (!spans.iter().any(was_primary) || spans.iter().any(was_demoted));
     // With one node out of contact, the other one's checks are all the evidence that there is.
     let is_alone = spans.iter().any(|span| span.fact.separates_nodes());
     // The older program of a mixed pair acts on its own checks.
