@@ -18,8 +18,6 @@ const FLAGS: u16 = 0xc000;
 pub(crate) struct Message<'b> {
     pub(crate) kind: u16,
     pub(crate) sequence: u32,
-    /// The port of the socket whose request has caused it; 0 for the kernel itself.
-    pub(crate) port: u32,
     pub(crate) body: &'b [u8],
 }
 
@@ -46,7 +44,7 @@ pub(crate) fn split(mut bytes: &[u8]) -> impl Iterator<Item = io::Result<Message
         };
         bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
         let kind = u16::from_ne_bytes([header[4], header[5]]);
-        Some(Ok(Message { kind, sequence: word(8), port: word(12), body }))
+        Some(Ok(Message { kind, sequence: word(8), body }))
     })
 }
 

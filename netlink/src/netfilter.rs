@@ -25,6 +25,7 @@ const NESTED: u16 = 0x8000;
 #[derive(Debug)]
 pub(crate) struct Netfilter {
     socket: Socket,
+    port_id: u32,
 }
 
 /// The kernel loads the module by itself, unless it is missing or somebody forbids that.
@@ -39,12 +40,21 @@ fn explained(error: io::Error) -> io::Error {
 impl Netfilter {
     pub(crate) fn connect() -> io::Result<Self> {
         let mut socket = Socket::new(NETFILTER).map_err(explained)?;
-        socket.bind_auto()?;
+        let port_id = socket.bind_auto()?.port_number();
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_non_blocking(true)?;
         // Answers should not contain a copy of the request.
         socket.set_cap_ack(true)?;
-        Ok(Self { socket })
+        Ok(Self { socket, port_id })
+    }
+
+    /// The number by which the kernel's events name this socket as their cause.
+    pub(crate) fn port_id(&self) -> u32 {
+        self.port_id
+    }
+
+    pub(crate) fn socket(&self) -> &Socket {
+        &self.socket
     }
 
     /// Requests a list. `each` reads a datagram of it, and returns true at its end.

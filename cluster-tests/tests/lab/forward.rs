@@ -3,9 +3,14 @@
 
 mod dead;
 mod direct;
+mod host;
 mod life;
 mod logged;
 mod names;
+mod nodes;
+mod ports;
+mod quiet;
+mod readiness;
 mod transparent;
 
 use std::net::{IpAddr, SocketAddr};
@@ -75,6 +80,16 @@ fn start() -> Result<(CygnetPair, Standing)> {
     ensure!(routes || rules.contains("chain guard"), "the rules lead clients before the host forwards");
     both_on(&all, "lb1")?;
     Ok((all, standing))
+}
+
+/// Waits until `cygnet status` on a node prints this.
+fn status_says(all: &CygnetPair, node: &str, text: &str) -> Result<()> {
+    let mut last = String::new();
+    let found = until(2 * LIMIT, &format!("the status of {node} to say {text:?}"), || {
+        last = String::from_utf8(all.node(node)?.command(&["status"])?.stdout)?;
+        Ok(last.contains(text).then_some(()))
+    });
+    found.context(last)
 }
 
 fn nft(node: &str, line: &str) -> Result<String> {

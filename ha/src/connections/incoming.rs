@@ -24,6 +24,10 @@ pub(super) struct Incoming {
     /// The list is whole; every other node has it, too.
     pub(super) whole: bool,
     pub(super) everywhere: bool,
+    /// Its kernel refuses some of the copies.
+    pub(super) lacking: bool,
+    /// The node has restarted, and has not yet reported its addresses.
+    pub(super) has_restarted: bool,
     /// Something came that is to be acknowledged.
     pub(super) acknowledge: bool,
     /// Connections that found no room here.
@@ -43,6 +47,8 @@ impl Incoming {
             level: false,
             whole: false,
             everywhere: false,
+            lacking: false,
+            has_restarted: false,
             acknowledge: false,
             refused: 0,
         }
@@ -79,6 +85,7 @@ impl Incoming {
         self.level = complete && head.level;
         self.whole = complete && head.whole;
         self.everywhere = self.whole && head.everywhere;
+        self.lacking = head.lacking;
     }
 
     /// These are the digests of the other node.
@@ -93,14 +100,14 @@ impl Incoming {
         self.wrong.set(bucket, false);
     }
 
-    /// The acknowledgement.
-    pub(super) fn heard(&self) -> Option<Heard> {
+    /// The acknowledgement. `missing`: the copies that this node's kernel refuses.
+    pub(super) fn heard(&self, missing: usize) -> Option<Heard> {
         self.heard.then(|| Heard {
             seed: self.table.seed(),
             session: self.session,
             sequence: self.sequence,
             missed: self.missed,
-            known: self.table.len() as u32,
+            known: self.table.len().saturating_sub(missing) as u32,
             refused: self.refused,
             wrong: self.wrong.any().then(|| Box::new(self.wrong.clone())),
         })

@@ -12,6 +12,8 @@ use crate::time::Time;
 
 /// A connection that the kernel has given up, and that lives on another node, is put back after so long.
 const AGAIN: Duration = Duration::from_secs(1);
+/// Each refused copy delays the next attempt by this much, so that a full table does not keep the driver busy.
+const AGAIN_PER_REFUSAL: Duration = Duration::from_micros(100);
 
 /// For so long after an address has gone new connections may still come through this node.
 const AFTERMATH: Duration = Duration::from_secs(30);
@@ -25,9 +27,18 @@ pub(super) struct Kernel {
     again: (Option<Time>, Vec<Key>),
     /// While the kernel lists what it has: what has ended since, though the list may still name it.
     ended: Option<HashSet<Key>>,
+    /// The copies that were refused since the last retry began, and before that.
+    refused: [HashSet<Key>; 2],
+    /// The number of copies in both sets. One refusal may be a race with the end of an older connection.
+    missing: usize,
 }
 
 impl Kernel {
+    /// The number of copies that the kernel has refused twice in a row.
+    pub(super) fn missing(&self) -> usize {
+        self.missing
+    }
+
     pub(super) fn due(&self) -> Option<Time> {
         if self.touched.is_empty() { self.again.0 } else { Some(Time::ZERO) }
     }
@@ -81,16 +92,16 @@ impl Connections {
             self.disown(now, key);
         }
         if self.wanted(&key).is_some() {
-            self.missing(now, key);
+            self.reinsert_later(now + AGAIN, key);
         }
     }
 
     /// The kernel lacks a connection that lives on another node, perhaps because no packet came for long.
-    fn missing(&mut self, now: Time, key: Key) {
+    fn reinsert_later(&mut self, due: Time, key: Key) {
         let (at, keys) = &mut self.kernel.again;
         if keys.len() < CONNECTIONS_MAX {
             keys.push(key);
-            at.get_or_insert(now + AGAIN);
+            at.get_or_insert(due);
         }
     }
 
@@ -99,16 +110,32 @@ impl Connections {
             return;
         }
         let (_, keys) = std::mem::take(&mut self.kernel.again);
+        let [refused, _] = std::mem::take(&mut self.kernel.refused);
         for key in keys {
-            if self.own.get(&self.endpoints, &key).is_none() {
+            // The kernel has its own connections, unless they are copies that this node has taken over.
+            if refused.contains(&key) || self.own.get(&self.endpoints, &key).is_none() {
                 self.kernel.says(key, None);
             }
         }
+        (self.kernel.refused[1], self.kernel.missing) = (refused, 0);
     }
 
-    /// The kernel has refused to insert so many connections.
-    pub fn refused(&mut self, count: u64) {
-        self.refused += count;
+    /// The kernel has refused to insert these connections. They are tried again.
+    pub fn refused(&mut self, now: Time, connections: &[Connection]) {
+        let due = now + AGAIN + AGAIN_PER_REFUSAL * connections.len().min(CONNECTIONS_MAX) as u32;
+        for connection in connections {
+            let Some((key, _)) = self.pack(now, connection) else { continue };
+            let [latest, earlier] = &mut self.kernel.refused;
+            if latest.len() >= CONNECTIONS_MAX || !latest.insert(key) {
+                continue;
+            }
+            if earlier.contains(&key) {
+                self.kernel.missing += 1;
+            } else {
+                self.refused += 1;
+            }
+            self.reinsert_later(due, key);
+        }
     }
 
     /// The kernel is about to list what it has. All steps must have been done before.

@@ -173,11 +173,19 @@ impl Connections {
 
     /// What has to be done now. To be called after each input, and at the time that [`Connections::due`] says.
     pub fn poll(&mut self, now: Time) -> Output {
+        // Before the refused copies are tried again.
+        let missing = self.kernel.missing();
         self.put_again(now);
         let whole = |node: &Node| !node.connected || !node.outgoing.answers || node.outgoing.is_whole();
         let everywhere = self.nodes.values().all(whole);
         let mut frames = Vec::new();
-        let view = View { own: &self.own, endpoints: &self.endpoints, held: &self.held, everywhere };
+        let view = View {
+            own: &self.own,
+            endpoints: &self.endpoints,
+            held: &self.held,
+            everywhere,
+            lacking: missing > 0,
+        };
         for (id, node) in self.nodes.iter_mut().filter(|(_, node)| node.connected) {
             let Node { outgoing, incoming, .. } = node;
             if outgoing.is_worn() {
@@ -186,7 +194,7 @@ impl Connections {
             }
             while outgoing.due(incoming.acknowledge) <= now {
                 incoming.acknowledge = false;
-                frames.push((*id, outgoing.frame(now, &view, incoming.heard())));
+                frames.push((*id, outgoing.frame(now, &view, incoming.heard(missing))));
             }
         }
         Output { frames, steps: self.steps() }
@@ -207,6 +215,23 @@ impl Connections {
         told.all(|node| node.outgoing.is_settled())
     }
 
+    /// Whether this node's kernel has the connections of these addresses, so that it can take them without a loss. `peers`
+    /// is the number of other nodes that can hold an address: one that is not connected may be a holder.
+    #[must_use]
+    pub fn is_in_sync(&self, addresses: &BTreeSet<IpAddr>, peers: usize) -> bool {
+        let in_sync = || self.nodes.values().filter(|node| node.connected && node.incoming.level);
+        let is_known = |address| {
+            self.held.contains(address) || in_sync().any(|node| node.incoming.held.contains(address))
+        };
+        self.kernel.missing() == 0 && (in_sync().count() >= peers || addresses.iter().all(is_known))
+    }
+
+    /// Whether other nodes report that they hold all of these addresses.
+    #[must_use]
+    pub fn peers_hold(&self, addresses: &BTreeSet<IpAddr>) -> bool {
+        addresses.iter().all(|address| self.nodes.values().any(|node| node.incoming.held.contains(address)))
+    }
+
     /// For `status`.
     #[must_use]
     pub fn figures(&self, now: Time) -> Figures {
@@ -217,7 +242,8 @@ impl Connections {
                 connected: *connected,
                 answers: *connected && outgoing.answers,
                 knows: u64::from(outgoing.known),
-                knows_all: *connected && outgoing.is_level(),
+                knows_all: *connected && outgoing.is_level() && !incoming.lacking,
+                kernel_refuses: *connected && incoming.lacking,
                 behind_ms: u64::try_from(outgoing.behind(now).as_millis()).unwrap_or(u64::MAX),
                 lost: outgoing.lost,
                 refused: u64::from(outgoing.refused),
@@ -229,6 +255,7 @@ impl Connections {
             own: self.own.len() as u64,
             told: self.told_len() as u64,
             refused: self.refused,
+            missing: self.kernel.missing() as u64,
             nodes: nodes.collect(),
         }
     }

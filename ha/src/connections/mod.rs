@@ -62,6 +62,9 @@ pub struct Figures {
     pub told: u64,
     /// Connections for which there was no room, here or in the kernel, since the start.
     pub refused: u64,
+    /// Connections of other nodes that this node's kernel refuses at present.
+    #[serde(default)]
+    pub missing: u64,
     /// The other nodes.
     pub nodes: Vec<NodeFigures>,
 }
@@ -79,6 +82,9 @@ pub struct NodeFigures {
     pub knows: u64,
     /// It knows them all, but perhaps for what has changed in the last moments (`behind_ms`).
     pub knows_all: bool,
+    /// Its kernel refuses some of them, for example because its table is full.
+    #[serde(default)]
+    pub kernel_refuses: bool,
     /// For how long the oldest change has been on its way to it, ms.
     pub behind_ms: u64,
     /// Frames to it that were lost; what was in them was sent again.

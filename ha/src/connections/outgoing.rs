@@ -43,6 +43,8 @@ pub(super) struct View<'n> {
     pub(super) held: &'n BTreeSet<IpAddr>,
     /// Every node knows all of it.
     pub(super) everywhere: bool,
+    /// Its kernel refuses some of the other nodes' connections.
+    pub(super) lacking: bool,
 }
 
 /// What another node is told, and how far that is.
@@ -229,6 +231,7 @@ impl Outgoing {
             level: self.is_level(),
             whole: self.is_whole(),
             everywhere: node.everywhere,
+            lacking: node.lacking,
             missed: self.missed,
             heard,
         })

@@ -19,7 +19,8 @@ impl Connections {
         let Some(Frame { head, addresses, parts }) = read(bytes) else { return };
         if node.incoming.table.seed() != head.seed {
             node.incoming.table.reseed(&self.endpoints, head.seed);
-            // It lives anew, and knows nothing of what it was told before.
+            node.incoming.has_restarted = true;
+            // The node has restarted, and has lost what it was sent before.
             self.sessions = self.sessions.wrapping_add(1);
             node.outgoing.renew(self.sessions, now);
         }
@@ -62,6 +63,9 @@ impl Connections {
                 if let Some(node) = self.nodes.get_mut(&from) {
                     node.incoming.held = held;
                     node.review.get_or_insert(now);
+                    if std::mem::take(&mut node.incoming.has_restarted) {
+                        self.rescue(now, from);
+                    }
                 }
             }
             Part::Digests(first, digests) => {
@@ -86,6 +90,23 @@ impl Connections {
                 }
             }
         }
+    }
+
+    /// Vouches for the connections that a node had before its restart, if their address has no holder. After a quick reboot
+    /// its empty list would otherwise delete the only copies, before this node has taken over.
+    fn rescue(&mut self, now: Time, id: u64) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        let has_holder = |address| {
+            self.held.contains(&address)
+                || self.nodes.values().any(|node| node.incoming.held.contains(&address))
+        };
+        let is_orphan = |item: &&Item| {
+            !self.address(&item.key).is_some_and(has_holder)
+                && self.own.get(&self.endpoints, &item.key).is_none()
+        };
+        let orphans: Vec<Item> = node.incoming.table.iter().filter(is_orphan).copied().collect();
+        orphans.into_iter().for_each(|item| self.vouch(now, item.key, item.route));
+        self.review(now);
     }
 
     /// These are all connections in a bucket of another node.

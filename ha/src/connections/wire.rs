@@ -27,6 +27,8 @@ const HEARD: u8 = 4;
 const WRONG: u8 = 8;
 const EVERYWHERE: u8 = 16;
 const LEVEL: u8 = 32;
+/// Older versions neither set nor read this flag.
+const LACKING: u8 = 64;
 
 const HELD: u8 = 1;
 const DIGESTS: u8 = 2;
@@ -50,6 +52,8 @@ pub(super) struct Head {
     pub(super) whole: bool,
     /// So has every node.
     pub(super) everywhere: bool,
+    /// The sender's kernel refuses some of the copies.
+    pub(super) lacking: bool,
     pub(super) missed: u32,
     /// What the sender has heard from the receiver.
     pub(super) heard: Option<Heard>,
@@ -189,7 +193,8 @@ impl<'e> Writer<'e> {
                 | flag(head.counted, COUNTED)
                 | flag(head.heard.is_some(), HEARD)
                 | flag(wrong.is_some(), WRONG)
-                | flag(head.everywhere, EVERYWHERE),
+                | flag(head.everywhere, EVERYWHERE)
+                | flag(head.lacking, LACKING),
         );
         bytes.extend_from_slice(&head.seed.to_le_bytes());
         [head.session, head.sequence, head.missed].iter().for_each(|number| put(&mut bytes, *number));
@@ -300,6 +305,7 @@ impl Reader<'_> {
             level: has(LEVEL),
             whole: has(WHOLE),
             everywhere: has(EVERYWHERE),
+            lacking: has(LACKING),
             heard: None,
         };
         if has(HEARD) {

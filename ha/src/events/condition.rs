@@ -69,7 +69,7 @@ kinds! {
     NameUnresolved = "name-unresolved", Some(Warning);
     /// A member is reached only at a fallback address.
     LinkLost = "link-lost", Some(Warning);
-    /// The kernel's connection table is nearly full.
+    /// The kernel's connection table is nearly full, or the source ports for a server are nearly used up.
     TableFull = "table-full", Some(Warning);
     /// The cluster cannot commit changes.
     NoQuorum = "no-quorum", None;

@@ -92,6 +92,7 @@ enum Asked {
     Left { limit: usize, reply: oneshot::Sender<Vec<Leftover>> },
     Arm { reply: oneshot::Sender<()> },
     Settle,
+    Announce,
 }
 
 /// The door to the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and ends.
@@ -212,6 +213,19 @@ impl VipHandle {
             why.clone_into(&mut known.not_yet);
             changed
         });
+    }
+
+    /// While deferred, this node preempts no holder. It still takes an address that is handed over, or that has no holder.
+    pub fn defer_preemption(&self, is_deferred: bool) {
+        self.inputs.ready.send_if_modified(|known| {
+            std::mem::replace(&mut known.defers_preemption, is_deferred) != is_deferred
+        });
+    }
+
+    /// Announces the held addresses once more (gratuitous ARP, neighbour advertisement).
+    pub fn announce(&self) {
+        // The next periodic announcement makes up for a full queue.
+        let _ = self.inputs.asked.try_send(Asked::Announce);
     }
 
     /// Names the other nodes, and the address on which their last words are heard.

@@ -71,11 +71,17 @@ struct Forbearance {
     since: Option<Time>,
     /// So much longer: the holder knows that it is worse, and hands over by itself.
     grace: Duration,
+    /// No holder is preempted, because its connections would break.
+    is_deferred: bool,
 }
 
 impl Forbearance {
     /// A worse holder is heard: whether it is still to be left alone.
     fn lasts(&mut self, now: Time, delay: Duration) -> bool {
+        if self.is_deferred {
+            self.end();
+            return true;
+        }
         now.since(*self.since.get_or_insert(now)) < delay + self.grace
     }
 

@@ -1,4 +1,4 @@
-//! Tells when connections begin and end.
+//! Receives the kernel's events about entries.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -7,38 +7,41 @@ use rtnetlink::sys::{Socket, SocketAddr};
 use socket2::{SockFilter, SockRef};
 use tokio::io::unix::AsyncFd;
 
-use super::Event;
-use super::message::{DELETE, STATUS, TRANSLATED, counted, entry};
+use super::entry::{TCP_CONNTRACK_CLOSE, TCP_CONNTRACK_ESTABLISHED, TCP_CONNTRACK_TIME_WAIT};
+use super::message::{
+    CTA_PROTOINFO, CTA_PROTOINFO_TCP, CTA_PROTOINFO_TCP_STATE, CTA_STATUS, IPCTNL_MSG_CT_DELETE, IPS_DST_NAT,
+    counted, entry,
+};
+use super::{Connection, Event, Table};
 use crate::capture::{TAKE, ancillary, op};
 use crate::netfilter::{HEADER, NETFILTER};
 use crate::{dump, sys};
 
-/// NFNLGRP_CONNTRACK_UPDATE and _DESTROY, as bits.
-const GROUPS: u32 = 1 << 1 | 1 << 2;
-/// Room for events that are not read yet, bytes: some 10,000, the kernel counts almost 1 kB for each.
-const ROOM: i32 = 8 * 1024 * 1024;
+/// NFNLGRP_CONNTRACK_NEW, _UPDATE and _DESTROY, as bits.
+const GROUPS: u32 = 0b111;
+/// The socket's receive buffer, bytes. The kernel doubles it, and charges about 1 KiB for an event.
+const RECEIVE_BUFFER: i32 = 32 * 1024 * 1024;
 /// The longest event; bytes. It has all attributes of an entry.
 const EVENT_MAX: usize = 4096;
 /// Events that are read at once.
-const BURST_MAX: usize = 1024;
+const BURST_MAX: usize = 8192;
 
-/// The events of connections whose destination is translated. Those that this node has caused itself, by
-/// [`super::Table`], are left out.
+/// A subscription to the events of entries whose destination is translated.
 #[derive(Debug)]
 pub struct Events {
     socket: AsyncFd<OwnedFd>,
 }
 
 impl Events {
-    /// Begins to listen. List the connections afterwards: then none is missed.
+    /// Subscribes. List the table afterwards, so that no entry is missed. Changes made through `own` cause no events.
     ///
     /// # Errors
     /// The kernel's: no CAP_NET_ADMIN, or no module nf_conntrack_netlink; or that there is no tokio runtime.
-    pub fn open() -> io::Result<Self> {
+    pub fn open(own: &Table) -> io::Result<Self> {
         let mut socket = Socket::new(NETFILTER)?;
         socket.set_non_blocking(true)?;
-        SockRef::from(&socket.as_fd()).attach_filter(&filter())?;
-        sys::set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, ROOM)?;
+        SockRef::from(&socket.as_fd()).attach_filter(&filter(own.port_id()))?;
+        sys::set_option(&socket, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, RECEIVE_BUFFER)?;
         socket.bind(&SocketAddr::new(0, GROUPS))?;
         Ok(Self { socket: sys::register(socket.as_fd().try_clone_to_owned()?)? })
     }
@@ -54,7 +57,7 @@ impl Events {
             let mut ready = self.socket.ready(sys::INPUT).await?;
             for _ in 0..BURST_MAX {
                 match ready.try_io(|socket| sys::receive_packet(socket, &mut buffer)) {
-                    Ok(Ok((length, ..))) => read(buffer.get(..length).unwrap_or_default(), events),
+                    Ok(Ok((length, ..))) => parse(buffer.get(..length).unwrap_or_default(), events),
                     Ok(Err(error)) if error.raw_os_error() == Some(libc::ENOBUFS) => events.push(Event::Lost),
                     Ok(Err(error)) if error.kind() == io::ErrorKind::Interrupted => {}
                     Ok(Err(error)) => return Err(error),
@@ -66,36 +69,77 @@ impl Events {
     }
 }
 
-/// Reads one datagram.
-pub(super) fn read(bytes: &[u8], events: &mut Vec<Event>) {
-    // A malformed message ends the datagram.
-    for message in dump::split(bytes).map_while(Result::ok).filter(|message| message.port == 0) {
+/// Parses one datagram. A malformed message ends it.
+fn parse(bytes: &[u8], events: &mut Vec<Event>) {
+    for message in dump::split(bytes).map_while(Result::ok) {
         let event = entry(message.body).and_then(|entry| match message.kind {
-            // One that another node has told may have ended without a packet here.
-            DELETE if entry.answered => Some(Event::Ended(counted(message.body, entry.connection))),
-            DELETE => Some(Event::Unanswered(counted(message.body, entry.connection))),
-            _ => entry.change(),
+            IPCTNL_MSG_CT_DELETE if entry.replied => {
+                Some(Event::Ended(counted(message.body, entry.connection)))
+            }
+            IPCTNL_MSG_CT_DELETE => Some(Event::Unreplied(counted(message.body, entry.connection))),
+            _ => entry.event(),
         });
         events.extend(event);
     }
 }
 
-/// Accepts only events of connections whose destination is translated. Those of others, such as all
-/// connections of the proxy, do not even wake this process up.
-fn filter() -> [SockFilter; 10] {
-    let (load, word) = (libc::BPF_LD, libc::BPF_W);
-    [
-        // The sender's port is 0 unless a program has caused the event, as a standby does for each connection.
-        op(load | word | libc::BPF_ABS, 0, 0, 12),
-        op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 7, 0),
-        // Where is the status among the attributes?
-        op(load | libc::BPF_IMM, 0, 0, HEADER as u32),
-        op(libc::BPF_LDX | libc::BPF_IMM, 0, 0, STATUS.into()),
-        op(load | word | libc::BPF_ABS, 0, 0, ancillary(libc::SKF_AD_NLATTR)),
-        op(libc::BPF_MISC | libc::BPF_TAX, 0, 0, 0),
-        // Behind the attribute's own header.
-        op(load | word | libc::BPF_IND, 0, 0, 4),
-        op(libc::BPF_JMP | libc::BPF_JSET | libc::BPF_K, 0, 1, TRANSLATED),
+/// Parses one datagram of events, and returns their connections.
+#[must_use]
+pub fn parse_for_fuzzing(bytes: &[u8]) -> Vec<Connection> {
+    let mut events = Vec::new();
+    parse(bytes, &mut events);
+    events.iter().filter_map(Event::connection).copied().collect()
+}
+
+/// A socket filter that spares this process the wake-ups for other events: those of untranslated entries, those that the
+/// socket `own_port_id` has caused, updates by any program, and the TCP states of opening and closing.
+fn filter(own_port_id: u32) -> Vec<SockFilter> {
+    const NLMSG_TYPE: u32 = 4;
+    const NLMSG_PID: u32 = 12;
+    const NLA_HDRLEN: u32 = 4;
+    /// The positions of the two verdicts.
+    const ACCEPT: u8 = 27;
+    const DROP: u8 = 28;
+    let load = |size: u32, offset: u32| op(libc::BPF_LD | size | libc::BPF_ABS, 0, 0, offset);
+    let load_value = |size: u32| op(libc::BPF_LD | size | libc::BPF_IND, 0, 0, NLA_HDRLEN);
+    let first_attribute = || op(libc::BPF_LD | libc::BPF_IMM, 0, 0, HEADER as u32);
+    let kind = |kind: u16| op(libc::BPF_LDX | libc::BPF_IMM, 0, 0, kind.into());
+    let find = |how| load(libc::BPF_W, ancillary(how));
+    let to_index = || op(libc::BPF_MISC | libc::BPF_TAX, 0, 0, 0);
+    // Jumps from the position `at` to `yes` or `no`.
+    let jump = |at: u8, test: u32, value: u32, yes: u8, no: u8| {
+        op(libc::BPF_JMP | test | libc::BPF_K, yes - at - 1, no - at - 1, value)
+    };
+    let equal = libc::BPF_JEQ;
+    // The filter loads in network byte order, and netlink's header is in the host's.
+    vec![
+        first_attribute(),
+        kind(CTA_STATUS),
+        find(libc::SKF_AD_NLATTR),
+        to_index(),
+        load_value(libc::BPF_W),
+        jump(5, libc::BPF_JSET, IPS_DST_NAT, 6, DROP),
+        load(libc::BPF_W, NLMSG_PID),
+        jump(7, equal, own_port_id.to_be(), DROP, 8),
+        load(libc::BPF_H, NLMSG_TYPE),
+        jump(9, equal, IPCTNL_MSG_CT_DELETE.to_be().into(), ACCEPT, 10),
+        load(libc::BPF_W, NLMSG_PID),
+        jump(11, equal, 0, 12, DROP),
+        first_attribute(),
+        kind(CTA_PROTOINFO),
+        find(libc::SKF_AD_NLATTR),
+        jump(15, equal, 0, ACCEPT, 16),
+        kind(CTA_PROTOINFO_TCP),
+        find(libc::SKF_AD_NLATTR_NEST),
+        jump(18, equal, 0, DROP, 19),
+        kind(CTA_PROTOINFO_TCP_STATE),
+        find(libc::SKF_AD_NLATTR_NEST),
+        jump(21, equal, 0, DROP, 22),
+        to_index(),
+        load_value(libc::BPF_B),
+        jump(24, equal, TCP_CONNTRACK_ESTABLISHED.into(), ACCEPT, 25),
+        jump(25, equal, TCP_CONNTRACK_TIME_WAIT.into(), ACCEPT, 26),
+        jump(26, equal, TCP_CONNTRACK_CLOSE.into(), ACCEPT, DROP),
         op(libc::BPF_RET | libc::BPF_K, 0, 0, TAKE),
         op(libc::BPF_RET | libc::BPF_K, 0, 0, 0),
     ]

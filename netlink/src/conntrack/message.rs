@@ -1,132 +1,119 @@
-//! Writes and reads entries of the table of connections (linux/netfilter/nfnetlink_conntrack.h).
+//! Encodes and parses the messages of ctnetlink (linux/netfilter/nfnetlink_conntrack.h).
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use super::{Connection, Counted, Event, Transport};
+use super::entry::{
+    IP_CT_TCP_FLAG_BE_LIBERAL, IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED, IP_CT_TCP_FLAG_MAXACK_SET,
+    IP_CT_TCP_FLAG_SACK_PERM, IP_CT_TCP_FLAG_WINDOW_SCALE, TCP_CONNTRACK_ESTABLISHED,
+};
+use super::{Connection, Counted, Entry, Tcp, Transport};
 use crate::dump::{self, attribute};
 use crate::netfilter::{Attributes, CREATE, HEADER, Header, REQUEST, append};
 
-/// NFNL_SUBSYS_CTNETLINK.
-const SUBSYSTEM: u16 = 1;
-/// IPCTNL_MSG_CT_NEW, _GET, _DELETE.
-pub(super) const NEW: u16 = SUBSYSTEM << 8;
-const GET: u16 = SUBSYSTEM << 8 | 1;
-pub(super) const DELETE: u16 = SUBSYSTEM << 8 | 2;
+const NFNL_SUBSYS_CTNETLINK: u16 = 1;
+pub(super) const IPCTNL_MSG_CT_NEW: u16 = NFNL_SUBSYS_CTNETLINK << 8;
+const IPCTNL_MSG_CT_GET: u16 = NFNL_SUBSYS_CTNETLINK << 8 | 1;
+pub(super) const IPCTNL_MSG_CT_DELETE: u16 = NFNL_SUBSYS_CTNETLINK << 8 | 2;
+const IPCTNL_MSG_CT_GET_STATS_CPU: u16 = NFNL_SUBSYS_CTNETLINK << 8 | 4;
 
-/// Attributes of an entry (CTA).
-const ORIGINAL: u16 = 1;
-const REPLY: u16 = 2;
-pub(super) const STATUS: u16 = 3;
-const PROTOCOL_STATE: u16 = 4;
-const NEW_SOURCE: u16 = 6;
-const TIMEOUT: u16 = 7;
-const COUNTED_UP: u16 = 9;
-const COUNTED_DOWN: u16 = 10;
-const NEW_DESTINATION: u16 = 13;
-const TIMES: u16 = 20;
-const STATUS_MASK: u16 = 26;
+const CTA_TUPLE_ORIG: u16 = 1;
+const CTA_TUPLE_REPLY: u16 = 2;
+pub(super) const CTA_STATUS: u16 = 3;
+pub(super) const CTA_PROTOINFO: u16 = 4;
+const CTA_NAT_SRC: u16 = 6;
+const CTA_TIMEOUT: u16 = 7;
+const CTA_COUNTERS_ORIG: u16 = 9;
+const CTA_COUNTERS_REPLY: u16 = 10;
+const CTA_NAT_DST: u16 = 13;
+const CTA_TIMESTAMP: u16 = 20;
+const CTA_STATUS_MASK: u16 = 26;
+const CTA_COUNTERS_BYTES: u16 = 2;
+const CTA_TIMESTAMP_START: u16 = 1;
+const CTA_STATS_DROP: u16 = 10;
 
-/// Bits of the status (IPS).
-pub(super) const SEEN_REPLY: u32 = 1 << 1;
-const ASSURED: u32 = 1 << 2;
-const CONFIRMED: u32 = 1 << 3;
-pub(super) const TRANSLATED: u32 = 1 << 5;
+pub(super) const CTA_PROTOINFO_TCP: u16 = 1;
+pub(super) const CTA_PROTOINFO_TCP_STATE: u16 = 1;
+/// Each for the original direction and for the reply direction.
+const CTA_PROTOINFO_TCP_WSCALE: [u16; 2] = [2, 3];
+const CTA_PROTOINFO_TCP_FLAGS: [u16; 2] = [4, 5];
 
-/// States of a TCP connection (TCP_CONNTRACK): both ends may speak, or one of them still does.
-const ESTABLISHED: u8 = 3;
-const LAST_ACK: u8 = 6;
-/// ... both have closed it, or one has reset it.
-const TIME_WAIT: u8 = 7;
-const CLOSE: u8 = 8;
+const IPS_SEEN_REPLY: u32 = 1 << 1;
+const IPS_ASSURED: u32 = 1 << 2;
+const IPS_CONFIRMED: u32 = 1 << 3;
+pub(super) const IPS_DST_NAT: u32 = 1 << 5;
 
-/// How long an inserted entry stays without a packet, seconds. It gets none as long as another node has the
-/// address; the first one sets what the host has configured. The kernel tells of the end of a TCP connection
-/// two minutes late, so some that have ended are inserted: they must not stay for days.
-const TCP_TIMEOUT: u32 = 43_200;
-const UDP_TIMEOUT: u32 = 600;
+/// RFC 7323 section 2.3.
+const TCP_MAX_WSCALE: u8 = 14;
 
-/// What an entry says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
-    pub(super) connection: Connection,
-    /// Both ends have spoken.
-    pub(super) answered: bool,
-    /// The same; and a TCP connection was established.
-    pub(super) begun: bool,
-    /// A TCP connection is established, and has not ended. Only a list tells.
-    pub(super) lives: bool,
-    /// The state of a TCP connection, if the message has it.
-    state: Option<u8>,
-}
-
-impl Entry {
-    /// Turns an update of this entry into an event.
-    pub(super) fn change(&self) -> Option<Event> {
-        match self.state {
-            None | Some(ESTABLISHED) => self.begun.then_some(Event::Begun(self.connection)),
-            Some(state @ (TIME_WAIT | CLOSE)) => {
-                Some(Event::Closed { connection: self.connection, reset: state == CLOSE })
-            }
-            Some(_) => None,
-        }
-    }
-}
-
-/// Appends the request for all entries whose status has these values under this mask. Kernels before 6.0 list
-/// all.
-pub(super) fn list(bytes: &mut Vec<u8>, status: u32, mask: u32) {
-    let header = Header { kind: GET, flags: dump::REQUEST_DUMP, sequence: 1, family: 0, resource: 0 };
-    append(bytes, header, |it| {
-        it.number(STATUS, status);
-        it.number(STATUS_MASK, mask);
+/// Appends the request for all entries whose destination is translated, or is not. Kernels before 6.0 send all entries.
+pub(super) fn list(bytes: &mut Vec<u8>, is_translated: bool) {
+    append(bytes, dump_header(IPCTNL_MSG_CT_GET), |it| {
+        it.number(CTA_STATUS, if is_translated { IPS_DST_NAT } else { 0 });
+        it.number(CTA_STATUS_MASK, IPS_DST_NAT);
     });
+}
+
+/// Appends the request for the statistics of each CPU.
+pub(super) fn statistics(bytes: &mut Vec<u8>) {
+    append(bytes, dump_header(IPCTNL_MSG_CT_GET_STATS_CPU), |_| {});
+}
+
+fn dump_header(kind: u16) -> Header {
+    Header { kind, flags: dump::REQUEST_DUMP, sequence: 1, family: 0, resource: 0 }
 }
 
 /// Appends the message that inserts a connection.
-pub(super) fn insert(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
+pub(super) fn insert(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection, timeout: Duration) {
     let Connection { transport, client, service, server, source } = *connection;
-    message(bytes, (NEW, CREATE), sequence, connection, |it| {
-        tuple(it, ORIGINAL, transport, client, service);
-        // The answer's addresses without any translation. The kernel works them out from what follows.
-        tuple(it, REPLY, transport, service, client);
-        // Not ASSURED, which the first packet sets: until then the entry can go when the table is full.
-        it.number(STATUS, SEEN_REPLY | CONFIRMED);
-        timeout(it, transport);
-        if transport == Transport::Tcp {
-            it.nest(PROTOCOL_STATE, |state| state.nest(1, established));
-        }
+    message(bytes, (IPCTNL_MSG_CT_NEW, CREATE), sequence, connection, |it| {
+        tuple(it, CTA_TUPLE_ORIG, transport, client, service);
+        // The kernel applies the translations below to this tuple.
+        tuple(it, CTA_TUPLE_REPLY, transport, service, client);
+        // A full table evicts entries that are not assured, which an idle connection would never become.
+        let assured = if transport == Transport::Tcp { IPS_ASSURED } else { 0 };
+        it.number(CTA_STATUS, IPS_SEEN_REPLY | IPS_CONFIRMED | assured);
+        tracking(it, transport, timeout, Some(TCP_CONNTRACK_ESTABLISHED));
         if server != service {
-            translation(it, NEW_DESTINATION, server);
+            translation(it, CTA_NAT_DST, server);
         }
         if source != client {
-            translation(it, NEW_SOURCE, source);
+            translation(it, CTA_NAT_SRC, source);
         }
     });
 }
 
-/// Appends the message that keeps a connection for as long as a new one.
-pub(super) fn prolong(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
-    message(bytes, (NEW, 0), sequence, connection, |it| {
-        answer(it, connection);
-        timeout(it, connection.transport);
+/// Appends the message that sets an entry's timeout, and discards the kernel's conclusions from sequence numbers.
+/// `reopen`: a TCP connection is established again, whatever its state was.
+pub(super) fn renew(
+    bytes: &mut Vec<u8>,
+    sequence: u32,
+    connection: &Connection,
+    timeout: Duration,
+    reopen: bool,
+) {
+    message(bytes, (IPCTNL_MSG_CT_NEW, 0), sequence, connection, |it| {
+        reply_tuple(it, connection);
+        tracking(it, connection.transport, timeout, reopen.then_some(TCP_CONNTRACK_ESTABLISHED));
     });
 }
 
 /// Appends the request for one entry.
 pub(super) fn get(bytes: &mut Vec<u8>, connection: &Connection) {
-    message(bytes, (GET, 0), 0, connection, |it| answer(it, connection));
+    message(bytes, (IPCTNL_MSG_CT_GET, 0), 0, connection, |it| reply_tuple(it, connection));
 }
 
 /// Appends the message that deletes a connection.
 pub(super) fn delete(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
-    message(bytes, (DELETE, 0), sequence, connection, |it| answer(it, connection));
+    message(bytes, (IPCTNL_MSG_CT_DELETE, 0), sequence, connection, |it| reply_tuple(it, connection));
 }
 
-/// Appends the message that deletes whatever connection of this client has the same ports, to any server.
-pub(super) fn delete_any(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
+/// Appends the message that deletes the entry with this client and service, whatever its server is.
+pub(super) fn delete_by_client(bytes: &mut Vec<u8>, sequence: u32, connection: &Connection) {
     let Connection { transport, client, service, .. } = *connection;
-    message(bytes, (DELETE, 0), sequence, connection, |it| tuple(it, ORIGINAL, transport, client, service));
+    message(bytes, (IPCTNL_MSG_CT_DELETE, 0), sequence, connection, |it| {
+        tuple(it, CTA_TUPLE_ORIG, transport, client, service);
+    });
 }
 
 fn message(
@@ -140,14 +127,9 @@ fn message(
     append(bytes, Header { kind, flags: REQUEST | flags, sequence, family, resource: 0 }, fill);
 }
 
-/// Names the entry by its answers, which only this connection has: the client may already have another one
-/// with the same ports, to another server.
-fn answer(it: &mut Attributes<'_>, connection: &Connection) {
-    tuple(it, REPLY, connection.transport, connection.server, connection.source);
-}
-
-fn timeout(it: &mut Attributes<'_>, transport: Transport) {
-    it.number(TIMEOUT, if transport == Transport::Tcp { TCP_TIMEOUT } else { UDP_TIMEOUT });
+/// Identifies an entry by its reply tuple. The original tuple may belong to a newer connection to another server.
+fn reply_tuple(it: &mut Attributes<'_>, connection: &Connection) {
+    tuple(it, CTA_TUPLE_REPLY, connection.transport, connection.server, connection.source);
 }
 
 fn tuple(it: &mut Attributes<'_>, kind: u16, transport: Transport, from: SocketAddr, to: SocketAddr) {
@@ -159,7 +141,11 @@ fn tuple(it: &mut Attributes<'_>, kind: u16, transport: Transport, from: SocketA
             address(it, first + 1, to.ip());
         });
         it.nest(2, |it| {
-            it.bytes(1, &[number(transport)]);
+            // CTA_PROTO_NUM, _SRC_PORT, _DST_PORT.
+            it.bytes(
+                1,
+                &[if transport == Transport::Tcp { libc::IPPROTO_TCP } else { libc::IPPROTO_UDP } as u8],
+            );
             it.bytes(2, &from.port().to_be_bytes());
             it.bytes(3, &to.port().to_be_bytes());
         });
@@ -173,23 +159,28 @@ fn address(it: &mut Attributes<'_>, kind: u16, address: IpAddr) {
     }
 }
 
-fn number(transport: Transport) -> u8 {
-    match transport {
-        Transport::Tcp => 6,
-        Transport::Udp => 17,
+/// Writes the timeout, and the TCP state of a connection whose handshake this kernel may have missed.
+///
+/// The window scale is unknown, so the largest is assumed. With none, most of a burst would lie outside the window. The
+/// kernel passes such segments (`BE_LIBERAL`) but stops following the sequence numbers, takes the data for
+/// unacknowledged for ever, and expires the entry after five minutes of silence.
+fn tracking(it: &mut Attributes<'_>, transport: Transport, timeout: Duration, state: Option<u8>) {
+    const SET: u8 = IP_CT_TCP_FLAG_WINDOW_SCALE | IP_CT_TCP_FLAG_SACK_PERM | IP_CT_TCP_FLAG_BE_LIBERAL;
+    const CLEAR: u8 = IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED | IP_CT_TCP_FLAG_MAXACK_SET;
+    it.number(CTA_TIMEOUT, u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX));
+    if transport != Transport::Tcp {
+        return;
     }
+    it.nest(CTA_PROTOINFO, |it| {
+        it.nest(CTA_PROTOINFO_TCP, |it| {
+            state.into_iter().for_each(|state| it.bytes(CTA_PROTOINFO_TCP_STATE, &[state]));
+            CTA_PROTOINFO_TCP_WSCALE.into_iter().for_each(|kind| it.bytes(kind, &[TCP_MAX_WSCALE]));
+            CTA_PROTOINFO_TCP_FLAGS.into_iter().for_each(|kind| it.bytes(kind, &[SET, SET | CLEAR]));
+        });
+    });
 }
 
-/// This node has not seen the connection's sequence numbers, so they must not be checked.
-fn established(it: &mut Attributes<'_>) {
-    /// IP_CT_TCP_FLAG_SACK_PERM and _BE_LIBERAL, as value and mask.
-    const FLAGS: u8 = 0x02 | 0x08;
-    it.bytes(1, &[ESTABLISHED]);
-    it.bytes(4, &[FLAGS; 2]);
-    it.bytes(5, &[FLAGS; 2]);
-}
-
-/// The address and port that replace others.
+/// Writes a NAT range of one address and one port.
 fn translation(it: &mut Attributes<'_>, kind: u16, to: SocketAddr) {
     it.nest(kind, |it| {
         // CTA_NAT_V4_MINIP, _V4_MAXIP, _V6_MINIP, _V6_MAXIP.
@@ -203,62 +194,50 @@ fn translation(it: &mut Attributes<'_>, kind: u16, to: SocketAddr) {
     });
 }
 
-/// Reads the body of a message. `None`: malformed, not TCP or UDP, or its destination is not translated.
+/// Parses the body of a message. `None`: malformed, neither TCP nor UDP, or its destination is not translated.
 pub(super) fn entry(body: &[u8]) -> Option<Entry> {
-    read(body, TRANSLATED)
+    parse(body, IPS_DST_NAT)
 }
 
 /// The same for an entry whose destination is not translated.
-pub(super) fn untranslated(body: &[u8]) -> Option<Connection> {
-    read(body, 0).map(|entry| entry.connection)
+pub(super) fn untranslated(body: &[u8]) -> Option<Entry> {
+    parse(body, 0)
 }
 
-fn read(body: &[u8], translated: u32) -> Option<Entry> {
-    let attributes = body.get(HEADER - dump::HEADER..)?;
-    let status = u32::from_be_bytes(*attribute(attributes, STATUS)?.first_chunk()?);
-    if status & TRANSLATED != translated {
-        return None;
-    }
-    let (transport, client, service) = read_tuple(attribute(attributes, ORIGINAL)?)?;
-    let (_, server, source) = read_tuple(attribute(attributes, REPLY)?)?;
-    let (answered, state) = (status & SEEN_REPLY != 0, state(attributes));
-    let (begun, lives) = match transport {
-        Transport::Udp => (answered, answered),
-        Transport::Tcp => {
-            let is_open = state.is_some_and(|state| (ESTABLISHED..=LAST_ACK).contains(&state));
-            (status & ASSURED != 0, answered && is_open)
-        }
-    };
-    let connection = Connection { transport, client, service, server, source };
-    Some(Entry { connection, answered, begun, lives, state })
+fn attributes(body: &[u8]) -> &[u8] {
+    body.get(HEADER - dump::HEADER..).unwrap_or_default()
 }
 
-/// Reads what the kernel has counted for an entry.
-pub(super) fn counted(body: &[u8], connection: Connection) -> Counted {
-    let attributes = body.get(HEADER - dump::HEADER..).unwrap_or_default();
-    let number = |kind, part| {
-        let value = attribute(attribute(attributes, kind)?, part)?;
-        Some(u64::from_be_bytes(*value.first_chunk()?))
-    };
-    // CTA_COUNTERS_BYTES and CTA_TIMESTAMP_START.
-    let bytes = number(COUNTED_UP, 2).zip(number(COUNTED_DOWN, 2));
-    Counted {
-        connection,
-        bytes: bytes.map(|(up, down)| [up, down]),
-        begun: number(TIMES, 1).map(Duration::from_nanos),
-    }
+fn number(attributes: &[u8], kind: u16) -> Option<u32> {
+    Some(u32::from_be_bytes(*attribute(attributes, kind)?.first_chunk()?))
 }
 
-/// The state of a TCP connection, if the message has it.
-fn state(attributes: &[u8]) -> Option<u8> {
-    attribute(attribute(attribute(attributes, PROTOCOL_STATE)?, 1)?, 1)?.first().copied()
+fn parse(body: &[u8], translated: u32) -> Option<Entry> {
+    let attributes = attributes(body);
+    let status = number(attributes, CTA_STATUS).filter(|status| status & IPS_DST_NAT == translated)?;
+    let (transport, client, service) = parse_tuple(attribute(attributes, CTA_TUPLE_ORIG)?)?;
+    let (_, server, source) = parse_tuple(attribute(attributes, CTA_TUPLE_REPLY)?)?;
+    Some(Entry {
+        connection: Connection { transport, client, service, server, source },
+        replied: status & IPS_SEEN_REPLY != 0,
+        assured: status & IPS_ASSURED != 0,
+        timeout: Duration::from_secs(number(attributes, CTA_TIMEOUT).unwrap_or(0).into()),
+        tcp: parse_tcp(attributes),
+    })
 }
 
-fn read_tuple(tuple: &[u8]) -> Option<(Transport, SocketAddr, SocketAddr)> {
+fn parse_tcp(attributes: &[u8]) -> Option<Tcp> {
+    let tcp = attribute(attribute(attributes, CTA_PROTOINFO)?, CTA_PROTOINFO_TCP)?;
+    let byte = |kind| attribute(tcp, kind)?.first().copied();
+    let flags = CTA_PROTOINFO_TCP_FLAGS.map(|kind| byte(kind).unwrap_or(0));
+    Some(Tcp { state: byte(CTA_PROTOINFO_TCP_STATE)?, flags })
+}
+
+fn parse_tuple(tuple: &[u8]) -> Option<(Transport, SocketAddr, SocketAddr)> {
     let (addresses, ports) = (attribute(tuple, 1)?, attribute(tuple, 2)?);
-    let transport = match attribute(ports, 1)? {
-        [6, ..] => Transport::Tcp,
-        [17, ..] => Transport::Udp,
+    let transport = match i32::from(*attribute(ports, 1)?.first()?) {
+        libc::IPPROTO_TCP => Transport::Tcp,
+        libc::IPPROTO_UDP => Transport::Udp,
         _ => return None,
     };
     let address = |v4: u16| -> Option<IpAddr> {
@@ -271,15 +250,19 @@ fn read_tuple(tuple: &[u8]) -> Option<(Transport, SocketAddr, SocketAddr)> {
     Some((transport, SocketAddr::new(address(1)?, port(2)?), SocketAddr::new(address(2)?, port(3)?)))
 }
 
-/// Parses one datagram of events, as a list of connections. For fuzzing, which has no kernel.
-#[must_use]
-pub fn understood(bytes: &[u8]) -> Vec<Connection> {
-    let mut events = Vec::new();
-    super::events::read(bytes, &mut events);
-    let connection = |event| match event {
-        Event::Begun(connection) | Event::Closed { connection, .. } => Some(connection),
-        Event::Ended(counted) | Event::Unanswered(counted) => Some(counted.connection),
-        Event::Lost => None,
+/// Parses the counters of an entry.
+pub(super) fn counted(body: &[u8], connection: Connection) -> Counted {
+    let number = |kind, part| {
+        let value = attribute(attribute(attributes(body), kind)?, part)?;
+        Some(u64::from_be_bytes(*value.first_chunk()?))
     };
-    events.into_iter().filter_map(connection).collect()
+    let bytes =
+        number(CTA_COUNTERS_ORIG, CTA_COUNTERS_BYTES).zip(number(CTA_COUNTERS_REPLY, CTA_COUNTERS_BYTES));
+    let begun = number(CTA_TIMESTAMP, CTA_TIMESTAMP_START).map(Duration::from_nanos);
+    Counted { connection, bytes: bytes.map(Into::into), begun }
+}
+
+/// Parses the number of packets that one CPU has dropped.
+pub(super) fn drops(body: &[u8]) -> Option<u32> {
+    number(attributes(body), CTA_STATS_DROP)
 }

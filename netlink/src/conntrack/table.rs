@@ -1,20 +1,23 @@
-//! Lists, inserts and deletes entries of the kernel's table.
+//! Lists, inserts and deletes entries.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use super::message::{self, Entry};
-use super::{Connection, Counted, Done, Transport};
+use super::message::{self, IPCTNL_MSG_CT_NEW};
+use super::{Connection, Counted, Entry, Timeouts, Transport};
 use crate::dump;
 use crate::netfilter::Netfilter;
 
-/// Entries per message to the kernel. All of them may be refused, and so many answers fit into the socket.
-const AT_ONCE: usize = 200;
-/// The same where each answer is a whole entry, for which the kernel may count 8 KiB.
-const READ_AT_ONCE: usize = 20;
+/// Requests per write. The socket's buffer holds an error for each of them.
+const BATCH: usize = 200;
+/// The same where each response is a whole entry, for which the kernel may charge 8 KiB.
+const GET_BATCH: usize = 20;
 
-/// The kernel's table of connections. All methods block for the kernel's answer: some 5 us a connection.
+/// A connection to the kernel's table. All methods block, for some 5 us an entry.
+///
+/// They fail if the process lacks `CAP_NET_ADMIN`, or the kernel the module `nf_conntrack_netlink`.
 #[derive(Debug)]
 pub struct Table {
     netfilter: Netfilter,
@@ -22,162 +25,175 @@ pub struct Table {
 
 impl Table {
     /// Connects to the kernel.
-    ///
-    /// # Errors
-    /// The kernel's.
     pub fn open() -> io::Result<Self> {
         Ok(Self { netfilter: Netfilter::connect()? })
     }
 
-    /// Lists established connections, and flows in which both ends have spoken, if `ours` is true for them. The
-    /// kernel translates their destination, by the rules of whatever program.
-    ///
-    /// # Errors
-    /// The kernel's: no CAP_NET_ADMIN, or no module nf_conntrack_netlink.
-    pub fn list(&mut self, ours: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
-        let answered = message::TRANSLATED | message::SEEN_REPLY;
-        self.entries(answered, |entry| entry.lives && ours(&entry.connection))
+    pub(super) fn port_id(&self) -> u32 {
+        self.netfilter.port_id()
     }
 
-    /// As [`Table::list`], with what the kernel counts; at most `limit`.
-    ///
-    /// # Errors
-    /// As [`Table::list`].
-    pub fn counted(&mut self, limit: usize, ours: impl Fn(&Connection) -> bool) -> io::Result<Vec<Counted>> {
+    /// Lists the entries that `filter` accepts, of all whose destination is translated by the rules of any program.
+    pub fn entries(&self, filter: impl Fn(&Entry) -> bool) -> io::Result<Vec<Entry>> {
         let mut found = Vec::new();
-        self.each_entry(message::TRANSLATED | message::SEEN_REPLY, |entry, body| {
-            if found.len() < limit && entry.lives && ours(&entry.connection) {
-                found.push(message::counted(body, entry.connection));
-            }
+        self.dump(true, |body| found.extend(message::entry(body).filter(&filter)))?;
+        Ok(found)
+    }
+
+    /// Lists the [open](Entry::is_open) connections that `filter` accepts.
+    pub fn list(&self, filter: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
+        self.connections(|entry| entry.is_open() && filter(&entry.connection))
+    }
+
+    /// Lists the connections without a reply from their server that `filter` accepts.
+    pub fn unreplied(&self, filter: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
+        self.connections(|entry| !entry.replied && filter(&entry.connection))
+    }
+
+    pub(crate) fn connections(&self, filter: impl Fn(&Entry) -> bool) -> io::Result<Vec<Connection>> {
+        Ok(self.entries(filter)?.iter().map(|entry| entry.connection).collect())
+    }
+
+    /// Like [`Table::list`], with the counters; at most `limit` connections.
+    pub fn counted(&self, limit: usize, filter: impl Fn(&Connection) -> bool) -> io::Result<Vec<Counted>> {
+        let mut found = Vec::new();
+        self.dump(true, |body| {
+            let entry = message::entry(body).filter(|entry| found.len() < limit && entry.is_open());
+            let connection = entry.map(|entry| entry.connection).filter(&filter);
+            found.extend(connection.map(|connection| message::counted(body, connection)));
         })?;
         Ok(found)
     }
 
-    /// Reads the counters of these connections, as far as the kernel still has them.
-    ///
-    /// # Errors
-    /// As [`Table::list`].
-    pub fn count(&mut self, connections: &[Connection]) -> io::Result<Vec<Counted>> {
-        let (mut found, mut bytes) = (Vec::new(), Vec::new());
-        for some in connections.chunks(READ_AT_ONCE) {
-            bytes.clear();
-            some.iter().for_each(|connection| message::get(&mut bytes, connection));
-            self.netfilter.exchange(&bytes, |answer| {
-                let entry = message::entry(answer.body).filter(|_| answer.kind == message::NEW);
-                found.extend(entry.map(|entry| message::counted(answer.body, entry.connection)));
+    /// Reads the counters of those connections that the kernel still has.
+    pub fn count(&self, connections: &[Connection]) -> io::Result<Vec<Counted>> {
+        let mut found = Vec::new();
+        for batch in connections.chunks(GET_BATCH) {
+            self.get(batch, |body| {
+                found.extend(message::entry(body).map(|entry| message::counted(body, entry.connection)));
             })?;
         }
         Ok(found)
     }
 
-    /// Lists TCP connections that were inserted, and of which no packet has come since.
-    ///
-    /// # Errors
-    /// As [`Table::list`].
-    pub fn silent(&mut self, ours: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
-        let answered = message::TRANSLATED | message::SEEN_REPLY;
-        self.entries(answered, |entry| entry.lives && !entry.begun && ours(&entry.connection))
-    }
-
-    /// Lists those for which only the client has spoken.
-    pub fn unanswered(&mut self, ours: impl Fn(&Connection) -> bool) -> io::Result<Vec<Connection>> {
-        self.entries(message::TRANSLATED, |entry| !entry.answered && ours(&entry.connection))
-    }
-
-    /// `status`: whether the destination is translated, and whether there was an answer.
-    fn entries(&self, status: u32, such: impl Fn(&Entry) -> bool) -> io::Result<Vec<Connection>> {
-        let mut found = Vec::new();
-        self.each_entry(status, |entry, _| found.extend(such(&entry).then_some(entry.connection)))?;
-        Ok(found)
-    }
-
-    /// `each` gets every entry, with the body of its message.
-    fn each_entry(&self, status: u32, mut each: impl FnMut(Entry, &[u8])) -> io::Result<()> {
-        let mut request = Vec::new();
-        message::list(&mut request, status, message::TRANSLATED | message::SEEN_REPLY);
-        self.netfilter.list(&request, |answers| {
-            dump::messages(answers, &mut |_, body| {
-                if let Some(entry) = message::entry(body) {
-                    each(entry, body);
-                }
-            })
-        })
-    }
-
-    /// Inserts connections of another node. One that is there already is kept for as long as a new one: for
-    /// twelve hours without a packet, or ten minutes if it is a flow of datagrams. One that replaces another of
-    /// the same client and ports, to another server, is inserted in its place.
-    ///
-    /// # Errors
-    /// The kernel's, if it refuses the whole request. Connections that it refuses are counted.
-    pub fn insert(&mut self, connections: &[Connection]) -> io::Result<Done> {
-        let refused = |into: &mut Vec<Connection>, connection: &Connection, code: i32, such: i32| {
-            if code == such {
-                into.push(*connection);
-            }
+    /// Inserts copies of another node's connections. An existing copy is renewed, and an entry of the same client and
+    /// ports to another server is replaced. Returns the connections that the kernel refused: its table is full, or an
+    /// open connection uses their source port.
+    pub fn insert(&self, connections: &[Connection], timeouts: &Timeouts) -> io::Result<Vec<Connection>> {
+        let timeout = |connection: &Connection| match connection.transport {
+            Transport::Tcp => timeouts.established,
+            Transport::Udp => Timeouts::UDP_COPY,
         };
-        let (mut there, mut other) = (Vec::new(), Vec::new());
-        // The kernel takes it for a change of the translation, which it does not allow.
-        let done = self.each(connections, message::insert, |connection, code| {
-            refused(&mut there, connection, code, libc::EOPNOTSUPP);
-        })?;
-        let kept = self.each(&there, message::prolong, |connection, code| {
-            refused(&mut other, connection, code, libc::ENOENT);
-        })?;
-        self.each(&other, message::delete_any, |_, _| {})?;
-        let replaced = self.each(&other, message::insert, |_, _| {})?;
-        let late = kept.done + replaced.done;
-        Ok(Done { done: done.done + late, refused: done.refused.saturating_sub(late) })
+        let insert = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
+            message::insert(bytes, sequence, it, timeout(it));
+        };
+        let (mut existing, mut blocked, mut refused) = (Vec::new(), Vec::new(), Vec::new());
+        for (connection, code) in self.request(connections, insert)? {
+            match code {
+                // The kernel takes the request for a change of an entry's translation.
+                libc::EOPNOTSUPP => existing.push(connection),
+                libc::EEXIST => blocked.push(connection),
+                _ => refused.push(connection),
+            }
+        }
+        let reopen = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
+            message::renew(bytes, sequence, it, timeout(it), true);
+        };
+        let rerouted: Vec<Connection> =
+            self.request(&existing, reopen)?.into_iter().map(|(it, _)| it).collect();
+        self.request(&rerouted, message::delete_by_client)?;
+        self.delete_closed(&blocked)?;
+        blocked.extend(rerouted);
+        refused.extend(self.request(&blocked, insert)?.into_iter().map(|(connection, _)| connection));
+        Ok(refused)
     }
 
-    /// Deletes connections.
-    ///
-    /// # Errors
-    /// As [`Table::insert`].
-    pub fn delete(&mut self, connections: &[Connection]) -> io::Result<Done> {
-        self.each(connections, message::delete, |_, _| {})
+    /// Sets the timeout of entries, and makes the kernel discard what it has concluded from their sequence numbers,
+    /// which are outdated once packets have passed another node.
+    pub fn renew(&self, connections: &[Connection], timeout: Duration) -> io::Result<()> {
+        let renew = |bytes: &mut Vec<u8>, sequence, it: &Connection| {
+            message::renew(bytes, sequence, it, timeout, false);
+        };
+        self.request(connections, renew).map(drop)
     }
 
-    /// Deletes the flows of datagrams to and from these addresses whose destination is not translated.
-    pub(crate) fn delete_untranslated_flows(&mut self, addresses: &BTreeSet<SocketAddr>) -> io::Result<Done> {
-        let (mut request, mut found) = (Vec::new(), Vec::new());
-        message::list(&mut request, 0, message::TRANSLATED);
-        let is_meant = |flow: &Connection| {
+    /// Deletes entries, and returns how many of them existed.
+    pub fn delete(&self, connections: &[Connection]) -> io::Result<usize> {
+        Ok(connections.len() - self.request(connections, message::delete)?.len())
+    }
+
+    /// Frees the source ports of these connections, if the entries that have them now are closed or untranslated.
+    pub fn delete_closed(&self, connections: &[Connection]) -> io::Result<()> {
+        // Small batches keep the time between the check and the deletion short.
+        for batch in connections.chunks(GET_BATCH) {
+            let mut closed = Vec::new();
+            self.get(batch, |body| {
+                let entry = message::entry(body).filter(Entry::is_closed);
+                closed.extend(entry.or_else(|| message::untranslated(body)).map(|entry| entry.connection));
+            })?;
+            self.delete(&closed)?;
+        }
+        Ok(())
+    }
+
+    /// Deletes the UDP flows to and from these addresses whose destination is not translated.
+    pub(crate) fn delete_untranslated_flows(&self, addresses: &BTreeSet<SocketAddr>) -> io::Result<()> {
+        let matches = |flow: &Connection| {
             flow.transport == Transport::Udp
                 && (addresses.contains(&flow.service) || addresses.contains(&flow.client))
         };
-        self.netfilter.list(&request, |answers| {
-            dump::messages(answers, &mut |_, body| found.extend(message::untranslated(body).filter(is_meant)))
+        let mut found = Vec::new();
+        self.dump(false, |body| {
+            found.extend(message::untranslated(body).map(|entry| entry.connection).filter(matches));
         })?;
-        self.delete(&found)
+        self.delete(&found).map(drop)
     }
 
-    /// Sends a message for each connection. `refused` gets those that the kernel refuses, and its error.
-    fn each(
+    /// The number of packets that connection tracking has dropped, mostly for lack of an entry. It wraps around.
+    pub fn drops(&self) -> io::Result<u32> {
+        let (mut request, mut sum) = (Vec::new(), 0_u32);
+        message::statistics(&mut request);
+        self.netfilter.list(&request, |responses| {
+            dump::messages(responses, &mut |_, body| {
+                sum = sum.wrapping_add(message::drops(body).unwrap_or(0));
+            })
+        })?;
+        Ok(sum)
+    }
+
+    fn dump(&self, is_translated: bool, mut each: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut request = Vec::new();
+        message::list(&mut request, is_translated);
+        self.netfilter.list(&request, |responses| dump::messages(responses, &mut |_, body| each(body)))
+    }
+
+    fn get(&self, batch: &[Connection], mut each: impl FnMut(&[u8])) -> io::Result<()> {
+        let mut bytes = Vec::new();
+        batch.iter().for_each(|connection| message::get(&mut bytes, connection));
+        self.netfilter.exchange(&bytes, |response| {
+            if response.kind == IPCTNL_MSG_CT_NEW {
+                each(response.body);
+            }
+        })
+    }
+
+    /// Sends a request for each connection. Returns those that the kernel refused, with its error.
+    fn request(
         &self,
         connections: &[Connection],
         write: impl Fn(&mut Vec<u8>, u32, &Connection),
-        mut refused: impl FnMut(&Connection, i32),
-    ) -> io::Result<Done> {
-        let mut done = Done::default();
-        let mut bytes = Vec::new();
-        for some in connections.chunks(AT_ONCE) {
+    ) -> io::Result<Vec<(Connection, i32)>> {
+        let (mut bytes, mut refused) = (Vec::new(), Vec::new());
+        for batch in connections.chunks(BATCH) {
             bytes.clear();
-            (0..).zip(some).for_each(|(number, connection)| write(&mut bytes, number, connection));
-            let (mut errors, mut denied) = (0, None);
+            (0..).zip(batch).for_each(|(sequence, connection)| write(&mut bytes, sequence, connection));
             self.netfilter.ask(&bytes, |sequence, code| {
-                if let (Some(connection), 1..) = (some.get(sequence as usize), code) {
-                    errors += 1;
-                    refused(connection, code);
-                    denied = denied.or((code == libc::EPERM).then_some(code));
-                }
+                refused.extend(batch.get(sequence as usize).filter(|_| code != 0).map(|it| (*it, code)));
             })?;
-            if let Some(code) = denied {
-                return Err(io::Error::from_raw_os_error(code));
+            if let Some((_, libc::EPERM)) = refused.last() {
+                return Err(io::Error::from_raw_os_error(libc::EPERM));
             }
-            done.refused += errors;
-            done.done += some.len() - errors;
         }
-        Ok(done)
+        Ok(refused)
     }
 }

@@ -28,13 +28,13 @@ fn connections(count: u16) -> Vec<Connection> {
 #[test]
 fn thousands_of_connections_are_inserted_listed_and_deleted_in_a_moment() {
     in_namespace(|| {
-        let mut table = Table::open().expect("ctnetlink");
+        let table = Table::open().expect("ctnetlink");
         let all = connections(5000);
-        let before = usage().expect("read").entries;
+        let before = Usage::read().expect("read").entries;
         let started = std::time::Instant::now();
-        assert_eq!(table.insert(&all).expect("inserted"), Done { done: 5000, refused: 0 });
+        assert_eq!(table.insert(&all, &Timeouts::read()).expect("inserted"), []);
         println!("{:?} for {} connections", started.elapsed(), all.len());
-        let usage = usage().expect("read");
+        let usage = Usage::read().expect("read");
         assert!(usage.entries == before + 5000 && usage.limit > 0, "{usage:?}");
         let mut listed = table.list(|_| true).expect("listed");
         listed.sort();
@@ -47,9 +47,9 @@ fn thousands_of_connections_are_inserted_listed_and_deleted_in_a_moment() {
         );
         let counted = table.counted(100, |it| it.transport == Transport::Tcp).expect("counted");
         assert_eq!(counted.len(), 100);
-        assert_eq!(table.insert(&all).expect("kept"), Done { done: 5000, refused: 0 });
-        assert_eq!(table.delete(&all).expect("deleted"), Done { done: 5000, refused: 0 });
-        assert_eq!(table.delete(&all[..7]).expect("nothing to do"), Done { done: 0, refused: 7 });
+        assert_eq!(table.insert(&all, &Timeouts::read()).expect("kept"), []);
+        assert_eq!(table.delete(&all).expect("deleted"), 5000);
+        assert_eq!(table.delete(&all[..7]).expect("nothing to do"), 0);
         assert_eq!(table.list(|_| true).expect("listed"), []);
     });
 }
@@ -57,16 +57,15 @@ fn thousands_of_connections_are_inserted_listed_and_deleted_in_a_moment() {
 #[test]
 fn a_client_that_has_gone_to_another_server_since_then_is_not_mistaken_for_its_former_connection() {
     in_namespace(|| {
-        let mut table = Table::open().expect("ctnetlink");
+        let table = Table::open().expect("ctnetlink");
         let old = connections(4);
         let new: Vec<Connection> = old
             .iter()
             .map(|it| Connection { server: SocketAddr::new(it.server.ip(), 9090), ..*it })
             .collect();
-        let all = Done { done: 4, refused: 0 };
-        assert_eq!(table.insert(&old).expect("inserted"), all);
-        assert_eq!(table.insert(&new).expect("replaced"), all);
-        assert_eq!(table.delete(&old).expect("too late"), Done { done: 0, refused: 4 });
+        assert_eq!(table.insert(&old, &Timeouts::read()).expect("inserted"), []);
+        assert_eq!(table.insert(&new, &Timeouts::read()).expect("replaced"), []);
+        assert_eq!(table.delete(&old).expect("too late"), 0);
         let mut listed = table.list(|_| true).expect("listed");
         listed.sort();
         let mut sorted = new.clone();
@@ -79,16 +78,45 @@ fn a_client_that_has_gone_to_another_server_since_then_is_not_mistaken_for_its_f
 fn what_this_node_has_done_itself_is_no_event() {
     in_namespace(|| {
         runtime().block_on(async {
-            let mut events = Events::open().expect("ctnetlink");
-            let mut table = Table::open().expect("ctnetlink");
+            let table = Table::open().expect("ctnetlink");
+            let mut events = Events::open(&table).expect("ctnetlink");
             let all = connections(10);
-            table.insert(&all).expect("inserted");
+            table.insert(&all, &Timeouts::read()).expect("inserted");
             table.delete(&all).expect("deleted");
             let mut heard = Vec::new();
-            let patience = Duration::from_millis(50);
-            tokio::time::timeout(patience, events.read(&mut heard)).await.expect_err("there is nothing");
+            let timeout = Duration::from_millis(50);
+            tokio::time::timeout(timeout, events.read(&mut heard)).await.expect_err("there is nothing");
             assert_eq!(heard, []);
+            // Of another socket's changes, only deletions matter.
+            let other = Table::open().expect("ctnetlink");
+            other.insert(&all[..1], &Timeouts::read()).expect("inserted");
+            other.delete(&all[..1]).expect("deleted");
+            events.read(&mut heard).await.expect("read");
+            assert!(
+                matches!(heard[..], [Event::Ended(counted)] if counted.connection == all[0]),
+                "{heard:?}"
+            );
         });
+    });
+}
+
+#[test]
+fn a_copy_has_the_timeout_of_an_original_and_cannot_be_evicted() {
+    in_namespace(|| {
+        let (table, timeouts) = (Table::open().expect("ctnetlink"), Timeouts::read());
+        table.insert(&connections(2)[1..], &timeouts).expect("inserted");
+        let [entry] = table.entries(|_| true).expect("listed")[..] else { panic!("one entry") };
+        assert!(entry.assured && entry.timeout + Duration::from_secs(60) > timeouts.established, "{entry:?}");
+        assert_eq!(table.drops().expect("counted"), 0);
+    });
+}
+
+#[test]
+fn a_copy_whose_source_port_is_in_use_is_refused() {
+    in_namespace(|| {
+        let (table, first) = (Table::open().expect("ctnetlink"), connections(2)[1]);
+        let second = Connection { client: SocketAddr::new(first.client.ip(), 9), ..first };
+        assert_eq!(table.insert(&[first, second], &Timeouts::read()).expect("sent"), [second]);
     });
 }
 
@@ -98,11 +126,11 @@ proptest! {
         number in 0..100_u16, at in 0..200_usize, bytes in prop::collection::vec(any::<u8>(), 0..20),
     ) {
         let mut message = Vec::new();
-        insert(&mut message, 0, &connections(number + 1)[usize::from(number)]);
+        insert(&mut message, 0, &connections(number + 1)[usize::from(number)], Duration::ZERO);
         let end = message.len().min(at + bytes.len());
         let start = end.min(at.max(4));
         message[start..end].copy_from_slice(&bytes[..end - start]);
-        let _ = understood(&message);
+        let _ = parse_for_fuzzing(&message);
     }
 }
 
@@ -110,7 +138,7 @@ proptest! {
 fn messages_are_as_long_as_they_say() {
     for connection in connections(4) {
         let mut bytes = Vec::new();
-        insert(&mut bytes, 1, &connection);
+        insert(&mut bytes, 1, &connection, Duration::ZERO);
         delete(&mut bytes, 2, &connection);
         let messages: Vec<u32> =
             crate::dump::split(&bytes).map(|it| it.expect("a message").sequence).collect();

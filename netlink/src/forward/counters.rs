@@ -47,7 +47,7 @@ impl Counts {
     }
 
     /// The table of this family was replaced, or deleted by somebody else.
-    pub(super) fn begin_anew(&mut self, family: Family) {
+    pub(super) fn restart(&mut self, family: Family) {
         let gone = self.now.remove(&family).unwrap_or_default();
         if family != Family::Netdev {
             self.dropped += dropped(&gone);

@@ -6,6 +6,9 @@
 //! | `from_LINK` | ingress of the interface | leads packets to the chain of their service |
 //! | `NAME_FAMILY_LINK` | | refuses clients that the access list forbids, or that come too often, and chooses the server |
 //!
+//! A router sends its ICMP "too big" about a response to the virtual address. The message quotes the response's header, so
+//! the same hash finds the server that must send smaller packets (RFC 7690).
+//!
 //! A packet that is not sent on comes to this host itself, which refuses it.
 
 use std::collections::BTreeSet;
@@ -13,14 +16,14 @@ use std::io;
 use std::net::SocketAddr;
 
 use super::access::permitted;
-use super::plan::{Endpoint, Line, comers, counters, names, places};
+use super::plan::{Endpoint, Line, buckets, counters, names, rate_set};
 use super::rate::new_clients;
-use super::rules::{key, new_counter, write_line};
+use super::rules::{key, new_counter, protocol, write_line};
 use super::{OURS, Service};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
 use crate::nft::objects::{delete_table, new_chain, new_rule, new_table};
-use crate::nft::rule::{ACK, End, FIN, FIRST, Is, RST, SECOND, SYN, octets};
+use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, SECOND, SYN, WORDS, octets};
 use crate::nft::set::{Type, new_chain_map, new_map};
 use crate::nft::{Batch, Family, Kernel, MessageType, Rule, Verdict};
 use crate::sys::interface_index;
@@ -44,7 +47,7 @@ pub(super) struct Wanted {
 impl Wanted {
     /// Of all services, those whose servers answer clients themselves.
     pub(super) fn of(services: &[Service]) -> Self {
-        // This is asked several times a second, mostly in vain, and the lists of places are long.
+        // This is asked several times a second, mostly in vain, and the lists of buckets are long.
         if services.iter().all(|service| service.direct.is_none()) {
             return Self::default();
         }
@@ -69,7 +72,7 @@ impl Wanted {
 }
 
 /// Replaces the table, which the kernel has if `there`.
-pub(super) fn lay(kernel: &Kernel, wanted: &Wanted, there: bool) -> io::Result<()> {
+pub(super) fn install(kernel: &Kernel, wanted: &Wanted, there: bool) -> io::Result<()> {
     let mut batch = Batch::new(OURS);
     if there {
         delete_table(&mut batch, Family::Netdev);
@@ -88,13 +91,14 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
         let (begun, refused) = counters(name);
         [begun, refused].iter().for_each(|counter| new_counter(batch, Family::Netdev, counter));
         for (family, rate) in FAMILIES.into_iter().zip([service.rate; 2]) {
-            rate.into_iter().for_each(|rate| new_clients(batch, family, &comers_of(name, family), rate));
+            rate.into_iter().for_each(|rate| new_clients(batch, family, &rate_set_of(name, family), rate));
         }
     }
     for (link, index) in &wanted.links {
-        let mut doors: [Vec<(Vec<u8>, String)>; 2] = Default::default();
+        let mut targets: [Vec<(Vec<u8>, String)>; 2] = Default::default();
+        let mut too_big = Vec::new();
         for (name, service) in &wanted.services {
-            for (family, doors) in FAMILIES.into_iter().zip(&mut doors) {
+            for (family, targets) in FAMILIES.into_iter().zip(&mut targets) {
                 let ours = |address: &&SocketAddr| Family::from(address.ip()) == family;
                 let listen = service.listen.iter().filter(ours);
                 let keys: Vec<Vec<u8>> =
@@ -104,7 +108,8 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
                 }
                 let chain = format!("{name}_{}_{index}", family.word());
                 write_service(batch, service, name, family, (&chain, *index))?;
-                doors.extend(keys.into_iter().map(|key| (key, chain.clone())));
+                too_big.push((*index, service, family));
+                targets.extend(keys.into_iter().map(|key| (key, chain.clone())));
             }
         }
         let from = format!("from_{index}");
@@ -118,27 +123,26 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
             });
             it.text(7, "filter");
         });
-        for (family, doors) in FAMILIES.into_iter().zip(&doors) {
-            if doors.is_empty() {
+        for (family, targets) in FAMILIES.into_iter().zip(&targets) {
+            if targets.is_empty() {
                 continue;
             }
             let chains: Vec<(Vec<u8>, &str)> =
-                doors.iter().map(|(key, chain)| (key.clone(), chain.as_str())).collect();
+                targets.iter().map(|(key, chain)| (key.clone(), chain.as_str())).collect();
             let map = new_chain_map(batch, family, Type::Endpoint, &chains);
             new_rule(batch, family, &from, |it| {
-                // Not what a switch sends to everybody: the other node would send it on as well.
-                it.of_family().meta(PACKET_TYPE).compare(Is::Equal, &[0]);
-                it.endpoint(End::Destination).map(map, FIRST, 0);
+                it.of_family().is_for_this_host().endpoint(End::Destination).map(map, FIRST, 0);
             });
         }
+        write_too_big(batch, &from, &too_big)?;
     }
     batch.within(None);
     Ok(())
 }
 
 /// The table has the clients of both families.
-fn comers_of(name: &str, family: Family) -> String {
-    comers(&format!("{name}_{}", family.word()))
+fn rate_set_of(name: &str, family: Family) -> String {
+    rate_set(&format!("{name}_{}", family.word()))
 }
 
 fn write_service(
@@ -154,37 +158,104 @@ fn write_service(
         write_line(batch, family, chain, &Line::Permit(permitted(access, family), refused.clone()));
     }
     if let Some(rate) = service.rate.filter(|_| service.transport == Transport::Tcp) {
-        let clients = comers_of(name, family);
+        let clients = rate_set_of(name, family);
         new_rule(batch, family, chain, |it| {
-            it.of_family().flags(FIN | SYN | RST | ACK, SYN).too_often(&clients, rate);
+            it.of_family().flags(FIN | SYN | RST | ACK, SYN).exceeds_rate(&clients, rate);
             it.count(&refused).verdict(Verdict::Accept);
         });
     }
-    let places = places(service, family)?;
-    if places.is_empty() {
+    let buckets = buckets(service, family)?;
+    if buckets.is_empty() {
         write_line(batch, family, chain, &Line::Count(refused));
         return Ok(());
     }
     if service.transport == Transport::Tcp {
         new_rule(batch, family, chain, |it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(&begun));
     }
-    let place = |(number, server): (u32, &SocketAddr)| (number.to_ne_bytes().to_vec(), octets(server.ip()));
-    let places: Vec<(Vec<u8>, Vec<u8>)> = (0..).zip(&places).map(place).collect();
-    let map = new_map(batch, family, (Type::Number, Type::Address), &places);
-    new_rule(batch, family, chain, |it: &mut Rule<'_, '_>| {
+    write_forward(batch, family, (chain, link), &buckets, |it| {
         // nft only reads the rule again if the protocol comes first.
-        it.of_family().place(service.transport, service.with_port).map(map, FIRST, FIRST);
-        it.value(SECOND, &link.to_ne_bytes()).expression("fwd", |it| {
+        it.of_family().bucket(service.transport, service.with_port);
+    });
+    Ok(())
+}
+
+/// Adds the rule that sends a packet to the server of the bucket that `select` loads.
+fn write_forward(
+    batch: &mut Batch,
+    family: Family,
+    (chain, link): (&str, u32),
+    buckets: &[SocketAddr],
+    select: impl FnOnce(&mut Rule<'_, '_>),
+) {
+    let bucket = |(number, server): (u32, &SocketAddr)| (number.to_ne_bytes().to_vec(), octets(server.ip()));
+    let buckets: Vec<(Vec<u8>, Vec<u8>)> = (0..).zip(buckets).map(bucket).collect();
+    let map = new_map(batch, family, (Type::Number, Type::Address), &buckets);
+    new_rule(batch, family, chain, |it| {
+        select(it);
+        it.map(map, FIRST, FIRST).value(SECOND, &link.to_ne_bytes()).expression("fwd", |it| {
             // The registers with the interface and the address, and the address's family.
             it.number(1, SECOND);
             it.number(2, FIRST);
             it.number(3, family as u32);
         });
     });
+}
+
+/// Adds the rules for ICMP "too big" to the chain of an interface. `services`: each with that interface and a family.
+fn write_too_big(batch: &mut Batch, from: &str, services: &[(u32, &Service, Family)]) -> io::Result<()> {
+    for family in FAMILIES {
+        let chain = format!("too_big_{}_{from}", family.word());
+        let mut of_family = services.iter().filter(|(.., other)| *other == family).peekable();
+        if of_family.peek().is_none() {
+            continue;
+        }
+        new_chain(batch, family, &chain, None);
+        new_rule(batch, family, from, |it| _ = it.of_family().is_for_this_host().is_too_big().go_to(&chain));
+        for (link, service, _) in of_family {
+            let buckets = buckets(service, family)?;
+            for at in service.listen.iter().filter(|at| !buckets.is_empty() && family == at.ip().into()) {
+                write_forward(batch, family, (&chain, *link), &buckets, |it| {
+                    it.of_family().address(End::Destination, at.ip()).quoted_bucket(service, at.port());
+                });
+            }
+        }
+    }
     Ok(())
 }
 
 impl Rule<'_, '_> {
+    /// Excludes frames that a switch floods, which the other node would forward as well.
+    fn is_for_this_host(&mut self) -> &mut Self {
+        self.meta(PACKET_TYPE).compare(Is::Equal, &[libc::PACKET_HOST])
+    }
+
+    /// Matches ICMP "fragmentation needed" or ICMPv6 "packet too big".
+    fn is_too_big(&mut self) -> &mut Self {
+        let (icmp, kind, code) = if self.family == Family::Ip6 {
+            (libc::IPPROTO_ICMPV6, 2, 0)
+        } else {
+            (libc::IPPROTO_ICMP, 3, 4)
+        };
+        self.protocol(icmp as u8).load(Base::Transport, 0, 1, FIRST).compare(Is::Equal, &[kind]);
+        self.load(Base::Transport, 1, 1, FIRST).compare(Is::Equal, &[code])
+    }
+
+    /// Matches an ICMP error that quotes a response from `port`, and loads the bucket of that response's client. The quoted
+    /// packet is taken to have neither options nor extension headers.
+    fn quoted_bucket(&mut self, service: &Service, port: u16) -> &mut Self {
+        const QUOTE: u32 = 8;
+        let (protocol_at, ports_at) = if self.family == Family::Ip6 { (6, 40) } else { (9, 20) };
+        let (client_at, length) = self.address_at(End::Destination);
+        self.load(Base::Transport, QUOTE + protocol_at, 1, FIRST)
+            .compare(Is::Equal, &[protocol(service.transport)]);
+        self.load(Base::Transport, QUOTE + ports_at, 2, FIRST).compare(Is::Equal, &port.to_be_bytes());
+        self.load(Base::Transport, QUOTE + client_at, length, SECOND);
+        if service.with_port {
+            self.load(Base::Transport, QUOTE + ports_at + 2, 2, WORDS + 4 + length / 4);
+        }
+        self.hash_client(service.with_port)
+    }
+
     /// Matches packets of the family: a table of interfaces has others, too.
     fn of_family(&mut self) -> &mut Self {
         let ethernet: u16 = if self.family == Family::Ip6 { 0x86dd } else { 0x0800 };

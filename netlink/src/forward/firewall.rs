@@ -1,12 +1,12 @@
-//! Finds out before the first connection whether another firewall of this host would drop what is led to servers: its
-//! rules are followed as a packet would go. What they look at is known only in part, so this errs on the side of the
-//! firewall: it is only in the way if no rule can let the packet through. Rules of the old iptables are not seen.
+//! Predicts whether another program's firewall drops forwarded connections, by following its rules as a first packet
+//! would. Most conditions cannot be evaluated, so the firewall counts as an obstacle only if no rule can accept the
+//! packet. Rules of legacy iptables are not visible here.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::net::IpAddr;
 
-use super::TABLE;
 use crate::dump::{self, attribute, attributes, messages};
 use crate::netfilter::{HEADER, Netfilter};
 use crate::nft::message::{SUBSYSTEM, request};
@@ -29,7 +29,7 @@ const TRANSLATED: u32 = 0x20;
 type Name = (u8, String, String);
 
 /// A verdict on the packet.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Verdict {
     Accept,
     Drop,
@@ -50,54 +50,70 @@ enum Known {
 /// A rule: whether the packet fits, if that is known, and what happens to it then.
 type Rule = (Option<bool>, Verdict);
 
-/// The rules of all programs.
-#[derive(Default)]
-struct Firewall {
+/// The nftables rules of other programs.
+#[derive(Debug, Default, Hash)]
+pub struct Firewall {
     /// The chains that see forwarded packets, and whether they drop what no rule has decided.
     forward: Vec<(Name, bool)>,
     rules: BTreeMap<Name, Vec<Rule>>,
 }
 
-/// The chain that drops what this host should forward to servers, as `nft` names it. `interfaces`: those over which
-/// packets of clients and servers come; `addresses`: the virtual ones.
-///
-/// # Errors
-/// The kernel's.
-pub fn obstacle(interfaces: &BTreeSet<String>, addresses: &[IpAddr]) -> io::Result<Option<String>> {
-    let netfilter = Netfilter::connect()?;
-    let mut firewall = Firewall::default();
-    netfilter.list(&request(GET_CHAINS, dump::REQUEST_DUMP, 0, |_| {}), |answers| {
-        messages(answers, &mut |kind, body| {
-            if kind == SUBSYSTEM << 8 | MessageType::NewChain as u16 {
-                firewall.forward.extend(forward_chain(body));
-            }
-        })
-    })?;
-    netfilter.list(&request(GET_RULES, dump::REQUEST_DUMP, 0, |_| {}), |answers| {
-        messages(answers, &mut |kind, body| {
-            if kind == SUBSYSTEM << 8 | MessageType::NewRule as u16
-                && let Some((chain, rule)) = rule(body, interfaces)
-            {
-                firewall.rules.entry(chain).or_default().push(rule);
-            }
-        })
-    })?;
-    let families: BTreeSet<u8> = addresses.iter().map(|address| Family::from(*address) as u8).collect();
-    let concerns = |family: u8| family == BOTH || families.contains(&family);
-    let chains =
-        firewall.forward.iter().filter(|((family, table, _), _)| concerns(*family) && table != TABLE);
-    let mut dropping = chains.filter(|(name, drops)| match firewall.follow(name, DEPTH_MAX) {
-        Verdict::Accept => false,
-        Verdict::Drop => true,
-        _ => *drops,
-    });
-    Ok(dropping.next().map(|((family, table, chain), _)| {
-        let family = Family::of(*family).map_or("inet", Family::word);
-        format!("{family} {table} {chain}")
-    }))
-}
-
 impl Firewall {
+    /// Reads the rules. `interfaces`: those over which packets of clients and servers arrive.
+    ///
+    /// # Errors
+    /// The kernel's.
+    pub fn read(interfaces: &BTreeSet<String>) -> io::Result<Self> {
+        let (netfilter, mut firewall) = (Netfilter::connect()?, Self::default());
+        let is_foreign = |(_, table, _): &Name| !table.starts_with("cygnet");
+        netfilter.list(&request(GET_CHAINS, dump::REQUEST_DUMP, 0, |_| {}), |responses| {
+            messages(responses, &mut |kind, body| {
+                if kind == SUBSYSTEM << 8 | MessageType::NewChain as u16 {
+                    firewall.forward.extend(forward_chain(body).filter(|(chain, _)| is_foreign(chain)));
+                }
+            })
+        })?;
+        if firewall.forward.is_empty() {
+            return Ok(firewall);
+        }
+        netfilter.list(&request(GET_RULES, dump::REQUEST_DUMP, 0, |_| {}), |responses| {
+            messages(responses, &mut |kind, body| {
+                if kind == SUBSYSTEM << 8 | MessageType::NewRule as u16
+                    && let Some((chain, rule)) = rule(body, interfaces).filter(|(chain, _)| is_foreign(chain))
+                {
+                    firewall.rules.entry(chain).or_default().push(rule);
+                }
+            })
+        })?;
+        Ok(firewall)
+    }
+
+    /// The chain that drops connections to this virtual address, as `nft` names it.
+    #[must_use]
+    pub fn obstacle(&self, address: IpAddr) -> Option<String> {
+        let chains = self
+            .forward
+            .iter()
+            .filter(|((family, ..), _)| [BOTH, Family::from(address) as u8].contains(family));
+        let mut dropping = chains.filter(|(name, drops)| match self.follow(name, DEPTH_MAX) {
+            Verdict::Accept => false,
+            Verdict::Drop => true,
+            _ => *drops,
+        });
+        dropping.next().map(|((family, table, chain), _)| {
+            let family = Family::of(*family).map_or("inet", Family::word);
+            format!("{family} {table} {chain}")
+        })
+    }
+
+    /// Changes when a rule with a verdict is added or removed.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        self.hash(&mut hasher);
+        hasher.finish()
+    }
+
     /// What becomes of the packet: it may be accepted, is dropped for sure, or comes to the end.
     fn follow(&self, name: &Name, depth: usize) -> Verdict {
         if depth == 0 {

@@ -1,23 +1,23 @@
-//! The hash that chooses a client's place: Bob Jenkins's lookup3, as Linux has it (linux/jhash.h).
+//! The hash that chooses a client's bucket: Bob Jenkins's lookup3, as Linux has it (linux/jhash.h).
 
 use std::net::SocketAddr;
 
-use super::PLACES;
+use super::BUCKETS;
 use crate::nft::set::socket;
 
 /// The same on all nodes, in all versions: otherwise a node that takes over would lead a connection that it
 /// was not told of to another server.
 pub(super) const SEED: u32 = 0x5eed;
 
-/// The place of a client, as the kernel computes it.
+/// The bucket of a client, as the kernel computes it.
 #[must_use]
-pub fn place(client: SocketAddr, with_port: bool) -> usize {
+pub fn bucket(client: SocketAddr, with_port: bool) -> usize {
     let mut key = socket(client.ip(), client.port());
     if !with_port {
         key.truncate(key.len() - 4);
     }
     // Scaled like this, not by a remainder, as the kernel does.
-    ((u64::from(jhash(&key, SEED)) * PLACES as u64) >> 32) as usize
+    ((u64::from(jhash(&key, SEED)) * BUCKETS as u64) >> 32) as usize
 }
 
 fn jhash(key: &[u8], seed: u32) -> u32 {

@@ -1,45 +1,52 @@
-//! Services whose connections the kernel leads to their servers by itself, with nf_tables. Both nodes have the
-//! same rules, and tell each other of their connections ([`crate::conntrack`]). So a connection goes on when
-//! its virtual address comes to the other node, even if the first one died without a word.
+//! Kernel forwarding: nf_tables rules that translate a service's packets to its servers. All nodes have the same rules and
+//! copies of each other's connections ([`crate::conntrack`]), so a connection continues when its virtual address moves,
+//! even after a crash.
 //!
-//! All rules are in tables named [`TABLE`], one for each address family. `plan.rs` has their chains. A table of
-//! this name without our comment belongs to somebody else, and is never changed.
+//! The rules are in tables named [`TABLE`], one for each address family; `plan.rs` lists their chains. A table of this
+//! name without our comment belongs to another program, and is never changed.
 
 mod access;
-mod close;
+mod cleanup;
 mod counters;
 mod direct;
 mod firewall;
 mod hash;
-mod lay;
+mod install;
+mod journal;
+mod local;
 mod plan;
+mod probe;
 mod rate;
-mod reset;
+mod reject;
 mod router;
 mod rules;
 mod stale;
+mod tap;
 #[cfg(test)]
 mod tests;
 mod trial;
-mod unanswered;
+mod unreplied;
 mod untracked;
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::ops::RangeInclusive;
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 
-pub use close::close_connections;
-pub use firewall::obstacle;
-pub use hash::place;
-pub use lay::Forward;
+pub use cleanup::{Removed, has_traces, remove, remove_all, stop_forwarding};
+pub use firewall::Firewall;
+pub use hash::bucket;
+pub use install::Forward;
+pub use probe::{delete_dead, reset};
 pub use rate::Rate;
-pub use reset::{Down, Resets};
+pub use reject::{Rejected, Rejector};
 pub use trial::run_direct as try_direct_return;
 pub use untracked::Proxied;
 
 use crate::conntrack::Transport;
 use crate::nft::Table;
+pub use crate::nft::audit::RulesetChanges;
 
 /// The name of our tables.
 pub const TABLE: &str = "cygnet_forward";
@@ -47,12 +54,18 @@ pub const TABLE: &str = "cygnet_forward";
 /// Our tables. The comment must be the same in all versions.
 const OURS: Table = Table { name: TABLE, mark: "made by Cygnet to forward connections" };
 
-/// The number of places of a service. A hash of the client selects a place, and each place belongs to a
+/// The number of buckets of a service. A hash of the client selects a bucket, and each bucket belongs to a
 /// server. A prime, so that clients spread evenly.
-pub const PLACES: usize = 2039;
+pub const BUCKETS: usize = 2039;
 
 /// Whether the kernel leads packets to servers by rules of this process.
 pub(crate) static LEADS: AtomicBool = AtomicBool::new(false);
+
+/// Whether an address belongs to this host.
+#[must_use]
+pub fn is_local(address: IpAddr) -> bool {
+    crate::source::resolve_route(address).is_ok_and(|route| route.is_local())
+}
 
 /// A service that the kernel leads to its servers. Clients and servers of the two address families do not
 /// mix.
@@ -66,10 +79,12 @@ pub struct Service {
     pub listen: Vec<SocketAddr>,
     /// Whether a client's port chooses its server too, or its address alone.
     pub with_port: bool,
-    /// The server of each place.
-    pub places: Places,
+    /// The server of each bucket.
+    pub buckets: Buckets,
     /// All servers that may still have connections, also those that get no new ones.
     pub servers: Vec<SocketAddr>,
+    /// Those of them that run on this node.
+    pub local_servers: Vec<SocketAddr>,
     /// The addresses that servers see as their client, at most one of each family. Without one, they see the
     /// virtual address that the client asked. Needed where servers cannot reach that one: the address must
     /// then move together with the virtual address.
@@ -85,14 +100,14 @@ pub struct Service {
     /// Servers have the virtual address, too, and answer clients themselves: packets go on as they are. They come over these
     /// interfaces, and the server must be behind the same one.
     pub direct: Option<BTreeSet<String>>,
-    /// The kernel counts the bytes and the time of each connection, and says when it is closed.
+    /// The kernel counts the bytes and the duration of each connection.
     pub logged: bool,
 }
 
-/// The server of each place, for both families. Each list has [`PLACES`] entries, or none: then nobody can
+/// The server of each bucket, for both families. Each list has [`BUCKETS`] entries, or none: then nobody can
 /// serve, and new clients of this family are refused at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Places {
+pub struct Buckets {
     /// For clients with an IPv4 address.
     pub v4: Vec<SocketAddrV4>,
     /// For clients with an IPv6 address.
@@ -120,13 +135,14 @@ pub struct Network {
 /// What differs between the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The ports from which this node asks UDP servers. Those of the nodes must not overlap: a node that
-    /// takes over and does not know a flow yet could give its port to another client, which would then get
-    /// the answers.
+    /// The source ports of this node's UDP flows to servers. The nodes' ranges must not overlap: a new holder that does
+    /// not know a flow yet could give its port to another client, which would then get the responses.
     pub udp_ports: RangeInclusive<u16>,
+    /// The file that records the changed sysctls for later processes.
+    pub journal: Option<PathBuf>,
 }
 
-/// What a service has done since its rules were first laid.
+/// What a service has done since its rules were first installed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
     /// Connections, or UDP flows, that were led to a server.

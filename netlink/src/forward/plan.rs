@@ -8,6 +8,8 @@
 //! | `clients_NAME` | | refuses clients that the access list forbids, or that come too often |
 //! | `servers_NAME` | | chooses the server |
 //! | `out` | nat postrouting | servers see the virtual address as their client |
+//! | `local` | nat input | the same for servers on this host |
+//! | `peer_in`, `peer_out` | filter prerouting, output | choose the conntrack zone for clients and servers on this host (`local.rs`) |
 //! | `strays` | filter forward | where servers see their clients: drops answers that belong to no known connection |
 //! | `silent` | filter input | what is here has no server; most of it gets no answer |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
@@ -24,8 +26,9 @@ use std::ops::RangeInclusive;
 
 use super::access::{Range, permitted};
 use super::counters::PASSED;
+use super::local::{self, Translated};
 use super::router::Guarded;
-use super::{PLACES, Rate, Service, Settings};
+use super::{BUCKETS, Rate, Service};
 use crate::conntrack::Transport;
 use crate::nft::Family;
 use crate::nft::objects::{FORWARD, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING};
@@ -77,16 +80,39 @@ pub(super) enum Line {
     /// Counts.
     Count(String),
     /// Counts the first segment of a TCP connection.
-    CountBeginning(String),
-    /// Reports when a connection is established and when it ends, and its states between only if it is `logged`.
-    Report { transport: Transport, logged: bool },
+    CountSyn(String),
+    /// Selects the conntrack events of a new connection.
+    Report(Transport),
     /// Chooses the server by a hash of the client's address, and of its port if `with_port`.
-    Lead { transport: Transport, with_port: bool, places: Vec<SocketAddr> },
+    Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr> },
     /// Passes by packets to other destinations.
     PassOthers(BTreeSet<Endpoint>),
-    /// Counts the connection, and replaces the client by the address that belongs to the virtual one that it asked, and by a port from
-    /// this range if the connection is of UDP.
-    Source(BTreeMap<IpAddr, IpAddr>, Option<RangeInclusive<u16>>),
+    /// Replaces the client's address by the source that `sources` has for the service's address. With `udp_ports`, it
+    /// matches UDP only, and takes the port from that range.
+    Source { sources: BTreeMap<IpAddr, IpAddr>, udp_ports: Option<RangeInclusive<u16>>, counted: bool },
+    /// Gives this host's own connections to these virtual addresses its own address as their source.
+    MasqueradeOwn(BTreeSet<IpAddr>),
+    /// Accepts packets from these endpoints.
+    PassFrom(BTreeSet<Endpoint>),
+    /// Accepts packets from, or to, these endpoints if they arrive over one of these interfaces.
+    PassArriving(End, BTreeSet<Endpoint>, BTreeSet<String>),
+    /// Puts packets that arrive from one of these addresses on another host into the peer zone.
+    ZoneFromPeer(BTreeSet<IpAddr>),
+    /// The same for packets that this host routes to such an address.
+    ZoneThroughToPeer(BTreeSet<IpAddr>),
+    /// The same for packets that this host sends to such an address.
+    ZoneToPeer(BTreeSet<IpAddr>),
+    /// Accepts packets in the peer zone.
+    PassPeerZone,
+    /// Gives a local UDP server's replies to these addresses the server's address as their source. A socket that is bound
+    /// to all addresses would reply to a local address from that same address.
+    CorrectSource(SocketAddr, BTreeSet<IpAddr>),
+    /// Keeps the segments that a tap sends untracked.
+    UntrackTap,
+    /// Diverts the segments of these flows (source, destination) to an NFLOG group.
+    CaptureFlows(BTreeSet<(SocketAddr, SocketAddr)>, u16),
+    /// Diverts a SYN-ACK or reset that acknowledges a probe to an NFLOG group.
+    CaptureProbeReplies(u16),
     /// Passes by what belongs to a known connection.
     PassKnown,
     /// The same, and what is hidden from connection tracking.
@@ -96,7 +122,7 @@ pub(super) enum Line {
     /// Drops packets from these.
     DropFrom(BTreeSet<Endpoint>),
     /// Leads the first segment of a TCP connection to the chain.
-    BeginningGoTo(String),
+    SynGoTo(String),
     /// Drops other TCP segments.
     DropTcp,
     /// Answers that nobody is there, and drops the packet.
@@ -106,7 +132,7 @@ pub(super) enum Line {
     /// Passes by packets whose destination is translated, with their answers.
     PassTranslated,
     /// Counts and passes by connections that were led to a server.
-    PassLed,
+    CountTranslated,
     /// Counts and passes by connections whose clients asked one of these, unless they leave over one of these
     /// interfaces, over which they have come.
     PassTransparent(BTreeSet<Endpoint>, BTreeSet<String>),
@@ -114,14 +140,21 @@ pub(super) enum Line {
     DropStrays(BTreeSet<Endpoint>),
     /// Resets connections whose clients asked the first, and were led to one of the others. Beginnings pass.
     ResetTo(Endpoint, BTreeSet<Endpoint>),
-    /// Resets both ends of the connections in which the others, as clients, asked the first. Beginnings pass.
-    ResetClients(Endpoint, BTreeSet<Endpoint>),
     /// Drops the packet.
     Drop,
     /// Hides packets from, or to, these from connection tracking, and passes by them.
     Untrack(End, BTreeSet<Endpoint>),
     /// The same if that end has one of these addresses, and the other end is one of the endpoints.
     UntrackBetween(End, BTreeSet<IpAddr>, BTreeSet<Endpoint>),
+}
+
+/// The properties of this node that the rules depend on.
+pub(super) struct Host<'h> {
+    pub(super) udp_ports: &'h RangeInclusive<u16>,
+    pub(super) interfaces: &'h BTreeSet<String>,
+    pub(super) guarded: &'h Guarded,
+    /// The virtual addresses that this node holds; `None`: unknown.
+    pub(super) held: Option<&'h BTreeSet<IpAddr>>,
 }
 
 /// Services whose servers see their clients, and those servers.
@@ -141,18 +174,13 @@ pub(super) const GUARD: &str = "guard";
 /// Works out the table of a family. It has no chains if no service has an address of the family.
 ///
 /// # Errors
-/// The services contradict each other, or a list of places has a wrong length.
-pub(super) fn plan(
-    services: &[Service],
-    family: Family,
-    settings: &Settings,
-    guarded: &Guarded,
-) -> io::Result<Plan> {
+/// The services contradict each other, or a list of buckets has a wrong length.
+pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io::Result<Plan> {
     let ours = |address: &SocketAddr| Family::from(address.ip()) == family;
     let names = names(services);
     let mut plan = Plan::default();
     let (mut leads, mut arrivals) = (BTreeMap::new(), BTreeMap::new());
-    let (mut servers, mut sources) = (BTreeSet::new(), BTreeMap::new());
+    let (mut traffic, mut sources) = (Translated::default(), BTreeMap::new());
     let mut transparent = Transparent::default();
     let translated = services.iter().zip(&names).filter(|(service, _)| service.direct.is_none());
     for (service, name) in translated {
@@ -160,9 +188,9 @@ pub(super) fn plan(
         if listen.is_empty() {
             continue;
         }
-        let places = places(service, family)?;
+        let buckets = buckets(service, family)?;
         let source = service.sources.iter().find(|source| Family::from(**source) == family);
-        let chain = if places.is_empty() { "closed" } else { "unknown" };
+        let chain = if buckets.is_empty() { "closed" } else { "unknown" };
         for address in listen {
             if address.ip().is_unspecified() {
                 let name = &service.name;
@@ -183,25 +211,24 @@ pub(super) fn plan(
                 return Err(invalid(format!("{virtual_address} has two source addresses for its servers")));
             }
         }
-        let all = service.servers.iter().chain(&places).copied().filter(ours);
+        let all = service.servers.iter().chain(&buckets).copied().filter(ours);
         let all: Vec<Endpoint> = all.map(|server| (service.transport, server)).collect();
         if service.transparent.is_some() {
             transparent.servers.extend(&all);
         }
-        servers.extend(all);
-        plan.add_service(service, name, family, places);
+        traffic.servers.extend(all);
+        if service.transport == Transport::Udp {
+            traffic.local_udp.extend(service.local_servers.iter().copied().filter(ours));
+        }
+        plan.add_service(service, name, family, buckets);
     }
     if !leads.is_empty() {
-        let mut out = vec![Line::PassOthers(servers.clone())];
-        plan.add_transparent(transparent, &mut out);
-        out.extend([
-            Line::Source(sources.clone(), Some(settings.udp_ports.clone())),
-            Line::Source(sources.clone(), None),
-        ]);
-        plan.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, out);
-        let addresses = sources.iter().flat_map(|(address, source)| [*address, *source]).collect();
-        plan.add_common(leads, arrivals, servers, addresses);
-        plan.add_guard(guarded);
+        traffic.services = leads.keys().copied().collect();
+        traffic.addresses = sources.iter().flat_map(|(address, source)| [*address, *source]).collect();
+        plan.add_source_nat(&traffic.servers, transparent, &sources, host);
+        local::add_chains(&mut plan, &traffic, host.interfaces);
+        plan.add_common(leads, arrivals, traffic.servers, traffic.addresses);
+        plan.add_guard(host.guarded);
     }
     Ok(plan)
 }
@@ -220,14 +247,14 @@ fn invalid(what: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, what)
 }
 
-pub(super) fn places(service: &Service, family: Family) -> io::Result<Vec<SocketAddr>> {
-    let places: Vec<SocketAddr> = match family {
-        Family::Ip6 => service.places.v6.iter().copied().map(Into::into).collect(),
-        _ => service.places.v4.iter().copied().map(Into::into).collect(),
+pub(super) fn buckets(service: &Service, family: Family) -> io::Result<Vec<SocketAddr>> {
+    let buckets: Vec<SocketAddr> = match family {
+        Family::Ip6 => service.buckets.v6.iter().copied().map(Into::into).collect(),
+        _ => service.buckets.v4.iter().copied().map(Into::into).collect(),
     };
-    match places.len() {
-        0 | PLACES => Ok(places),
-        other => Err(invalid(format!("`{}` has {other} places instead of {PLACES}", service.name))),
+    match buckets.len() {
+        0 | BUCKETS => Ok(buckets),
+        other => Err(invalid(format!("`{}` has {other} buckets instead of {BUCKETS}", service.name))),
     }
 }
 
@@ -247,19 +274,19 @@ impl Plan {
         self.chains.push(Chain { name: name.into(), hook: Some(Hook { kind, number, priority }), rules });
     }
 
-    fn add_service(&mut self, service: &Service, name: &str, family: Family, places: Vec<SocketAddr>) {
+    fn add_service(&mut self, service: &Service, name: &str, family: Family, buckets: Vec<SocketAddr>) {
         let (begun, refused) = counters(name);
         let (transport, with_port) = (service.transport, service.with_port);
-        let servers = match places.is_empty() {
+        let servers = match buckets.is_empty() {
             true => vec![Line::Count(refused.clone())],
             false => vec![
                 match transport {
                     // What comes after a reset begins nothing.
-                    Transport::Tcp => Line::CountBeginning(begun.clone()),
+                    Transport::Tcp => Line::CountSyn(begun.clone()),
                     Transport::Udp => Line::Count(begun.clone()),
                 },
-                Line::Report { transport, logged: service.logged },
-                Line::Lead { transport, with_port, places },
+                Line::Report(transport),
+                Line::Dnat { transport, with_port, buckets },
             ],
         };
         let name_of_servers = format!("servers_{name}");
@@ -270,9 +297,9 @@ impl Plan {
             clients.push(Line::Permit(permitted(access, family), refused.clone()));
         }
         if let Some(rate) = service.rate {
-            let comers = comers(name);
-            clients.push(Line::Limit(comers.clone(), rate, refused.clone()));
-            self.rates.insert(comers, rate);
+            let rate_set = rate_set(name);
+            clients.push(Line::Limit(rate_set.clone(), rate, refused.clone()));
+            self.rates.insert(rate_set, rate);
         }
         clients.push(Line::GoTo(name_of_servers));
         self.chain(format!("clients_{name}"), clients);
@@ -289,18 +316,18 @@ impl Plan {
         let go_to = |name: &str| Line::GoTo(name.to_owned());
         self.counters.insert(PASSED.to_owned());
         self.chain("services", vec![Line::Dispatch(leads)]);
-        self.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![go_to("services")]);
+        self.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![Line::PassPeerZone, go_to("services")]);
         let own = vec![Line::OwnGoTo("services".to_owned())];
         self.hooked("own", "nat", OUTPUT, BEFORE_DESTINATION, own);
         self.chain("refuse", vec![Line::Refuse]);
         // No server can have this client. One that was connected to a server that is gone must notice.
         self.chain("closed", vec![Line::PassOwnSockets, go_to("refuse")]);
         // Without an answer, a client tries again until this node has been told of its connection.
-        let beginning = Line::BeginningGoTo("refuse".to_owned());
+        let beginning = Line::SynGoTo("refuse".to_owned());
         self.chain("unknown", vec![beginning, Line::PassOwnSockets, Line::DropTcp, go_to("refuse")]);
         let silent = vec![
             Line::PassKnownOrUntracked,
-            Line::PassLed,
+            Line::CountTranslated,
             Line::PassOtherAddresses(addresses),
             Line::Dispatch(arrivals),
             Line::DropFrom(servers),
@@ -308,15 +335,39 @@ impl Plan {
         self.hooked("silent", "filter", INPUT, BEFORE_FILTER, silent);
     }
 
-    /// Has the servers of these services see their clients. `out` is the chain that replaces clients by our addresses.
-    fn add_transparent(&mut self, transparent: Transparent, out: &mut Vec<Line>) {
-        let Transparent { services, servers, interfaces } = transparent;
-        if services.is_empty() {
-            return;
+    /// Adds the chains that replace the client by a virtual address, except for transparent services.
+    fn add_source_nat(
+        &mut self,
+        servers: &BTreeSet<Endpoint>,
+        transparent: Transparent,
+        sources: &BTreeMap<IpAddr, IpAddr>,
+        host: &Host<'_>,
+    ) {
+        let source = |counted| {
+            [Some(host.udp_ports.clone()), None].map(|udp_ports| Line::Source {
+                sources: sources.clone(),
+                udp_ports,
+                counted,
+            })
+        };
+        let mut out = vec![Line::PassOthers(servers.clone())];
+        let mut local = out.clone();
+        // After a planned move, an address stays on the loopback interface while proxied connections need it. Local clients
+        // are then translated here, and the responses must not go to the holder.
+        let is_away = |address: &&IpAddr| host.held.is_some_and(|held| !held.contains(address));
+        let away: BTreeSet<IpAddr> = sources.keys().filter(is_away).copied().collect();
+        out.extend((!away.is_empty()).then_some(Line::MasqueradeOwn(away)));
+        if !transparent.services.is_empty() {
+            out.push(Line::PassTransparent(transparent.services, transparent.interfaces));
+            local = vec![Line::PassOthers(servers - &transparent.servers)];
+            let strays = vec![Line::PassKnown, Line::DropStrays(transparent.servers)];
+            self.hooked("strays", "filter", FORWARD, BEFORE_FILTER, strays);
         }
-        out.push(Line::PassTransparent(services, interfaces));
-        let strays = vec![Line::PassKnown, Line::DropStrays(servers)];
-        self.hooked("strays", "filter", FORWARD, BEFORE_FILTER, strays);
+        out.extend(source(true));
+        self.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, out);
+        // The chain `silent` has counted these.
+        local.extend(source(false));
+        self.hooked("local", "nat", INPUT, BEFORE_SOURCE, local);
     }
 
     fn add_guard(&mut self, guarded: &Guarded) {
@@ -326,7 +377,7 @@ impl Plan {
             Guarded::Everywhere => Vec::new(),
         };
         if let Guarded::From(interfaces) = guarded {
-            let notes: BTreeSet<String> = interfaces.iter().map(|name| note_of(name)).collect();
+            let notes: BTreeSet<String> = interfaces.iter().map(|name| marker_chain(name)).collect();
             notes.into_iter().for_each(|note| self.chain(note, Vec::new()));
         }
         // Nearly all packets leave with this one.
@@ -341,8 +392,8 @@ pub(super) fn counters(name: &str) -> (String, String) {
     (format!("{BEGUN}{name}"), format!("refused_{name}"))
 }
 
-/// The name of the empty chain that tells later processes that forwarding from this interface was off before.
-pub(super) fn note_of(interface: &str) -> String {
+/// The name of the empty chain that records that forwarding from this interface was off before, for older versions.
+pub(super) fn marker_chain(interface: &str) -> String {
     format!("{GUARD}_{}", plain(interface))
 }
 
@@ -353,7 +404,7 @@ fn plain(name: &str) -> String {
 }
 
 /// The name of the set of clients whose rate is limited.
-pub(super) fn comers(name: &str) -> String {
+pub(super) fn rate_set(name: &str) -> String {
     format!("clients_of_{name}")
 }
 

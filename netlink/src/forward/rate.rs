@@ -39,7 +39,7 @@ pub(super) fn new_clients(batch: &mut Batch, family: Family, name: &str, rate: R
 
 impl Rule<'_, '_> {
     /// Matches packets of clients that have no tokens left.
-    pub(super) fn too_often(&mut self, clients: &str, rate: Rate) -> &mut Self {
+    pub(super) fn exceeds_rate(&mut self, clients: &str, rate: Rate) -> &mut Self {
         const UPDATE: u32 = 1;
         const PACKETS: u32 = 0;
         const INVERTED: u32 = 1;

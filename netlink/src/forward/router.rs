@@ -1,197 +1,174 @@
-//! The settings that let the kernel forward packets. A host that was no router before must not become one for
-//! everybody: [`Router::guarded`] says from where only our packets are forwarded.
+//! The sysctls that let the kernel forward packets. A host that was no router must not become an open one:
+//! [`Router::guarded`] names the interfaces from which only our services' packets are forwarded.
 //!
-//! IPv4 has a setting for each interface. IPv6 has one for each interface since Linux 6.17
-//! (`force_forwarding`); before, it has one for the whole host, which then ignores router advertisements
-//! unless told otherwise.
+//! IPv4 has a setting for each interface. IPv6 has one since Linux 6.17 (`force_forwarding`). Older kernels have one for
+//! the whole host, which then ignores router advertisements unless `accept_ra` is 2.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fs, io};
 
 use super::Change;
-use super::plan::{GUARD, note_of};
+use super::journal::{Journal, PROC_SYS, read};
+use super::plan::{GUARD, marker_chain};
 use crate::nft::{Family, Kernel};
 
-const ROOT: &str = "/proc/sys";
-/// Otherwise a node that gets an address back takes the segments of connections that went on elsewhere for
-/// invalid: it still has their old sequence numbers.
-const LIBERAL: &str = "net/netfilter/nf_conntrack_tcp_be_liberal";
-/// With these the kernel counts the bytes of each connection, and notes when it began.
-const COUNTING: [&str; 2] = ["net/netfilter/nf_conntrack_acct", "net/netfilter/nf_conntrack_timestamp"];
+/// Without this, a node that gets an address back drops the segments of its own earlier connections as invalid, because
+/// it still has their old sequence numbers.
+const BE_LIBERAL: &str = "net/netfilter/nf_conntrack_tcp_be_liberal";
+/// With these the kernel counts the bytes of each connection, and records its start time.
+const ACCOUNTING: [&str; 2] = ["net/netfilter/nf_conntrack_acct", "net/netfilter/nf_conntrack_timestamp"];
 
-/// From where nothing but our packets is forwarded.
+/// The interfaces from which only our services' packets are forwarded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Guarded {
-    /// Whoever has made this host a router decides alone.
+    /// We have not switched forwarding on.
     #[default]
     Nowhere,
     From(BTreeSet<String>),
     Everywhere,
 }
 
-/// A setting that has to be changed: its file below [`ROOT`], and the value.
+/// A sysctl that has to be changed: its path below [`PROC_SYS`], and the value.
 type Wanted = (String, &'static str);
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Router {
-    /// From which packets have to be forwarded. Those that do not exist yet may come.
-    pub(super) interfaces: Vec<String>,
-    guarded: BTreeMap<Family, Guarded>,
+    pub(super) journal: Journal,
 }
 
 impl Router {
-    /// Reads what an earlier process has left.
-    pub(super) fn open(kernel: &Kernel) -> io::Result<Self> {
-        let mut guarded = BTreeMap::new();
+    /// Reads what earlier processes have changed. Older versions have no journal, and record it in their chains.
+    pub(super) fn open(kernel: &Kernel, journal: Option<&Path>) -> io::Result<Self> {
+        let mut journal = Journal::open(journal);
         for family in kernel.marked()? {
             if !kernel.has_chain(family, GUARD)? {
                 continue;
             }
-            let mut names = BTreeSet::new();
+            if !is_per_interface(family) {
+                journal.record(of_host(family), "0", "1");
+            }
             for name in all_interfaces(family) {
-                if kernel.has_chain(family, &note_of(&name))? {
-                    names.insert(name);
+                if kernel.has_chain(family, &marker_chain(&name))? {
+                    journal.record(&of_interface(family, &name), "0", "1");
                 }
             }
-            let by_interface = read(&of_interface(family, "default")).is_some();
-            guarded.insert(family, if by_interface { Guarded::From(names) } else { Guarded::Everywhere });
         }
-        Ok(Self { guarded, ..Self::default() })
+        let mut router = Self { journal };
+        router.yield_to_other_routers();
+        Ok(router)
     }
 
-    /// The settings that have to go back when the guard goes.
-    pub(super) fn to_switch_off(&self) -> Vec<Wanted> {
-        let mut wanted = Vec::new();
-        for (family, guarded) in &self.guarded {
-            match guarded {
-                Guarded::Everywhere => _ = want(&mut wanted, of_host(*family).to_owned(), "0"),
-                Guarded::From(names) if !routes(*family) => {
-                    names.iter().for_each(|name| _ = want(&mut wanted, of_interface(*family, name), "0"));
-                }
-                // Somebody else has made the host a router.
-                Guarded::From(_) | Guarded::Nowhere => {}
+    /// If another program has made the whole host a router, the decision about its interfaces is no longer ours.
+    fn yield_to_other_routers(&mut self) {
+        for family in [Family::Ip, Family::Ip6] {
+            if let Guarded::From(names) = self.guarded(family)
+                && routes(family)
+            {
+                names.iter().for_each(|name| self.journal.forget(&of_interface(family, name)));
             }
         }
-        wanted
     }
 
-    pub(super) fn guarded(&self, family: Family) -> &Guarded {
-        self.guarded.get(&family).unwrap_or(&Guarded::Nowhere)
+    pub(super) fn guarded(&self, family: Family) -> Guarded {
+        if self.journal.sysctls().any(|path| path == of_host(family)) {
+            return Guarded::Everywhere;
+        }
+        let (folder, setting) = interface_setting(family);
+        let name = |path: &str| {
+            let name =
+                path.strip_prefix(folder)?.strip_prefix('/')?.strip_suffix(setting)?.strip_suffix('/')?;
+            Some(name.to_owned())
+        };
+        let names: BTreeSet<String> = self.journal.sysctls().filter_map(name).collect();
+        if names.is_empty() { Guarded::Nowhere } else { Guarded::From(names) }
     }
 
-    /// Finds out what has to be changed for these families, and what then needs a guard. The guard must be
-    /// there before [`change`]. `logged`: a service has a log.
-    pub(super) fn survey(&mut self, families: BTreeSet<Family>, logged: bool) -> Vec<Wanted> {
+    /// Returns the sysctls that must change to forward from `interfaces`, and includes them in [`Router::guarded`]. The
+    /// guard must be installed before [`Router::change`]. `logged`: a service has a log.
+    pub(super) fn survey(
+        &mut self,
+        interfaces: &BTreeSet<String>,
+        families: BTreeSet<Family>,
+        logged: bool,
+    ) -> Vec<Wanted> {
+        self.yield_to_other_routers();
         let mut wanted = Vec::new();
-        if self.interfaces.is_empty() {
+        if interfaces.is_empty() || families.is_empty() {
             return wanted;
         }
-        want(&mut wanted, LIBERAL.to_owned(), "1");
-        // A kernel may be built without time stamps, which is no reason not to forward.
-        for setting in COUNTING.into_iter().filter(|setting| logged && read(setting).is_some()) {
-            want(&mut wanted, setting.to_owned(), "1");
-        }
-        for family in families {
-            let guarded = if read(&of_interface(family, "default")).is_none() {
-                self.survey_host(&mut wanted, family)
-            } else if routes(family) {
-                // Also when somebody else has made the host a router after us.
-                Guarded::Nowhere
+        wanted.push((BE_LIBERAL.to_owned(), "1"));
+        // A kernel may be built without timestamps, which is no reason not to forward.
+        let accounting = ACCOUNTING.into_iter().filter(|path| logged && read(path).is_some());
+        wanted.extend(accounting.map(|path| (path.to_owned(), "1")));
+        for family in families.into_iter().filter(|family| !routes(*family)) {
+            if is_per_interface(family) {
+                let existing = interfaces.iter().filter(|name| crate::sys::interface_index(name).is_ok());
+                wanted.extend(existing.map(|name| (of_interface(family, name), "1")));
             } else {
-                let mut names = match self.guarded.remove(&family) {
-                    Some(Guarded::From(names)) => names,
-                    _ => BTreeSet::new(),
-                };
-                let exists = |name: &&String| crate::sys::interface_index(name).is_ok();
-                for name in self.interfaces.iter().filter(exists) {
-                    if want(&mut wanted, of_interface(family, name), "1") {
-                        names.insert(name.clone());
-                    }
-                }
-                if names.is_empty() { Guarded::Nowhere } else { Guarded::From(names) }
-            };
-            self.guarded.insert(family, guarded);
+                // First, as the kernel forgets its default route at once.
+                let accept_ra = all_interfaces(family).map(|name| format!("net/ipv6/conf/{name}/accept_ra"));
+                wanted.extend(
+                    accept_ra.filter(|path| read(path).as_deref() == Some("1")).map(|path| (path, "2")),
+                );
+                wanted.push((of_host(family).to_owned(), "1"));
+            }
         }
+        wanted.retain(|(path, value)| match read(path) {
+            Some(present) if present == *value => false,
+            present => {
+                present.into_iter().for_each(|present| self.journal.record(path, &present, value));
+                true
+            }
+        });
         wanted
     }
 
-    /// Where the whole host forwards or does not.
-    fn survey_host(&self, wanted: &mut Vec<Wanted>, family: Family) -> Guarded {
-        if routes(family) {
-            return self.guarded(family).clone();
+    /// Changes the sysctls, up to the first that fails.
+    pub(super) fn change(&mut self, wanted: Vec<Wanted>, changes: &mut Vec<Change>) -> io::Result<()> {
+        self.journal.save();
+        for (path, value) in wanted {
+            changes.push(self.journal.set(&path, value)?);
         }
-        // First, as the kernel forgets its default route at once.
-        for name in all_interfaces(family) {
-            let setting = format!("net/ipv6/conf/{name}/accept_ra");
-            if read(&setting).as_deref() == Some("1") {
-                want(wanted, setting, "2");
-            }
-        }
-        want(wanted, of_host(family).to_owned(), "1");
-        Guarded::Everywhere
+        Ok(())
+    }
+
+    /// Switches forwarding off where we have switched it on.
+    pub(super) fn stop_forwarding(&self) -> io::Result<Vec<Change>> {
+        self.journal.restore(|path| path.ends_with("forwarding"))
     }
 }
 
-/// The setting by which the whole host forwards.
+/// The sysctl that makes the whole host forward.
 fn of_host(family: Family) -> &'static str {
     if family == Family::Ip6 { "net/ipv6/conf/all/forwarding" } else { "net/ipv4/ip_forward" }
 }
 
-/// The setting by which it forwards what comes over one interface.
-fn of_interface(family: Family, name: &str) -> String {
-    match family {
-        Family::Ip6 => format!("net/ipv6/conf/{name}/force_forwarding"),
-        _ => format!("net/ipv4/conf/{name}/forwarding"),
+/// The folder of the interfaces, and the sysctl in each that forwards what arrives there.
+fn interface_setting(family: Family) -> (&'static str, &'static str) {
+    if family == Family::Ip6 {
+        ("net/ipv6/conf", "force_forwarding")
+    } else {
+        ("net/ipv4/conf", "forwarding")
     }
+}
+
+fn of_interface(family: Family, name: &str) -> String {
+    let (folder, setting) = interface_setting(family);
+    format!("{folder}/{name}/{setting}")
+}
+
+fn is_per_interface(family: Family) -> bool {
+    read(&of_interface(family, "default")).is_some()
 }
 
 fn routes(family: Family) -> bool {
     read(of_host(family)).as_deref() == Some("1")
 }
 
-/// The interfaces that have settings, with `all` and `default`.
+/// The interfaces that have settings, including `all` and `default`.
 fn all_interfaces(family: Family) -> impl Iterator<Item = String> {
-    let folder = if family == Family::Ip6 { "net/ipv6/conf" } else { "net/ipv4/conf" };
-    let entries = fs::read_dir(Path::new(ROOT).join(folder)).into_iter().flatten().flatten();
+    let entries =
+        fs::read_dir(Path::new(PROC_SYS).join(interface_setting(family).0)).into_iter().flatten().flatten();
     entries.map(|entry| entry.file_name().to_string_lossy().into_owned())
-}
-
-/// Adds the setting if it has another value, and returns whether it has.
-fn want(wanted: &mut Vec<Wanted>, setting: String, value: &'static str) -> bool {
-    let differs = read(&setting).is_none_or(|now| now != value);
-    if differs {
-        wanted.push((setting, value));
-    }
-    differs
-}
-
-fn read(setting: &str) -> Option<String> {
-    let text = fs::read_to_string(Path::new(ROOT).join(setting)).ok()?;
-    Some(text.trim().to_owned())
-}
-
-/// Changes the settings, up to the first that cannot be changed.
-///
-/// # Errors
-/// The kernel's, with the setting's name.
-pub(super) fn change(wanted: Vec<Wanted>, changes: &mut Vec<Change>) -> io::Result<()> {
-    for (file, to) in wanted {
-        // `sysctl` writes a dot in the name of an interface as a slash.
-        let swap = |letter| match letter {
-            '/' => '.',
-            '.' => '/',
-            other => other,
-        };
-        let setting: String = file.chars().map(swap).collect();
-        let from = read(&file).unwrap_or_default();
-        if let Err(error) = fs::write(Path::new(ROOT).join(&file), to) {
-            let what = format!(
-                "`{setting}` must be {to} and could not be changed: {error}. Change it by hand: `sysctl -w {setting}={to}`"
-            );
-            return Err(io::Error::new(error.kind(), what));
-        }
-        changes.push(Change { setting, from, to: to.to_owned() });
-    }
-    Ok(())
 }

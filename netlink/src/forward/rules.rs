@@ -4,16 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use super::PLACES;
+use super::BUCKETS;
 use super::access::Range;
 use super::counters::PASSED;
 use super::hash::SEED;
+use super::local::PEER_ZONE;
 use super::plan::{Chain, Endpoint, Line, Plan};
+use super::probe::PROBE_SEQUENCE;
 use super::rate::new_clients;
+use super::tap::TAP_PRIORITY;
 use crate::conntrack::Transport;
+use crate::guard::LOOPBACK;
 use crate::nft::objects::{new_chain, new_rule};
 use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, Rule, SECOND, SYN, WORDS, octets};
-use crate::nft::set::{Type, endpoint, new_chain_map, new_intervals, new_map, new_set, socket};
+use crate::nft::set::{Anonymous, Type, endpoint, new_chain_map, new_intervals, new_map, new_set, socket};
 use crate::nft::{Batch, Family, MessageType, Verdict};
 
 const TCP: u8 = 6;
@@ -24,22 +28,27 @@ pub(super) const COUNTER: u32 = 1;
 const CT_STATE: u32 = 0;
 const CT_STATUS: u32 = 2;
 const CT_PORT: u32 = 12;
+const CT_ZONE: u32 = 17;
 const CT_EVENTS: u32 = 18;
 const CT_ADDRESS: u32 = 20;
 const CT_ADDRESS6: u32 = 22;
-/// Keys of `meta`: the names of the interfaces.
-const IN: u32 = 6;
-const OUT: u32 = 7;
+/// Keys of `meta`.
+const META_PRIORITY: u32 = 2;
+const META_IIF: u32 = 4;
+const META_OIF: u32 = 5;
+const META_IIFNAME: u32 = 6;
+const META_OIFNAME: u32 = 7;
 /// The states `established` and `related`.
 const KNOWN: u32 = 6;
 const UNTRACKED: u32 = 64;
-/// IPS_DST_NAT.
-const TRANSLATED: u32 = 0x20;
-/// IPCT_DESTROY, IPCT_REPLY, IPCT_ASSURED, IPCT_PROTOINFO.
-const ENDED: u32 = 1 << 2;
-const ANSWERED: u32 = 1 << 3;
-const ESTABLISHED: u32 = 1 << 4;
-const STATES: u32 = 1 << 5;
+const IPS_DST_NAT: u32 = 0x20;
+const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 1 << 1;
+const NF_NAT_RANGE_PROTO_RANDOM_FULLY: u32 = 1 << 4;
+const IPCT_NEW: u32 = 1;
+const IPCT_DESTROY: u32 = 1 << 2;
+const IPCT_REPLY: u32 = 1 << 3;
+const IPCT_ASSURED: u32 = 1 << 4;
+const IPCT_PROTOINFO: u32 = 1 << 5;
 
 /// Creates a table's counters, sets and chains, with their rules.
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
@@ -96,50 +105,80 @@ impl Writer<'_, '_> {
             Line::Dispatch(chains) => self.dispatch(chains),
             Line::Permit(ranges, refused) => self.permit(ranges, refused),
             Line::Limit(clients, rate, refused) => self.rule(|it| {
-                it.too_often(clients, *rate).count(refused).verdict(Verdict::Accept);
+                it.exceeds_rate(clients, *rate).count(refused).verdict(Verdict::Accept);
             }),
             Line::PassOwnSockets => self.pass_own_sockets(),
             Line::Count(counter) => self.rule(|it| _ = it.count(counter)),
-            Line::CountBeginning(counter) => {
+            Line::CountSyn(counter) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));
             }
-            Line::Report { transport, logged } => self.rule(|it| _ = it.report(*transport, *logged)),
-            Line::Lead { transport, with_port, places } => self.lead(*transport, *with_port, places),
-            Line::PassOthers(servers) => {
-                let set = self.endpoints(servers);
+            Line::Report(transport) => self.rule(|it| _ = it.report(*transport)),
+            Line::Dnat { transport, with_port, buckets } => self.dnat(*transport, *with_port, buckets),
+            // An empty set cannot be written in nft's syntax, and a saved ruleset must load.
+            Line::PassOthers(servers) if servers.is_empty() => {
+                self.rule(|it| _ = it.verdict(Verdict::Accept));
+            }
+            Line::PassFrom(servers)
+            | Line::DropFrom(servers)
+            | Line::PassArriving(_, servers, _)
+            | Line::DropStrays(servers)
+                if servers.is_empty() => {}
+            Line::PassOthers(servers) => self.by_endpoint(End::Destination, servers, true, Verdict::Accept),
+            Line::PassFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Accept),
+            Line::DropFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Drop),
+            Line::PassArriving(end, endpoints, interfaces) => {
+                let (endpoints, interfaces) = (self.endpoints(endpoints), self.interfaces(interfaces));
                 self.rule(|it| {
-                    it.endpoint(End::Destination).lookup(set, FIRST, true).verdict(Verdict::Accept);
+                    it.endpoint(*end).lookup(endpoints, FIRST, false);
+                    it.meta(META_IIFNAME).lookup(interfaces, FIRST, false).verdict(Verdict::Accept);
                 });
             }
-            Line::DropFrom(servers) => {
-                let set = self.endpoints(servers);
-                self.rule(|it| _ = it.endpoint(End::Source).lookup(set, FIRST, false).verdict(Verdict::Drop));
+            Line::ZoneFromPeer(addresses) => {
+                self.zone(End::Source, addresses, |it| it.not_loopback(META_IIF));
             }
-            Line::Source(sources, udp_ports) => self.source(sources, udp_ports.as_ref()),
+            Line::ZoneThroughToPeer(addresses) => {
+                self.zone(End::Destination, addresses, |it| it.address_type(End::Destination, Is::NotEqual));
+            }
+            Line::ZoneToPeer(addresses) => {
+                self.zone(End::Destination, addresses, |it| it.not_loopback(META_OIF));
+            }
+            Line::PassPeerZone => self.rule(|it| {
+                it.connection(CT_ZONE, false)
+                    .compare(Is::Equal, &PEER_ZONE.to_ne_bytes())
+                    .verdict(Verdict::Accept);
+            }),
+            Line::MasqueradeOwn(addresses) => self.masquerade_own(addresses),
+            Line::CorrectSource(server, addresses) => self.correct_source(*server, addresses),
+            Line::UntrackTap => {
+                self.rule(|it| {
+                    _ = it.meta(META_PRIORITY).compare(Is::Equal, &TAP_PRIORITY.to_ne_bytes()).untrack();
+                });
+            }
+            Line::CaptureFlows(flows, group) => self.capture_flows(flows, *group),
+            Line::CaptureProbeReplies(group) => self.rule(|it| _ = it.replies_to_probe().capture(*group)),
+            Line::Source { sources, udp_ports, counted } => {
+                self.source(sources, udp_ports.as_ref(), *counted);
+            }
             Line::PassKnown => self.rule(|it| _ = it.has(CT_STATE, KNOWN).verdict(Verdict::Accept)),
             Line::PassKnownOrUntracked => {
                 self.rule(|it| _ = it.has(CT_STATE, KNOWN | UNTRACKED).verdict(Verdict::Accept));
             }
             Line::PassTranslated => {
-                self.rule(|it| _ = it.has(CT_STATUS, TRANSLATED).verdict(Verdict::Accept));
+                self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).verdict(Verdict::Accept));
             }
-            Line::PassLed => {
-                self.rule(|it| _ = it.has(CT_STATUS, TRANSLATED).count(PASSED).verdict(Verdict::Accept));
+            Line::CountTranslated => {
+                self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).count(PASSED).verdict(Verdict::Accept));
             }
             Line::PassTransparent(services, interfaces) => self.pass_transparent(services, interfaces),
             Line::DropStrays(servers) => {
                 let set = self.endpoints(servers);
                 self.rule(|it| {
-                    it.endpoint(End::Source).lookup(set, FIRST, false).not_beginning().verdict(Verdict::Drop);
+                    it.endpoint(End::Source).lookup(set, FIRST, false).not_syn().verdict(Verdict::Drop);
                 });
             }
-            Line::ResetTo(service, servers) => self.reset(*service, End::Destination, servers),
-            Line::ResetClients(service, clients) => {
-                self.reset(*service, End::Source, clients);
-                self.reset(*service, End::Destination, clients);
-            }
+            Line::ResetTo(service, servers) => self.reset(*service, servers),
             Line::PassOtherAddresses(addresses) => self.pass_other_addresses(addresses),
-            Line::BeginningGoTo(chain) => {
+            Line::SynGoTo(chain) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).go_to(chain));
             }
             Line::DropTcp => self.rule(|it| _ = it.protocol(TCP).verdict(Verdict::Drop)),
@@ -158,25 +197,98 @@ impl Writer<'_, '_> {
         }
     }
 
+    fn by_endpoint(&mut self, end: End, endpoints: &BTreeSet<Endpoint>, inverted: bool, verdict: Verdict) {
+        let set = self.endpoints(endpoints);
+        self.rule(|it| _ = it.endpoint(end).lookup(set, FIRST, inverted).verdict(verdict));
+    }
+
+    fn zone(
+        &mut self,
+        end: End,
+        addresses: &BTreeSet<IpAddr>,
+        condition: impl for<'r, 'a, 'b> FnOnce(&'r mut Rule<'a, 'b>) -> &'r mut Rule<'a, 'b>,
+    ) {
+        let set = self.addresses(addresses);
+        self.rule(|it| {
+            condition(it.address_in(end, set)).value(FIRST, &PEER_ZONE.to_ne_bytes()).set_connection(CT_ZONE);
+            it.verdict(Verdict::Accept);
+        });
+    }
+
+    fn masquerade_own(&mut self, addresses: &BTreeSet<IpAddr>) {
+        let set = self.addresses(addresses);
+        let destination = if self.family == Family::Ip6 { CT_ADDRESS6 } else { CT_ADDRESS };
+        self.rule(|it| {
+            it.has(CT_STATUS, IPS_DST_NAT).connection(destination, true).lookup(set, FIRST, false);
+            it.not_loopback(META_OIF)
+                .address_type(End::Source, Is::Equal)
+                .count(PASSED)
+                .expression("masq", |_| {});
+        });
+    }
+
+    fn correct_source(&mut self, server: SocketAddr, addresses: &BTreeSet<IpAddr>) {
+        const IPV4_CHECKSUM: u32 = 10;
+        const NFT_PAYLOAD_L4CSUM_PSEUDOHDR: u32 = 1;
+        let (from, to) = (self.addresses(addresses), self.addresses(addresses));
+        self.rule(|it| {
+            it.address_in(End::Destination, to).address_in(End::Source, from);
+            it.protocol(UDP)
+                .load(Base::Transport, 0, 2, FIRST)
+                .compare(Is::Equal, &server.port().to_be_bytes());
+            let (at, length) = it.address_at(End::Source);
+            it.value(FIRST, &octets(server.ip())).expression("payload", |it| {
+                // NFTA_PAYLOAD_SREG, _BASE, _OFFSET, _LEN, _CSUM_TYPE, _CSUM_OFFSET, _CSUM_FLAGS.
+                it.number(5, FIRST);
+                it.number(2, Base::Network as u32);
+                it.number(3, at);
+                it.number(4, length);
+                it.number(6, server.is_ipv4().into());
+                it.number(7, if server.is_ipv4() { IPV4_CHECKSUM } else { 0 });
+                it.number(8, NFT_PAYLOAD_L4CSUM_PSEUDOHDR);
+            });
+        });
+    }
+
+    fn capture_flows(&mut self, flows: &BTreeSet<(SocketAddr, SocketAddr)>, group: u16) {
+        let key = |(from, to): &(SocketAddr, SocketAddr)| {
+            [socket(from.ip(), from.port()), socket(to.ip(), to.port())].concat()
+        };
+        let set = new_set(self.batch, self.family, Type::Flow, &flows.iter().map(key).collect::<Vec<_>>());
+        self.rule(|it| {
+            it.protocol(TCP);
+            let mut register = WORDS;
+            for (end, port) in [(End::Source, 0), (End::Destination, 2)] {
+                let (at, length) = it.address_at(end);
+                it.load(Base::Network, at, length, register).load(
+                    Base::Transport,
+                    port,
+                    2,
+                    register + length / 4,
+                );
+                register += length / 4 + 1;
+            }
+            it.lookup(set, FIRST, false).capture(group);
+        });
+    }
+
     fn untrack_between(&mut self, end: End, addresses: &BTreeSet<IpAddr>, others: &BTreeSet<Endpoint>) {
         let (addresses, others) = (self.addresses(addresses), self.endpoints(others));
         let other = if end == End::Source { End::Destination } else { End::Source };
         self.rule(|it| {
-            let (at, length) = it.address_at(end);
-            it.load(Base::Network, at, length, FIRST).lookup(addresses, FIRST, false);
-            it.endpoint(other).lookup(others, FIRST, false).untrack();
+            it.address_in(end, addresses).endpoint(other).lookup(others, FIRST, false).untrack();
         });
     }
 
-    fn reset(&mut self, service: Endpoint, end: End, hosts: &BTreeSet<Endpoint>) {
+    fn reset(&mut self, service: Endpoint, hosts: &BTreeSet<Endpoint>) {
         let (service, set) = (self.endpoints(&BTreeSet::from([service])), self.endpoints(hosts));
         self.rule(|it| {
-            it.endpoint(end).lookup(set, FIRST, false).not_beginning();
-            it.asked().lookup(service, FIRST, false).reject(1, 0);
+            it.endpoint(End::Destination).lookup(set, FIRST, false).not_syn();
+            it.original_destination().lookup(service, FIRST, false).reject(1, 0);
         });
     }
 
-    fn addresses(&mut self, addresses: &BTreeSet<IpAddr>) -> crate::nft::set::Anonymous {
+    fn addresses(&mut self, addresses: &BTreeSet<IpAddr>) -> Anonymous {
         let keys: Vec<Vec<u8>> = addresses.iter().copied().map(octets).collect();
         new_set(self.batch, self.family, Type::Address, &keys)
     }
@@ -197,7 +309,7 @@ impl Writer<'_, '_> {
         self.rule(|it| _ = it.endpoint(End::Destination).map(map, FIRST, 0));
     }
 
-    fn endpoints(&mut self, endpoints: &BTreeSet<Endpoint>) -> crate::nft::set::Anonymous {
+    fn endpoints(&mut self, endpoints: &BTreeSet<Endpoint>) -> Anonymous {
         let keys: Vec<Vec<u8>> = endpoints.iter().map(key).collect();
         new_set(self.batch, self.family, Type::Endpoint, &keys)
     }
@@ -222,7 +334,7 @@ impl Writer<'_, '_> {
     fn pass_own_sockets(&mut self) {
         const WILDCARD: u32 = 2;
         self.rule(|it| {
-            it.not_beginning().expression("socket", |it| {
+            it.not_syn().expression("socket", |it| {
                 it.number(1, WILDCARD);
                 it.number(2, FIRST);
             });
@@ -230,25 +342,30 @@ impl Writer<'_, '_> {
         });
     }
 
-    fn lead(&mut self, transport: Transport, with_port: bool, places: &[SocketAddr]) {
-        let place = |(number, server): (u32, &SocketAddr)| {
+    fn dnat(&mut self, transport: Transport, with_port: bool, buckets: &[SocketAddr]) {
+        let bucket = |(number, server): (u32, &SocketAddr)| {
             (number.to_ne_bytes().to_vec(), socket(server.ip(), server.port()))
         };
-        let places: Vec<(Vec<u8>, Vec<u8>)> = (0..).zip(places).map(place).collect();
-        let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &places);
+        let buckets: Vec<(Vec<u8>, Vec<u8>)> = (0..).zip(buckets).map(bucket).collect();
+        let map = new_map(self.batch, self.family, (Type::Number, Type::Socket), &buckets);
         self.rule(|it| {
             let port = WORDS + it.address_at(End::Source).1 / 4;
-            it.place(transport, with_port).map(map, FIRST, FIRST).translate(true, Some((port, None)));
+            it.bucket(transport, with_port).map(map, FIRST, FIRST).translate(true, Some((port, None)));
         });
     }
 
-    fn source(&mut self, sources: &BTreeMap<IpAddr, IpAddr>, udp_ports: Option<&RangeInclusive<u16>>) {
+    fn source(
+        &mut self,
+        sources: &BTreeMap<IpAddr, IpAddr>,
+        udp_ports: Option<&RangeInclusive<u16>>,
+        counted: bool,
+    ) {
         let sources: Vec<(Vec<u8>, Vec<u8>)> =
             sources.iter().map(|(address, source)| (octets(*address), octets(*source))).collect();
         let map = new_map(self.batch, self.family, (Type::Address, Type::Address), &sources);
         let address = if self.family == Family::Ip6 { CT_ADDRESS6 } else { CT_ADDRESS };
         self.rule(|it| {
-            it.has(CT_STATUS, TRANSLATED);
+            it.has(CT_STATUS, IPS_DST_NAT);
             if udp_ports.is_some() {
                 it.protocol(UDP);
             }
@@ -257,7 +374,10 @@ impl Writer<'_, '_> {
                 it.value(SECOND, &ports.start().to_be_bytes()).value(SECOND + 1, &ports.end().to_be_bytes());
                 (SECOND, Some(SECOND + 1))
             });
-            it.count(PASSED).translate(false, ports);
+            if counted {
+                it.count(PASSED);
+            }
+            it.translate(false, ports);
         });
     }
 
@@ -273,18 +393,22 @@ impl Writer<'_, '_> {
             let turned: Vec<Vec<u8>> = interfaces.iter().map(|name| interface_name(name).repeat(2)).collect();
             let turned = new_set(self.batch, self.family, Type::Way, &turned);
             self.rule(|it| {
-                it.has(CT_STATUS, TRANSLATED).protocol(protocol(transport));
-                it.asked().lookup(services, FIRST, false);
-                it.meta_to(FIRST, IN).meta_to(SECOND, OUT).lookup(turned, FIRST, true);
+                it.has(CT_STATUS, IPS_DST_NAT).protocol(protocol(transport));
+                it.original_destination().lookup(services, FIRST, false);
+                it.meta_to(FIRST, META_IIFNAME).meta_to(SECOND, META_OIFNAME).lookup(turned, FIRST, true);
                 it.count(PASSED).verdict(Verdict::Accept);
             });
         }
     }
 
-    fn pass_other_interfaces(&mut self, interfaces: &BTreeSet<String>) {
+    fn interfaces(&mut self, interfaces: &BTreeSet<String>) -> Anonymous {
         let names: Vec<Vec<u8>> = interfaces.iter().map(|name| interface_name(name)).collect();
-        let set = new_set(self.batch, self.family, Type::Interface, &names);
-        self.rule(|it| _ = it.meta(IN).lookup(set, FIRST, true).verdict(Verdict::Accept));
+        new_set(self.batch, self.family, Type::Interface, &names)
+    }
+
+    fn pass_other_interfaces(&mut self, interfaces: &BTreeSet<String>) {
+        let set = self.interfaces(interfaces);
+        self.rule(|it| _ = it.meta(META_IIFNAME).lookup(set, FIRST, true).verdict(Verdict::Accept));
     }
 }
 
@@ -312,18 +436,24 @@ impl Rule<'_, '_> {
         )
     }
 
-    /// Matches packets of this protocol, and loads the place of their client into the first register.
-    pub(super) fn place(&mut self, transport: Transport, with_port: bool) -> &mut Self {
+    /// Matches packets of this protocol, and loads the bucket of their client into the first register.
+    pub(super) fn bucket(&mut self, transport: Transport, with_port: bool) -> &mut Self {
         let (at, length) = self.address_at(End::Source);
         self.protocol(protocol(transport)).load(Base::Network, at, length, SECOND);
         if with_port {
             self.load(Base::Transport, 0, 2, WORDS + 4 + length / 4);
         }
+        self.hash_client(with_port)
+    }
+
+    /// Loads the bucket of the client whose address, and port, are in the second register.
+    pub(super) fn hash_client(&mut self, with_port: bool) -> &mut Self {
+        let length = self.address_at(End::Source).1;
         self.expression("hash", |it| {
             it.number(1, SECOND);
             it.number(2, FIRST);
             it.number(3, length + if with_port { 4 } else { 0 });
-            it.number(4, PLACES as u32);
+            it.number(4, BUCKETS as u32);
             it.number(5, SEED);
             it.number(6, 0);
             it.number(7, 0);
@@ -331,14 +461,14 @@ impl Rule<'_, '_> {
     }
 
     /// Loads the address that the client of the connection asked, with its protocol and port, into the first registers.
-    fn asked(&mut self) -> &mut Self {
+    fn original_destination(&mut self) -> &mut Self {
         let (address, length) = if self.family == Family::Ip6 { (CT_ADDRESS6, 16) } else { (CT_ADDRESS, 4) };
         let after = WORDS + length / 4;
         self.connection(address, true).load_protocol(after).connection_to(after + 1, CT_PORT, true)
     }
 
     /// Matches TCP segments that do not begin a connection.
-    fn not_beginning(&mut self) -> &mut Self {
+    fn not_syn(&mut self) -> &mut Self {
         self.protocol(TCP)
             .load(Base::Transport, 13, 1, FIRST)
             .mask(&[SYN | ACK])
@@ -361,17 +491,60 @@ impl Rule<'_, '_> {
         self.expression("notrack", |_| {}).verdict(Verdict::Accept)
     }
 
-    fn report(&mut self, transport: Transport, logged: bool) -> &mut Self {
-        let begins = if transport == Transport::Tcp { ESTABLISHED } else { ANSWERED };
-        let states = if logged { STATES } else { 0 };
-        self.value(FIRST, &(begins | states | ENDED).to_ne_bytes()).expression("ct", |it| {
-            it.number(2, CT_EVENTS);
+    /// `IPCT_PROTOINFO` reports the end of a TCP connection at once; its entry stays for two more minutes.
+    fn report(&mut self, transport: Transport) -> &mut Self {
+        let events = if transport == Transport::Tcp { IPCT_PROTOINFO } else { IPCT_NEW | IPCT_REPLY };
+        self.value(FIRST, &(events | IPCT_ASSURED | IPCT_DESTROY).to_ne_bytes()).set_connection(CT_EVENTS)
+    }
+
+    /// Sets a property of the packet's connection from the first register.
+    fn set_connection(&mut self, key: u32) -> &mut Self {
+        self.expression("ct", |it| {
+            it.number(2, key);
             it.number(4, FIRST);
         })
     }
 
+    fn address_in(&mut self, end: End, set: Anonymous) -> &mut Self {
+        let (at, length) = self.address_at(end);
+        self.load(Base::Network, at, length, FIRST).lookup(set, FIRST, false)
+    }
+
+    fn not_loopback(&mut self, key: u32) -> &mut Self {
+        self.meta(key).compare(Is::NotEqual, &LOOPBACK.to_ne_bytes())
+    }
+
+    /// Compares the type of an address with `local`.
+    fn address_type(&mut self, end: End, is: Is) -> &mut Self {
+        const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
+        const NFTA_FIB_F_SADDR: u32 = 1;
+        const NFTA_FIB_F_DADDR: u32 = 2;
+        self.expression("fib", |it| {
+            it.number(1, FIRST);
+            it.number(2, NFT_FIB_RESULT_ADDRTYPE);
+            it.number(3, if end == End::Source { NFTA_FIB_F_SADDR } else { NFTA_FIB_F_DADDR });
+        });
+        self.compare(is, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
+    }
+
+    /// Matches a SYN-ACK or reset that acknowledges either of the two probes.
+    fn replies_to_probe(&mut self) -> &mut Self {
+        const LOWER_HALF: u32 = u32::MAX >> 1;
+        self.protocol(TCP).load(Base::Transport, 8, 4, FIRST).mask(&LOWER_HALF.to_be_bytes());
+        self.compare(Is::Equal, &((PROBE_SEQUENCE + 1) & LOWER_HALF).to_be_bytes());
+        self.load(Base::Transport, 13, 1, FIRST).mask(&[SYN | RST]).compare(Is::NotEqual, &[0])
+    }
+
+    /// Sends the packet to an NFLOG group, and drops it.
+    fn capture(&mut self, group: u16) -> &mut Self {
+        self.expression("log", |it| it.bytes(1, &group.to_be_bytes())).verdict(Verdict::Drop)
+    }
+
     /// Replaces the destination, or the source, by the address in the first register. `ports`: the registers
     /// with the port, or with the first and the last of a range.
+    ///
+    /// A port from a range is random. The kernel would otherwise keep the clients' ports, which fill parts of the range
+    /// without gaps, and it gives up when its few attempts to find a free port land there.
     fn translate(&mut self, destination: bool, ports: Option<(u32, Option<u32>)>) -> &mut Self {
         let family = self.family as u32;
         self.expression("nat", |it| {
@@ -380,7 +553,10 @@ impl Rule<'_, '_> {
             it.number(3, FIRST);
             if let Some((first, last)) = ports {
                 it.number(5, first);
-                last.into_iter().for_each(|last| it.number(6, last));
+                if let Some(last) = last {
+                    it.number(6, last);
+                    it.number(7, NF_NAT_RANGE_PROTO_SPECIFIED | NF_NAT_RANGE_PROTO_RANDOM_FULLY);
+                }
             }
         })
     }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use super::Service;
 use crate::conntrack::{Table, Transport};
 
-/// When entries are deleted, after the rules were laid, the latest first. The proxy's answers make new ones for as long as it still listens.
+/// When entries are deleted, after the rules were installed, the latest first. The proxy's answers make new ones for as long as it still listens.
 const SWEEPS: [Duration; 3] = [Duration::from_secs(5), Duration::from_millis(1500), Duration::ZERO];
 
 #[derive(Debug, Default)]
@@ -23,7 +23,7 @@ pub(super) struct StaleFlows {
 
 impl StaleFlows {
     /// The kernel has the rules for these services now. `restored`: they had been missing.
-    pub(super) fn laid(&mut self, services: &[Service], restored: bool) {
+    pub(super) fn installed(&mut self, services: &[Service], restored: bool) {
         let udp =
             services.iter().filter(|service| service.transport == Transport::Udp && service.direct.is_none());
         let listen: BTreeSet<SocketAddr> = udp.flat_map(|service| &service.listen).copied().collect();
@@ -36,8 +36,7 @@ impl StaleFlows {
     /// Deletes such entries if it is time to.
     pub(super) fn sweep(&mut self) {
         if self.due.pop_if(|due| *due <= Instant::now()).is_some()
-            && let Err(error) =
-                Table::open().and_then(|mut table| table.delete_untranslated_flows(&self.listen))
+            && let Err(error) = Table::open().and_then(|table| table.delete_untranslated_flows(&self.listen))
         {
             tracing::warn!(%error, "flows of datagrams that are older than their service do not reach a server");
         }

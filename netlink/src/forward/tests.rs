@@ -1,10 +1,12 @@
 mod direct;
 mod lab;
+mod local;
+mod probe;
 mod proxied;
 mod rate;
 mod router;
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::net::{TcpStream, UdpSocket};
 
 use super::*;
@@ -19,8 +21,9 @@ fn nft_lists_the_rules_as_they_were_meant_and_can_save_them() {
         assert_eq!(listed(), "", "the trial leaves nothing");
         let mut services = services(&SERVERS);
         services[0].name = "a; } \"".to_owned();
+        services[1].local_servers = addresses(&SERVERS);
         services[0].transparent = Some(["lo".to_owned()].into());
-        forward.lay(&services).expect("laid");
+        forward.install(&services).expect("installed");
         forward.enable_forwarding(&["lo".to_owned()]).expect("forwards");
         let shown = listed();
         for line in [
@@ -28,8 +31,9 @@ fn nft_lists_the_rules_as_they_were_meant_and_can_save_them() {
             "vmap { 192.0.2.100 . tcp . 443 : goto clients_a______tcp, 192.0.2.100 . udp . 443 : goto clients_web_udp }",
             "dnat ip to jhash ip saddr . tcp sport mod 2039 seed 0x5eed map { 0 : 192.0.2.11 . 8080, 1 : 192.0.2.12 . 8080,",
             "dnat ip6 to jhash ip6 saddr . udp sport mod 2039 seed 0x5eed map { 0 : 2001:db8::11 . 8080,",
-            "ct event set destroy,assured",
-            "ct status dnat meta l4proto udp counter name \"passed\" snat to ct original ip daddr map { 192.0.2.100 : 192.0.2.100 }:1024-32767",
+            "ct event set destroy,assured,protoinfo",
+            "fib daddr type != local ct zone set 51527 accept",
+            "ct status dnat meta l4proto udp counter name \"passed\" snat to ct original ip daddr map { 192.0.2.100 : 192.0.2.100 }:1024-32767 fully-random",
             "ct status dnat counter name \"passed\" snat to ct original ip6 daddr map { 2001:db8::100 : 2001:db8::100 }",
             "tcp flags != syn / syn,ack socket wildcard 0 accept",
             "reject with tcp reset",
@@ -58,12 +62,12 @@ fn the_kernel_leads_clients_to_their_servers() {
         for vip in [VIP, VIP6] {
             let mut stream = connect(vip);
             let client = stream.local_addr().expect("an address");
-            let expected = b'1' + (place(client, true) % 2) as u8;
-            assert_eq!([ask(&mut stream, b'x'), ask(&mut stream, b'y')], [expected; 2]);
+            let expected = b'1' + (bucket(client, true) % 2) as u8;
+            assert_eq!([request(&mut stream, b'x'), request(&mut stream, b'y')], [expected; 2]);
             let socket = flow(vip);
             assert_eq!(
-                ask_datagram(&socket, b'x'),
-                b'1' + (place(socket.local_addr().expect("an address"), true) % 2) as u8
+                request_udp(&socket, b'x'),
+                b'1' + (bucket(socket.local_addr().expect("an address"), true) % 2) as u8
             );
         }
         assert_eq!(forward.counters().expect("read"), [Counters { begun: 2, refused: 0 }; 2]);
@@ -72,10 +76,10 @@ fn the_kernel_leads_clients_to_their_servers() {
         let mut services = services(&SERVERS);
         let source = addresses(&["192.0.2.50:0", "[2001:db8::50]:0"]);
         services.iter_mut().for_each(|service| service.sources = source.iter().map(SocketAddr::ip).collect());
-        inside("a", || forward.lay(&services).expect("laid"));
+        inside("a", || forward.install(&services).expect("installed"));
         let mut streams = [VIP, VIP6].map(connect);
-        streams.iter_mut().for_each(|stream| _ = ask(stream, 1));
-        [VIP, VIP6].iter().for_each(|vip| _ = ask_datagram(&flow(vip), 1));
+        streams.iter_mut().for_each(|stream| _ = request(stream, 1));
+        [VIP, VIP6].iter().for_each(|vip| _ = request_udp(&flow(vip), 1));
         let from_there =
             |it: &conntrack::Connection| source.iter().any(|source| source.ip() == it.source.ip());
         let listed =
@@ -100,26 +104,13 @@ fn connections_go_on_when_the_other_node_takes_the_address() {
         let _forwards = [open("a", &services(&SERVERS)), open("b", &services(&turned))];
         let mut streams: Vec<TcpStream> = (0..6).map(|number| connect([VIP, VIP6][number % 2])).collect();
         let flows: Vec<UdpSocket> = (0..6).map(|number| flow([VIP, VIP6][number % 2])).collect();
-        let mut before: Vec<u8> = streams.iter_mut().map(|stream| ask(stream, 1)).collect();
-        before.extend(flows.iter().map(|flow| ask_datagram(flow, 1)));
-        let of_ours = |connection: &conntrack::Connection| connection.service.port() == 443;
-        let told =
-            inside("a", || conntrack::Table::open().expect("ctnetlink").list(of_ours).expect("listed"));
-        assert_eq!(told.len(), 12);
-        inside("b", || {
-            let mut table = conntrack::Table::open().expect("ctnetlink");
-            let all = conntrack::Done { done: 12, refused: 0 };
-            assert_eq!(table.insert(&told).expect("inserted"), all);
-            assert_eq!(table.insert(&told).expect("kept"), all);
-            let mut listed = table.list(of_ours).expect("listed");
-            listed.sort();
-            let mut told = told.clone();
-            told.sort();
-            assert_eq!(listed, told);
-        });
+        let mut before: Vec<u8> = streams.iter_mut().map(|stream| request(stream, 1)).collect();
+        before.extend(flows.iter().map(|flow| request_udp(flow, 1)));
+        let copied = copy_connections();
+        assert_eq!((copied.len(), &copy_connections(), &connections("b")), (12, &copied, &copied));
         take_over();
-        let mut after: Vec<u8> = streams.iter_mut().map(|stream| ask(stream, 2)).collect();
-        after.extend(flows.iter().map(|flow| ask_datagram(flow, 2)));
+        let mut after: Vec<u8> = streams.iter_mut().map(|stream| request(stream, 2)).collect();
+        after.extend(flows.iter().map(|flow| request_udp(flow, 2)));
         assert_eq!(after, before);
     });
 }
@@ -133,80 +124,10 @@ fn a_client_that_waits_for_a_dead_server_is_led_to_another_one_at_its_next_try()
         let flows = [VIP, VIP6].map(flow);
         flows.iter().for_each(|flow| _ = flow.send(b"?").expect("sent"));
         // The first datagram may wait for a neighbour's address.
-        let unanswered =
-            || conntrack::Table::open().expect("ctnetlink").unanswered(|_| true).expect("listed");
+        let unanswered = || conntrack::Table::open().expect("ctnetlink").unreplied(|_| true).expect("listed");
         until(|| inside("a", unanswered).len() == 2);
-        inside("a", || forward.lay(&services(&[SERVERS[1], SERVERS[3]])).expect("laid"));
-        assert_eq!(flows.each_ref().map(|flow| ask_datagram(flow, 1)), [b'2'; 2]);
-    });
-}
-
-#[test]
-fn clients_of_a_dead_server_are_reset_and_others_are_not() {
-    in_namespace(|| {
-        lab();
-        let mut forward = open("a", &services(&SERVERS));
-        let mut streams: Vec<TcpStream> = (0..16).map(|number| connect([VIP, VIP6][number % 2])).collect();
-        let flow = flow(VIP);
-        ask_datagram(&flow, 1);
-        let servers: Vec<u8> = streams.iter_mut().map(|stream| ask(stream, 1)).collect();
-        inside("s", silence_the_first);
-        let dead = addresses(&[SERVERS[0], SERVERS[2]]);
-        let down: Down = addresses(&[VIP, VIP6])
-            .into_iter()
-            .map(|service| (service, dead.iter().copied().collect()))
-            .collect();
-        // While new clients are still led to the dead servers.
-        let (mut resets, ended) = inside("a", || {
-            let mut resets = Resets::open().expect("opened");
-            let of_dead = |connection: &conntrack::Connection| dead.contains(&connection.server);
-            let ended = resets.reset(down, of_dead).expect("reset").len();
-            (resets, ended)
-        });
-        let hit = servers.iter().filter(|server| **server == b'1').count();
-        println!("{hit} of {} had the dead server", servers.len());
-        assert!(hit > 0 && ended >= hit);
-        for (mut stream, server) in streams.into_iter().zip(servers) {
-            if server == b'1' {
-                let error = stream.read(&mut [0]).expect_err("the client is told");
-                assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
-            } else {
-                assert_eq!(ask(&mut stream, 2), server);
-            }
-        }
-        inside("a", || forward.lay(&services(&[SERVERS[1], SERVERS[3]])).expect("laid"));
-        assert_eq!(ask_datagram(&flow, 2), b'2', "datagrams go to the other server");
-        inside("a", || resets.answer_for(Down::new()).expect("removed"));
-        assert!(!inside("a", listed).contains("cygnet_reset"));
-    });
-}
-
-#[test]
-fn after_a_take_over_connections_that_had_ended_are_found_out_and_idle_ones_stay() {
-    in_namespace(|| {
-        lab();
-        let _forwards = ["a", "b"].map(|host| open(host, &services(&SERVERS)));
-        let mut streams: Vec<TcpStream> = (0..8).map(|number| connect([VIP, VIP6][number % 2])).collect();
-        streams.iter_mut().for_each(|stream| _ = ask(stream, 1));
-        let list = || conntrack::Table::open().expect("ctnetlink").list(|_| true).expect("listed");
-        let told = inside("a", list);
-        assert_eq!(told.len(), 8);
-        inside("b", || conntrack::Table::open().expect("ctnetlink").insert(&told).expect("inserted"));
-        // Nobody remembers these: what is left of a reset connection is gone at once.
-        for stream in streams.drain(..4) {
-            socket2::SockRef::from(&stream).set_linger(Some(std::time::Duration::ZERO)).expect("set");
-        }
-        take_over();
-        let silent = || Resets::open().expect("opened").silent(|_| true).expect("listed");
-        inside("b", || {
-            let mut resets = Resets::open().expect("opened");
-            let unheard = resets.silent(|_| true).expect("listed");
-            assert_eq!(unheard.len(), 8);
-            resets.ask(&unheard).expect("asked");
-        });
-        until(|| inside("b", list).len() == 4 && inside("b", silent).is_empty());
-        streams.iter_mut().for_each(|stream| _ = ask(stream, 2));
-        assert!(!inside("b", listed).contains("cygnet_reset"));
+        inside("a", || forward.install(&services(&[SERVERS[1], SERVERS[3]])).expect("installed"));
+        assert_eq!(flows.each_ref().map(|flow| request_udp(flow, 1)), [b'2'; 2]);
     });
 }
 
@@ -253,67 +174,65 @@ fn servers_that_answer_through_this_host_see_their_clients() {
         });
         let mut streams = [VIP, VIP6].map(connect);
         let flows = [VIP, VIP6].map(flow);
-        let before = streams.each_mut().map(|stream| ask(stream, 1));
-        let of_flows = flows.each_ref().map(|flow| ask_datagram(flow, 1));
-        let list = || conntrack::Table::open().expect("ctnetlink").list(|_| true).expect("listed");
-        let told = inside("a", list);
+        let before = streams.each_mut().map(|stream| request(stream, 1));
+        let of_flows = flows.each_ref().map(|flow| request_udp(flow, 1));
+        let told = copy_connections();
         assert_eq!(told.len(), 4);
         assert!(
             told.iter().all(|it| it.source == it.client && it.client.ip() != it.service.ip()),
             "{told:?}"
         );
         // It goes on through the other node, whoever speaks first.
-        inside("b", || conntrack::Table::open().expect("ctnetlink").insert(&told).expect("inserted"));
         take_over();
         by_way_of("b", 2);
-        assert_eq!(streams.each_mut().map(|stream| ask(stream, 2)), before);
-        assert_eq!(flows.each_ref().map(|flow| ask_datagram(flow, 2)), of_flows);
+        assert_eq!(streams.each_mut().map(|stream| request(stream, 2)), before);
+        assert_eq!(flows.each_ref().map(|flow| request_udp(flow, 2)), of_flows);
         // A client in the network of the servers is answered through the node, too.
         ip("route del 192.0.2.100/32");
         ip("route del 2001:db8::100/128");
         for vip in [VIP, VIP6] {
-            ask(&mut connect(vip), 3);
-            ask_datagram(&flow(vip), 3);
+            request(&mut connect(vip), 3);
+            request_udp(&flow(vip), 3);
         }
         drop(forwards);
     });
 }
 
 #[test]
-fn a_change_of_places_moves_new_clients_and_no_old_ones() {
+fn a_change_of_buckets_moves_new_clients_and_no_old_ones() {
     in_namespace(|| {
         lab();
         let mut forward = open("a", &services(&[SERVERS[0], SERVERS[2]]));
         let mut old = [VIP, VIP6].map(connect);
         let old_flow = flow(VIP);
-        ask_datagram(&old_flow, 1);
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 1)), [b'1'; 2]);
+        request_udp(&old_flow, 1);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 1)), [b'1'; 2]);
         let before = inside("a", listed);
-        forward.lay(&services(&[SERVERS[1], SERVERS[3]])).expect("laid");
-        assert_eq!([VIP, VIP6].map(|vip| ask(&mut connect(vip), 1)), [b'2'; 2]);
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 2)), [b'1'; 2]);
+        forward.install(&services(&[SERVERS[1], SERVERS[3]])).expect("installed");
+        assert_eq!([VIP, VIP6].map(|vip| request(&mut connect(vip), 1)), [b'2'; 2]);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 2)), [b'1'; 2]);
         // Without any service, what stands goes on, also if another program deletes the empty chains.
-        forward.lay(&[]).expect("laid");
+        forward.install(&[]).expect("installed");
         inside("a", || _ = run("nft", "flush ruleset"));
-        assert!(forward.upkeep().expect("laid") && !forward.upkeep().expect("looked"));
+        assert!(forward.repair().expect("installed") && !forward.repair().expect("looked"));
         // The kernel destroys the previous rules a moment later.
         for _ in 0..10 {
-            assert_eq!(old.each_mut().map(|stream| ask(stream, 3)), [b'1'; 2]);
+            assert_eq!(old.each_mut().map(|stream| request(stream, 3)), [b'1'; 2]);
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
-        assert_eq!(ask_datagram(&old_flow, 3), b'1');
-        forward.lay(&services(&[SERVERS[0], SERVERS[2]])).expect("laid");
+        assert_eq!(request_udp(&old_flow, 3), b'1');
+        forward.install(&services(&[SERVERS[0], SERVERS[2]])).expect("installed");
         let plain = |text: &str| {
             let lines = text.lines().filter(|line| !line.contains("packets"));
             lines.map(str::to_owned).collect::<BTreeSet<_>>()
         };
         assert_eq!(plain(&inside("a", listed)), plain(&before));
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 4)), [b'1'; 2]);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 4)), [b'1'; 2]);
         // Another process takes over, and another one ends it.
         drop(forward);
         let _next = open("a", &services(&[SERVERS[1], SERVERS[3]]));
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 5)), [b'1'; 2]);
-        inside("a", || Forward::clear().and_then(|_| Forward::clear()).expect("cleared"));
+        assert_eq!(old.each_mut().map(|stream| request(stream, 5)), [b'1'; 2]);
+        inside("a", || remove(None).and_then(|_| remove(None)).expect("cleared"));
         assert_eq!(inside("a", listed), "");
     });
 }
@@ -341,41 +260,70 @@ fn clients_are_refused_at_once_if_nobody_can_serve_or_the_access_list_forbids_th
             socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).expect("a socket");
         socket.bind(&SocketAddr::from(([192, 0, 2, 77], 0)).into()).expect("bound");
         socket.connect_timeout(&addresses(&[VIP])[0].into(), DEADLINE).expect("permitted");
-        forward.lay(&mild).expect("laid");
+        forward.install(&mild).expect("installed");
         assert!(refused(VIP));
-        ask(&mut connect(VIP6), 1);
+        request(&mut connect(VIP6), 1);
         // There are servers of IPv6 only.
-        forward.lay(&services(&[SERVERS[2]])).expect("laid");
+        forward.install(&services(&[SERVERS[2]])).expect("installed");
         assert!(refused(VIP));
-        ask(&mut connect(VIP6), 1);
+        request(&mut connect(VIP6), 1);
     });
 }
 
 #[test]
-fn what_another_program_has_flushed_is_laid_again_and_its_own_table_is_left_alone() {
+fn what_another_program_has_flushed_is_installed_again_and_its_own_table_is_left_alone() {
     in_namespace(|| {
         lab();
         let mut forward = open("a", &services(&SERVERS));
         let mut old = [VIP, VIP6].map(connect);
-        let servers = old.each_mut().map(|stream| ask(stream, 1));
+        let servers = old.each_mut().map(|stream| request(stream, 1));
         inside("a", || {
-            assert!(!forward.upkeep().expect("looked"), "nothing to do");
+            assert!(!forward.repair().expect("looked"), "nothing to do");
             assert_eq!(forward.counters().expect("read")[0].begun, 2);
             run("nft", "flush ruleset");
-            assert!(forward.upkeep().expect("laid"));
-            assert!(!forward.upkeep().expect("looked"), "nothing to do");
+            assert!(forward.repair().expect("installed"));
+            assert!(!forward.repair().expect("looked"), "nothing to do");
         });
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 2)), servers);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 2)), servers);
         connect(VIP);
         inside("a", || {
             assert_eq!(forward.counters().expect("read")[0].begun, 3, "counters go on");
             run("nft", "flush ruleset");
             run("nft", &format!("add table ip {TABLE}"));
-            let error = forward.upkeep().expect_err("it belongs to somebody else");
+            let error = forward.repair().expect_err("it belongs to somebody else");
             assert!(error.to_string().contains(TABLE), "{error}");
-            Forward::clear().expect("nothing to do");
+            remove(None).expect("nothing to do");
             assert_eq!(listed(), format!("table ip {TABLE} {{\n}}\n"));
         });
+    });
+}
+
+#[test]
+fn every_change_of_our_tables_is_repaired_and_other_changes_are_ignored() {
+    in_namespace(|| {
+        let mut forward = open_here();
+        let saved = listed();
+        forward.install(&services(&SERVERS[1..])).expect("installed");
+        let lines = || listed().lines().map(str::to_owned).collect::<BTreeSet<_>>();
+        let wanted = lines();
+        for change in [
+            "flush chain ip cygnet_forward services",
+            "insert rule ip6 cygnet_forward guard accept",
+            "add chain ip cygnet_forward guard { policy drop ; }",
+            "add table ip cygnet_forward { flags dormant ; }",
+            "",
+        ] {
+            if change.is_empty() {
+                load_again(&saved);
+            } else {
+                _ = run("nft", change);
+            }
+            assert!(forward.repair().expect("repaired") && !forward.repair().expect("checked"), "{change}");
+            assert_eq!(lines(), wanted, "{change}");
+        }
+        let generation = forward.foreign_generation();
+        run("nft", "add table ip other");
+        assert!(!forward.repair().expect("checked") && forward.foreign_generation() != generation);
     });
 }
 
@@ -384,20 +332,20 @@ fn services_that_contradict_each_other_are_refused_and_nothing_changes() {
     in_namespace(|| {
         let mut forward = Forward::open(settings()).expect("nf_tables");
         let good = services(&SERVERS);
-        forward.lay(&good).expect("laid");
+        forward.install(&good).expect("installed");
         let before = listed();
         let mut twice = good.clone();
         twice.push(good[0].clone());
         let mut short = good.clone();
-        short[0].places.v4.pop();
+        short[0].buckets.v4.pop();
         let mut all = good.clone();
         all[0].listen = addresses(&["0.0.0.0:443"]);
         for (bad, why) in [
             (twice, "two services have the address"),
-            (short, "2038 places instead of 2039"),
+            (short, "2038 buckets instead of 2039"),
             (all, "0.0.0.0:443 is none"),
         ] {
-            let error = forward.lay(&bad).expect_err("refused");
+            let error = forward.install(&bad).expect_err("refused");
             assert!(error.to_string().contains(why), "{error}");
         }
         assert_eq!(listed(), before);
@@ -410,17 +358,17 @@ fn connections_that_another_firewall_drops_are_counted_and_those_of_a_server_on_
         lab();
         let mut forward = open("a", &services(&SERVERS));
         connect(VIP);
-        ask_datagram(&flow(VIP6), 1);
+        request_udp(&flow(VIP6), 1);
         inside("a", || {
             assert_eq!(forward.dropped().expect("read"), 0);
             let own = addresses(&["192.0.2.1:8080"])[0];
             serve(own);
-            forward.lay(&services(&["192.0.2.1:8080"])).expect("laid");
+            forward.install(&services(&["192.0.2.1:8080"])).expect("installed");
         });
-        assert_eq!(ask(&mut connect(VIP), 1), b'1');
+        assert_eq!(request(&mut connect(VIP), 1), b'1');
         inside("a", || {
             assert_eq!(forward.dropped().expect("read"), 0);
-            forward.lay(&services(&SERVERS)).expect("laid");
+            forward.install(&services(&SERVERS)).expect("installed");
             run("nft", "add table ip docker");
             run("nft", "add chain ip docker forward { type filter hook forward priority 0 ; policy drop ; }");
         });
@@ -428,7 +376,7 @@ fn connections_that_another_firewall_drops_are_counted_and_those_of_a_server_on_
         (0..3).for_each(|_| _ = flow.send(b"?").expect("sent"));
         until(|| inside("a", || forward.dropped().expect("read")) == 3);
         // Also when the rules are replaced.
-        inside("a", || forward.lay(&[]).expect("laid"));
+        inside("a", || forward.install(&[]).expect("installed"));
         assert_eq!(inside("a", || forward.dropped().expect("read")), 3);
     });
 }
@@ -437,7 +385,7 @@ fn connections_that_another_firewall_drops_are_counted_and_those_of_a_server_on_
 fn a_firewall_that_drops_what_is_forwarded_is_found_before_the_first_connection() {
     in_namespace(|| {
         let interfaces = ["eth0".to_owned()].into();
-        let of = |vip| obstacle(&interfaces, &[addresses(&[vip])[0].ip()]).expect("read");
+        let of = |vip| Firewall::read(&interfaces).expect("read").obstacle(addresses(&[vip])[0].ip());
         let (found, nothing) = (|| of(VIP), || of(VIP6).is_none());
         let nft = |command: &str| _ = run("nft", command);
         let _forward = open_here();
@@ -486,19 +434,19 @@ fn connections_of_the_proxy_stay_with_it_when_the_kernel_takes_over_and_the_othe
         // The proxy answers with the last digit of the virtual address.
         let listeners = inside("a", || vips.iter().map(|vip| proxy(*vip)).collect::<Vec<_>>());
         let mut old = [VIP, VIP6].map(connect);
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 1)), [b'0'; 2]);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 1)), [b'0'; 2]);
         listeners.into_iter().for_each(close);
         let mut forward = open("a", &services(&[SERVERS[0], SERVERS[2]]));
         let mut new = [VIP, VIP6].map(connect);
         for byte in 2..5 {
-            assert_eq!(old.each_mut().map(|stream| ask(stream, byte)), [b'0'; 2]);
-            assert_eq!(new.each_mut().map(|stream| ask(stream, byte)), [b'1'; 2]);
+            assert_eq!(old.each_mut().map(|stream| request(stream, byte)), [b'0'; 2]);
+            assert_eq!(new.each_mut().map(|stream| request(stream, byte)), [b'1'; 2]);
         }
         let _listeners = inside("a", || vips.iter().map(|vip| proxy(*vip)).collect::<Vec<_>>());
-        inside("a", || forward.lay(&[]).expect("laid"));
-        assert_eq!([VIP, VIP6].map(|vip| ask(&mut connect(vip), 5)), [b'0'; 2]);
-        assert_eq!(old.each_mut().map(|stream| ask(stream, 6)), [b'0'; 2]);
-        assert_eq!(new.each_mut().map(|stream| ask(stream, 6)), [b'1'; 2]);
+        inside("a", || forward.install(&[]).expect("installed"));
+        assert_eq!([VIP, VIP6].map(|vip| request(&mut connect(vip), 5)), [b'0'; 2]);
+        assert_eq!(old.each_mut().map(|stream| request(stream, 6)), [b'0'; 2]);
+        assert_eq!(new.each_mut().map(|stream| request(stream, 6)), [b'1'; 2]);
     });
 }
 
@@ -510,11 +458,11 @@ fn clients_on_the_node_itself_are_served_too_and_its_own_connections_to_servers_
         for host in ["a", "b"] {
             inside(host, || {
                 for vip in [VIP, VIP6] {
-                    ask(&mut connect(vip), 1);
-                    ask_datagram(&flow(vip), 1);
+                    request(&mut connect(vip), 1);
+                    request_udp(&flow(vip), 1);
                 }
                 // As a health check, or the proxy.
-                assert_eq!(SERVERS.map(|server| ask(&mut connect(server), 1)), *b"1212");
+                assert_eq!(SERVERS.map(|server| request(&mut connect(server), 1)), *b"1212");
             });
         }
     });
@@ -530,7 +478,7 @@ fn the_beginning_and_the_end_of_a_connection_are_told_once() {
             // Otherwise the entry of a connection that was reset stays for ten seconds.
             std::fs::write("/proc/sys/net/netfilter/nf_conntrack_tcp_timeout_close", "0").expect("written");
             let _runtime = runtime.enter();
-            conntrack::Events::open().expect("ctnetlink")
+            conntrack::Events::open(&table()).expect("ctnetlink")
         });
         let mut heard = |count| {
             let mut heard = Vec::new();
@@ -543,11 +491,14 @@ fn the_beginning_and_the_end_of_a_connection_are_told_once() {
         let mut stream = connect(VIP);
         let flow = flow(VIP6);
         let (client, asker) = (stream.local_addr().expect("bound"), flow.local_addr().expect("bound"));
-        ask(&mut stream, 1);
-        ask(&mut stream, 1);
-        ask_datagram(&flow, 1);
-        ask_datagram(&flow, 1);
-        let [Event::Begun(first), Event::Begun(second)] = heard(2)[..] else { panic!("two beginnings") };
+        request(&mut stream, 1);
+        request(&mut stream, 1);
+        request_udp(&flow, 1);
+        request_udp(&flow, 1);
+        let begun = heard(3);
+        let [Event::Begun(first), Event::New(_), Event::Begun(second), ..] = begun[..] else {
+            panic!("{begun:?}")
+        };
         let of = |it: conntrack::Connection| (it.transport, it.client, it.service);
         assert_eq!(of(first), (Transport::Tcp, client, addresses(&[VIP])[0]));
         assert_eq!(of(second), (Transport::Udp, asker, addresses(&[VIP6])[0]));
@@ -555,8 +506,12 @@ fn the_beginning_and_the_end_of_a_connection_are_told_once() {
         assert_eq!(first.source, SocketAddr::new(first.service.ip(), client.port()));
         socket2::SockRef::from(&stream).set_linger(Some(std::time::Duration::ZERO)).expect("set");
         drop(stream);
-        let list = || conntrack::Table::open().expect("ctnetlink").list(|_| true).expect("listed");
-        until(|| inside("a", list).len() == 1);
-        assert!(matches!(heard(1)[..], [Event::Ended(counted)] if counted.connection == first));
+        until(|| connections("a").len() == 1);
+        let ended = heard(2);
+        let is_reset = ended.contains(&Event::Closed { connection: first, reset: true });
+        assert!(
+            is_reset && matches!(ended[..], [.., Event::Ended(it)] if it.connection == first),
+            "{ended:?}"
+        );
     });
 }

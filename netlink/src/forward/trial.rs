@@ -6,11 +6,11 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::time::Duration;
 
-use super::plan::{Line, plan};
+use super::plan::{Host, Line, plan};
 use super::rate::new_clients;
 use super::router::Guarded;
 use super::rules::write_line;
-use super::{Access, Network, PLACES, Places, Proxied, Rate, Service, Settings, direct};
+use super::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service, Settings, direct, tap};
 use crate::conntrack::Transport;
 use crate::nft::objects::{delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
@@ -28,11 +28,12 @@ fn services() -> [Service; 2] {
         transport,
         listen: vec![(v4, 0).into(), (v6, 0).into()],
         with_port: true,
-        places: Places {
-            v4: vec![SocketAddrV4::new(v4, 0); PLACES],
-            v6: vec![SocketAddrV6::new(v6, 0, 0, 0); PLACES],
+        buckets: Buckets {
+            v4: vec![SocketAddrV4::new(v4, 0); BUCKETS],
+            v6: vec![SocketAddrV6::new(v6, 0, 0, 0); BUCKETS],
         },
         servers: Vec::<SocketAddr>::new(),
+        local_servers: vec![(v4, 0).into(), (v6, 0).into()],
         sources: Vec::<IpAddr>::new(),
         clients: Some(Access {
             entries: vec![(true, Network { address: v4.into(), prefix: 8 })],
@@ -49,7 +50,14 @@ fn services() -> [Service; 2] {
 /// What the kernel lacks, with the remedy.
 pub(super) fn run(settings: &Settings) -> io::Result<()> {
     let services = services();
-    let guarded = Guarded::From([String::from("lo")].into());
+    let interfaces = BTreeSet::from([String::from("lo")]);
+    let guarded = Guarded::From(interfaces.clone());
+    let host = Host {
+        udp_ports: &settings.udp_ports,
+        interfaces: &interfaces,
+        guarded: &guarded,
+        held: Some(&BTreeSet::new()),
+    };
     let ends: BTreeSet<_> = services[0].listen.iter().map(|at| (Transport::Tcp, *at)).collect();
     let sources = ends.iter().map(|(_, at)| at.ip()).collect();
     let proxied = Proxied { listen: ends.clone(), servers: ends, sources };
@@ -59,8 +67,9 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
     for family in [Family::Ip, Family::Ip6] {
         new_table(&mut batch, family);
         parts.push((batch.sequence(), "nf_tables"));
-        let mut plan = plan(&services, family, settings, &guarded)?;
-        proxied.exempt(&mut plan, family);
+        let mut plan = plan(&services, family, &host)?;
+        proxied.exempt(&mut plan, family, &services);
+        tap::add_chains(&mut plan, Line::CaptureProbeReplies(0));
         plan.counters.iter().for_each(|name| super::rules::new_counter(&mut batch, family, name));
         plan.rates.iter().for_each(|(name, rate)| new_clients(&mut batch, family, name, *rate));
         for chain in &plan.chains {
@@ -116,12 +125,16 @@ fn finish(mut batch: Batch, parts: &[(u32, &str)]) -> io::Result<()> {
 /// The module that a rule needs first.
 fn module(line: &Line) -> &'static str {
     match line {
-        Line::Lead { .. } => "nft_hash",
-        Line::Source(..) => "nft_nat",
+        Line::Dnat { .. } => "nft_hash",
+        Line::Source { .. } => "nft_nat",
         Line::Limit(..) => "nft_limit",
         Line::PassOwnSockets => "nft_socket",
-        Line::Report { .. } | Line::PassKnown | Line::PassKnownOrUntracked | Line::PassTranslated => "nft_ct",
+        Line::Report(_) | Line::PassKnown | Line::PassKnownOrUntracked | Line::PassTranslated => "nft_ct",
         Line::Untrack(..) | Line::UntrackBetween(..) => "nft_ct",
+        Line::PassPeerZone | Line::ZoneFromPeer(_) | Line::ZoneToPeer(_) => "nft_ct",
+        Line::ZoneThroughToPeer(_) => "nft_fib",
+        Line::CaptureProbeReplies(_) => "nft_log",
+        Line::MasqueradeOwn(_) => "nft_masq",
         Line::Refuse => "nft_reject",
         _ => "nf_tables",
     }

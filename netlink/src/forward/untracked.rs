@@ -29,9 +29,12 @@ pub struct Proxied {
 impl Proxied {
     /// Leaves out what may belong to a translated connection, which would break without its entry. `led`: the addresses of services that
     /// the kernel forwards, or has forwarded.
-    pub(super) fn apart_from(&self, services: &[Service], led: &BTreeSet<Endpoint>) -> Self {
-        let mut rest =
-            Self { listen: &self.listen - led, servers: &self.servers - led, sources: self.sources.clone() };
+    pub(super) fn apart_from(&self, services: &[Service], translated: &BTreeSet<Endpoint>) -> Self {
+        let mut rest = Self {
+            listen: &self.listen - translated,
+            servers: &self.servers - translated,
+            sources: self.sources.clone(),
+        };
         for service in services {
             for server in service.servers.iter().map(|server| (service.transport, *server)) {
                 rest.listen.remove(&server);
@@ -44,20 +47,26 @@ impl Proxied {
     }
 
     /// Adds the chains to the table of a family.
-    pub(super) fn exempt(&self, plan: &mut Plan, family: Family) {
+    pub(super) fn exempt(&self, plan: &mut Plan, family: Family, services: &[Service]) {
         let of_family = |all: &BTreeSet<Endpoint>| -> BTreeSet<Endpoint> {
             all.iter().filter(|(_, at)| Family::from(at.ip()) == family).copied().collect()
         };
         let (listen, servers) = (of_family(&self.listen), of_family(&self.servers));
         let sources: BTreeSet<IpAddr> =
             self.sources.iter().filter(|ip| Family::from(**ip) == family).copied().collect();
+        let forwarded =
+            services.iter().flat_map(|it| it.servers.iter().map(|server| (it.transport, *server)));
+        let forwarded = of_family(&forwarded.collect());
         for (name, hook, here) in
             [("proxy_in", PREROUTING, End::Destination), ("proxy_out", OUTPUT, End::Source)]
         {
             let of_clients = (!listen.is_empty()).then(|| Line::Untrack(here, listen.clone()));
             let of_servers = (!servers.is_empty() && !sources.is_empty())
                 .then(|| Line::UntrackBetween(here, sources.clone(), servers.clone()));
-            let rules: Vec<Line> = of_servers.into_iter().chain(of_clients).collect();
+            // The source port of a forwarded connection may be the port of a listener.
+            let replies = (hook == PREROUTING && !listen.is_empty() && !forwarded.is_empty())
+                .then(|| Line::PassFrom(forwarded.clone()));
+            let rules: Vec<Line> = [of_servers, replies, of_clients].into_iter().flatten().collect();
             if !rules.is_empty() {
                 plan.hooked(name, "filter", hook, BEFORE_TRACKING, rules);
             }

@@ -1,5 +1,6 @@
 //! The connection to nf_tables, for the tables of one name.
 
+use std::cell::Cell;
 use std::io;
 
 use super::list::{list_tables, tables};
@@ -9,12 +10,14 @@ use crate::dump::messages;
 use crate::netfilter::{ACK, Netfilter, REQUEST};
 
 /// NFT_MSG_GETCHAIN.
-const GET_CHAIN: u16 = 4;
+pub(super) const GET_CHAIN: u16 = 4;
 
 #[derive(Debug)]
 pub(crate) struct Kernel {
     netfilter: Netfilter,
     table: Table,
+    /// Counts the transactions that were applied.
+    commits: Cell<u32>,
 }
 
 /// What the kernel says to a transaction.
@@ -28,7 +31,15 @@ pub(crate) struct Answer {
 
 impl Kernel {
     pub(crate) fn connect(table: Table) -> io::Result<Self> {
-        Ok(Self { netfilter: Netfilter::connect()?, table })
+        Ok(Self { netfilter: Netfilter::connect()?, table, commits: Cell::new(0) })
+    }
+
+    pub(super) fn table(&self) -> Table {
+        self.table
+    }
+
+    pub(super) fn commits(&self) -> u32 {
+        self.commits.get()
     }
 
     /// The families that have our table.
@@ -80,7 +91,10 @@ impl Kernel {
                 Err(io::Error::new(io::ErrorKind::AlreadyExists, what))
             }
             Some((_, code)) => Err(io::Error::from_raw_os_error(code)),
-            None if answer.done => Ok(()),
+            None if answer.done => {
+                self.commits.set(self.commits.get().wrapping_add(1));
+                Ok(())
+            }
             None => Err(io::Error::other("nf_tables did not answer")),
         }
     }

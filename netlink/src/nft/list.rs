@@ -8,7 +8,7 @@ use crate::dump::{self, attributes, messages};
 use crate::netfilter::HEADER;
 
 /// NFT_MSG_GETTABLE.
-const GET_TABLE: u16 = 1;
+pub(super) const GET_TABLE: u16 = 1;
 /// NFTA_TABLE_NAME and NFTA_TABLE_USERDATA.
 const TABLE_NAME: u16 = 1;
 pub(crate) const TABLE_DATA: u16 = 6;

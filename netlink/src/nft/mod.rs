@@ -3,8 +3,10 @@
 //! to somebody else, and is never changed.
 //!
 //! [`message`] has the transaction, [`objects`] what is in a table, [`rule`] the expressions of a rule,
-//! [`set`] the sets in it, [`list`] reads what the kernel has, and [`kernel`] is the connection to it.
+//! [`set`] the sets in it, [`list`] reads what the kernel has, [`kernel`] is the connection to it, and [`audit`] detects
+//! changes by other programs.
 
+pub(crate) mod audit;
 pub(crate) mod kernel;
 pub(crate) mod list;
 pub(crate) mod message;

@@ -43,6 +43,14 @@ pub struct ResolvedRoute {
     pub subnet: Option<(IpAddr, u8)>,
 }
 
+impl ResolvedRoute {
+    /// Whether the target is an address of this host.
+    #[must_use]
+    pub fn is_local(&self) -> bool {
+        self.interface == crate::guard::LOOPBACK
+    }
+}
+
 /// The reason why there is no route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RouteError {

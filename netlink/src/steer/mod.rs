@@ -55,7 +55,7 @@ use upkeep::Installed;
 pub const TABLE: &str = "cygnet";
 
 /// Our tables. The comment must be the same in all versions.
-const OURS: Table = Table { name: TABLE, mark: "made by Cygnet for a planned move" };
+pub(crate) const OURS: Table = Table { name: TABLE, mark: "made by Cygnet for a planned move" };
 
 /// IPv4, ARP and IPv6.
 const FAMILIES: usize = 3;

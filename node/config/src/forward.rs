@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use cygnet_ha::vip::Mode;
+
 use super::cluster::{KERNEL_SERVERS_MAX, parse_cluster};
 use super::cross::all_servers;
 use super::model::{
@@ -25,8 +27,8 @@ pub(super) fn unfit(key: &str) -> Fault {
             "remove it; [service.check] finds servers that do not answer",
         ),
         "idle_timeout" => (
-            "the kernel forgets silent connections by its own settings",
-            "remove it, and set net.netfilter.nf_conntrack_tcp_timeout_established on the nodes if need be",
+            "the kernel keeps an idle connection as long as its server does",
+            "remove it, and set an idle timeout or TCP keepalive on the servers",
         ),
         "fast_close" | "keepalive" => ("client and server end their connection themselves", "remove it"),
         "max" | "hard" => {
@@ -187,12 +189,19 @@ fn unfit_source(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
     };
     let moves_along = |outside: &&Vip| {
         outside.name == inside.name
+            // The daemon that holds them keeps them together.
+            || (inside.mode == Mode::Watch && outside.mode == Mode::Watch)
             || (inside.sync_group.is_some() && outside.sync_group == inside.sync_group)
     };
     let mut outside = service.listen.iter().filter_map(|at| with(at.inet()?.ip()));
     let alone = outside.find(|outside| !moves_along(outside))?;
     let what = format!("vip {} and vip {} may be on two nodes", inside.name, alone.name);
-    Some(Fault::new(what, "write the same `sync_group` in both, so that they move together"))
+    let remedy = if inside.mode == alone.mode {
+        "write the same `sync_group` in both, so that they move together"
+    } else {
+        "write the same `mode` in both, and with mode = \"hold\" the same `sync_group`"
+    };
+    Some(Fault::new(what, remedy))
 }
 
 /// Packets go on to servers as they are, so nothing in them can change.
@@ -222,6 +231,18 @@ fn unfit_direct(service: &Service) -> Option<Fault> {
     let what =
         format!("server {} has another port than the service, and clients ask for that one", server.name);
     Some(Fault::new(what, "write the same port in `listen` and for each server"))
+}
+
+/// Whether an address leaves its old holder as soon as no TCP connection needs it: programs on the nodes may be clients of
+/// its kernel services, and no proxied UDP service has responses to send from it.
+pub(super) fn is_released_early(cluster: &ClusterConfig, vip: &Vip) -> bool {
+    let listens = |service: &&Service| {
+        let mut addresses = service.listen.iter().filter_map(Endpoint::inet).map(|at| at.ip());
+        addresses.any(|address| address.is_unspecified() || vip.addresses.contains(&address))
+    };
+    let services = || cluster.services.iter().filter(listens);
+    services().any(|service| service.way() == Way::Kernel)
+        && !services().any(|service| service.way() == Way::Proxy && service.transport == Transport::Udp)
 }
 
 /// The services that this program forwards, and the kernel could without another change.

@@ -5,9 +5,11 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::vip::speaker::carp::ADVSKEW_MAX;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
+use cygnet_ha::vip::transfer::Patience;
 use cygnet_ha::vip::{Protocol, VipSettings, shown};
 
 use super::cross::all_servers;
+use super::forward::is_released_early;
 use super::model::{ClusterConfig, Endpoint, NodeConfig, Source, Transport, Vip, Way};
 use super::problem::{Problem, did_you_mean};
 use super::{ReadFile, auth, groups, locate, parse_cluster};
@@ -302,7 +304,7 @@ pub fn vip_settings(
             interval: vip.interval,
             preempt: vip.preempt,
             preempt_delay: vip.preempt_delay,
-            patience: vip.patience,
+            patience: Patience { for_connections_only: is_released_early(cluster, vip), ..vip.patience },
             password: vip.password.clone(),
             auth: signed,
             checksum: vip.checksum,

@@ -93,6 +93,10 @@ pub(super) struct Client {
 }
 
 impl Client {
+    pub(super) fn is_remote(&self) -> bool {
+        matches!(self.node, Target::Remote(_))
+    }
+
     pub(super) fn new(node: Target) -> io::Result<Self> {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         Ok(Self { node, runtime })

@@ -15,6 +15,7 @@ mod drain;
 mod drill;
 mod events;
 mod exit;
+mod forward;
 mod from_pen;
 mod hook;
 mod keyboard;
@@ -139,6 +140,8 @@ enum Command {
     Upgrade(upgrade::UpgradeArgs),
     /// List the nodes, take one out of service, or return it to service
     Node(node::NodeArgs),
+    /// Kernel forwarding: remove its rules from this host
+    Forward(forward::ForwardArgs),
     /// Watch a node from outside and remove its addresses when it dies (started by `run`)
     #[command(hide = true)]
     Guard,
@@ -364,6 +367,7 @@ fn dispatch(command: &Command, session: &mut Session<'_>) -> Outcome {
         Command::Hook(args) => hook::run(args, session),
         Command::Switchover(args) => switchover::run(args, session),
         Command::Report(args) => report::run(args, session),
+        Command::Forward(args) => forward::run(args, session),
         Command::Man(args) => man::run(args, session),
         Command::Run(_) | Command::Guard | Command::Supervise(_) => {
             Err(ApiError::new(ErrorCode::Usage, "this command is not for a client", "").into())

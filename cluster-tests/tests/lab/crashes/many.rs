@@ -10,7 +10,7 @@ use cygnet_lab::pair::VIP;
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::wait::until;
 use cygnet_lab::{command, enter, inside};
-use cygnet_netlink::conntrack::{Connection, Table, Transport};
+use cygnet_netlink::conntrack::{Connection, Table, Timeouts, Transport};
 
 const COUNT: u32 = 100_000;
 const SERVERS: u32 = 3;
@@ -48,10 +48,11 @@ fn a_node_that_joins_knows_a_hundred_thousand_connections_soon_and_takes_over_as
         pair.crash("lb2")?;
         // A node lists what its kernel has when it starts.
         pair.all.node_mut("lb1")?.kill()?;
-        let fill = || anyhow::Ok(Table::open()?.insert(&connections().collect::<Vec<_>>())?);
+        let fill =
+            || anyhow::Ok(Table::open()?.insert(&connections().collect::<Vec<_>>(), &Timeouts::read())?);
         let runtime = inside::runtime("lb1")?;
         let done = runtime.block_on(runtime.spawn_blocking(fill))??;
-        ensure!(done.refused == 0, "{done:?}");
+        ensure!(done.is_empty(), "{done:?}");
         pair.all.restart("lb1")?;
         let figures = |node: &str| {
             pair.all.node(node)?.json(&["status"]).map(|status| status["forward"]["connections"].clone())

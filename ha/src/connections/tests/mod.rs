@@ -92,6 +92,49 @@ fn what_does_not_fit_is_counted_and_found_when_there_is_room() {
     assert_eq!(world.kernel(2).len(), 1000);
 }
 
+#[test]
+fn a_standby_whose_kernel_refuses_copies_is_not_in_sync_until_there_is_room() {
+    let mut world = pair(12, 2);
+    let is_in_sync = |world: &World| world.nodes[&2].machine.is_in_sync(&world::VIPS.into(), 1);
+    world.nodes.get_mut(&2).unwrap().capacity = 200;
+    world.begin_many(1, 300);
+    world.run(Duration::from_secs(3));
+    let standby = &world.figures(1).nodes[0];
+    assert_eq!((standby.knows, standby.knows_all, standby.kernel_refuses), (200, false, true));
+    assert_eq!((world.figures(2).missing, world.figures(2).refused, is_in_sync(&world)), (100, 100, false));
+    world.nodes.get_mut(&2).unwrap().capacity = 300;
+    world.run(Duration::from_secs(3));
+    same(&world, 1);
+    assert!(world.figures(1).nodes[0].knows_all && is_in_sync(&world));
+}
+
+#[test]
+fn a_node_is_not_in_sync_while_it_cannot_reach_the_holder() {
+    let mut world = pair(13, 3);
+    let is_in_sync = |world: &World| world.nodes[&2].machine.is_in_sync(&world::VIPS.into(), 2);
+    for (other, expected) in [(3, true), (1, false)] {
+        world.cut = [(2, other), (other, 2)].into();
+        world.run(Duration::from_secs(3));
+        assert_eq!(is_in_sync(&world), expected, "cut off from {other}");
+    }
+}
+
+#[test]
+fn a_holder_that_reboots_before_the_standby_takes_over_loses_no_connection() {
+    for next_holder in [1, 2] {
+        let mut world = pair(14, 2);
+        world.begin_many(1, 300);
+        world.run(SETTLED);
+        world.kill(1);
+        world.start(1);
+        world.run(SETTLED);
+        world.hold(next_holder, true);
+        world.run(COMPARED);
+        assert_eq!(world.kernel(next_holder).len(), 300);
+        same(&world, next_holder);
+    }
+}
+
 /// It answers nothing: an older version, or one that is stuck.
 #[test]
 fn a_node_that_never_answers_is_told_nothing_and_costs_nothing() {

@@ -1,6 +1,5 @@
 //! Nodes with simulated kernels, and links that lose and delay.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -14,7 +13,7 @@ use crate::time::Time;
 type Link = VecDeque<(Time, Vec<u8>)>;
 type Flow = (Transport, SocketAddr, SocketAddr);
 
-const VIPS: [IpAddr; 2] =
+pub(super) const VIPS: [IpAddr; 2] =
     [IpAddr::V4(Ipv4Addr::new(10, 1, 0, 100)), IpAddr::V6(Ipv6Addr::new(0xfd00, 1, 0, 0, 0, 0, 0, 0x100))];
 
 /// A generator of numbers that is the same everywhere (xorshift).
@@ -32,6 +31,8 @@ impl Dice {
 pub(super) struct Node {
     pub(super) machine: Connections,
     pub(super) kernel: BTreeMap<Flow, Connection>,
+    /// The size of the kernel's table.
+    pub(super) capacity: usize,
     holds: bool,
 }
 
@@ -100,7 +101,7 @@ impl World {
     /// A node that knows nothing; its kernel neither.
     pub(super) fn start(&mut self, id: u64) {
         let machine = Connections::new(self.dice.roll(u64::MAX));
-        self.nodes.insert(id, Node { machine, kernel: BTreeMap::new(), holds: false });
+        self.nodes.insert(id, Node { machine, kernel: BTreeMap::new(), capacity: usize::MAX, holds: false });
         self.list(id);
     }
 
@@ -191,12 +192,15 @@ impl World {
         for step in steps {
             match step {
                 Step::Insert(connections) => {
+                    let mut refused = Vec::new();
                     for connection in connections {
-                        match node.kernel.entry(flow(&connection)) {
-                            Entry::Vacant(free) => _ = free.insert(connection),
-                            Entry::Occupied(_) => node.machine.refused(1),
+                        if node.kernel.len() < node.capacity || node.kernel.contains_key(&flow(&connection)) {
+                            node.kernel.entry(flow(&connection)).or_insert(connection);
+                        } else {
+                            refused.push(connection);
                         }
                     }
+                    node.machine.refused(self.now, &refused);
                 }
                 Step::Delete(connections) => {
                     for connection in connections {

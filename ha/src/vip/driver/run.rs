@@ -311,6 +311,7 @@ impl Driver {
                 let _ = reply.send(());
             }
             Asked::Settle => self.settle(),
+            Asked::Announce => self.input(Input::Announce),
         }
     }
 

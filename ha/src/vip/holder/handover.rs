@@ -60,6 +60,17 @@ impl Holder {
         self.speaker.set_grace(grace);
     }
 
+    /// While deferred, this node preempts no holder.
+    pub fn defer_preemption(&mut self, is_deferred: bool) {
+        self.speaker.defer_preemption(is_deferred);
+    }
+
+    /// Whether this standby leaves the address to a holder of lower priority, for whatever reason.
+    #[must_use]
+    pub fn declines_to_preempt(&self) -> bool {
+        self.stands_back() || self.speaker.defers_preemption()
+    }
+
     /// Whether this standby has handed the address over on purpose, and leaves it there although it is better: until it holds it again,
     /// its priority changes, or it was down.
     #[must_use]

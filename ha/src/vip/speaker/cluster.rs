@@ -20,6 +20,17 @@ impl Speaker {
         self.forbearance.grace = grace;
     }
 
+    /// While deferred, this router preempts no holder. The preemption delay starts again afterwards.
+    pub fn defer_preemption(&mut self, is_deferred: bool) {
+        self.forbearance.is_deferred = is_deferred;
+    }
+
+    /// Whether this router is a standby that defers preemption.
+    #[must_use]
+    pub fn defers_preemption(&self) -> bool {
+        self.forbearance.is_deferred && self.role() == Role::Standby
+    }
+
     /// The router at `source` is gone for certain: its process has ended, and its addresses with it. A Backup that follows it takes
     /// over: `at_once`, or as after a resignation, when a better one does.
     pub fn bereft(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {

@@ -73,6 +73,7 @@ impl Station {
     /// Tells every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         for router in &mut self.routers {
+            router.holder.defer_preemption(readiness.defers_preemption);
             let actions = router.holder.ready(now, readiness.ready, &readiness.reason);
             router.act(now, actions, &mut self.node);
         }

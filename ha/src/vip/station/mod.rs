@@ -143,6 +143,11 @@ impl Station {
             Input::Fitness(fitness) => node.fitness = fitness,
             Input::CutOff(cut_off) => node.cut_off = cut_off,
             Input::Keeps { why_not } => node.why_not_kept = why_not,
+            // The next holder may have announced the addresses already.
+            Input::Announce if !node.handovers.is_empty() || node.ending.is_some() => {}
+            Input::Announce => {
+                self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
+            }
             Input::ClockSet => self.next_standing = now,
             Input::Frozen(time) => {
                 for router in self.routers.iter_mut().filter(|router| router.holder.is_ours()) {

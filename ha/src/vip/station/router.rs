@@ -343,7 +343,7 @@ impl Router {
             standby: self.holder.role() == Role::Standby,
             priority: self.settings().priority.into(),
             second_source: text(self.ground.second_source),
-            stands_back: self.holder.stands_back(),
+            stands_back: self.holder.declines_to_preempt(),
             base: self.base_priority.into(),
             active: self.holder.role() == Role::Active,
             reached: self.reception.is_reached(),

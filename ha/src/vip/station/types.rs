@@ -27,6 +27,8 @@ pub(crate) struct Readiness {
     pub reason: String,
     /// Why nothing may be handed over to it yet, although it can serve; empty: it may.
     pub not_yet: String,
+    /// The node lacks the holder's connections, so it preempts no holder.
+    pub defers_preemption: bool,
 }
 
 /// What a virtual router has beneath it.
@@ -67,6 +69,8 @@ pub(crate) enum Input {
     CutOff(bool),
     /// Why connections cannot go on after a move; empty: they can.
     Keeps { why_not: String },
+    /// Some neighbours may have missed the announcements of the held addresses.
+    Announce,
     /// The time of day was set.
     ClockSet,
     /// This process did not run for so long, and its guard has taken the addresses away, or may have.

@@ -159,14 +159,15 @@ impl Giver {
     /// What the kernel is to have.
     #[must_use]
     pub fn wanted(&self) -> Wanted {
+        let lingers = !(self.patience.for_connections_only && self.flows.is_empty());
         let (loopback, hand) = match self.step {
             Step::Preparing => (self.unasked, Hand::None),
             Step::Back | Step::Ended => (false, Hand::None),
             Step::Settling(_) => (self.unasked, Hand::New),
             Step::Differing | Step::Asking => (self.unasked, Hand::Silent),
             // The address may come back without a word: nothing new is to be sent away then.
-            Step::Kept { .. } if self.unasked && self.heard_of => (true, Hand::Known),
-            Step::Kept { .. } => (true, Hand::Silent),
+            Step::Kept { .. } if self.unasked && self.heard_of => (lingers, Hand::Known),
+            Step::Kept { .. } => (lingers, Hand::Silent),
             Step::Failed => (false, Hand::Known),
         };
         let hand = if self.hands { hand } else { Hand::None };

@@ -125,6 +125,9 @@ pub struct Patience {
     pub deadline: Option<Duration>,
     /// What happens then.
     pub at_deadline: AtDeadline,
+    /// The address stays on the loopback interface only for TCP connections, and not for late UDP responses. While it is
+    /// there, local programs take it as their source address, and lose their connections when it goes.
+    pub for_connections_only: bool,
 }
 
 /// What becomes of new connections at the old holder.

@@ -334,11 +334,11 @@ fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_no
 #[test]
 fn at_the_deadline_they_are_closed_or_kept_as_configured_and_it_is_told_once() {
     let deadline = Some(Duration::from_secs(10));
-    let mut pair = moved(7, Patience { deadline, at_deadline: AtDeadline::Keep });
+    let mut pair = moved(7, Patience { deadline, at_deadline: AtDeadline::Keep, ..Patience::default() });
     (0..30).for_each(|_| look(&mut pair));
     assert_eq!((pair.live[0].len(), &pair.told[..]), (7, &["Overdue(7, Keep)".to_owned()][..]));
     // The operator changes his mind; and the kernel refuses at first.
-    let close = Patience { deadline, at_deadline: AtDeadline::Close };
+    let close = Patience { deadline, at_deadline: AtDeadline::Close, ..Patience::default() };
     pair.giver.as_mut().expect("it goes on").set_patience(close);
     pair.closes = false;
     (0..3).for_each(|_| look(&mut pair));

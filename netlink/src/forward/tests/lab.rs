@@ -12,7 +12,7 @@ pub(super) const SERVERS: [&str; 4] =
     ["192.0.2.11:8080", "192.0.2.12:8080", "[2001:db8::11]:8080", "[2001:db8::12]:8080"];
 
 pub(super) fn settings() -> Settings {
-    Settings { udp_ports: 1024..=32767 }
+    Settings { udp_ports: 1024..=32767, journal: None }
 }
 
 pub(super) fn listed() -> String {
@@ -23,8 +23,8 @@ pub(super) fn addresses(texts: &[&str]) -> Vec<SocketAddr> {
     texts.iter().map(|text| text.parse().expect("an address")).collect()
 }
 
-/// Every place belongs to one of these servers, in turn.
-pub(super) fn places(servers: &[&str]) -> Places {
+/// Every bucket belongs to one of these servers, in turn.
+pub(super) fn buckets(servers: &[&str]) -> Buckets {
     let (mut v4, mut v6) = (Vec::new(), Vec::new());
     for server in addresses(servers) {
         match server {
@@ -32,9 +32,9 @@ pub(super) fn places(servers: &[&str]) -> Places {
             SocketAddr::V6(server) => v6.push(server),
         }
     }
-    Places {
-        v4: v4.into_iter().cycle().take(PLACES).collect(),
-        v6: v6.into_iter().cycle().take(PLACES).collect(),
+    Buckets {
+        v4: v4.into_iter().cycle().take(BUCKETS).collect(),
+        v6: v6.into_iter().cycle().take(BUCKETS).collect(),
     }
 }
 
@@ -44,8 +44,9 @@ pub(super) fn services(servers: &[&str]) -> Vec<Service> {
         transport,
         listen: addresses(&[VIP, VIP6]),
         with_port: true,
-        places: places(servers),
+        buckets: buckets(servers),
         servers: addresses(&SERVERS),
+        local_servers: Vec::new(),
         sources: Vec::new(),
         clients: None,
         rate: None,
@@ -144,7 +145,7 @@ pub(super) fn connect(service: &str) -> TcpStream {
 
 /// The server that answers.
 #[track_caller]
-pub(super) fn ask(stream: &mut TcpStream, byte: u8) -> u8 {
+pub(super) fn request(stream: &mut TcpStream, byte: u8) -> u8 {
     stream.write_all(&[byte]).expect("written");
     let mut answer = [0; 2];
     assert_eq!(stream.read_exact(&mut answer).map_err(|error| error.kind()), Ok(()));
@@ -161,7 +162,7 @@ pub(super) fn flow(service: &str) -> UdpSocket {
 }
 
 #[track_caller]
-pub(super) fn ask_datagram(socket: &UdpSocket, byte: u8) -> u8 {
+pub(super) fn request_udp(socket: &UdpSocket, byte: u8) -> u8 {
     socket.send(&[byte]).expect("sent");
     let mut answer = [0; 2];
     assert_eq!(socket.recv(&mut answer).expect("an answer"), 2);
@@ -172,7 +173,7 @@ pub(super) fn ask_datagram(socket: &UdpSocket, byte: u8) -> u8 {
 pub(super) fn open(host: &str, services: &[Service]) -> Forward {
     inside(host, || {
         let mut forward = Forward::open(settings()).expect("nf_tables");
-        forward.lay(services).expect("laid");
+        forward.install(services).expect("installed");
         forward.enable_forwarding(&["eth0".to_owned()]).expect("forwards");
         forward
     })
@@ -181,7 +182,7 @@ pub(super) fn open(host: &str, services: &[Service]) -> Forward {
 /// Rules in the test's own namespace.
 pub(super) fn open_here() -> Forward {
     let mut forward = Forward::open(settings()).expect("nf_tables");
-    forward.lay(&services(&SERVERS)).expect("laid");
+    forward.install(&services(&SERVERS)).expect("installed");
     forward.enable_forwarding(&["lo".to_owned()]).expect("forwards");
     forward
 }
@@ -197,6 +198,25 @@ pub(super) fn take_over() {
         let flush = || _ = ip("neigh flush all");
         host.map_or_else(flush, |host| inside(host, flush));
     }
+}
+
+pub(super) fn table() -> conntrack::Table {
+    conntrack::Table::open().expect("ctnetlink")
+}
+
+/// The open connections of a node.
+pub(super) fn connections(host: &str) -> Vec<conntrack::Connection> {
+    let mut all = inside(host, || table().list(|_| true).expect("listed"));
+    all.sort();
+    all
+}
+
+/// Copies the connections of `a` to `b`, and returns them.
+#[track_caller]
+pub(super) fn copy_connections() -> Vec<conntrack::Connection> {
+    let all = connections("a");
+    assert_eq!(inside("b", || table().insert(&all, &conntrack::Timeouts::read()).expect("inserted")), []);
+    all
 }
 
 /// The first server of each family gets nothing any more.

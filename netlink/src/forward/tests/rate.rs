@@ -26,16 +26,16 @@ fn who_begins_too_many_connections_is_refused_and_others_are_not() {
         for vip in [VIP, VIP6] {
             let mut streams: Vec<TcpStream> = (0..3).map(|_| connect(vip)).collect();
             assert!(is_refused(vip));
-            streams.iter_mut().for_each(|stream| _ = ask(stream, 1));
+            streams.iter_mut().for_each(|stream| _ = request(stream, 1));
             let flows: Vec<UdpSocket> = (0..3).map(|_| flow(vip)).collect();
-            flows.iter().for_each(|flow| _ = ask_datagram(flow, 1));
+            flows.iter().for_each(|flow| _ = request_udp(flow, 1));
 
             let one_more = flow(vip);
             one_more.send(b"?").expect("sent");
             // The kernel says so at most once a second, and has just told the client of a shorter way.
             one_more.set_read_timeout(Some(Duration::from_millis(50))).expect("set");
             one_more.recv(&mut [0]).expect_err("no answer");
-            flows.iter().for_each(|flow| _ = ask_datagram(flow, 2));
+            flows.iter().for_each(|flow| _ = request_udp(flow, 2));
         }
         // A host has many addresses of IPv6, and is one client.
         ip("address add 2001:db8::77/128 dev br0 nodad");
@@ -55,13 +55,13 @@ fn who_begins_too_many_connections_is_refused_and_others_are_not() {
         assert!(shown.contains(rule), "{shown}");
         // Other servers leave the counts as they are, another rate does not.
         let others = |rate| {
-            let service = |service| Service { places: places(&[SERVERS[1], SERVERS[3]]), ..service };
+            let service = |service| Service { buckets: buckets(&[SERVERS[1], SERVERS[3]]), ..service };
             limited(rate).into_iter().map(service).collect::<Vec<_>>()
         };
-        forward.lay(&others(RATE)).expect("laid");
+        forward.install(&others(RATE)).expect("installed");
         assert!(is_refused(VIP));
-        forward.lay(&others(Rate { connections: 4, ..RATE })).expect("laid");
-        assert_eq!(ask(&mut connect(VIP), 1), b'2');
+        forward.install(&others(Rate { connections: 4, ..RATE })).expect("installed");
+        assert_eq!(request(&mut connect(VIP), 1), b'2');
         inside("a", || load_again(&shown));
     });
 }
@@ -87,7 +87,7 @@ fn servers_that_answer_clients_themselves_are_spared_as_well() {
         direct::servers();
         let direct = |service| Service {
             direct: Some(["eth0".to_owned()].into()),
-            places: places(&["192.0.2.21:443", "[2001:db8::21]:443"]),
+            buckets: buckets(&["192.0.2.21:443", "[2001:db8::21]:443"]),
             ..service
         };
         let services: Vec<Service> = limited(RATE).into_iter().map(direct).collect();
@@ -95,8 +95,8 @@ fn servers_that_answer_clients_themselves_are_spared_as_well() {
         for vip in [VIP, VIP6] {
             let mut streams: Vec<TcpStream> = (0..3).map(|_| connect(vip)).collect();
             assert!(is_refused(vip));
-            streams.iter_mut().for_each(|stream| assert_eq!(ask(stream, 1), b'1'));
-            (0..5).for_each(|_| _ = ask_datagram(&flow(vip), 1));
+            streams.iter_mut().for_each(|stream| assert_eq!(request(stream, 1), b'1'));
+            (0..5).for_each(|_| _ = request_udp(&flow(vip), 1));
         }
         assert_eq!(inside("a", || forward.counters().expect("read"))[0], Counters { begun: 6, refused: 2 });
         inside("a", || load_again(&listed()));

@@ -53,6 +53,7 @@ prop_compose! {
             preempt,
             preempt_delay: Duration::from_secs(if preempt { centis % 1000 } else { 0 }),
             patience: Patience {
+                for_connections_only: false,
                 deadline: (centis % 3 > 0).then(|| Duration::from_secs(centis)),
                 at_deadline: if centis % 3 > 1 { AtDeadline::Keep } else { AtDeadline::Close },
             },

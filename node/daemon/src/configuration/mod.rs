@@ -157,7 +157,7 @@ impl ConfigManager {
     async fn applied(&self, version: u64) -> Applied {
         self.node.wait_until(|running| running.made_from.version() >= version).await;
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
-        let _ = tokio::time::timeout(APPLY_TIMEOUT, self.forward.follows(&cluster)).await;
+        let _ = tokio::time::timeout(APPLY_TIMEOUT, self.forward.wait_for_rules(&cluster)).await;
         let facts = self.status.facts();
         let confirmation = facts.config.confirmation;
         Applied {

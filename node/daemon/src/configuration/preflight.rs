@@ -5,7 +5,6 @@
 //! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
 //! free in a moment, and is tried again every second.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +14,14 @@ use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, locate, vip_settings};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::{Mode, VipSettings, shown};
-use cygnet_netlink::forward::{Forward, Settings, obstacle, try_direct_return};
 use cygnet_netlink::kernel::{Kernel, Snapshot};
-use cygnet_netlink::source::resolve_route;
 use cygnet_traffic::log;
 use cygnet_traffic::plan::check_files;
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::runtime::Handle;
 
 use super::guard;
-use crate::forward::PERMIT;
+use crate::forward::preflight::Preflight;
 use crate::hooks;
 use crate::network::address_check::{self, meant, own_interface};
 use crate::reconciler::running::{FILE, check, problem_lines};
@@ -95,8 +92,15 @@ fn examine(
             .extend(guard::own_files(node, &checked.cluster).into_iter().filter(|one| !known.contains(one)));
     }
     problems.extend(log::check_files(&new, running));
-    problems.extend(forward_problem(&checked.vips, &checked.cluster, running));
-    problems.extend(direct_return_problem(&checked.cluster, running));
+    let links =
+        || read_network().into_iter().flat_map(|it| it.links).map(|link| (link.index, link.name)).collect();
+    let forwarding = Preflight { vips: &checked.vips, new: &checked.cluster, running, links: &links };
+    problems.extend(forwarding.kernel_problems());
+    if let Some(change) = change {
+        problems.extend(
+            forwarding.layout_problems(change.elsewhere.as_ref().is_none_or(|others| !others.is_empty())),
+        );
+    }
     let needs = NetworkNeeds::new(node, &checked.vips, &checked.cluster, running);
     if !needs.is_empty() {
         let snapshot = read_network()?;
@@ -190,55 +194,6 @@ fn with_new_files(cluster: &ClusterConfig, running: &ClusterConfig) -> ClusterCo
         }
     }
     new
-}
-
-/// Checks that the kernel and the firewall allow forwarding, when the first service gets `forward = "kernel"`.
-fn forward_problem(
-    vips: &[VipSettings],
-    cluster: &ClusterConfig,
-    running: &ClusterConfig,
-) -> Option<Problem> {
-    let forwarded = |service: &&Service| service.way() == Way::Kernel;
-    let first = cluster.services.iter().find(forwarded)?;
-    if running.services.iter().any(|service| forwarded(&service)) {
-        return None;
-    }
-    let refused = |what: String, remedy: String| {
-        Some(Problem::new(CLUSTER_FILE, format!("service[{}].forward", first.name), what, remedy))
-    };
-    // The ports do not matter here.
-    if let Err(error) = Forward::open(Settings { udp_ports: 1024..=u16::MAX }) {
-        let what = format!("the kernel of this node cannot forward it: {error}");
-        return refused(what, "or remove forward = \"kernel\"".to_owned());
-    }
-    let services = cluster.services.iter().filter(forwarded);
-    let servers = services.clone().flat_map(|service| &service.servers);
-    let routes =
-        servers.filter_map(|server| Some(resolve_route(server.address.inet()?.ip()).ok()?.interface));
-    let routes: BTreeSet<u32> = routes.collect();
-    // A failure to read the links is no reason to refuse.
-    let links = read_network().map(|snapshot| snapshot.links).unwrap_or_default();
-    let of_servers = links.into_iter().filter(|link| routes.contains(&link.index)).map(|link| link.name);
-    let interfaces = vips.iter().map(|vip| vip.interface.clone()).chain(of_servers).collect();
-    let addresses: Vec<IpAddr> =
-        services.flat_map(|service| &service.listen).filter_map(|at| Some(at.inet()?.ip())).collect();
-    let chain = obstacle(&interfaces, &addresses).ok().flatten()?;
-    let what = format!(
-        "another firewall on this node drops what the kernel forwards: chain `{chain}` (`nft list chain {chain}`)"
-    );
-    refused(what, format!("{PERMIT}, or remove forward = \"kernel\""))
-}
-
-/// Checks that the kernel supports `direct_return`, when the first service uses it.
-fn direct_return_problem(cluster: &ClusterConfig, running: &ClusterConfig) -> Option<Problem> {
-    let returns = |service: &&Service| service.direct_return;
-    let first = cluster.services.iter().find(returns)?;
-    if running.services.iter().any(|service| returns(&service)) {
-        return None;
-    }
-    let what = try_direct_return().err()?.to_string();
-    let key = format!("service[{}].direct_return", first.name);
-    Some(Problem::new(CLUSTER_FILE, key, what, "or remove it"))
 }
 
 fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use cygnet_config::all_servers;
 use cygnet_ha::clock::unix_ms;
 use cygnet_netlink::conntrack::{Counted, Table};
-use cygnet_netlink::forward::close_connections;
+use cygnet_netlink::forward::reset;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::proxy::{Open, Which};
 
@@ -24,8 +24,8 @@ pub(super) fn list(
     which: &Which,
     limit: usize,
 ) -> Vec<(Counted, Open)> {
-    let task = forward.task();
-    if task.is_empty() {
+    let services = forward.services();
+    if services.is_empty() {
         return Vec::new();
     }
     let running = Arc::clone(&node.running.borrow());
@@ -39,25 +39,24 @@ pub(super) fn list(
         })
         .collect();
     let names: BTreeMap<&String, Arc<str>> =
-        task.all().map(|(_, name)| (name, name.as_str().into())).collect();
+        services.all().map(|(_, name)| (name, name.as_str().into())).collect();
     // The kernel also knows the connections of the other nodes, whose addresses are not here.
     let held = forward::held(node);
     let is_selected = |connection: &cygnet_netlink::conntrack::Connection| {
-        task.service(connection).is_some_and(|service| {
+        services.of(connection).is_some_and(|service| {
             let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
             held.contains(&connection.service.ip())
                 && which.has(Some(number(connection)), connection.client, service, server)
         })
     };
-    let listed =
-        Table::open().and_then(|mut table| table.counted(limit, is_selected)).unwrap_or_else(|error| {
-            // The status shows why the kernel does not forward.
-            tracing::debug!(%error, "the kernel does not list its connections");
-            Vec::new()
-        });
+    let listed = Table::open().and_then(|table| table.counted(limit, is_selected)).unwrap_or_else(|error| {
+        // The status shows why the kernel does not forward.
+        tracing::debug!(%error, "the kernel does not list its connections");
+        Vec::new()
+    });
     let now = Duration::from_millis(unix_ms());
     let open = listed.into_iter().filter_map(|counted| {
-        let service = task.service(&counted.connection)?;
+        let service = services.of(&counted.connection)?;
         let [from_client, to_client] = counted.bytes.unwrap_or_default();
         let open = Open {
             id: Some(number(&counted.connection)),
@@ -77,16 +76,16 @@ pub(super) fn list(
     open.collect()
 }
 
-/// Ends the selected connections, and returns their number. Blocks for half a second if there are any.
+/// Resets them, and returns how many were reached. Blocks for up to 1.4 s.
 pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &Which) -> io::Result<usize> {
     let selected = list(node, forward, which, EXAMINED_MAX);
-    if !selected.is_empty() {
-        let connections: Vec<_> = selected.iter().map(|(counted, _)| counted.connection).collect();
-        // Before the kernel reports the resets, so that the log names their cause.
-        let note = || forward.has_ended(selected.iter().map(|(counted, _)| (*counted, By::Operator)));
-        close_connections(&connections, note)?;
+    if selected.is_empty() {
+        return Ok(0);
     }
-    Ok(selected.len())
+    let connections: Vec<_> = selected.iter().map(|(counted, _)| counted.connection).collect();
+    // Before the kernel reports the end of the entries, so that the log names its cause.
+    let record = || forward.record_ended(selected.iter().map(|(counted, _)| (*counted, By::Operator)));
+    Ok(selected.len() - reset(&connections, record)?.len())
 }
 
 /// The connections that the kernel forwards, by service and server. Only the holder of an address counts them, because
@@ -95,11 +94,11 @@ pub(super) fn count(
     node: &NodeContext,
     forward: &ForwardState,
 ) -> io::Result<BTreeMap<(String, SocketAddr), u64>> {
-    let (task, held) = (forward.task(), forward::held(node));
+    let (services, held) = (forward.services(), forward::held(node));
     let mut counts = BTreeMap::new();
-    if task.all().any(|((_, address), _)| held.contains(&address.ip())) {
+    if services.all().any(|((_, address), _)| held.contains(&address.ip())) {
         for connection in Table::open()?.list(|connection| held.contains(&connection.service.ip()))? {
-            if let Some(service) = task.service(&connection) {
+            if let Some(service) = services.of(&connection) {
                 *counts.entry((service.clone(), connection.server)).or_default() += 1;
             }
         }

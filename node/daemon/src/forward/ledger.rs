@@ -91,7 +91,7 @@ impl Ledger {
     }
 
     /// The same of one that got no answer. Many datagrams need none.
-    pub(super) fn unanswered(&self, counted: Counted) -> Option<Line> {
+    pub(super) fn unreplied(&self, counted: Counted) -> Option<Line> {
         let end = match counted.connection.transport {
             Transport::Udp => End::PROPER,
             Transport::Tcp if self.entries.contains_key(&key(&counted.connection)) => return None,
@@ -177,9 +177,9 @@ mod tests {
     fn the_last_segments_of_a_client_that_was_cut_off_are_no_failed_attempt() {
         let (mut ledger, one) = with_one();
         assert_eq!(ledger.cut(one, By::Down).map(|line| line.end.by), Some(By::Down));
-        assert_eq!(ledger.unanswered(one), None);
+        assert_eq!(ledger.unreplied(one), None);
         assert!((0..2).all(|_| ledger.listed(Time(2), &[], |_, _| true, |_| false).is_empty()));
-        assert_eq!(ledger.unanswered(one).map(|line| line.end.phase), Some(Phase::Connect));
+        assert_eq!(ledger.unreplied(one).map(|line| line.end.phase), Some(Phase::Connect));
     }
 
     #[test]

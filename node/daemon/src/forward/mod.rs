@@ -1,94 +1,84 @@
-//! Services that the kernel forwards, on this node. Both nodes of a pair have the same rules at all times, whoever
-//! holds the addresses, and each kernel knows the connections of the other ([`telling`]). So connections go on when
-//! a node dies.
+//! Kernel forwarding (`forward = "kernel"`). All nodes have the same nftables rules at all times, and copies of each
+//! other's conntrack entries, so connections continue when a node dies. The rules stay when this process ends.
 //!
-//! This module carries out: `rules.rs` decides what the kernel is to do, `cygnet_ha::connections` what the nodes
-//! tell each other. When this process ends, the rules stay, and packets go on.
+//! Five tasks run side by side, so that none waits for another's calls into the kernel:
+//!
+//! | module | job |
+//! |---|---|
+//! | [`ruleset`] | installs the rules that `rules.rs` derives from the plan, and repairs them |
+//! | [`sync`] | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
+//! | [`sessions`] | resets the connections of servers that are down |
+//! | [`keepalive`] | keeps the entries of quiet connections from expiring, and ends those that are dead |
+//! | [`readiness`] | finds firewalls and a full table, which keep this node from forwarding |
 
-mod ends;
-mod kernel;
+mod clean;
+pub(crate) mod keepalive;
 mod ledger;
-mod lines;
+mod local_clients;
+mod log;
+mod no_response;
+mod ports;
+pub(crate) mod preflight;
+pub(crate) mod readiness;
 mod refusals;
 mod rules;
+pub(crate) mod ruleset;
+pub(crate) mod sessions;
 mod state;
 pub mod status;
-mod telling;
+pub(crate) mod sync;
 #[cfg(test)]
 mod tests;
-mod unanswered;
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use cygnet_ha::vip::Role;
+use cygnet_netlink::conntrack::Connection;
+use cygnet_netlink::forward::is_local;
 
-use crate::run::node::Node;
-use kernel::Rules;
-pub(crate) use lines::number;
-#[cfg(test)]
-pub(crate) use state::FAREWELL;
+use crate::context::{NodeContext, Traffic};
+use crate::health::Monitor;
+pub use clean::clean;
+pub(crate) use clean::stop_forwarding;
+pub(crate) use log::number;
 pub(crate) use state::ForwardState;
-pub(crate) use telling::held;
+#[cfg(test)]
+pub(crate) use state::SHUTDOWN_TIMEOUT;
 
-/// How another firewall lets the forwarded packets through.
-pub(crate) const PERMIT: &str = "accept `ct status dnat` in its forward chain; with Docker: \
+/// The subject of events that concern all services.
+const SUBJECT: &str = "kernel forwarding";
+
+/// The remedy for a firewall that drops forwarded packets.
+const PERMIT: &str = "accept `ct status dnat` in its forward chain; with Docker: \
     iptables -I DOCKER-USER -m conntrack --ctstate DNAT -j ACCEPT (docs/forward.md)";
 
-/// How often it is checked who serves and whether the rules are still there, beside each change.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
-
-/// Servers that go down together are handled together: as long as the health of further ones changes within the first time, up to the
-/// second. Those who are connected do not wait for it (`ends.rs`), and new clients try again after a second.
-const GATHER: Duration = Duration::from_millis(150);
-const GATHERED: Duration = Duration::from_millis(600);
-
-/// Starts what keeps the kernel's rules as they should be, tells the other nodes of connections, and ends dead ones. None of
-/// these tasks waits for another.
-pub(crate) fn serve(tasks: &mut JoinSet<()>, node: &Arc<Node>) {
-    let rules = Arc::clone(node);
-    tasks.spawn(async move {
-        // While an older process of this node is there, it does this work.
-        rules.forward.begins().await;
-        keep_rules(&rules).await;
-    });
-    let teller = Arc::clone(node);
-    tasks.spawn(async move {
-        teller.forward.begins().await;
-        telling::tell(&teller).await;
-    });
-    let ends = Arc::clone(node);
-    tasks.spawn(async move {
-        ends.forward.begins().await;
-        match &ends.traffic {
-            Some(traffic) => ends::watch(&ends, traffic).await,
-            None => std::future::pending().await,
-        }
-    });
+/// The handles of the tasks.
+#[derive(Clone)]
+pub(crate) struct Handles {
+    pub(crate) node: Arc<NodeContext>,
+    pub(crate) traffic: Arc<Traffic>,
+    pub(crate) health: Arc<Monitor>,
+    pub(crate) state: Arc<ForwardState>,
 }
 
-async fn keep_rules(node: &Node) {
-    let Some(traffic) = &node.traffic else { return std::future::pending().await };
-    let (mut running, mut health) = (node.running.clone(), node.health.changes());
-    let mut tick = interval(LOOK_AGAIN);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut rules = Rules::default();
-    loop {
-        rules.turn(node, traffic).await;
-        tokio::select! {
-            new = running.changed() => {
-                if new.is_err() {
-                    // The reconciler has ended, and the node is about to.
-                    return std::future::pending().await;
-                }
-            }
-            // The sender lives as long as the node.
-            _ = health.changed() => {
-                let start = Instant::now();
-                while timeout(GATHER, health.changed()).await.is_ok() && start.elapsed() < GATHERED {}
-            }
-            _ = tick.tick() => {}
-        }
-    }
+/// The virtual addresses that are on this node, or about to be.
+pub(crate) fn held(node: &NodeContext) -> BTreeSet<IpAddr> {
+    let views = node.vip_views();
+    let held = views.iter().filter(|view| view.role == Role::Active || view.address_present);
+    held.flat_map(|view| &view.addresses).copied().collect()
+}
+
+/// Whether a connection is this node's own affair: its client is a program on a former holder, and its server sees the node's
+/// own address. No other node could continue it.
+fn is_private(node: &NodeContext, connection: &Connection) -> bool {
+    let Connection { client, source, .. } = connection;
+    source != client && !node.known_virtual().contains(&source.ip()) && is_local(source.ip())
+}
+
+/// The file that records the sysctls that this node has changed.
+fn journal(state_dir: &Path) -> PathBuf {
+    state_dir.join("forward-changes")
 }

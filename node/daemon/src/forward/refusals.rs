@@ -12,8 +12,8 @@ pub(super) struct Refusals(BTreeMap<String, (Instant, u64)>);
 
 impl Refusals {
     /// Whether it is time to tell of a service's refused packets, and how many there were since it was last told. `refused`: since its
-    /// rules were first laid.
-    pub(super) fn look(&mut self, service: &str, refused: u64, now: Instant) -> Option<u64> {
+    /// rules were first installed.
+    pub(super) fn update(&mut self, service: &str, refused: u64, now: Instant) -> Option<u64> {
         let last = self.0.get(service).copied();
         let before = last.map_or(0, |(_, before)| before);
         let is_time = last.is_none_or(|(told, _)| now.duration_since(told) >= QUIET);
@@ -37,12 +37,12 @@ mod tests {
     #[test]
     fn refusals_are_told_at_once_and_then_once_a_minute() {
         let (start, mut refusals) = (Instant::now(), Refusals::default());
-        let mut look = |refused, after| refusals.look("db", refused, start + Duration::from_secs(after));
+        let mut look = |refused, after| refusals.update("db", refused, start + Duration::from_secs(after));
         assert_eq!(
             [look(0, 0), look(3, 1), look(9, 2), look(9, 61), look(9, 130)],
             [None, Some(3), None, Some(6), None]
         );
         refusals.keep(|_| false);
-        assert_eq!(refusals.look("db", 1, start), Some(1));
+        assert_eq!(refusals.update("db", 1, start), Some(1));
     }
 }

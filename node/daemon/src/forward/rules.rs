@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, Endpoint, Transport, Way};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
-use cygnet_netlink::forward::{Access, Network, PLACES, Places, Proxied, Rate, Service};
+use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
 use cygnet_traffic::balance::{places, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
@@ -50,7 +50,7 @@ pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
 }
 
 /// Determines which servers get new clients.
-pub(super) fn who_serves(plan: &Plan, now: Time) -> Serving {
+pub(super) fn serving_now(plan: &Plan, now: Time) -> Serving {
     let of = |service: &ServicePlan| {
         let servers = [true, false].map(|is_ipv4| serving(service, is_ipv4, now));
         (service.name.to_string(), servers)
@@ -86,17 +86,24 @@ pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
     all
 }
 
-/// The rules for all services. `interfaces`: over which packets of clients and servers come.
+/// The rules for all services. `interfaces`: those over which packets of clients and servers arrive; `local`: the
+/// addresses of servers that belong to this node.
 pub(super) fn rules(
     plan: &Plan,
     cluster: &ClusterConfig,
     serving: &Serving,
     interfaces: &BTreeSet<String>,
+    local: &BTreeSet<IpAddr>,
 ) -> Vec<Service> {
     let services = forwarded(plan).zip(&serving.servers);
     let rule = |(service, (_, [v4, v6])): (&ServicePlan, &(String, [Vec<usize>; 2]))| Service {
         transparent: service.settings.transparent.then(|| interfaces.clone()),
         direct: service.settings.direct_return.then(|| interfaces.clone()),
+        local_servers: service
+            .servers
+            .iter()
+            .filter_map(|it| it.address.inet().filter(|at| local.contains(&at.ip())))
+            .collect(),
         ..rule(service, cluster, (v4, v6))
     };
     services.map(rule).collect()
@@ -107,7 +114,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
     let owners = |positions: &[usize]| {
         let servers: Vec<&ServerPlan> =
             positions.iter().map(|position| &service.servers[*position]).collect();
-        let owners = places(&servers, PLACES).into_iter();
+        let owners = places(&servers, BUCKETS).into_iter();
         owners.filter_map(|owner| servers[owner].address.inet()).collect::<Vec<SocketAddr>>()
     };
     let as_v4 = |address| if let SocketAddr::V4(address) = address { Some(address) } else { None };
@@ -118,7 +125,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
         transport: transport(settings.transport),
         listen: settings.listen.iter().filter_map(Endpoint::inet).collect(),
         with_port: settings.algorithm != Algorithm::SourceHash { with_port: false },
-        places: Places {
+        buckets: Buckets {
             v4: owners(v4).into_iter().filter_map(as_v4).collect(),
             v6: owners(v6).into_iter().filter_map(as_v6).collect(),
         },
@@ -126,6 +133,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
         sources: settings.source.into_iter().collect(),
         clients: list.map(access),
         rate: settings.client_rate.map(|rate| Rate { connections: rate.connections, within: rate.within }),
+        local_servers: Vec::new(),
         transparent: None,
         direct: None,
         logged: service.is_logged,
@@ -181,36 +189,4 @@ pub(super) fn udp_ports(before: usize, nodes: usize) -> RangeInclusive<u16> {
     let first = FIRST_PORT + share * before.min(nodes.saturating_sub(1));
     let port = |port: usize| u16::try_from(port).unwrap_or(u16::MAX);
     port(first)..=port(first + share - 1)
-}
-
-/// Finds out whether another firewall drops connections, by their number, which is read again and again.
-#[derive(Debug, Default)]
-pub(super) struct Drops {
-    last: u64,
-    /// How many connections had begun then.
-    begun: u64,
-    /// How often in a row there were more than before.
-    grown: u32,
-    /// It was told of, and no connection has got through since.
-    lasting: bool,
-}
-
-impl Drops {
-    /// After so many reads a second apart it is no coincidence: a few connections are always on their way.
-    const ROW: u32 = 5;
-
-    /// Whether it is time to say so: once, until it has stopped. `begun`: the connections that were led to a server.
-    pub(super) fn look(&mut self, dropped: u64, begun: u64) -> bool {
-        self.grown = if dropped > self.last { self.grown.saturating_add(1) } else { 0 };
-        let passed = begun.saturating_sub(self.begun) > dropped.saturating_sub(self.last);
-        (self.last, self.begun) = (dropped, begun);
-        let now = self.grown == Self::ROW;
-        self.lasting = now || (self.lasting && !passed);
-        now
-    }
-
-    /// Whether it still does, as far as clients have tried.
-    pub(super) fn are_lasting(&self) -> bool {
-        self.lasting
-    }
 }

@@ -1,11 +1,11 @@
-//! What the other parts of a node ask about the services that the kernel forwards.
+//! The state that the tasks of this feature share with each other, and with the rest of the node.
 
-use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Way};
+use cygnet_config::model::{ClusterConfig, Endpoint, Service, Way};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
 use cygnet_netlink::forward::Counters;
@@ -13,84 +13,111 @@ use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::ListenAt;
 use cygnet_traffic::proxy::Stats;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
-use super::rules;
-use super::status::ForwardFacts;
+use super::readiness::Dropping;
+use super::status::{ForwardFacts, ScarcePorts};
+use super::{PERMIT, rules};
 
-/// A handshake that has begun is over after so long, with a lost segment.
+/// The longest TCP handshake that is waited for: one with a lost segment.
 const HANDSHAKE: Duration = Duration::from_secs(2);
-
-/// Clients still come for a moment after an address has gone. When none has come for so long, none will.
+/// Packets still arrive for a moment after an address has moved. After this time without one, none will.
 const QUIET: Duration = Duration::from_millis(300);
+/// How long a planned move waits for the other nodes to have all connections. It is refused afterwards.
+const MOVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a stopping node waits for the other nodes to have its last connections.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most that a planned move waits for the other nodes to know of all connections. It is refused afterwards.
-const PREPARE: Duration = Duration::from_secs(1);
-
-/// The most that the end of a node waits for the last of them.
-pub(crate) const FAREWELL: Duration = Duration::from_secs(1);
-
-/// Shared by the tasks of this module, and read by the status.
 #[derive(Debug)]
 pub(crate) struct ForwardState {
-    begun: watch::Sender<bool>,
-    /// What the kernel is to do; the other tasks need it to know which connections are ours.
-    pub(super) task: watch::Sender<Task>,
-    known: Mutex<Known>,
-    /// What the nodes know of each other's connections; `None`: that is not known yet.
-    figures: watch::Sender<Option<Figures>>,
-    /// When the last connection began, if the other nodes know of all.
-    told: watch::Sender<Option<Instant>>,
+    pub(super) services: watch::Sender<Services>,
+    /// `None` while no connections are synchronized.
+    pub(super) sync: watch::Sender<Option<SyncState>>,
+    shared: Mutex<Shared>,
 }
 
-/// Virtual addresses with their ports, and the service of each.
+/// The names of services, by their addresses.
 pub(crate) type Listen = BTreeMap<(Transport, SocketAddr), String>;
 
-/// What the rules are about.
+/// The services whose connections are ours.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Task {
-    /// The rules are in the kernel, or it was tried in vain: no address has to wait for them.
-    pub(super) tried: bool,
-    /// The kernel leads new clients of these addresses.
+pub(crate) struct Services {
+    /// The rules were installed, or the attempt has failed: no address has to wait for them.
+    pub(super) attempted: bool,
+    /// The kernel forwards new clients of these.
     pub(super) listen: Listen,
-    /// It did so before, and may still have connections of these. They are told, listed and logged like the others.
+    /// It did so before, and may still have their connections. These are synchronized, listed and logged like the others.
     pub(super) former: Listen,
 }
 
-/// For the status.
+/// The progress of the synchronization with the other nodes.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Known {
-    /// Why the kernel does not forward.
+pub(super) struct SyncState {
+    pub(super) figures: Figures,
+    /// When the last connection began, if the other nodes have all of them.
+    pub(super) last_begun: Option<Instant>,
+    /// Other nodes hold all addresses, and this one none.
+    pub(super) is_replaced: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shared {
+    /// Why the rules cannot be installed.
     pub(super) problem: Option<String>,
-    /// How another firewall lets connections through, if it does not.
-    pub(super) blocked: Option<&'static str>,
-    /// What was done for each service since the rules were first laid.
+    pub(super) routing: Routing,
+    pub(super) obstacles: Obstacles,
+    /// The counters of each service, since its rules were first installed.
     pub(super) counters: BTreeMap<String, Counters>,
-    /// The connections of each server: service and address.
+    /// The open connections, by service and server.
     pub(super) connections: BTreeMap<(String, SocketAddr), u64>,
-    /// The connections that each server has got through this node since its start.
+    /// The connections that began through this node since its start, by service and server.
     pub(super) begun: BTreeMap<(String, SocketAddr), u64>,
-    /// Since when the kernel has led new clients of these addresses.
-    pub(super) led: BTreeMap<(Transport, SocketAddr), Instant>,
-    /// The services whose servers answer no client.
-    pub(super) unanswered: Vec<String>,
-    /// Connections that this node has ended by itself, and that the other nodes still have to be told of.
+    /// Since when the kernel has forwarded new clients of these addresses.
+    pub(super) forwarded_since: BTreeMap<(Transport, SocketAddr), Instant>,
+    /// The services whose servers respond to no client.
+    pub(super) no_response: Vec<String>,
+    pub(super) scarce_ports: Vec<ScarcePorts>,
+    /// The connections that this node is resetting, with the cause for the log.
     pub(super) ended: Vec<(Counted, By)>,
-    /// How full the host's table of connections is.
+}
+
+/// The inputs of the readiness checks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Routing {
+    /// The interfaces over which packets of clients and servers arrive.
+    pub(super) interfaces: BTreeSet<String>,
+    /// The virtual addresses whose packets pass the host's forward chains.
+    pub(super) addresses: BTreeSet<IpAddr>,
+    /// This node has no route to some server.
+    pub(super) lacks_route: bool,
+    /// Changes with the ruleset of other programs.
+    pub(super) generation: u32,
+    /// The connections that were translated, and those of them that did not leave the host.
+    pub(super) begun: u64,
+    pub(super) dropped: u64,
+}
+
+/// The results of the readiness checks.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Obstacles {
+    /// The chain of another firewall that drops the connections of each virtual address.
+    pub(super) chains: BTreeMap<IpAddr, String>,
+    pub(super) dropping: Dropping,
+    pub(super) is_table_full: bool,
     pub(super) usage: Option<Usage>,
 }
 
-impl Task {
-    /// The service to which a connection belongs, if it is ours.
-    pub(crate) fn service(&self, connection: &Connection) -> Option<&String> {
-        self.service_at(&(connection.transport, connection.service))
+impl Services {
+    /// The service of a connection, if it is ours.
+    pub(crate) fn of(&self, connection: &Connection) -> Option<&String> {
+        self.at(&(connection.transport, connection.service))
     }
 
-    pub(super) fn service_at(&self, at: &(Transport, SocketAddr)) -> Option<&String> {
+    pub(super) fn at(&self, at: &(Transport, SocketAddr)) -> Option<&String> {
         self.listen.get(at).or_else(|| self.former.get(at))
     }
 
-    /// All addresses at which the kernel may have connections, and the service of each.
+    /// All addresses at which the kernel may have connections, with their services.
     pub(crate) fn all(&self) -> impl Iterator<Item = (&(Transport, SocketAddr), &String)> {
         self.listen.iter().chain(&self.former)
     }
@@ -99,19 +126,18 @@ impl Task {
         self.listen.is_empty() && self.former.is_empty()
     }
 
-    /// The rules are for these addresses now. Returns whether that is new.
-    pub(super) fn follow(&mut self, listen: Listen) -> bool {
-        if self.tried && self.listen == listen {
+    /// Records the addresses that the rules are for now. Returns whether that is a change.
+    pub(super) fn update(&mut self, listen: Listen) -> bool {
+        if self.attempted && self.listen == listen {
             return false;
         }
         self.former.append(&mut self.listen);
         self.former.retain(|at, _| !listen.contains_key(at));
-        (self.tried, self.listen) = (true, listen);
+        (self.attempted, self.listen) = (true, listen);
         true
     }
 
-    /// Whether the services of this configuration are among them.
-    fn has_all(&self, cluster: &ClusterConfig) -> bool {
+    fn includes(&self, cluster: &ClusterConfig) -> bool {
         let mut services = cluster.services.iter().filter(|service| service.way() == Way::Kernel);
         services.all(|service| {
             let transport = rules::transport(service.transport);
@@ -121,169 +147,160 @@ impl Task {
     }
 }
 
-impl Known {
-    /// The kernel leads new clients of these services, or of none.
-    pub(super) fn lead(&mut self, is_laid: bool, listen: &Listen) {
-        self.led.retain(|at, _| is_laid && listen.contains_key(at));
-        for at in listen.keys().filter(|_| is_laid) {
-            self.led.entry(*at).or_insert_with(Instant::now);
-        }
-    }
-}
-
 impl ForwardState {
-    /// `succeeds`: another process of this node has laid rules already, and cares for them until [`ForwardState::begin`].
-    pub(crate) fn new(succeeds: bool) -> Self {
-        let task = Task { tried: succeeds, ..Task::default() };
-        let (begun, task) = (watch::Sender::new(false), watch::Sender::new(task));
-        let (figures, told) = <(watch::Sender<_>, watch::Sender<_>)>::default();
-        Self { begun, task, known: Mutex::default(), figures, told }
+    /// `is_upgrade`: the previous process has installed the rules, and maintains them until it hands over.
+    pub(crate) fn new(is_upgrade: bool) -> Self {
+        let services = watch::Sender::new(Services { attempted: is_upgrade, ..Services::default() });
+        Self { services, sync: watch::Sender::default(), shared: Mutex::default() }
     }
 
-    pub(super) fn known(&self) -> MutexGuard<'_, Known> {
-        // Each change is an assignment, so a poisoned lock guards something whole.
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn shared(&self) -> MutexGuard<'_, Shared> {
+        // Each change is one assignment, so the data behind a poisoned lock is consistent.
+        self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node has ended these connections. The kernel does not tell of that.
-    pub(crate) fn has_ended(&self, connections: impl Iterator<Item = (Counted, By)>) {
-        let mut known = self.known();
-        let room = CONNECTIONS_MAX.saturating_sub(known.ended.len());
-        known.ended.extend(connections.take(room));
+    pub(crate) fn services(&self) -> Services {
+        self.services.borrow().clone()
     }
 
-    /// Forgets those of the addresses in `former` that have no connection among `listed`, which are all that the kernel has.
+    /// Waits until the kernel forwards anything.
+    pub(super) async fn wait_for_services(&self) -> Services {
+        let mut services = self.services.subscribe();
+        services.wait_for(|services| !services.is_empty()).await.map(|it| it.clone()).unwrap_or_default()
+    }
+
+    /// Records the cause of connections that this node is about to reset.
+    pub(crate) fn record_ended(&self, connections: impl Iterator<Item = (Counted, By)>) {
+        let mut shared = self.shared();
+        let room = CONNECTIONS_MAX.saturating_sub(shared.ended.len());
+        shared.ended.extend(connections.take(room));
+    }
+
+    /// Forgets the addresses in `former` that have no connection among `listed`, which are all that the kernel has.
     pub(super) fn forget_unused(&self, former: &Listen, listed: &[Connection]) {
         let mut unused = former.clone();
         listed.iter().for_each(|connection| _ = unused.remove(&(connection.transport, connection.service)));
         if !unused.is_empty() {
-            self.task.send_modify(|task| task.former.retain(|at, _| !unused.contains_key(at)));
+            self.services.send_modify(|services| services.former.retain(|at, _| !unused.contains_key(at)));
         }
     }
 
-    /// This process is alone on its node from now on.
-    pub(crate) fn begin(&self) {
-        self.begun.send_replace(true);
-    }
-
-    pub(super) async fn begins(&self) {
-        // The sender lives as long as the node.
-        let _ = self.begun.subscribe().wait_for(|begun| *begun).await;
-    }
-
-    /// `last`: when the last connection began, if the other nodes know of all.
-    pub(super) fn tell_last(&self, last: Option<Instant>) {
-        self.told.send_if_modified(|told| std::mem::replace(told, last) != last);
-    }
-
-    pub(super) fn tell_figures(&self, figures: Option<Figures>) {
-        self.figures.send_replace(figures);
-    }
-
-    /// Before a planned move: waits, though not long, until the other nodes know of all connections.
-    pub(crate) async fn prepare_a_move(&self) {
-        if self.task.borrow().is_empty() {
+    /// Before a planned move: waits briefly until the other nodes have all connections.
+    pub(crate) async fn prepare_move(&self) {
+        if self.services.borrow().is_empty() {
             return;
         }
-        let is_known = |figures: &Option<Figures>| {
-            figures.as_ref().is_some_and(|figures| {
+        let is_synced = |sync: &Option<SyncState>| {
+            sync.as_ref().is_some_and(|SyncState { figures, .. }| {
                 figures.own == 0 || figures.nodes.iter().all(|node| node.knows_all || !node.connected)
             })
         };
-        // The sender lives as long as the node.
-        let _ = timeout(PREPARE, self.figures.subscribe().wait_for(is_known)).await;
+        let _ = timeout(MOVE_TIMEOUT, self.sync.subscribe().wait_for(is_synced)).await;
     }
 
-    /// Waits until the other nodes know of the connections that have begun while this one gave its addresses up. The kernel goes
-    /// on with them, but only for as long as their packets come to this node.
-    pub(crate) async fn farewell(&self) {
-        if self.task.borrow().is_empty() {
+    /// At a stop: waits until the other nodes have the connections that began while this one gave its addresses up, and
+    /// until packets no longer arrive here.
+    pub(crate) async fn flush(&self) {
+        if self.services.borrow().is_empty() {
             return;
         }
-        let mut told = self.told.subscribe();
-        let all_told = async {
-            loop {
-                let quiet = told.borrow_and_update().map(|last| last.elapsed());
-                let left = quiet.map(|quiet| QUIET.saturating_sub(quiet));
-                if left.is_some_and(|left| left.is_zero()) {
-                    return;
-                }
-                // The sender lives as long as the node.
-                let _ = timeout(left.unwrap_or(FAREWELL), told.changed()).await;
-            }
+        let is_done = |sync: &Option<SyncState>| {
+            sync.as_ref().is_some_and(|sync| {
+                let is_alone = !sync.figures.nodes.iter().any(|node| node.answers);
+                sync.last_begun.is_some_and(|last| last.elapsed() >= QUIET) && (sync.is_replaced || is_alone)
+            })
         };
-        let _ = timeout(FAREWELL, all_told).await;
+        let done = async { self.sync.subscribe().wait_for(is_done).await.is_ok() };
+        let _ = tokio::join!(timeout(SHUTDOWN_TIMEOUT, done), sleep(QUIET));
     }
 
-    /// Waits until the kernel has the rules for these services, or was asked in vain.
-    pub(crate) async fn follows(&self, cluster: &ClusterConfig) {
-        // The sender lives as long as the node.
-        let _ = self.task.subscribe().wait_for(|task| task.has_all(cluster)).await;
+    /// Whether other nodes hold all addresses of the services, and this one none.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.sync.borrow().as_ref().is_some_and(|sync| sync.is_replaced)
     }
 
-    /// Whether the kernel has them, or was asked in vain.
-    pub(crate) fn has_followed(&self, cluster: &ClusterConfig) -> bool {
-        self.task.borrow().has_all(cluster)
+    /// Waits until [`ForwardState::has_rules`].
+    pub(crate) async fn wait_for_rules(&self, cluster: &ClusterConfig) {
+        let _ = self.services.subscribe().wait_for(|services| services.includes(cluster)).await;
     }
 
-    /// Which connections are ours.
-    pub(crate) fn task(&self) -> Task {
-        self.task.borrow().clone()
+    /// Whether the rules for these services are installed, or the attempt has failed.
+    pub(crate) fn has_rules(&self, cluster: &ClusterConfig) -> bool {
+        self.services.borrow().includes(cluster)
     }
 
-    /// Whether virtual addresses have to wait until the kernel has its rules.
-    pub(crate) fn is_late(&self) -> bool {
-        !self.task.borrow().tried
+    /// Whether virtual addresses have to wait for the first rules.
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.services.borrow().attempted
     }
 
-    /// Notifies when [`ForwardState::is_late`] may have changed.
-    pub(crate) fn changes(&self) -> watch::Receiver<Task> {
-        self.task.subscribe()
+    /// Notifies when [`ForwardState::is_starting`] or [`ForwardState::has_rules`] may have changed.
+    pub(crate) fn changes(&self) -> watch::Receiver<Services> {
+        self.services.subscribe()
     }
 
-    /// Whether the kernel has led new clients of this address for long enough that no handshake with a listener is going on.
-    pub(crate) fn leads(&self, at: &ListenAt) -> bool {
+    /// Whether the kernel has forwarded new clients of this address for so long that no handshake with a listener is left.
+    pub(crate) fn has_taken_over(&self, at: &ListenAt) -> bool {
         let Some(address) = at.endpoint.inet() else { return false };
-        let since = self.known().led.get(&(rules::transport(at.transport), address)).copied();
+        let since = self.shared().forwarded_since.get(&(rules::transport(at.transport), address)).copied();
         since.is_some_and(|since| since.elapsed() >= HANDSHAKE)
     }
 
-    /// Why the kernel does not forward.
-    pub(crate) fn problem(&self) -> Option<String> {
-        self.known().problem.clone()
-    }
-
-    /// For the status; `None`: no service needs the kernel.
-    pub(crate) fn facts(&self) -> Option<ForwardFacts> {
-        if self.task.borrow().is_empty() {
+    /// Why the kernel of this node could not forward a new client of a service now.
+    pub(crate) fn problem(&self, service: &Service) -> Option<String> {
+        let shared = self.shared();
+        if service.way() != Way::Kernel {
             return None;
         }
-        let Known { problem, blocked, unanswered, usage, .. } = self.known().clone();
+        if shared.problem.is_some() || service.direct_return {
+            return shared.problem.clone();
+        }
+        let Obstacles { chains, dropping, is_table_full, .. } = &shared.obstacles;
+        if let Some(chain) = service.listen.iter().find_map(|at| chains.get(&at.inet()?.ip())) {
+            return Some(format!("a firewall drops forwarded connections (chain `{chain}`)"));
+        }
+        match (dropping, is_table_full) {
+            (Dropping::All, _) => Some("a firewall drops forwarded connections".to_owned()),
+            (_, true) => {
+                Some("the kernel's connection table is full (net.netfilter.nf_conntrack_max)".to_owned())
+            }
+            _ => None,
+        }
+    }
+
+    /// For the status; `None`: the kernel forwards no service.
+    pub(crate) fn facts(&self) -> Option<ForwardFacts> {
+        if self.services.borrow().is_empty() {
+            return None;
+        }
+        let connections = self.sync.borrow().as_ref().map(|sync| sync.figures.clone()).unwrap_or_default();
+        let shared = self.shared();
+        let Obstacles { chains, dropping, usage, .. } = &shared.obstacles;
         Some(ForwardFacts {
-            problem,
-            blocked: blocked.map(str::to_owned),
-            unanswered,
-            connections: self.figures.borrow().clone().unwrap_or_default(),
+            problem: shared.problem.clone(),
+            blocked: (!chains.is_empty() || *dropping != Dropping::None).then(|| PERMIT.to_owned()),
+            unanswered: shared.no_response.clone(),
+            scarce_ports: shared.scarce_ports.clone(),
+            connections,
             table_entries: usage.map_or(0, |usage| usage.entries),
             table_max: usage.map_or(0, |usage| usage.limit),
         })
     }
 
-    /// Adds what the kernel has counted.
-    pub(crate) fn complete(&self, stats: &mut Stats) {
-        let known = self.known();
+    /// Adds the kernel's counters to those of the proxy, which may still have older connections of the same service.
+    pub(crate) fn add_counters(&self, stats: &mut Stats) {
+        let shared = self.shared();
         for service in &mut stats.services {
-            let Some(counters) = known.counters.get(&service.name) else { continue };
-            // Those that the proxy still has, from before, are counted already.
+            let Some(counters) = shared.counters.get(&service.name) else { continue };
             service.accepted += counters.begun;
             service.refused += counters.refused;
             for server in &mut service.servers {
                 let address = server.address.parse().ok();
                 let Some(key) = address.map(|address| (service.name.clone(), address)) else { continue };
                 let count = |of: &BTreeMap<_, u64>| of.get(&key).copied().unwrap_or_default();
-                let connections = u32::try_from(count(&known.connections)).unwrap_or(u32::MAX);
+                let connections = u32::try_from(count(&shared.connections)).unwrap_or(u32::MAX);
                 server.connections = server.connections.saturating_add(connections);
-                server.connected += count(&known.begun);
+                server.connected += count(&shared.begun);
             }
         }
     }

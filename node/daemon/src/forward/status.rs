@@ -1,5 +1,7 @@
 //! Services that the kernel forwards: whether their connections would go on if this node died.
 
+use std::net::SocketAddr;
+
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::events::ConditionKind as Kind;
 use serde::{Deserialize, Serialize};
@@ -12,14 +14,25 @@ const BEHIND_MS: u64 = 3000;
 /// From this share on, the host's table of connections is nearly full, %.
 const NEARLY_FULL: u64 = 80;
 
-/// What an event and the verdict say of a firewall that is in the way.
-pub(crate) const BLOCKED: &str =
-    "another firewall on this host drops connections that the kernel should forward";
+const BLOCKED: &str = "another firewall on this host drops connections that the kernel should forward";
 
-/// What an event and the verdict say of servers that are up, and whose answers do not come back, and what helps.
-pub(crate) const UNANSWERED: &str = "new clients get no answer, although its servers are up";
-pub(crate) const REACHABLE: &str = "servers answer to the virtual address, and must be able to reach it: add a virtual address of their network as \
-                                    `source` (docs/forward.md, \"What servers see\")";
+/// The description and the remedy if servers are up, but their responses do not arrive.
+pub(super) const NO_RESPONSE: &str = "new clients get no response, although its servers are up";
+pub(super) const RETURN_PATH: &str = "servers respond to the virtual address, and must be able to reach it: add a \
+    virtual address of their network as `source` (docs/forward.md, \"What servers see\")";
+
+/// A server whose source ports are nearly used up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ScarcePorts {
+    /// The server's address and port.
+    pub server: SocketAddr,
+    /// The ports are those of UDP, not of TCP.
+    pub is_udp: bool,
+    /// The ports in use.
+    pub used: usize,
+    /// All ports that this node has for the server.
+    pub available: usize,
+}
 
 /// The services that the kernel forwards, as a whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +46,9 @@ pub struct ForwardFacts {
     /// Services whose servers answer no client, although they are up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<String>,
+    /// Servers whose source ports are nearly used up.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scarce_ports: Vec<ScarcePorts>,
     /// What the nodes know of each other's connections.
     #[serde(default)]
     pub connections: Figures,
@@ -53,6 +69,7 @@ impl ForwardFacts {
                 NodeFigures { connected: false, .. } => format!("{name} is away"),
                 NodeFigures { answers: false, .. } => format!("{name} does not listen"),
                 NodeFigures { knows_all: true, .. } => format!("{name} knows all"),
+                NodeFigures { kernel_refuses: true, knows, .. } => format!("{name} has only {knows}"),
                 NodeFigures { knows, behind_ms, .. } => {
                     format!("{name} knows {knows}, {} behind", age(*behind_ms))
                 }
@@ -78,7 +95,28 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         found.add(
             Kind::ServiceDown,
             &services::subject(service),
-            down(format!("service {service}: {UNANSWERED}"), REACHABLE),
+            down(format!("service {service}: {NO_RESPONSE}"), RETURN_PATH),
+        );
+    }
+    unsynced(facts, forward, found);
+    capacity(facts, forward, found);
+}
+
+/// Adds the nodes that would lose connections in a take-over.
+fn unsynced(facts: &Facts, forward: &ForwardFacts, found: &mut Findings) {
+    let refusal = |name: &str, count: u64| {
+        let what =
+            format!("the kernel of {name} refuses {count} connections: they would break if it took over");
+        degraded(
+            what,
+            format!("its connection table may be full: raise net.netfilter.nf_conntrack_max on {name}"),
+        )
+    };
+    if forward.connections.missing > 0 {
+        found.add(
+            Kind::ConnectionsUnsynced,
+            &verdict::node(&facts.node),
+            refusal(&facts.node, forward.connections.missing),
         );
     }
     for node in forward.connections.nodes.iter().filter(|node| node.connected) {
@@ -95,6 +133,9 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
                 &verdict::node(&member.name),
                 degraded(lacks(": they would break if this node died"), remedy),
             );
+        } else if node.kernel_refuses {
+            let count = own.saturating_sub(node.knows).max(1);
+            found.add(Kind::ConnectionsUnsynced, &verdict::node(&member.name), refusal(&member.name, count));
         } else if node.behind_ms > BEHIND_MS {
             let known = format!(" but {}, for {}", node.knows, age(node.behind_ms));
             found.add(
@@ -103,6 +144,18 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
                 degraded(lacks(&known), "look at the link between the nodes"),
             );
         }
+    }
+}
+
+/// Adds the resources that are about to run out.
+fn capacity(facts: &Facts, forward: &ForwardFacts, found: &mut Findings) {
+    for ScarcePorts { server, is_udp, used, available } in &forward.scarce_ports {
+        let protocol = if *is_udp { "UDP" } else { "TCP" };
+        let what = format!(
+            "{used} of {available} {protocol} source ports for server {server} are in use: new clients are dropped when they run out"
+        );
+        let remedy = "add servers, or list the same machine with further addresses or ports (docs/forward.md, \"Limits\")";
+        found.add(Kind::TableFull, &format!("server {server}"), degraded(what, remedy));
     }
     let (entries, max) = (forward.table_entries, forward.table_max);
     if max > 0 && entries.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL) {

@@ -7,14 +7,13 @@ use cygnet_config::parse_cluster;
 use cygnet_ha::connections::{Figures, NodeFigures};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{self, Connection};
-use cygnet_netlink::forward::{Access, Network, PLACES, Proxied, Rate};
+use cygnet_netlink::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::{Admin, Plan, Registry, Start};
 
 use super::ForwardState;
-use super::ends::Doubts;
-use super::rules::{Drops, dead, proxied, rules, udp_ports, who_serves};
-use super::state::Listen;
+use super::rules::{dead, proxied, rules, serving_now, udp_ports};
+use super::state::{Listen, SyncState};
 
 const CLUSTER: &str = r#"[[vip]]
 name = "www"
@@ -55,14 +54,14 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
     let (cluster, plan) = plan("");
     let listeners: Vec<String> = plan.listeners().map(|(at, _)| at.to_string()).collect();
     assert_eq!(listeners, ["192.0.2.100:80"]);
-    let serving = who_serves(&plan, Time(1));
-    let rules = rules(&plan, &cluster, &serving, &BTreeSet::new());
+    let serving = serving_now(&plan, Time(1));
+    let rules = rules(&plan, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new());
     assert_eq!(rules.len(), 1);
     let db = &rules[0];
     assert_eq!((db.name.as_str(), &db.listen[..], db.with_port), ("db", &[at("192.0.2.100:5432")][..], true));
     assert_eq!(db.servers, [at("192.0.2.11:5433"), at("192.0.2.12:5432")]);
-    assert_eq!((db.places.v4.len(), db.places.v6.len()), (PLACES, 0));
-    let first = db.places.v4.iter().filter(|server| SocketAddr::V4(**server) == db.servers[0]).count();
+    assert_eq!((db.buckets.v4.len(), db.buckets.v6.len()), (BUCKETS, 0));
+    let first = db.buckets.v4.iter().filter(|server| SocketAddr::V4(**server) == db.servers[0]).count();
     assert!((900..1140).contains(&first), "about a half: {first}");
     let network =
         |permit, address: &str, prefix| (permit, Network { address: address.parse().unwrap(), prefix });
@@ -72,12 +71,12 @@ fn the_rules_have_the_services_of_the_kernel_and_no_listener_is_opened_for_them(
 }
 
 #[test]
-fn a_server_that_dies_loses_its_places_and_its_clients_and_a_drained_one_only_its_places() {
+fn a_server_that_dies_loses_its_buckets_and_its_clients_and_a_drained_one_only_its_buckets() {
     let (cluster, drained) = plan("s1");
-    let serving = who_serves(&drained, Time(1));
+    let serving = serving_now(&drained, Time(1));
     assert_eq!(dead(&drained, &["db"].into(), &|_, _| false), []);
-    let places = &rules(&drained, &cluster, &serving, &BTreeSet::new())[0].places.v4;
-    assert!(places.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
+    let buckets = &rules(&drained, &cluster, &serving, &BTreeSet::new(), &BTreeSet::new())[0].buckets.v4;
+    assert!(buckets.iter().all(|server| SocketAddr::V4(*server) == at("192.0.2.12:5432")));
     let lost = dead(&plan("").1, &["db"].into(), &|_, server| server == "s1");
     assert_eq!(lost.iter().map(|server| server.address).collect::<Vec<_>>(), [at("192.0.2.11:5433")]);
 }
@@ -95,28 +94,6 @@ fn clients_leave_a_machine_also_in_services_that_the_kernel_has_forwarded_before
 }
 
 #[test]
-fn after_a_take_over_silent_clients_are_asked_once_in_portions() {
-    let (start, address) = (Instant::now(), |text: &str| text.parse::<IpAddr>().unwrap());
-    let silent = Connection {
-        transport: conntrack::Transport::Tcp,
-        client: at("192.0.2.9:1"),
-        service: at("192.0.2.100:5432"),
-        server: at("192.0.2.11:5433"),
-        source: at("192.0.2.100:1"),
-    };
-    let mut doubts = Doubts::default();
-    let mut asked = |seconds, held: &[&str]| {
-        let held = held.iter().map(|text| address(text)).collect();
-        let list = |_: &BTreeSet<IpAddr>| Ok(vec![silent; 3000]);
-        doubts.turn(start + Duration::from_secs(seconds), held, list).unwrap().len()
-    };
-    assert_eq!(asked(0, &["192.0.2.100"]), 0, "the kernels still remember those that have just ended");
-    assert_eq!(asked(100, &["192.0.2.100", "192.0.2.101"]), 0);
-    assert_eq!(asked(160, &["192.0.2.100"]), 0, "the second address has come later");
-    assert_eq!([251, 252, 253, 900].map(|seconds| asked(seconds, &["192.0.2.100"])), [2000, 1000, 0, 0]);
-}
-
-#[test]
 fn each_node_asks_udp_servers_from_ports_of_its_own() {
     assert_eq!((udp_ports(0, 2), udp_ports(1, 2)), (1024..=33279, 33280..=65535));
     assert_eq!(udp_ports(0, 1), 1024..=65535);
@@ -126,26 +103,18 @@ fn each_node_asks_udp_servers_from_ports_of_its_own() {
     }
 }
 
-#[test]
-fn a_firewall_that_goes_on_dropping_connections_is_told_of_once() {
-    let mut drops = Drops::default();
-    let told = [3, 1, 2, 3, 4, 5, 6, 7, 7, 8].map(|dropped| drops.look(dropped, dropped));
-    assert_eq!(told.iter().filter(|told| **told).count(), 1, "{told:?}");
-    assert!(!drops.look(8, 8) && drops.are_lasting(), "nobody has tried since");
-    assert!(!drops.look(8, 9) && !drops.are_lasting(), "one has got through");
-    assert!(!drops.look(2, 9), "a few are always on their way");
-}
-
 /// Clients of a service whose rules are still on their way would be refused there.
 #[test]
 fn the_kernel_has_followed_when_every_service_that_it_forwards_is_in_its_rules() {
     let (cluster, plan) = plan("");
     let state = ForwardState::new(false);
-    assert!(!state.has_followed(&cluster));
-    state.task.send_modify(|task| task.listen = super::rules::listen(super::rules::forwarded(&plan)));
-    assert!(state.has_followed(&cluster));
+    assert!(!state.has_rules(&cluster));
+    state
+        .services
+        .send_modify(|services| services.listen = super::rules::listen(super::rules::forwarded(&plan)));
+    assert!(state.has_rules(&cluster));
     let more = CLUSTER.replace("[\"192.0.2.100:5432\"]", "[\"192.0.2.100:5432\", \"192.0.2.100:5433\"]");
-    assert!(!state.has_followed(&parse_cluster(&more, "c").unwrap()));
+    assert!(!state.has_rules(&parse_cluster(&more, "c").unwrap()));
 }
 
 #[test]
@@ -154,17 +123,18 @@ fn an_address_that_leaves_the_rules_stays_ours_until_its_last_connection_has_end
     let (state, listen) = (ForwardState::new(false), super::rules::listen(super::rules::forwarded(&plan)));
     let [client, service, server] = ["192.0.2.9:1", "192.0.2.100:5432", "192.0.2.11:5433"].map(at);
     let open = Connection { transport: conntrack::Transport::Tcp, client, service, server, source: service };
-    let follow = |listen: &Listen| state.task.send_if_modified(|task| task.follow(listen.clone()));
+    let follow =
+        |listen: &Listen| state.services.send_if_modified(|services| services.update(listen.clone()));
     assert!(follow(&listen) && !follow(&listen) && follow(&Listen::new()));
-    assert!(!state.has_followed(&cluster), "new clients are not led any more");
+    assert!(!state.has_rules(&cluster), "new clients are not led any more");
     state.forget_unused(&listen, &[open]);
-    assert_eq!(state.task().service(&open).map(String::as_str), Some("db"));
+    assert_eq!(state.services().of(&open).map(String::as_str), Some("db"));
     state.forget_unused(&listen, &[]);
-    assert!(state.task().is_empty());
+    assert!(state.services().is_empty());
     // A list that is older than its return takes nothing from it.
     follow(&listen);
     state.forget_unused(&listen, &[]);
-    assert!(state.has_followed(&cluster));
+    assert!(state.has_rules(&cluster));
 }
 
 #[test]
@@ -183,18 +153,19 @@ fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
 #[tokio::test]
 async fn a_node_ends_only_when_the_others_know_of_its_last_connections() {
     let state = ForwardState::new(false);
-    tokio::time::timeout(Duration::from_millis(50), state.farewell()).await.expect("no service needs it");
-    state.task.send_modify(|task| {
-        task.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
+    tokio::time::timeout(Duration::from_millis(50), state.flush()).await.expect("no service needs it");
+    state.services.send_modify(|services| {
+        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
     });
     let began = Instant::now();
     let told = async {
-        tokio::time::sleep(Duration::from_millis(100)).await;
-        state.tell_last(Instant::now().checked_sub(Duration::from_secs(1)));
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        let last_begun = Instant::now().checked_sub(Duration::from_secs(1));
+        state.sync.send_replace(Some(SyncState { last_begun, ..SyncState::default() }));
     };
-    tokio::join!(state.farewell(), told);
+    tokio::join!(state.flush(), told);
     let took = began.elapsed();
-    assert!((Duration::from_millis(100)..super::FAREWELL).contains(&took), "{took:?}");
+    assert!((Duration::from_millis(400)..super::SHUTDOWN_TIMEOUT).contains(&took), "{took:?}");
 }
 
 #[tokio::test]
@@ -202,17 +173,18 @@ async fn a_planned_move_waits_until_the_others_know_of_all_connections_but_not_f
     let state = ForwardState::new(false);
     let took = async || {
         let began = Instant::now();
-        state.prepare_a_move().await;
+        state.prepare_move().await;
         began.elapsed()
     };
     let short = Duration::from_millis(50);
     assert!(took().await < short, "no service needs it");
-    state.task.send_modify(|task| {
-        task.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
+    state.services.send_modify(|services| {
+        services.listen.insert((conntrack::Transport::Tcp, at("192.0.2.100:443")), "web".to_owned());
     });
     let told = |own, knows_all| {
         let node = NodeFigures { node: 2, connected: true, knows_all, ..NodeFigures::default() };
-        state.tell_figures(Some(Figures { own, nodes: vec![node], ..Figures::default() }));
+        let figures = Figures { own, nodes: vec![node], ..Figures::default() };
+        state.sync.send_replace(Some(SyncState { figures, ..SyncState::default() }));
     };
     told(0, false);
     assert!(took().await < short, "there is nothing to be known");
@@ -222,7 +194,7 @@ async fn a_planned_move_waits_until_the_others_know_of_all_connections_but_not_f
         told(1, true);
     };
     let (waited, ()) = tokio::join!(took(), later);
-    assert!((2 * short..super::FAREWELL).contains(&waited), "{waited:?}");
+    assert!((2 * short..super::SHUTDOWN_TIMEOUT).contains(&waited), "{waited:?}");
     told(1, false);
-    assert!(took().await < 2 * super::FAREWELL);
+    assert!(took().await < 2 * super::SHUTDOWN_TIMEOUT);
 }

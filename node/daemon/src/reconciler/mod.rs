@@ -165,7 +165,7 @@ impl Reconciler {
         let named = (from_log || is_found) && self.apply_names();
         let open_again = !self.running.listen_problems.is_empty() || !self.running.faults.is_empty();
         let moved = traffic && self.check_addresses();
-        let handed_over = self.lingering.iter().any(|at| self.forward.leads(at));
+        let handed_over = self.lingering.iter().any(|at| self.forward.has_taken_over(at));
         let planned = traffic && (self.update_sources() || new || named || open_again || handed_over);
         if planned {
             self.make_plan();
@@ -362,7 +362,7 @@ impl Reconciler {
                 source.cloned().unwrap_or_else(|| Err("the source has not been worked out yet".to_owned()))
             },
         );
-        self.lingering = plan.keep_listeners(&workers.plan(), |at| self.forward.leads(at));
+        self.lingering = plan.keep_listeners(&workers.plan(), |at| self.forward.has_taken_over(at));
         self.health.configure(&plan, &self.running.cluster, workers.now());
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
@@ -432,12 +432,12 @@ impl Reconciler {
         let (ready, reason) =
             if ready && !caught_up { (false, CATCHING_UP.to_owned()) } else { (ready, reason) };
         // The kernel would answer clients of a forwarded service itself, and reset them.
-        let (ready, reason) = match self.forward.is_late() {
+        let (ready, reason) = match self.forward.is_starting() {
             true if ready => (false, "waits for the rules in the kernel".to_owned()),
             _ => (ready, reason),
         };
         if let Some(vips) = &self.node.vips {
-            let has_rules = self.forward.has_followed(&self.running.cluster);
+            let has_rules = self.forward.has_rules(&self.running.cluster);
             vips.set_not_yet(if has_rules { "" } else { "its kernel has no rules for a new service yet" });
         }
         if (ready, &reason) == (self.running.ready, &self.running.ready_reason) {

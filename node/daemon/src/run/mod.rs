@@ -105,7 +105,11 @@ pub fn ended(error: &anyhow::Error) -> Exit {
 }
 
 /// Reads and checks the node's own file.
-fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
+/// Reads and parses a node file.
+///
+/// # Errors
+/// The file cannot be read, or is invalid.
+pub fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
     let text = fs::read(file)
         .and_then(|bytes| text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason)));
     let text = text.map_err(|error| {
@@ -261,7 +265,6 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
     if settled == Settled::Done {
         node.upgrader.state.old.set_complete();
         node.in_charge.send_replace(true);
-        node.forward.begin();
 
         tokio::spawn(cluster_file::warn_if_different(Arc::clone(&**node), cluster_file, known_after));
     }
@@ -301,8 +304,9 @@ async fn stop(
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
-    tokio::join!(node.forward.farewell(), hooks::finish(&node.hooks));
+    tokio::join!(node.forward.flush(), hooks::finish(&node.hooks));
     tasks.shutdown().await;
+    crate::forward::stop_forwarding(node, &node.forward);
     hooks::close(&node.hooks, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
@@ -394,7 +398,7 @@ mod tests {
             2 * CANCEL_TIMEOUT,
             STOP_TIMEOUT,
             RESIGN_TIMEOUT,
-            forward::FAREWELL,
+            forward::SHUTDOWN_TIMEOUT,
             hooks::STOP_TIME_MAX,
             API_TIMEOUT,
             STOP_TIMEOUT,

@@ -251,7 +251,13 @@ impl Node {
             self.conditions.clone(),
         )));
         tasks.spawn(dsr::serve(node(), traffic.clone(), self.dsr.clone()));
-        forward::serve(&mut tasks, self);
+        let (health, state) = (self.health.clone(), self.forward.clone());
+        let handles = forward::Handles { node: node(), traffic: traffic.clone(), health, state };
+        tasks.spawn(self.when_in_charge(forward::ruleset::run(handles.clone())));
+        tasks.spawn(self.when_in_charge(forward::sync::run(handles.clone())));
+        tasks.spawn(self.when_in_charge(forward::sessions::run(handles.clone())));
+        tasks.spawn(self.when_in_charge(forward::keepalive::run(handles.clone())));
+        tasks.spawn(self.when_in_charge(forward::readiness::run(handles)));
         tasks.spawn(certificates::reload::watch(
             node(),
             traffic.clone(),

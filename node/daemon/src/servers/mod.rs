@@ -14,7 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{Server, Service, Way};
+use cygnet_config::model::Server;
 use cygnet_ha::state;
 use cygnet_traffic::health::Cause;
 use cygnet_traffic::proxy::{ServerStats, ServiceStats, Stats};
@@ -55,7 +55,7 @@ impl Servers {
     /// The counters of all services, including those of the kernel and of old processes; `None` on a witness.
     pub(crate) fn stats(&self) -> Option<Stats> {
         let mut stats = self.traffic.as_ref()?.workers.stats();
-        self.forward.complete(&mut stats);
+        self.forward.add_counters(&mut stats);
         self.old.add_to(&mut stats);
         Some(stats)
     }
@@ -106,11 +106,9 @@ impl Servers {
 
     /// The services that this node cannot serve, each with the reason.
     pub(crate) fn inabilities(&self, running: &Running) -> Inabilities {
-        let problem = self.forward.problem();
-        let unforwarded = |service: &Service| problem.clone().filter(|_| service.way() == Way::Kernel);
         let inputs = Inputs {
             certificate_problem: &|service| running.without_certificate(&service.name),
-            listen_problems: &|service| match unforwarded(service) {
+            listen_problems: &|service| match self.forward.problem(service) {
                 Some(problem) => vec![problem; service.listen.len()],
                 None => running.listen_problems_of(&service.name),
             },

@@ -39,7 +39,7 @@ pub(crate) struct Switchover {
 
 impl SwitchoverApi for Switchover {
     async fn facts_before_move(&self) -> Facts {
-        self.forward.prepare_a_move().await;
+        self.forward.prepare_move().await;
         self.status.facts()
     }
 

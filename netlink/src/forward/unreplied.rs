@@ -1,4 +1,4 @@
-//! Clients that wait for a server's first answer when the server loses its places. The kernel would lead all
+//! Clients that wait for a server's first answer when the server loses its buckets. The kernel would lead all
 //! their further attempts to the same server, for two minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use super::plan::Endpoint;
-use super::{Places, Service};
+use super::{Buckets, Service};
 use crate::conntrack::Table;
 
 /// Has such clients led to another server at their next attempt. Takes a while if the host has very many
@@ -16,22 +16,22 @@ pub(super) fn release(before: &[Service], now: &[Service]) -> io::Result<()> {
     if lost.is_empty() {
         return Ok(());
     }
-    let mut table = Table::open()?;
-    let waiting = table.unanswered(|connection| {
+    let table = Table::open()?;
+    let waiting = table.unreplied(|connection| {
         let servers = lost.get(&(connection.transport, connection.service));
         servers.is_some_and(|servers| servers.contains(&connection.server))
     })?;
     table.delete(&waiting).map(drop)
 }
 
-/// The servers that had places and have none now, for each address of a service.
+/// The servers that had buckets and have none now, for each address of a service.
 fn lost(before: &[Service], now: &[Service]) -> BTreeMap<Endpoint, BTreeSet<SocketAddr>> {
     let mut lost = BTreeMap::new();
     for old in before.iter().filter(|service| !now.contains(service)) {
-        let had = servers(&old.places);
+        let had = servers(&old.buckets);
         for address in &old.listen {
             let is_same = |new: &&Service| new.transport == old.transport && new.listen.contains(address);
-            let have = now.iter().find(is_same).map(|new| servers(&new.places)).unwrap_or_default();
+            let have = now.iter().find(is_same).map(|new| servers(&new.buckets)).unwrap_or_default();
             let gone: BTreeSet<SocketAddr> = had.difference(&have).copied().collect();
             if !gone.is_empty() {
                 lost.insert((old.transport, *address), gone);
@@ -41,7 +41,7 @@ fn lost(before: &[Service], now: &[Service]) -> BTreeMap<Endpoint, BTreeSet<Sock
     lost
 }
 
-fn servers(places: &Places) -> BTreeSet<SocketAddr> {
-    let v4 = places.v4.iter().copied().map(SocketAddr::from);
-    v4.chain(places.v6.iter().copied().map(SocketAddr::from)).collect()
+fn servers(buckets: &Buckets) -> BTreeSet<SocketAddr> {
+    let v4 = buckets.v4.iter().copied().map(SocketAddr::from);
+    v4.chain(buckets.v6.iter().copied().map(SocketAddr::from)).collect()
 }

@@ -2,39 +2,45 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
 use super::counters::Counts;
 use super::direct::{self, Wanted};
-use super::plan::{self, Endpoint, Plan, plan};
+use super::plan::{self, Endpoint, Host, Plan, plan};
 use super::rate::new_clients;
-use super::router::{Guarded, Router, change};
+use super::router::{Guarded, Router};
 use super::rules::{new_counter, write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
-use super::{Change, Counters, OURS, Service, Settings, reset, trial, unanswered};
+use super::{Change, Counters, OURS, Service, Settings, trial, unreplied};
 use crate::conntrack::Table;
+use crate::nft::audit::{Audit, Finding};
 use crate::nft::objects::{delete_rules, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel};
 
 const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
-const ALL_TABLES: [crate::nft::Table; 3] = [OURS, reset::RESETS, super::close::CLOSING];
 
 /// The rules of this process. Dropping the value leaves them in the kernel, so that connections go on while
-/// the process is replaced. The next process replaces them with its first [`Forward::lay`].
+/// the process is replaced. The next process replaces them with its first [`Forward::install`].
 #[derive(Debug)]
 pub struct Forward {
     kernel: Kernel,
+    audit: Audit,
     settings: Settings,
     router: Router,
+    /// The interfaces over which clients and servers reach this node. Some may not exist yet.
+    interfaces: BTreeSet<String>,
     /// Settings that were changed since [`Forward::enable_forwarding`] last told of them.
     changes: Vec<Change>,
-    /// `None`: nothing was laid yet, and the rules of an earlier process stay.
+    /// `None`: nothing was installed yet, and the rules of an earlier process stay.
     services: Option<Vec<Service>>,
-    /// What the present rules guard.
-    guards: [Guarded; 2],
+    /// The virtual addresses that this node holds; `None`: unknown.
+    held: Option<BTreeSet<IpAddr>>,
+    /// The interfaces, guards and held addresses that the present rules were made for.
+    made_for: (BTreeSet<String>, [Guarded; 2], Option<BTreeSet<IpAddr>>),
     /// What is in the kernel.
-    laid: BTreeMap<Family, Plan>,
+    installed: BTreeMap<Family, Plan>,
     /// ... for the services whose servers answer clients themselves.
     direct: Wanted,
     counts: Counts,
@@ -42,7 +48,7 @@ pub struct Forward {
     /// Whether the present rules hide it from connection tracking.
     exempts: bool,
     /// The addresses at which the kernel may have translated connections.
-    led: BTreeSet<Endpoint>,
+    translated: BTreeSet<Endpoint>,
     stale: StaleFlows,
 }
 
@@ -54,40 +60,49 @@ impl Forward {
     pub fn open(settings: Settings) -> io::Result<Self> {
         trial::run(&settings)?;
         let kernel = Kernel::connect(OURS)?;
-        let router = Router::open(&kernel)?;
+        let router = Router::open(&kernel, settings.journal.as_deref())?;
         // An earlier process may have left connections of a service that the proxy has by now.
         let left = if kernel.marked()?.is_empty() { Vec::new() } else { Table::open()?.list(|_| true)? };
         Ok(Self {
             kernel,
+            audit: Audit::default(),
             settings,
             router,
+            interfaces: BTreeSet::new(),
             changes: Vec::new(),
             services: None,
-            guards: Default::default(),
-            laid: BTreeMap::new(),
+            held: None,
+            made_for: Default::default(),
+            installed: BTreeMap::new(),
             direct: Wanted::default(),
             counts: Counts::default(),
             proxied: Proxied::default(),
             exempts: false,
-            led: left.iter().map(|connection| (connection.transport, connection.service)).collect(),
+            translated: left.iter().map(|connection| (connection.transport, connection.service)).collect(),
             stale: StaleFlows::default(),
         })
     }
 
-    /// From the next [`Forward::lay`] on, this traffic is not tracked, as long as the host has no firewall.
+    /// From the next [`Forward::install`] on, this traffic is not tracked, as long as the host has no firewall.
     pub fn exempt(&mut self, proxied: Proxied) {
         self.proxied = proxied;
+    }
+
+    /// Sets the virtual addresses that this node holds, from the next [`Forward::install`] or [`Forward::repair`] on. They
+    /// matter only for clients on this node: a take-over does not wait for the rules.
+    pub fn set_held(&mut self, held: BTreeSet<IpAddr>) {
+        self.held = Some(held);
     }
 
     /// Has the kernel forward packets that arrive on these interfaces, in the address families of the
     /// services. An interface from which nothing was forwarded before forwards nothing but the packets of our
     /// services. Returns the settings that have been changed since the last call, also by the other methods:
-    /// [`Forward::lay`] may bring another family, and an interface may appear later.
+    /// [`Forward::install`] may bring another family, and an interface may appear later.
     ///
     /// # Errors
     /// The kernel's, with the setting's name.
     pub fn enable_forwarding(&mut self, interfaces: &[String]) -> io::Result<Vec<Change>> {
-        self.router.interfaces = interfaces.to_vec();
+        self.interfaces = interfaces.iter().cloned().collect();
         self.apply(None)?;
         Ok(self.take_changes())
     }
@@ -98,37 +113,37 @@ impl Forward {
     }
 
     /// Replaces the services, all or nothing. Connections that stand go on, also those with servers that are
-    /// in no place any more; clients that wait for such a server's first answer get another one at their next
+    /// in no bucket any more; clients that wait for such a server's first answer get another one at their next
     /// try. Without any service, empty chains remain, as the kernel would otherwise stop to translate
-    /// connections; [`Forward::clear`] deletes them.
+    /// connections; [`super::remove`] deletes them.
     ///
     /// # Errors
     /// The kernel's; `InvalidInput` if two services have the same address and port, if one listens on all
-    /// addresses, or if a list of places has a wrong length. If a setting cannot be changed the rules are laid, and the error has its name.
-    pub fn lay(&mut self, services: &[Service]) -> io::Result<()> {
+    /// addresses, or if a list of buckets has a wrong length. If a setting cannot be changed the rules are installed, and the error has its name.
+    pub fn install(&mut self, services: &[Service]) -> io::Result<()> {
         let before = self.services.take();
         let applied = self.apply(Some(services));
         super::LEADS.store(!services.is_empty(), Ordering::Relaxed);
         if self.services.is_none() {
-            // What was laid is still there.
+            // What was installed is still there.
             self.services = before;
-        } else if let Err(error) = unanswered::release(&before.unwrap_or_default(), services) {
+        } else if let Err(error) = unreplied::release(&before.unwrap_or_default(), services) {
             tracing::debug!(%error, "clients that wait for a server that is gone go on waiting");
         }
         applied.map(drop)
     }
 
-    /// Restores what another program has deleted, such as a firewall that was loaded again. Returns whether
-    /// there was anything. Takes a tenth of a millisecond if not.
+    /// Repairs the rules and sysctls that another program has changed, such as a firewall that was reloaded. Returns
+    /// whether there were any. Takes a tenth of a millisecond if not.
     ///
     /// # Errors
     /// The kernel's.
-    pub fn upkeep(&mut self) -> io::Result<bool> {
+    pub fn repair(&mut self) -> io::Result<bool> {
         self.stale.sweep();
         self.apply(None)
     }
 
-    /// What each service has done, in the order in which they were laid.
+    /// What each service has done, in the order in which they were installed.
     ///
     /// # Errors
     /// The kernel's.
@@ -148,121 +163,124 @@ impl Forward {
         Ok(self.counts.dropped())
     }
 
-    /// Whether the kernel has rules of ours, such as those of an earlier process.
+    /// Changes whenever another program has changed the host's ruleset, as of the last [`Forward::repair`].
     #[must_use]
-    pub fn is_there() -> bool {
-        let has =
-            |table| Kernel::connect(table).and_then(|kernel| kernel.marked()).is_ok_and(|of| !of.is_empty());
-        ALL_TABLES.into_iter().any(has)
-    }
-
-    /// Deletes our rules, also those of an earlier process. The kernel then stops to translate connections
-    /// that stand. A host that was no router before is none afterwards; returns the settings that were changed for that.
-    ///
-    /// # Errors
-    /// The kernel's. It is no error if there are none.
-    pub fn clear() -> io::Result<Vec<Change>> {
-        // First, as the guard goes with the rules.
-        let mut changes = Vec::new();
-        change(Router::open(&Kernel::connect(OURS)?)?.to_switch_off(), &mut changes)?;
-        for table in ALL_TABLES {
-            let kernel = Kernel::connect(table)?;
-            kernel.delete(kernel.marked()?)?;
-        }
-        Ok(changes)
+    pub fn foreign_generation(&self) -> u32 {
+        self.audit.foreign_generation()
     }
 
     fn read_counters(&mut self) -> io::Result<()> {
         let direct = (!self.direct.is_empty()).then_some(&Family::Netdev);
-        self.counts.read(&self.kernel, self.laid.keys().chain(direct))
+        self.counts.read(&self.kernel, self.installed.keys().chain(direct))
     }
 
-    /// Makes everything what the services need, and returns whether anything had to be changed. `None`: the
-    /// services stay.
+    /// Brings the rules and sysctls in line with the services. `None`: the services stay. Returns whether it had to
+    /// repair anything.
     fn apply(&mut self, new: Option<&[Service]>) -> io::Result<bool> {
         let Some(services) = new.or(self.services.as_deref()) else { return Ok(false) };
         let translated = services.iter().filter(|service| service.direct.is_none());
         let addresses = translated.flat_map(|service| &service.listen);
         let families: BTreeSet<Family> = addresses.map(|address| address.ip().into()).collect();
         // The guard must be there before the host forwards anything.
-        let wanted = self.router.survey(families, services.iter().any(|service| service.logged));
-        let there = self.kernel.marked()?;
-        let guards = FAMILIES.map(|family| self.router.guarded(family).clone());
-        let complete = self.laid.keys().all(|family| there.contains(family)) && guards == self.guards;
+        let wanted =
+            self.router.survey(&self.interfaces, families, services.iter().any(|service| service.logged));
+        let finding = self.audit.check(&self.kernel)?;
+        let is_intact = finding == Finding::Intact;
+        let made_for =
+            (self.interfaces.clone(), FAMILIES.map(|family| self.router.guarded(family)), self.held.clone());
         let exempts = self.proxied != Proxied::default() && !has_firewall(&self.kernel)?;
         if let Some(services) = new {
-            self.replace(services, exempts)?;
+            self.replace(services, exempts, is_intact)?;
             self.counts.keep(&plan::names(services));
             self.services = Some(services.to_vec());
-        } else if !complete || exempts != self.exempts {
+        } else if !is_intact || made_for != self.made_for || exempts != self.exempts {
             let services = self.services.take().unwrap_or_default();
-            let replaced = self.replace(&services, exempts);
+            let replaced = self.replace(&services, exempts, is_intact);
             self.services = Some(services);
             replaced?;
         }
-        (self.guards, self.exempts) = (guards, exempts);
-        let direct = self.follow_directly(there.contains(&Family::Netdev))?;
-        let changed = direct || !wanted.is_empty();
-        change(wanted, &mut self.changes)?;
-        Ok(changed || !complete)
+        (self.made_for, self.exempts) = (made_for, exempts);
+        let direct = self.apply_direct(is_intact);
+        self.audit.record(&self.kernel)?;
+        let repaired = finding == Finding::Changed || !wanted.is_empty();
+        self.router.change(wanted, &mut self.changes)?;
+        direct.map(|()| repaired)
     }
 
     /// Does so for the services whose servers answer clients themselves.
-    fn follow_directly(&mut self, there: bool) -> io::Result<bool> {
+    fn apply_direct(&mut self, is_intact: bool) -> io::Result<()> {
         let wanted = Wanted::of(self.services.as_deref().unwrap_or_default());
-        if wanted == self.direct && there != wanted.is_empty() {
-            return Ok(false);
+        if wanted == self.direct && is_intact {
+            return Ok(());
         }
+        let there = self.kernel.marked()?.contains(&Family::Netdev);
         if self.direct.is_empty() && !wanted.is_empty() {
             trial::run_direct()?;
         }
-        if there {
+        if there && is_intact {
             // Best effort, as the counters go with their table.
             let _ = self.counts.read(&self.kernel, [&Family::Netdev].into_iter());
         }
-        direct::lay(&self.kernel, &wanted, there)?;
-        self.counts.begin_anew(Family::Netdev);
+        self.direct = Wanted::default();
+        if there || !wanted.is_empty() {
+            direct::install(&self.kernel, &wanted, there)?;
+        }
+        self.counts.restart(Family::Netdev);
         self.direct = wanted;
-        Ok(true)
+        Ok(())
     }
 
     /// Makes the kernel's tables what the services need.
-    fn replace(&mut self, services: &[Service], exempts: bool) -> io::Result<()> {
+    fn replace(&mut self, services: &[Service], exempts: bool, is_intact: bool) -> io::Result<()> {
         for service in services {
-            self.led.extend(service.listen.iter().map(|at| (service.transport, *at)));
+            for at in &service.listen {
+                self.translated.insert((service.transport, *at));
+                self.router.journal.add_service((service.transport, *at));
+            }
         }
         let untracked =
-            if exempts { self.proxied.apart_from(services, &self.led) } else { Proxied::default() };
-        match self.replace_once(services, &untracked) {
+            if exempts { self.proxied.apart_from(services, &self.translated) } else { Proxied::default() };
+        match self.replace_once(services, &untracked, is_intact) {
             // Another program has deleted them at this very moment.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
-                self.replace_once(services, &untracked)
+                self.replace_once(services, &untracked, false)
             }
             done => done,
         }
     }
 
-    /// Does so in one transaction.
-    fn replace_once(&mut self, services: &[Service], untracked: &Proxied) -> io::Result<()> {
+    /// Does so in one transaction. Tables that are not intact are written anew.
+    fn replace_once(&mut self, services: &[Service], untracked: &Proxied, is_intact: bool) -> io::Result<()> {
         let there = self.kernel.marked()?;
         let mut plans = BTreeMap::new();
         for family in FAMILIES {
-            let mut plan = plan(services, family, &self.settings, self.router.guarded(family))?;
+            let guarded = self.router.guarded(family);
+            let host = Host {
+                udp_ports: &self.settings.udp_ports,
+                interfaces: &self.interfaces,
+                guarded: &guarded,
+                held: self.held.as_ref(),
+            };
+            let mut plan = plan(services, family, &host)?;
             if !plan.chains.is_empty() {
-                untracked.exempt(&mut plan, family);
-            } else if there.contains(&family) || self.laid.contains_key(&family) {
-                plan = plan::empty(self.router.guarded(family));
+                untracked.exempt(&mut plan, family, services);
+            } else if there.contains(&family)
+                || self.installed.contains_key(&family)
+                || guarded != Guarded::Nowhere
+            {
+                plan = plan::empty(&guarded);
             }
             plans.insert(family, plan);
         }
         let mut gone: BTreeSet<Family> =
-            self.laid.keys().copied().filter(|family| !there.contains(family)).collect();
+            self.installed.keys().copied().filter(|family| !there.contains(family)).collect();
         let mut batch = Batch::new(OURS);
         let before = batch.sequence();
         plans.retain(|family, plan| {
             let there = there.contains(family);
-            match self.laid.get(family).filter(|laid| there && covers(plan, laid)) {
-                Some(laid) => write_changes(&mut batch, *family, laid, plan),
+            match self.installed.get(family).filter(|installed| there && is_intact && covers(plan, installed))
+            {
+                Some(installed) => write_changes(&mut batch, *family, installed, plan),
                 None if plan.chains.is_empty() => return false,
                 None => {
                     if there {
@@ -276,18 +294,20 @@ impl Forward {
             true
         });
         if batch.sequence() > before {
-            // Best effort: counters of tables that are replaced.
-            let _ = self.counts.read(&self.kernel, gone.iter().filter(|family| there.contains(family)));
+            // Best effort: the counters of tables that are replaced, unless they come from a saved ruleset.
+            let _ = self
+                .counts
+                .read(&self.kernel, gone.iter().filter(|family| is_intact && there.contains(family)));
             self.kernel.apply(&batch.finish())?;
         }
-        gone.iter().for_each(|family| self.counts.begin_anew(*family));
-        self.stale.laid(services, !gone.is_empty());
-        self.laid = plans;
+        gone.iter().for_each(|family| self.counts.restart(*family));
+        self.stale.installed(services, !gone.is_empty());
+        self.installed = plans;
         Ok(())
     }
 }
 
-/// Whether the new plan has all chains, counters and rates of the old one, in the same places. Chains are not deleted
+/// Whether the new plan has all chains, counters and rates of the old one, in the same buckets. Chains are not deleted
 /// one by one: older kernels take some time until they know that no rule leads there any more.
 fn covers(new: &Plan, old: &Plan) -> bool {
     let same =

@@ -17,14 +17,14 @@ struct Row {
 
 /// The services, by name.
 #[derive(Debug, Default)]
-pub(super) struct Unanswered(BTreeMap<String, Row>);
+pub(super) struct NoResponse(BTreeMap<String, Row>);
 
-impl Unanswered {
+impl NoResponse {
     /// Whether new clients of a service get no answer. `begun`: connections that were led to a server; `answered`: those of them that came
     /// about.
-    pub(super) fn look(&mut self, service: &str, begun: u64, answered: u64, now: Instant) -> bool {
+    pub(super) fn update(&mut self, service: &str, begun: u64, answered: u64, now: Instant) -> bool {
         let row = self.0.entry(service.to_owned()).or_insert(Row { answered, begun, since: now });
-        // The counter restarts when the rules of the service are laid anew.
+        // The counter restarts when the rules of the service are installed anew.
         if answered != row.answered || begun <= row.begun {
             *row = Row { answered, begun, since: now };
         }
@@ -43,9 +43,9 @@ mod tests {
 
     #[test]
     fn a_service_that_answers_nobody_is_found_and_one_that_answers_again_is_not() {
-        let (start, mut unanswered) = (Instant::now(), Unanswered::default());
+        let (start, mut detector) = (Instant::now(), NoResponse::default());
         let mut look = |second, begun, answered| {
-            unanswered.look("db", begun, answered, start + Duration::from_secs(second))
+            detector.update("db", begun, answered, start + Duration::from_secs(second))
         };
         assert!(!look(0, 10, 10), "all is well");
         assert!(!look(1, 11, 10) && !look(2, 20, 10), "they may be on their way");

@@ -14,14 +14,14 @@ use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::Workers;
 
 use super::ledger::{Ledger, Line};
-use super::state::Task;
+use super::state::Services;
 
 /// The number by which lines and `cygnet connections` name a connection, on all nodes.
 pub(crate) fn number(connection: &Connection) -> u64 {
     number_of_forwarded(connection.client, connection.service, connection.transport == Transport::Udp)
 }
 
-pub(super) struct Lines<'w> {
+pub(super) struct ConnectionLog<'w> {
     workers: &'w Workers,
     queue: Queue,
     /// The services with a log, by their addresses, and the plan that they are from.
@@ -34,7 +34,7 @@ pub(super) struct Lines<'w> {
     held: Option<BTreeSet<IpAddr>>,
 }
 
-impl<'w> Lines<'w> {
+impl<'w> ConnectionLog<'w> {
     /// `None`: there is one already.
     pub(super) fn new(workers: &'w Workers) -> Option<Self> {
         let (services, ledger, closed) = Default::default();
@@ -67,8 +67,8 @@ impl<'w> Lines<'w> {
                 None
             }
             Event::Ended(counted) => self.ledger.forgotten(counted),
-            Event::Unanswered(counted) => self.ledger.unanswered(counted),
-            Event::Begun(_) | Event::Lost => None,
+            Event::Unreplied(counted) => self.ledger.unreplied(counted),
+            Event::New(_) | Event::Begun(_) | Event::Stream(_) | Event::Lost => None,
         };
         self.write(line);
     }
@@ -97,13 +97,13 @@ impl<'w> Lines<'w> {
     }
 
     /// Follows the plan, and sends the lines that are due to the log's thread.
-    pub(super) fn turn(&mut self, table: &mut Table, task: &Task) -> io::Result<()> {
+    pub(super) fn turn(&mut self, table: &Table, services: &Services) -> io::Result<()> {
         let plan = self.workers.plan();
         if std::mem::replace(&mut self.generation, plan.generation) != plan.generation {
             let logged =
                 |name: &str| plan.services.iter().find(|service| service.is_logged && *service.name == *name);
             self.services =
-                task.all().filter_map(|(at, name)| Some((*at, Arc::clone(logged(name)?)))).collect();
+                services.all().filter_map(|(at, name)| Some((*at, Arc::clone(logged(name)?)))).collect();
         }
         for counted in table.count(&std::mem::take(&mut self.closed))? {
             let line = self.ledger.counted(counted);

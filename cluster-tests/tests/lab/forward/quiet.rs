@@ -1,0 +1,46 @@
+//! Entries stay as long as the server has the connection, and no longer.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::thread::sleep;
+
+use cygnet_lab::inside;
+
+use super::*;
+
+#[test]
+fn idle_and_half_closed_connections_outlast_the_kernels_timeouts_and_a_dead_one_goes() -> Result<()> {
+    enter::lab(|| {
+        let (all, _standing) = start()?;
+        for node in BALANCERS {
+            let timeouts = ["established", "close_wait"]
+                .map(|name| format!("net.netfilter.nf_conntrack_tcp_timeout_{name}=6"));
+            all.pair.lab.sysctl(node, &[&timeouts[0], &timeouts[1]])?;
+        }
+        let listener = inside::call("db1", || Ok(TcpListener::bind("0.0.0.0:6000")?))?;
+        let service = format!(
+            "[[service]]\nname = \"quiet\"\nforward = \"kernel\"\nlisten = [\"{VIP}:6000\"]\n\
+             check = {{ type = \"tcp\", port = {PORT} }}\nserver = [{{ name = \"db1\", address = \"192.0.2.21:6000\" }}]\n"
+        );
+        all.node("lb1")?.apply(&(cluster().text() + &service))?;
+        let connect = || {
+            anyhow::Ok((inside::call(CLIENT, || Ok(TcpStream::connect((VIP, 6000))?))?, listener.accept()?.0))
+        };
+        let (idle, half_closed, dead) = (connect()?, connect()?, connect()?);
+        all_told(&all, "lb1", 3)?;
+        half_closed.0.shutdown(Shutdown::Write)?;
+        // The server's reset is lost.
+        nft("db1", "add table ip loss; add chain ip loss out { type filter hook output priority 0; }")?;
+        nft("db1", "add rule ip loss out tcp flags & rst == rst drop")?;
+        socket2::SockRef::from(&dead.1).set_linger(Some(Duration::ZERO))?;
+        drop(dead.1);
+        sleep(Duration::from_secs(14));
+        ensure!(all.node("lb1")?.json(&["status"])?["forward"]["connections"]["own"] == 2);
+        for (mut client, mut server) in [idle, half_closed] {
+            server.write_all(b"!")?;
+            client.set_read_timeout(Some(LIMIT))?;
+            client.read_exact(&mut [0])?;
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,263 @@
+//! Sends and receives TCP segments of forwarded connections, past connection tracking.
+//!
+//! Segments are sent through raw sockets. A temporary table keeps them untracked, and diverts the responses to this
+//! process by NFLOG before the kernel translates them.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
+use std::sync::{Mutex, MutexGuard, PoisonError, TryLockError};
+use std::time::Duration;
+
+use socket2::{Domain, Protocol, Socket, Type};
+
+use super::plan::{BEFORE_TRACKING, Line, Plan};
+use super::rules::write_all;
+use crate::conntrack::Connection;
+use crate::dump::{self, attribute};
+use crate::netfilter::{ACK, HEADER, Header, Netfilter, REQUEST, append};
+use crate::nft::objects::{OUTPUT, PREROUTING, delete_table, new_table};
+use crate::nft::{Batch, Family, Kernel, Table};
+use crate::sys;
+use crate::wire::checksum::Sum;
+use crate::wire::{ip, tcp};
+
+pub(super) const TAP_TABLE: Table =
+    Table { name: "cygnet_close", mark: "made by Cygnet to close connections" };
+/// The `SO_PRIORITY` by which the rules recognize our segments. Unlike a mark, it has no effect on routing.
+pub(super) const TAP_PRIORITY: u32 = 0xc947_c947;
+/// The NFLOG groups that are tried. Other programs use low numbers.
+const GROUPS: std::ops::Range<u16> = 0xc947..0xc957;
+/// Enough for an IP header with options and a TCP header without, bytes.
+const SNAP_LENGTH: u32 = 80;
+/// The buffers of the sockets, bytes. Segments for a dead server stay in the send buffer until ARP gives up.
+const BUFFER: i32 = 16 * 1024 * 1024;
+/// Segments that are read at once, so that a flood cannot keep the caller from its deadline.
+const BURST_MAX: usize = 4096;
+
+const IPV6_HDRINCL: libc::c_int = 36;
+const NFULNL_MSG_PACKET: u16 = 4 << 8;
+const NFULNL_MSG_CONFIG: u16 = 4 << 8 | 1;
+const NFULA_CFG_CMD: u16 = 1;
+const NFULA_CFG_MODE: u16 = 2;
+const NFULA_CFG_QTHRESH: u16 = 5;
+const NFULNL_CFG_CMD_BIND: u8 = 1;
+const NFULNL_COPY_PACKET: u8 = 2;
+const NFULA_PAYLOAD: u16 = 9;
+
+/// All taps of this process share the table's name.
+static EXCLUSIVE: Mutex<()> = Mutex::new(());
+
+/// A TCP segment without its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Segment {
+    pub(super) source: SocketAddr,
+    pub(super) destination: SocketAddr,
+    pub(super) sequence: u32,
+    pub(super) acknowledgment: u32,
+    pub(super) flags: u8,
+}
+
+/// Dropping the value deletes its table.
+pub(super) struct Tap {
+    kernel: Kernel,
+    families: BTreeSet<Family>,
+    log: Netfilter,
+    v4: Option<Socket>,
+    v6: Option<Socket>,
+    _exclusive: MutexGuard<'static, ()>,
+}
+
+impl Tap {
+    /// `capture` makes the rule that diverts segments of a family to an NFLOG group.
+    pub(super) fn open(
+        connections: &[Connection],
+        capture: impl Fn(Family, u16) -> Line,
+    ) -> io::Result<Self> {
+        let _exclusive = EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner);
+        let families: BTreeSet<Family> = connections.iter().map(|it| it.client.ip().into()).collect();
+        let sender = |family| families.contains(&family).then(|| raw_socket(family)).transpose();
+        let (v4, v6) = (sender(Family::Ip)?, sender(Family::Ip6)?);
+        let (kernel, (log, group)) = (Kernel::connect(TAP_TABLE)?, bind_log()?);
+        let mut batch = Batch::new(TAP_TABLE);
+        kernel.marked()?.into_iter().for_each(|family| delete_table(&mut batch, family));
+        for family in &families {
+            let mut plan = Plan::default();
+            add_chains(&mut plan, capture(*family, group));
+            new_table(&mut batch, *family);
+            write_all(&mut batch, *family, &plan);
+        }
+        kernel.apply(&batch.finish())?;
+        Ok(Self { kernel, families, log, v4, v6, _exclusive })
+    }
+
+    /// Deletes a table that a killed process has left, or that a saved ruleset has brought back.
+    pub(super) fn delete_leftover() -> io::Result<()> {
+        let _exclusive = match EXCLUSIVE.try_lock() {
+            Err(TryLockError::WouldBlock) => return Ok(()),
+            locked => locked,
+        };
+        let kernel = Kernel::connect(TAP_TABLE)?;
+        kernel.delete(kernel.marked()?)
+    }
+
+    /// Never waits. A segment that cannot be sent is lost, like any other.
+    pub(super) fn send(&self, segment: &Segment) {
+        let socket = if segment.destination.is_ipv4() { &self.v4 } else { &self.v6 };
+        let to = SocketAddr::new(segment.destination.ip(), 0).into();
+        if let Some(Err(error)) = socket.as_ref().map(|socket| socket.send_to(&segment.encode(), &to)) {
+            tracing::debug!(%error, to = %segment.destination, "cannot send a TCP segment");
+        }
+    }
+
+    /// Returns the captured segments, after waiting at most `timeout` for the first one.
+    pub(super) fn receive(&self, timeout: Duration) -> io::Result<Vec<Segment>> {
+        let (socket, mut segments, mut buffer) = (self.log.socket(), Vec::new(), [0; 4096]);
+        sys::wait_readable([socket.as_fd()], Some(timeout))?;
+        for _ in 0..BURST_MAX {
+            match sys::receive_packet(socket, &mut buffer) {
+                Ok((length, ..)) => segments.extend(parse_log(buffer.get(..length).unwrap_or_default())),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(segments)
+    }
+}
+
+impl Drop for Tap {
+    fn drop(&mut self) {
+        if let Err(error) = self.kernel.delete(self.families.iter().copied()) {
+            tracing::warn!(%error, "cannot delete the nftables table {}", TAP_TABLE.name);
+        }
+    }
+}
+
+/// An end on this host sends through `output`, the others through `prerouting`.
+pub(super) fn add_chains(plan: &mut Plan, capture: Line) {
+    const FIRST: i32 = BEFORE_TRACKING - 10;
+    plan.hooked("tap_in", "filter", PREROUTING, FIRST, vec![capture.clone()]);
+    plan.hooked("tap_out", "filter", OUTPUT, FIRST, vec![Line::UntrackTap, capture]);
+}
+
+fn raw_socket(family: Family) -> io::Result<Socket> {
+    let domain = if family == Family::Ip6 { Domain::IPV6 } else { Domain::IPV4 };
+    let socket = Socket::new(domain, Type::RAW.nonblocking(), Some(Protocol::from(libc::IPPROTO_RAW)))?;
+    if family == Family::Ip6 {
+        sys::set_option(&socket, libc::IPPROTO_IPV6, IPV6_HDRINCL, 1)?;
+    }
+    sys::set_option(&socket, libc::SOL_SOCKET, libc::SO_PRIORITY, TAP_PRIORITY.cast_signed())?;
+    // A user namespace may not exceed the host's maximum, and keeps the default.
+    let _ = sys::set_option(&socket, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, BUFFER);
+    Ok(socket)
+}
+
+/// Binds a free NFLOG group.
+fn bind_log() -> io::Result<(Netfilter, u16)> {
+    let (log, mut refusal) = (Netfilter::connect()?, 0);
+    let _ = sys::set_option(log.socket(), libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, BUFFER);
+    for group in GROUPS {
+        let mut request = Vec::new();
+        let header =
+            Header { kind: NFULNL_MSG_CONFIG, flags: REQUEST | ACK, sequence: 1, family: 0, resource: group };
+        append(&mut request, header, |it| {
+            it.bytes(NFULA_CFG_CMD, &[NFULNL_CFG_CMD_BIND]);
+            it.bytes(NFULA_CFG_MODE, &[&SNAP_LENGTH.to_be_bytes()[..], &[NFULNL_COPY_PACKET, 0]].concat());
+            it.number(NFULA_CFG_QTHRESH, 1);
+        });
+        log.ask(&request, |_, code| refusal = code)?;
+        if refusal == 0 {
+            return Ok((log, group));
+        }
+    }
+    let error = io::Error::from_raw_os_error(refusal);
+    Err(io::Error::new(
+        error.kind(),
+        format!("cannot bind an NFLOG group: {error}. Try `modprobe nfnetlink_log`"),
+    ))
+}
+
+fn parse_log(datagram: &[u8]) -> impl Iterator<Item = Segment> {
+    let packets =
+        dump::split(datagram).map_while(Result::ok).filter(|message| message.kind == NFULNL_MSG_PACKET);
+    packets.filter_map(|message| {
+        Segment::parse(attribute(message.body.get(HEADER - dump::HEADER..)?, NFULA_PAYLOAD)?)
+    })
+}
+
+impl Segment {
+    /// Parses the beginning of an IP packet.
+    fn parse(packet: &[u8]) -> Option<Self> {
+        fn address<const N: usize>(packet: &[u8], at: usize) -> Option<[u8; N]> {
+            packet.get(at..)?.first_chunk().copied()
+        }
+        let first = *packet.first()?;
+        let (protocol, source, destination, length): (_, IpAddr, IpAddr, _) = match first >> 4 {
+            4 => (
+                packet.get(9)?,
+                address::<4>(packet, 12)?.into(),
+                address::<4>(packet, 16)?.into(),
+                (first & 0xf) * 4,
+            ),
+            _ => (packet.get(6)?, address::<16>(packet, 8)?.into(), address::<16>(packet, 24)?.into(), 40),
+        };
+        let header = tcp::Header::parse(packet.get(length.into()..)?).ok()?;
+        (i32::from(*protocol) == libc::IPPROTO_TCP).then_some(Self {
+            source: SocketAddr::new(source, header.source),
+            destination: SocketAddr::new(destination, header.destination),
+            sequence: header.sequence,
+            acknowledgment: header.acknowledgment,
+            flags: header.flags,
+        })
+    }
+
+    /// Encodes the IP packet.
+    fn encode(&self) -> Vec<u8> {
+        const WINDOW: u16 = 4096;
+        const CHECKSUM: std::ops::Range<usize> = 16..18;
+        /// Two NOPs and a timestamp. Some systems drop a plain ACK without one (RFC 7323 section 3.2).
+        const TIMESTAMP: [u8; 12] = [1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0];
+        let options: &[u8] = if self.flags == tcp::flag::ACK { &TIMESTAMP } else { &[] };
+        let length = tcp::HEADER + options.len();
+        let mut bytes = Vec::with_capacity(length);
+        bytes.extend(self.source.port().to_be_bytes());
+        bytes.extend(self.destination.port().to_be_bytes());
+        bytes.extend(self.sequence.to_be_bytes());
+        bytes.extend(self.acknowledgment.to_be_bytes());
+        bytes.extend([(length as u8 / 4) << 4, self.flags]);
+        bytes.extend(WINDOW.to_be_bytes());
+        bytes.extend([0; 4]);
+        bytes.extend(options);
+        let (source, destination, protocol) =
+            (self.source.ip(), self.destination.ip(), libc::IPPROTO_TCP as u8);
+        let checksum =
+            Sum::default().pseudo_header(source, destination, protocol, length).bytes(&bytes).finish();
+        bytes[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+        let packet = ip::Packet { source, destination, hop_limit: 64, protocol, payload: &bytes };
+        let mut buffer = vec![0; packet.buffer_len()];
+        // Both addresses of a connection are of one family, so this cannot fail.
+        let _ = packet.emit(0, &mut buffer);
+        buffer
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_segment_is_parsed_as_it_was_encoded_and_a_truncated_one_not_at_all(
+            ip: IpAddr, ports: [u16; 2], sequence: u32, acknowledgment: u32, flags: u8, cut in 0..40_usize,
+        ) {
+            let [source, destination] = ports.map(|port| SocketAddr::new(ip, port));
+            let segment = Segment { source, destination, sequence, acknowledgment, flags };
+            prop_assert_eq!(Segment::parse(&segment.encode()), Some(segment));
+            prop_assert_eq!(Segment::parse(&segment.encode()[..cut]), None);
+        }
+    }
+}

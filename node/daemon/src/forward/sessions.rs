@@ -1,0 +1,135 @@
+//! Resets the connections of servers whose sessions must end: they are down, have another role, or were drained with
+//! `--move`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use cygnet_ha::events::Severity;
+use cygnet_netlink::conntrack::{Connection, Table, Transport};
+use cygnet_netlink::forward::{Rejected, Rejector, reset};
+use cygnet_traffic::ending::By;
+use tokio::task::block_in_place;
+use tokio::time::timeout;
+
+use super::rules::{self, Dead};
+use super::state::Services;
+use super::{Handles, held, is_private};
+use crate::machines;
+
+/// The interval for changes without a notification: of the plan, and of the held addresses.
+const POLL: Duration = Duration::from_millis(200);
+
+/// Runs until it is dropped.
+pub(crate) async fn run(handles: Handles) {
+    let (mut health, mut sessions, mut problem) = (handles.health.changes(), Sessions::default(), None);
+    loop {
+        // `block_in_place` costs a thread, which a node without kernel services need not have.
+        let services = match sessions.rejector {
+            Some(_) => handles.state.services(),
+            None => handles.state.wait_for_services().await,
+        };
+        let error =
+            block_in_place(|| sessions.update(&handles, &services)).err().map(|error| error.to_string());
+        if let Some(error) = error.as_ref().filter(|_| error != problem) {
+            let what = "cannot reset the connections of servers that are down";
+            handles.node.events.record(Severity::Warning, super::SUBJECT, what, error);
+        }
+        problem = error;
+        let _ = timeout(POLL, health.changed()).await;
+    }
+}
+
+#[derive(Default)]
+struct Sessions {
+    rejector: Option<Rejector>,
+    /// The servers whose connections have been reset.
+    done: Vec<Dead>,
+    held: BTreeSet<IpAddr>,
+}
+
+impl Sessions {
+    fn update(&mut self, handles: &Handles, services: &Services) -> io::Result<()> {
+        let mut rejector = self.rejector.take().map_or_else(Rejector::open, Ok)?;
+        if services.is_empty() {
+            return rejector.set(&Rejected::new());
+        }
+        let dead = dead_servers(handles, services);
+        let held = held(&handles.node);
+        if !held.is_subset(&self.held) {
+            // The connections of a new address have not been reset yet.
+            self.done.clear();
+        }
+        self.held = held;
+        self.done.retain(|server| dead.contains(server));
+        let new: Vec<&Dead> = dead.iter().filter(|server| !self.done.contains(server)).collect();
+        let rejected = rejected(services, &dead);
+        // The rejector would reset a busy client before its server's sequence numbers are known, so it comes second.
+        let result = reset_connections(handles, services, &new, || _ = rejector.set(&rejected));
+        self.rejector.insert(rejector).set(&rejected)?;
+        result.map(|()| self.done.extend(new.into_iter().cloned()))
+    }
+}
+
+fn dead_servers(Handles { traffic, health, .. }: &Handles, services: &Services) -> Vec<Dead> {
+    let known = services.all().map(|(_, name)| name.as_str()).collect();
+    let ends_sessions = |service: &str, server: &str| health.decision(service, server).ends_sessions;
+    let mut dead = rules::dead(&traffic.workers.plan(), &known, &ends_sessions);
+    dead.extend(health.deposed().into_iter().filter_map(|((service, name), address)| {
+        Some(Dead {
+            service: service.to_string(),
+            name: name.to_string(),
+            address: address.inet()?,
+            is_away: false,
+        })
+    }));
+    dead
+}
+
+/// `blocked` is called as soon as the connections pass no more data.
+fn reset_connections(
+    Handles { node, state, .. }: &Handles,
+    services: &Services,
+    servers: &[&Dead],
+    blocked: impl FnOnce(),
+) -> io::Result<()> {
+    if servers.is_empty() {
+        return Ok(());
+    }
+    let held = held(node);
+    let server_of = |connection: &Connection| {
+        let service = services
+            .of(connection)
+            .filter(|_| held.contains(&connection.service.ip()) || is_private(node, connection))?;
+        servers.iter().find(|server| server.address == connection.server && server.service == *service)
+    };
+    let counted = Table::open()?.counted(usize::MAX, |connection| server_of(connection).is_some())?;
+    let connections: Vec<Connection> = counted.iter().map(|counted| counted.connection).collect();
+    let cause = |server: &&Dead| if server.is_away { By::Operator } else { By::Down };
+    let unreachable = reset(&connections, || {
+        blocked();
+        state.record_ended(counted.iter().filter_map(|it| Some((*it, cause(server_of(&it.connection)?)))));
+    })?;
+    let mut counts: BTreeMap<&Dead, (usize, usize)> = BTreeMap::new();
+    connections.iter().filter_map(server_of).for_each(|server| counts.entry(server).or_default().0 += 1);
+    unreachable.iter().filter_map(server_of).for_each(|server| counts.entry(server).or_default().1 += 1);
+    for (server, (all, unreachable)) in counts {
+        let mut what = format!("{} connections to server {} were reset", all - unreachable, server.name);
+        if unreachable > 0 {
+            what += &format!("; the clients of {unreachable} more did not respond, and may not have noticed");
+        }
+        let why = if server.is_away { machines::MOVED } else { "it is down, or has another role (on_down)" };
+        node.events.record(Severity::Info, &format!("service {}", server.service), what, why);
+    }
+    Ok(())
+}
+
+fn rejected(services: &Services, dead: &[Dead]) -> Rejected {
+    let tcp = services.all().filter(|((transport, _), _)| *transport == Transport::Tcp);
+    let rejected = tcp.map(|((_, at), service)| {
+        let servers = dead.iter().filter(|server| server.service == *service).map(|server| server.address);
+        (*at, servers.filter(|server| server.is_ipv4() == at.is_ipv4()).collect::<BTreeSet<_>>())
+    });
+    rejected.filter(|(_, servers)| !servers.is_empty()).collect()
+}
