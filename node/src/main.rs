@@ -23,7 +23,7 @@ fn main() -> ExitCode {
     cli::main()
 }
 
-/// Pen's programs. `called`: the name in their complaints.
+/// Runs `pen` or `penctl` if `name` is one of them. `called` is the name in their error messages.
 fn front_end(name: &OsStr, called: &OsStr, arguments: impl Iterator<Item = OsString>) -> Option<ExitCode> {
     match name.to_str()? {
         "pen" => Some(cygnet_pen::run::main(&called.to_string_lossy(), arguments)),

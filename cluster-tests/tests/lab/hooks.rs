@@ -71,7 +71,7 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
         written(&[first, "end lb2 on 10.1.0.2"])?;
         until(LIMIT, "the failure of the URL", || {
             let told = all.node("lb2")?.get("/v1/hooks")?["hooks"][1]["failed"].to_string();
-            Ok(told.contains("10.1.0.3 answers 500").then_some(()))
+            Ok(told.contains("10.1.0.3 responds with 500").then_some(()))
         })?;
         chat.answer(200)?;
         until(LIMIT, "the URL to be told on both nodes", || {

@@ -41,7 +41,7 @@ enum Verb {
     /// Check files without a node: node files, a cluster file, or both against each other
     #[command(after_help = "Example: cygnet config check /etc/cygnet/node.toml cluster.toml")]
     Check {
-        /// The files
+        /// The node files and the cluster file to check
         #[arg(required = true, value_name = "FILE")]
         files: Vec<PathBuf>,
     },

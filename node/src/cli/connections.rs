@@ -18,7 +18,7 @@ use cygnet_daemon::status::age;
 
 /// Default number of rows on a terminal: one screen.
 const DEFAULT_LIMIT: usize = 20;
-/// For how long rates are measured.
+/// The time over which rates are measured.
 const OVER: Duration = Duration::from_secs(1);
 
 /// `cygnet connections`.
@@ -92,7 +92,7 @@ pub(super) struct ViewArgs {
     sort: Sort,
 }
 
-/// As it is written on the command line, and in a request.
+/// The name of a value on the command line and in a request.
 fn name(value: &impl ValueEnum) -> Option<String> {
     value.to_possible_value().map(|value| value.get_name().to_owned())
 }

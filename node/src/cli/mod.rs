@@ -188,7 +188,7 @@ pub(super) fn main() -> ExitCode {
         folds: io::stdout().is_terminal() || set("COLUMNS").is_some(),
         author: author(|name| set(name)?.into_string().ok(), own_user(), host()),
     };
-    // Not locked, for a file may be read from there (`-`).
+    // Standard input is not locked, because a command may read a file from it (`-`).
     let (mut out, mut err, mut input) =
         (io::stdout().lock(), io::stderr().lock(), BufReader::new(io::stdin()));
     let cli = match parse(std::env::args_os()) {

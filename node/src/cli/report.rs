@@ -85,7 +85,7 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
         "configuration",
         version.map_err(|error| error.error).map(|version| without_secrets(&version.text)),
     );
-    // These are of this machine, also if the node is another one.
+    // These files are from this machine, even if the node is a remote one.
     for file in ["/proc/version", "/etc/os-release", "/proc/meminfo", "/proc/net/dev"] {
         report.add(file, std::fs::read_to_string(file).map_err(|error| error.to_string()));
     }

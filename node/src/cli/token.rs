@@ -23,7 +23,7 @@ enum Verb {
     /// Create a token with which one node can join, once. It is shown only now
     #[command(after_help = "Example: cygnet token create --witness --ttl 10m")]
     Create {
-        /// For a third voter without traffic
+        /// Create the token for a witness, a third voter without traffic
         #[arg(long)]
         witness: bool,
         /// For a node that gets the log and does not vote, until `cygnet cluster promote`

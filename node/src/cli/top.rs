@@ -27,7 +27,7 @@ const EVENTS: usize = 4;
 const EVENTS_READ: u64 = 100;
 /// Minimum number of events, even if fewer services fit then.
 const EVENTS_MIN: usize = 2;
-/// The part of the screen that services may take otherwise: one line in so many.
+/// The table of services normally gets the height of the screen divided by this.
 const SERVICES_PART: usize = 3;
 /// Minimum number of rows before any event is shown.
 const ROWS_MIN: usize = 5;

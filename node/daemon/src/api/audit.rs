@@ -12,7 +12,7 @@ use super::handler::{ApiResult, Body, body, error_response, respond, short_line}
 use super::roles::{Caller, ConnectedCaller, changes_something};
 use super::types::{AUTHOR_BYTES_MAX, ApiError, COMMENT_BYTES_MAX, ErrorCode};
 
-/// Subject and kind of these events.
+/// The subject and the kind of audit events.
 const COMMAND: &str = "command";
 
 /// A request that changes something.

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 /// or the address does not exist yet.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// After how many failures that is reported. An upgrade takes less.
+/// Number of failed attempts before a warning. An upgrade frees the address sooner.
 const FAILURES_BEFORE_WARNING: u32 = 10;
 
 /// Listens for `what`. `key` is the key of the node file that has the address, for messages.

@@ -137,7 +137,7 @@ impl From<ProposeError> for ApiError {
 }
 
 impl Admin {
-    /// The verb of the command that sets it.
+    /// The verb of the command for this setting.
     pub(crate) const fn word(self) -> &'static str {
         match self {
             Self::Ready => "ready",

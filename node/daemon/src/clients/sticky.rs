@@ -12,7 +12,7 @@ use cygnet_traffic::clients::{ClientEntry, ClientTable};
 const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 /// How often to check while there are none. A node without traffic is idle.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The most entries that are taken from the table at once. At 20 ms that is 200,000 a second, more than the
+/// Maximum number of entries that are taken from the table at once. At 20 ms that is 200,000 a second, more than the
 /// workers can make.
 const BATCH_MAX: usize = 4096;
 

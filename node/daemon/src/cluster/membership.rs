@@ -14,7 +14,7 @@ use crate::api::types::{ApiError, ErrorCode};
 
 /// How long a transfer of leadership may take.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often that is checked.
+/// How often to check whether the transfer is complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The members as this node sees them.

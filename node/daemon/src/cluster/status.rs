@@ -59,7 +59,7 @@ fn own_address(facts: &Facts, found: &mut Findings) {
     let Some(here) = facts.members.iter().find(|member| member.here) else { return };
     let own = here.report.as_ref().and_then(|report| report.addresses.as_ref());
     let address = here.address.ip();
-    // These two are never reported.
+    // Reports never have loopback or link-local addresses.
     let is_local =
         address.is_loopback() || matches!(address, IpAddr::V6(address) if address.is_unicast_link_local());
     let is_absent = !is_local && own.is_some_and(|own| !own.contains(&address));

@@ -44,7 +44,7 @@ pub struct MemberView {
     pub voter: bool,
     /// Whether it leads.
     pub leader: bool,
-    /// This node itself.
+    /// True for the node that responds.
     pub here: bool,
     /// Whether this node is connected to it.
     pub connected: bool,

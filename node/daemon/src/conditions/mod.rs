@@ -68,7 +68,7 @@ pub(crate) async fn announce(
         {
             report.send_replace(Some(step(&node, &mut tracker, status, now())));
         }
-        // After the events: a crash in between repeats an announcement, and loses none.
+        // Saved after the events: a crash in between repeats an announcement, and loses none.
         let records = tracker.records();
         if records != stored {
             stored.clone_from(&records);

@@ -180,7 +180,7 @@ impl Tracker {
         announcements
     }
 
-    /// Takes in this node's sightings. Their time counts only if `counts`.
+    /// Records the conditions that this node sees. Their duration only grows if `counts` is true.
     fn note_sightings(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
         let elapsed = now.since(std::mem::replace(&mut self.last_step, now));
         let mut sightings: BTreeMap<Key, Sighting> =

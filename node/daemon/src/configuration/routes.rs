@@ -28,7 +28,7 @@ use crate::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 use crate::connections::types::SilentNode;
 use crate::status::Facts;
 
-/// The versions of the configuration, as the routes need them. The tests of the commands use a fake.
+/// The operations behind the routes for the configuration. The tests of the commands use a fake.
 pub trait ConfigApi: Send + Sync + 'static {
     /// The current status, with the version that each node runs.
     fn facts(&self) -> Facts;

@@ -24,7 +24,7 @@ use crate::api::types::{ApiError, ErrorCode};
 use crate::api::{ApiResult, AuditEntry, Body, Params, params, respond};
 
 const ROWS_DEFAULT: usize = 1000;
-/// For how long rates are measured at most.
+/// Maximum time over which rates are measured.
 const OVER_MAX_MS: u64 = 10_000;
 
 impl EndConnections {
@@ -76,7 +76,7 @@ fn number(id: &str) -> ApiResult<(u64, Option<u32>)> {
         })
 }
 
-/// The connections of the cluster, as the routes need them. The tests of the commands use a fake.
+/// The operations behind the routes for connections. The tests of the commands use a fake.
 pub trait ConnectionsApi: Send + Sync + 'static {
     fn node_name(&self) -> String;
 

@@ -62,7 +62,7 @@ pub struct ConnectionsQuery {
     /// For how long rates are measured, up to 10 s; 0 (the default): there are none.
     #[serde(default)]
     pub over_ms: u64,
-    /// Also those through the other nodes.
+    /// Include the connections through the other nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
 }
@@ -118,10 +118,10 @@ impl SilentNode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Gap {
-    /// All of a node that is connected.
+    /// A whole node, although it is connected.
     #[default]
     Node,
-    /// All of a node that is down or cut off.
+    /// A whole node, which is down or cut off.
     Disconnected,
     /// The old process with this id.
     OldProcess(u32),
@@ -157,7 +157,7 @@ pub struct Row {
     pub connections: u64,
     /// The age of the oldest connection.
     pub age_ms: u64,
-    /// Since bytes have moved in one of them.
+    /// Time since the last data in any of the connections.
     pub idle_ms: u64,
     /// Bytes so far, from the client and to it.
     pub bytes_in: u64,
@@ -183,10 +183,10 @@ pub struct EndConnections {
     pub author: String,
     #[serde(default)]
     pub comment: String,
-    /// Only count them.
+    /// Only count the connections.
     #[serde(default)]
     pub dry_run: bool,
-    /// Also those through the other nodes.
+    /// Include the connections through the other nodes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
 }

@@ -14,7 +14,7 @@ const OUTAGE_ENDS_AFTER: Duration = Duration::from_secs(120);
 /// The moves of one name.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
-    /// In this outage.
+    /// Number of moves in the current outage.
     moves: usize,
     last: Time,
 }

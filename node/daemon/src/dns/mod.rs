@@ -74,7 +74,7 @@ impl Pending {
 pub(crate) struct HostNames {
     node: Arc<NodeContext>,
     own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
-    /// For a configuration that is about to be applied.
+    /// The addresses of the new names in a configuration that is about to be applied.
     found: Mutex<BTreeMap<String, Places>>,
     failing: Mutex<Vec<(String, Time, String)>>,
 }
@@ -134,7 +134,8 @@ fn is_resolver(status: &Status) -> bool {
     !status.removed && is_first(status.id, status.leader.filter(|_| status.quorum), &carries)
 }
 
-/// `leader`: `None` without a quorum. `carries`: the nodes with traffic that can be reached, the own one among them.
+/// Whether `own` is the node that resolves. `leader`: `None` without a quorum. `carries`: the reachable nodes with
+/// traffic, including this one.
 fn is_first(own: u64, leader: Option<u64>, carries: &[u64]) -> bool {
     match leader {
         None => true,

@@ -16,7 +16,7 @@ use crate::reconciler::running::{FILE, problem_lines};
 
 /// How long the operator waits for the last name server.
 const TIMEOUT: Duration = Duration::from_millis(2500);
-/// How long, at most, for those before it.
+/// Maximum time to wait for the name servers before the last one.
 const FAILOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Resolves the new host names of a configuration. A name that does not exist is an objection. A name server that does

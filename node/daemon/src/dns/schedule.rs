@@ -27,7 +27,7 @@ struct Entry {
 /// A name that cannot be looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Failing {
-    /// Since when.
+    /// The time of the first failure.
     pub(super) since: Time,
     /// Why, the last time.
     pub(super) reason: String,

@@ -11,7 +11,7 @@ use cygnet_ha::state::Place;
 pub(super) struct OwnAddresses {
     /// The virtual addresses.
     pub(super) virtual_addresses: BTreeSet<IpAddr>,
-    /// Where services listen.
+    /// The addresses on which services listen.
     pub(super) listeners: BTreeSet<SocketAddr>,
 }
 

@@ -25,7 +25,7 @@ pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limi
         let known = by_client(open);
         left.into_iter().map(|one| drain(one, &known)).collect()
     });
-    // Fails only when the program ends.
+    // The blocking task fails only when the program ends.
     known.await.unwrap_or_default()
 }
 

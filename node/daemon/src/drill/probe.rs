@@ -22,11 +22,11 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// A connection that is not accepted within this time has failed; a lost SYN is sent again after one second.
 const TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// The most attempts in progress: enough that all within [`TIMEOUT`] at [`LISTENERS_MAX`] listeners can run
+/// Maximum number of attempts in progress: enough that all within [`TIMEOUT`] at [`LISTENERS_MAX`] listeners can run
 /// at once.
 const IN_FLIGHT_MAX: usize = 1024;
 
-/// The most listeners that are probed; more would show nothing new.
+/// Maximum number of probed listeners; more would show nothing new.
 pub(super) const LISTENERS_MAX: usize = 8;
 
 /// A probe ends by itself after this time.

@@ -76,7 +76,7 @@ impl DrillVerdict {
 pub enum Leg {
     /// To the other node.
     There,
-    /// And back.
+    /// Back to the first node.
     Back,
 }
 

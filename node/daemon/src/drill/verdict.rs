@@ -32,7 +32,7 @@ pub(crate) enum End {
     Here,
     /// Accepted by another node.
     There,
-    /// Not accepted.
+    /// The connection was not accepted; with the reason.
     Failed(String),
 }
 

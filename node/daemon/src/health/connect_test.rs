@@ -19,7 +19,7 @@ use crate::reconciler::running::Running;
 /// A server that does not accept within this time is unreachable. It need not be longer than the
 /// retransmission time of a lost SYN (1 s), because one failure does not count.
 const TIMEOUT: Duration = Duration::from_millis(900);
-/// The most tests in progress.
+/// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 64;
 
 /// A server within its service.

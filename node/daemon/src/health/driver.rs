@@ -37,7 +37,7 @@ struct Driver {
     history: History,
     /// Flips whose events wait until the decisions are in force.
     flips: Vec<(Key, Flip)>,
-    /// The services with new inputs, unless all have them.
+    /// The services whose state must be decided again, unless `all_due` is set.
     due: HashSet<Arc<str>>,
     all_due: bool,
     decided: Time,

@@ -138,7 +138,7 @@ impl Monitor {
         .collect()
     }
 
-    /// Takes these over from the process before this one.
+    /// Adds the former primaries that the old process knew.
     pub(crate) fn with_former_primaries(self, former: Vec<(String, String, SocketAddr)>) -> Self {
         let upstream = |(service, name, address): (String, String, SocketAddr)| servers::Upstream {
             key: (service.into(), name.into()),

@@ -50,7 +50,7 @@ pub(super) struct Service {
     pub(super) plan: Arc<ServicePlan>,
     /// True if clients reach the service through a virtual address.
     pub(super) is_behind_vip: bool,
-    /// In the order of the plan.
+    /// The servers, in the order of the plan.
     pub(super) servers: Vec<Server>,
     pool: Pool,
     positions: HashMap<Arc<str>, usize>,
@@ -65,7 +65,7 @@ pub(super) struct Service {
 pub(super) struct Upstream {
     pub(super) key: Key,
     pub(super) address: Endpoint,
-    /// `None`: only an earlier process has known it.
+    /// The server's counters; `None` if only an old process knows the server.
     pub(super) state: Option<Arc<ServerState>>,
 }
 

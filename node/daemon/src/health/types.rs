@@ -278,7 +278,7 @@ mod tests {
             ..CheckView::default()
         };
         assert_eq!(up.describe(), "up from here, down from lb2");
-        assert_eq!(up.remedy(), "look at the way from lb2 to the server");
+        assert_eq!(up.remedy(), "check the network path from lb2 to the server");
     }
 
     #[test]

@@ -70,7 +70,7 @@ fn start(command: &[String], message: &Message) -> io::Result<Child> {
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
-        // A signal from the terminal is the node's.
+        // In its own process group the command gets no signals from the node's terminal.
         .process_group(0)
         .spawn()
 }

@@ -105,7 +105,7 @@ pub(super) struct View<'v> {
     pub(super) quorum: bool,
     /// The epoch of the replicated log. Each epoch numbers its events separately.
     pub(super) epoch: u64,
-    /// The time of day, as events have it.
+    /// The wall clock, ms since 1970.
     pub(super) unix_ms: u64,
 }
 
@@ -149,7 +149,7 @@ pub(super) struct Core {
     seen: u64,
     queues: BTreeMap<String, Queue>,
     followers: Followers,
-    /// From before the start, until the hooks are configured.
+    /// The saved queues of the old process, until the hooks are configured.
     stored: BTreeMap<String, StoredQueue>,
     is_upgrade: bool,
     /// The reports of the connected nodes that run the same configuration.

@@ -65,7 +65,7 @@ const TEST_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// Maximum length of a failure's reason in a report, which has 16 KiB for everything.
 const REASON_BYTES_MAX: usize = 160;
-/// Time limit for the own hooks of a node that stops.
+/// Time limit for the pending hooks of a node that stops.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for the last report to reach the other nodes. It travels with the next frame, and links are pinged every 200 ms.
 const REPORT_DELAY: Duration = Duration::from_millis(300);
@@ -121,7 +121,7 @@ impl Hooks {
         self.changed.subscribe()
     }
 
-    /// For the node's report; `None`: there are no hooks.
+    /// The hooks' part of the node's report; `None`: there are no hooks.
     pub(crate) fn report(&self) -> Option<HooksReport> {
         self.core().as_ref().and_then(Core::report)
     }
@@ -461,7 +461,7 @@ fn peers(node: &NodeContext, status: &Status) -> BTreeMap<u64, Peer> {
     status.members.iter().filter(|member| member.id != status.id && !member.witness).map(peer).collect()
 }
 
-/// For [`View::held`].
+/// The addresses that this node holds, each with whether it has a rival.
 fn held(node: &NodeContext) -> BTreeMap<String, bool> {
     let held = |view: &VipView| (view.name.clone(), !view.rivals.is_empty());
     node.vip_views().iter().filter(|view| view.role == Role::Active).map(held).collect()

@@ -12,7 +12,7 @@ pub struct HooksReport {
     pub life: u64,
     /// The epoch of the replicated log in which the events are numbered.
     pub epoch: u64,
-    /// By the name of the hook.
+    /// The progress, by the name of the hook.
     pub hooks: BTreeMap<String, Progress>,
     /// The node's runs of hooks that follow an address; `None`: its version does not count them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -27,7 +27,7 @@ pub struct HooksReport {
 pub struct Claims {
     /// The incarnation of the process in which counting began. A crash may lose counts, so they restart after one.
     pub origin: u64,
-    /// By the name of the virtual address.
+    /// The runs, by the name of the virtual address.
     pub vips: BTreeMap<String, Claim>,
 }
 
@@ -46,7 +46,7 @@ pub struct Claim {
 pub struct Progress {
     /// The node knows nothing of events up to this one.
     pub from: u64,
-    /// After it, and up to this one, nothing is left to be done.
+    /// The hook is done for all events after `from`, up to this one.
     pub through: u64,
     /// The hook is running there now.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

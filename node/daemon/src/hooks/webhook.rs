@@ -165,8 +165,8 @@ mod tests {
         Hook { events: vec![Occasion::Active], url: Some(url), timeout, ..Hook::new("chat") }
     }
 
-    /// Answers one request with this status, and returns it.
-    async fn delivery(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: &str) -> String {
+    /// Responds to one request with this status, and returns the request.
+    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, status: &str) -> String {
         let (mut connected_reports, mut buffer) = (Vec::new(), [0; 4096]);
         while !connected_reports.ends_with(b"}") {
             match stream.read(&mut buffer).await {
@@ -185,11 +185,11 @@ mod tests {
         let at = listener.local_addr().unwrap();
         let secret = Password::of_file(b"Bearer s3cret\n").unwrap();
         for (status, failed) in
-            [("204 No Content", None), ("403 Forbidden", Some("127.0.0.1 answers 403 Forbidden"))]
+            [("204 No Content", None), ("403 Forbidden", Some("127.0.0.1 responds with 403 Forbidden"))]
         {
             let hook = hook(format!("http://{at}/hooks?to=us"));
             let message = message();
-            let server = async { delivery(listener.accept().await.unwrap().0, status).await };
+            let server = async { respond(listener.accept().await.unwrap().0, status).await };
             let (connected_reports, delivery) =
                 tokio::join!(server, send(&hook, Some(secret.clone()), &message));
             assert_eq!(delivery.failed.map(|failure| failure.why).as_deref(), failed);
@@ -211,7 +211,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (hook, message) = (hook(format!("http://{}/", listener.local_addr().unwrap())), message());
         let server = async {
-            delivery(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
+            respond(listener.accept().await.unwrap().0, "429 Too Many Requests\r\nRetry-After: 60").await
         };
         let (_, delivery) = tokio::join!(server, send(&hook, None, &message));
         assert_eq!(delivery.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
@@ -261,7 +261,7 @@ mod tests {
                 let stream = listener.accept().await.unwrap().0;
                 let mut stream = SslStream::new(Ssl::new(acceptor.context()).unwrap(), stream).unwrap();
                 match Pin::new(&mut stream).accept().await {
-                    Ok(()) => delivery(stream, "200 OK").await,
+                    Ok(()) => respond(stream, "200 OK").await,
                     Err(_) => String::new(),
                 }
             };

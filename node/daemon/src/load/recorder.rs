@@ -43,7 +43,7 @@ struct Ring(VecDeque<Point>);
 /// The counters at one moment.
 #[derive(Debug)]
 pub(super) struct Sample<'m> {
-    /// The age of the process.
+    /// The uptime of the process.
     pub(super) at: Duration,
     pub(super) unix_ms: u64,
     pub(super) stats: &'m Stats,

@@ -31,7 +31,7 @@ pub struct Point {
     pub connections: u32,
     /// The connections that ended because a server or this node failed.
     pub failed: u32,
-    /// Bytes from clients, a second, and to them.
+    /// Bytes per second, from clients and to them.
     pub in_per_s: f32,
     pub out_per_s: f32,
     /// Median and 99th percentile of the time to the server's first byte; `None`: no server has responded.

@@ -18,7 +18,7 @@ pub struct MachineDrain {
     pub author: String,
     /// The reason; may be empty.
     pub comment: String,
-    /// For how long, by the clocks of the nodes.
+    /// Time since the drain, by the clocks of the nodes.
     pub for_ms: u64,
     /// Connected and remembered clients are sent to other servers, too.
     #[serde(rename = "move")]

@@ -126,7 +126,7 @@ fn the_names_keep_the_rules_of_prometheus() {
     let (_, text) = ask(address, "GET /metrics");
     check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let said = String::from_utf8(check.wait_with_output().unwrap().stderr).unwrap();
-    // This one is older than the test.
+    // This metric was released before the check existed, so it keeps its name.
     let known = |line: &&str| line.starts_with("cygnet_kernel_behind_milliseconds use base unit");
     let (known, new): (Vec<_>, Vec<_>) = said.lines().partition(known);
     assert_eq!((known.len(), new), (1, Vec::new()), "{text}");

@@ -79,7 +79,7 @@ impl NetworkState {
 
     /// Reads everything. If that fails, the last read stays valid.
     pub(crate) async fn refresh(&mut self) {
-        // Before the read, so that no change is missed between the two.
+        // Subscribe before the read, so that no change is missed in between.
         if self.changes.is_none() {
             self.changes = Kernel::watch().ok();
         }

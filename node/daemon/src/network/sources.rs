@@ -18,7 +18,7 @@ const CACHED: Duration = Duration::from_secs(5);
 /// Links and addresses as they were last read, with a cache of the routes to servers.
 pub(crate) struct NetworkView {
     snapshot: Snapshot,
-    /// With the time at which the cache expires.
+    /// The cached routes, and when they expire.
     routes: Mutex<(Instant, Routes)>,
 }
 

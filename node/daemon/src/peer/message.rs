@@ -36,7 +36,7 @@ pub(crate) enum PeerRequest {
 }
 
 impl PeerRequest {
-    /// The lowest [`LEVEL`] that knows it.
+    /// The lowest [`LEVEL`] that supports the request.
     pub(super) fn level(&self) -> u64 {
         match self {
             Self::StartProbe { .. } | Self::StopProbe { .. } | Self::SwitchOver(_) | Self::Connections(_) => {

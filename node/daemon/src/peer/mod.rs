@@ -25,7 +25,7 @@ const FIRST_BYTE: u8 = b'{';
 /// The part of a response that is reserved for other fields than rows.
 const ENVELOPE_BYTES: usize = 8 * 1024;
 
-/// The most requests that a node handles at a time; a drill has at most three.
+/// Maximum number of requests that a node serves at once; a drill has at most three.
 const CONCURRENT_MAX: usize = 16;
 
 /// Another node's response.

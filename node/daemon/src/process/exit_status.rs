@@ -10,7 +10,8 @@ use crate::exit::Exit;
 #[error("{0}")]
 struct OperatorError(String);
 
-/// Marks errors of reading the node's files, except for disk errors, which may be temporary.
+/// Marks an error in the node's files as one that only an operator can correct. Disk errors are not marked: they may
+/// be temporary.
 pub(crate) fn mark(error: anyhow::Error) -> anyhow::Error {
     let of_a_person = |kind| {
         matches!(

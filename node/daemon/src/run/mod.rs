@@ -246,7 +246,7 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
     let roles = node.config.roles.as_ref().map(|roles| api::accounts::resolve(roles, &node.events));
     let (events, upgrade) = (node.events.clone(), Arc::clone(&node.upgrader.state));
     let task = tokio::spawn(async move {
-        // Nothing is ever sent; it only ends.
+        // Nothing is ever sent: dropping the sender is the signal.
         let _ = opened.await;
         let is_node = move |pid| upgrade.is_own_process(pid);
         api::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await

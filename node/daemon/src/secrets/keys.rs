@@ -20,7 +20,7 @@ pub fn read(path: &Path) -> Result<String, String> {
     text.map_err(|_| "it is not text (bytes are written as `hex:` and their digits)".to_owned())
 }
 
-/// Reads a file with a secret of at most so many bytes; errors as above.
+/// Reads a file with a secret of at most `most` bytes. The errors are those of [`read`].
 pub(crate) fn read_up_to(path: &Path, most: usize) -> Result<Vec<u8>, String> {
     // Opening a pipe would wait for its other end.
     let found = std::fs::metadata(path).map_err(|error| error.to_string())?;

@@ -29,7 +29,7 @@ pub(crate) fn read(place: &PasswordPlace, kept: &CertificateSet) -> Result<Passw
 }
 
 fn of_file(path: &Path) -> Result<Password, String> {
-    // With the end of the line.
+    // Two more bytes for the line ending.
     Password::of_file(&keys::read_up_to(path, PASSWORD_BYTES_MAX + 2)?)
 }
 

@@ -15,7 +15,7 @@ use crate::api::types::{Admin, ApiError, ErrorCode};
 use crate::api::{ApiResult, AuditEntry, Body, Command, Params, command, params, respond};
 use crate::machines::types::{MachineFacts, SetMachine};
 
-/// The servers, as the routes need them. The tests of the commands use a fake.
+/// The operations behind the routes for servers. The tests of the commands use a fake.
 pub trait ServersApi: Send + Sync + 'static {
     /// The servers of all services, in the order of the configuration.
     fn servers(&self) -> ApiResult<Vec<ServerView>>;

@@ -36,7 +36,7 @@ use crate::servers::status::{own_services, services};
 use crate::upgrade::OldProcesses;
 use crate::{countries, events, machines, peer};
 
-/// The most services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
+/// Maximum number of services whose certificates are in a report. With names of 63 bytes that is some 2.5 KiB.
 const CERTIFICATES_REPORTED: usize = 32;
 
 /// How often this node sends its report to the others.

@@ -233,7 +233,7 @@ pub struct MemberFacts {
     pub address: SocketAddr,
     /// The member votes, but has no traffic.
     pub witness: bool,
-    /// This node itself.
+    /// True for the node that responds.
     pub here: bool,
     /// Whether it is connected; true for this node.
     pub connected: bool,
@@ -488,7 +488,7 @@ pub const CERTIFICATES_SHOWN: usize = 8;
 pub struct DirectFacts {
     /// This node forwards frames.
     pub serving: bool,
-    /// Why it does not, if that is as intended.
+    /// Why this node does not forward them, if that is intended.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// Why it should forward frames but cannot.

@@ -20,7 +20,7 @@ use crate::status::collect::StatusCollector;
 use crate::upgrade::UpgradeState;
 use types::{SwitchOver, SwitchedOver};
 
-/// Moves addresses, as the routes need it. The tests of the commands use a fake.
+/// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
     /// The facts for the decision about a move, once the other nodes know this node's latest connections.
     fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;

@@ -17,7 +17,7 @@ use super::message::{Decoder, Message, SOCKETS_PER_MESSAGE};
 
 /// Bytes per read.
 const READ_LEN: usize = 16 * 1024;
-/// The most received descriptors that no message has named yet: those of two messages.
+/// Maximum number of received descriptors that no message has claimed yet: those of two messages.
 const WAITING_MAX: usize = 2 * SOCKETS_PER_MESSAGE;
 
 /// A message, with its descriptors.
@@ -104,7 +104,7 @@ impl Channel {
     }
 }
 
-/// Sends a message on a copy of an end, without waiting.
+/// Sends a message on a duplicate of the socket, without waiting.
 pub(super) fn send_now(socket: &impl AsFd, message: &Message, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
     let bytes = message.encode().map_err(io::Error::other)?;
     send(socket, &bytes, sockets).map(drop)

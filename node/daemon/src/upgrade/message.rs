@@ -30,8 +30,7 @@ pub const LEVEL: u32 = 1;
 /// The longest message, bytes: a configuration, written as JSON with room for its escapes, and some thousand
 /// names.
 pub const MESSAGE_MAX: usize = 4 * TEXT_BYTES_MAX + 64 * 1024;
-/// The most descriptors with one message: fewer than the kernel allows (253), and the message fits any
-/// buffer.
+/// Maximum number of descriptors in one message. The kernel allows 253, and the message must fit any buffer.
 pub const SOCKETS_PER_MESSAGE: usize = 64;
 /// The length of the header, which has the length of the message.
 const HEADER: usize = 4;
@@ -110,9 +109,9 @@ pub enum Name {
     /// The socket to an older process that still has connections.
     Earlier {
         program: Program,
-        /// Their number, as last reported.
+        /// The number of its connections, as last reported.
         connections: u64,
-        /// As [`State::queries`].
+        /// Whether that process serves queries.
         #[serde(default)]
         queries: bool,
     },
@@ -180,7 +179,7 @@ pub enum Message {
     },
     /// The old process is to cut its connections after this time.
     End {
-        /// From now, ms.
+        /// The time from now, ms.
         within_ms: u64,
     },
     /// Carries a socket on which the old process is to serve queries, in place of any earlier one.
@@ -219,7 +218,7 @@ impl Message {
 pub enum MessageError {
     #[error("a message of {length} bytes, and {MESSAGE_MAX} is the limit")]
     TooLong {
-        /// In bytes.
+        /// The length of the message, bytes.
         length: usize,
     },
     /// The bytes are no valid message.

@@ -9,7 +9,8 @@
 //! 4. The old process keeps only its connections, until they end. The new one tracks all old processes
 //!    (`old_processes`), and lists and ends their connections (`query`).
 //!
-//! `predecessor` and `successor` are the two sides. Each has a pure state machine (`*_machine`); `message` is their protocol.
+//! `predecessor` and `successor` are the two sides. Each has a pure state machine (`*_machine`); `message` is their
+//! protocol.
 
 mod binary;
 mod channel;

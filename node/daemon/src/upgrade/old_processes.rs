@@ -27,13 +27,13 @@ use super::types::OldProcessView;
 use crate::connections::counts::Upstream;
 use crate::context::Traffic;
 
-/// The most old processes of a node. Each has its memory and its threads.
+/// Maximum number of old processes of a node. Each keeps its memory and its threads.
 pub(super) const OLD_PROCESSES_MAX: usize = 32;
 /// The interval at which an old process is polled for its counts.
 const COUNT_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit for a response. A process that has just handed over takes up to a second to finish its last commands.
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// The most requests that wait for one old process.
+/// Maximum number of requests that wait for one old process.
 const REQUESTS_QUEUED: usize = 16;
 
 /// An old process whose connections are missing from a result: its id, and the reason.
@@ -186,7 +186,7 @@ impl Process {
         timeout(TIMEOUT, call).await.map_err(|_| no_response())
     }
 
-    /// The error for a process that serves no queries, if it has connections.
+    /// Fails if this process has connections, because it serves no queries about them.
     fn out_of_reach(&self) -> Result<(), String> {
         match self.connections.load(Ordering::Relaxed) {
             0 => Ok(()),
@@ -266,13 +266,13 @@ impl OldProcesses {
         self.processes().values().map(view).collect()
     }
 
-    /// Their connections to a server, by their latest counts.
+    /// The connections of all old processes to a server, by their latest counts.
     pub(crate) fn connections_to(&self, upstream: &Upstream) -> u64 {
         let of = |process: &Arc<Process>| process.sessions(|sessions| Some(sum(sessions.get(upstream)?)));
         self.processes().values().filter_map(of).sum()
     }
 
-    /// Adds their connections to the figures of this process.
+    /// Adds the connections of the old processes to the counters of this one.
     pub(crate) fn add_to(&self, stats: &mut Stats) {
         if self.is_empty() {
             return;
@@ -285,7 +285,7 @@ impl OldProcesses {
         }
     }
 
-    /// Their connections to each server. A server may appear once for each process.
+    /// The connections of the old processes to each server. A server may appear once for each process.
     pub(crate) async fn counts(&self) -> (Vec<(Upstream, u64)>, Vec<Missing>) {
         let (mut counts, mut missing) = (Vec::new(), Vec::new());
         for process in self.all().await {
@@ -312,7 +312,7 @@ impl OldProcesses {
         ended(call_all(calls).await).0
     }
 
-    /// At most `limit` of their connections. `only`: of this process alone.
+    /// Lists at most `limit` connections of the old processes, or `only` of one.
     pub(crate) async fn list(
         &self,
         which: &Which,
@@ -372,7 +372,7 @@ impl OldProcesses {
     }
 }
 
-/// By the id of the process.
+/// The responses, by the id of the process.
 type Responses = BTreeMap<u32, Result<Response, String>>;
 
 /// Sends the requests at the same time, so that a process that hangs delays no other.

@@ -29,7 +29,7 @@ enum Phase {
 /// The next action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing yet.
+    /// Wait for the next message or the deadline.
     Wait,
     /// Describe what is to be taken over.
     Introduce,

@@ -23,7 +23,7 @@ pub(crate) struct Started {
 }
 
 impl Started {
-    /// From the command line, the program first.
+    /// Parses the command line, which begins with the program.
     pub(crate) fn by(mut arguments: impl Iterator<Item = OsString>) -> Self {
         let called = PathBuf::from(arguments.next().unwrap_or_default());
         // A name without a slash was looked up in PATH; the kernel knows the resulting path.

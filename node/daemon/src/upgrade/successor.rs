@@ -180,7 +180,7 @@ pub(crate) struct Inheritance {
     pub(crate) held: Option<BTreeSet<String>>,
     /// The servers that are not up; `None`: there is no old process.
     pub(crate) servers: Option<crate::health::Inherited>,
-    /// As in [`Go`].
+    /// The primaries that have left the configuration and have no successor yet.
     pub(crate) former_primaries: Vec<(String, String, std::net::SocketAddr)>,
     /// The feature level of the log that the old process understands.
     pub(crate) level: Option<u32>,

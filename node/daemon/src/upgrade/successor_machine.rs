@@ -55,7 +55,7 @@ impl SuccessorMachine {
         Self { phase: Phase::Greets, is_managed }
     }
 
-    /// For an even older process, whose own hand-over ended long ago.
+    /// The machine for an even older process, whose hand-over ended long ago.
     #[must_use]
     pub(super) fn settled() -> Self {
         Self { phase: Phase::Settled, is_managed: false }

@@ -44,7 +44,7 @@ pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>
 pub struct Why {
     /// The node that responds.
     pub node: String,
-    /// One story per virtual address.
+    /// The last move of each virtual address.
     pub stories: Vec<moves::Story>,
     /// Each service with roles has its history of primaries here.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

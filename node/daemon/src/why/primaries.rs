@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of events that say which servers have the clients of a service with roles.
 pub const SERVING: &str = "serving";
-/// The most periods of a service in a response.
+/// Maximum number of periods of a service in a response.
 const PERIODS_MAX: usize = 100;
 
 /// The history of a service with roles.
@@ -47,7 +47,7 @@ pub(crate) fn histories(
         let Some(service) = subject.strip_prefix("service ").filter(|name| is_meant(name)) else { continue };
         let periods = all.entry(service.to_owned()).or_default();
         match periods.last_mut() {
-            // A node that takes over repeats it.
+            // A node that takes over records the same primary again.
             Some(last) if last.what == what => continue,
             Some(last) => {
                 let lasted = from_now(&node, unix_ms) - from_now(&last.node, last.unix_ms);

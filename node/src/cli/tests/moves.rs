@@ -375,7 +375,10 @@ fn a_switchover_on_the_node_that_holds_nothing_names_the_one_that_does() {
         world.facts.members[1].report.as_mut().unwrap().roles.insert("www".into(), Role::Active);
     }
     let ran = run(&served, &["switchover", "--yes"]);
-    assert_eq!((ran.exit, ran.out.as_str()), (Exit::Ok, "lb1 holds no virtual address; ask lb2\n"));
+    assert_eq!(
+        (ran.exit, ran.out.as_str()),
+        (Exit::Ok, "lb1 holds no virtual address; run the command on lb2\n")
+    );
 }
 
 #[test]

@@ -83,7 +83,7 @@ fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_comm
             "hook shell can only be set on a node itself",
         ),
         (&eve, &["server", "drain", "web", "s2", "--yes"][..], "add the name to `operators` in [remote]"),
-        (&mallory, &["status"], "certificate mallory from 127.0.0.1 may neither look nor change"),
+        (&mallory, &["status"], "certificate mallory from 127.0.0.1 may neither read nor change"),
         (&anna, &["token", "create"], "on the node itself"),
         (&anna, &["upgrade", "--binary", "/bin/true", "--dry-run"], "on the node itself"),
         (&anna, &["access", "create", "bob", "--file", "/no/such/file"], "on the node itself"),

@@ -15,8 +15,8 @@ use watch::WatchArgs;
 /// `cygnet vip`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example: cygnet vip -o wide\n\n\
-                        Below the table stands what a move has left, and what was wrong on the wire since it is watched: how often, how long \
-                        ago, and the last of its kind. Events are rarer.")]
+                        Below the table are the connections that a move has left, and each kind of anomaly on the wire with its count, \
+                        its age and the last occurrence. Not every anomaly causes an event.")]
 pub(super) struct VipArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
@@ -31,10 +31,10 @@ impl VipArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Their roles here, their holders, and what is wrong on the wire (the default)
+    /// List the addresses with their role here, their holder, and anomalies on the wire (the default)
     #[command(alias = "list")]
     Status,
-    /// Follow them: a line whenever a role, a holder or a rival changes, and for each event
+    /// Print a line whenever a role, a holder or a rival changes, and for each event
     Watch(WatchArgs),
     /// Analyse the advertisements in a packet capture; needs no running node
     Replay(ReplayArgs),

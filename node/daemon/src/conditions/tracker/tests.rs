@@ -80,7 +80,7 @@ impl Pair {
         }
     }
 
-    /// Runs for so many seconds, and returns all announcements so far: `+` began, `-` ended.
+    /// Runs for `seconds`, and returns all announcements so far: `+` began, `-` ended.
     fn run(&mut self, seconds: u32) -> String {
         (0..2 * seconds).for_each(|_| self.step());
         let sign =

@@ -11,7 +11,7 @@ use crate::api::ApiResult;
 use crate::api::types::{ApiError, ErrorCode};
 use crate::connections::types::SilentNode;
 
-/// The most findings in a refusal, or as notes.
+/// Maximum number of findings in a refusal or in the notes.
 const FINDINGS_SHOWN: usize = 8;
 
 /// The trial on one server.
@@ -50,7 +50,7 @@ pub fn passes(outcome: &Outcome) -> bool {
 pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
     let may_pass = |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, Outcome::NotAsked(_));
     let none_passes = !tried.iter().any(may_pass);
-    // By kind, with the first reason.
+    // The servers by the kind of their finding, with the first reason.
     let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
     for TrialResult { server, outcome, passes_now } in tried {
         let (kind, reason) = match outcome {

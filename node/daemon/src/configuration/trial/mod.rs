@@ -35,7 +35,7 @@ use findings::{Trial, TrialResult, findings, passes};
 const TIMEOUT: Duration = Duration::from_secs(12);
 /// The time that another node gets beyond that, to read its files and routes.
 const PEER_MARGIN: Duration = Duration::from_secs(4);
-/// The most checks in progress.
+/// Maximum number of concurrent checks.
 const CONCURRENT_MAX: usize = 128;
 
 /// Tries the checks on all nodes that carry traffic. Empty if no check has changed.

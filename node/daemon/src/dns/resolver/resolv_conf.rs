@@ -10,7 +10,7 @@ const NAMESERVERS_MAX: usize = 3;
 /// The settings of a stub resolver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ResolvConf {
-    /// In the order in which they are queried. Never empty.
+    /// The name servers, in the order in which they are queried. Never empty.
     pub(super) nameservers: Vec<SocketAddr>,
     /// The timeout of one query to one name server.
     pub(super) timeout: Duration,

@@ -85,9 +85,9 @@ pub(super) struct Followers {
     own: (u64, u64),
     origin: u64,
     steps: BTreeMap<String, u64>,
-    /// By the name of the hook and the subject of the address.
+    /// The followers, by the name of the hook and the subject of the address.
     all: BTreeMap<(String, String), Follower>,
-    /// From the old process, until the hooks are configured.
+    /// The saved state of the old process, until the hooks are configured.
     settled: Vec<Settled>,
     /// The last reported claims of the other nodes.
     others: BTreeMap<u64, Claims>,
@@ -269,7 +269,7 @@ impl Follower {
         }
     }
 
-    /// This node has a new role; `event`: it is the holder.
+    /// Applies a new role of this node. `event` is set if it has become the holder.
     fn enter(&mut self, event: Option<Event>, because: Option<&str>, now: Time) {
         self.retry.restart();
         if event.is_none() {

@@ -35,7 +35,7 @@ pub(super) struct Waiting {
     pub(super) node: u64,
     pub(super) life: u64,
     pub(super) event: Event,
-    /// Since when it is known here.
+    /// When this node learnt of the event.
     #[serde(skip)]
     since: Time,
 }
@@ -132,7 +132,7 @@ impl Queue {
         &self.hook
     }
 
-    /// Takes new settings. `number`: the newest committed event; `last`: the newest own one.
+    /// Applies new settings. `number` is that of the newest committed event, `last` that of the newest local one.
     pub(super) fn configure(&mut self, hook: &Hook, node: u64, number: u64, last: u64) {
         if (&self.hook.events, &self.hook.about, self.hook.local) != (&hook.events, &hook.about, hook.local) {
             // Other events may count now, which were passed over here.
@@ -211,7 +211,7 @@ impl Queue {
         if is_done || known.is_none() && (!is_new || *number <= self.from || self.is_too_old(age)) {
             return known.is_some();
         }
-        // Before the local events that are not committed yet.
+        // Inserted before the local events that are not committed yet.
         let is_fresh = |waiting: &Waiting| waiting.number.is_none() && waiting.is_of(own);
         let at = self.waiting.iter().position(is_fresh).unwrap_or(self.waiting.len());
         let waiting =
@@ -266,7 +266,7 @@ impl Queue {
         self.waiting.front().filter(|_| self.running.is_none())
     }
 
-    /// For how long an event is known here.
+    /// For how long an event has been in this node's queue.
     pub(super) fn waits(&self, waiting: &Waiting, now: Time) -> Duration {
         now.since(waiting.since)
     }

@@ -35,7 +35,7 @@ struct Node {
     disk: Stored,
     /// The events of this process.
     own: Vec<Event>,
-    /// How many of them are in the log.
+    /// Number of the node's events that are in the log.
     reported: usize,
     /// The history in the last ticks: this node lags a little.
     histories: Vec<Arc<Chronicle>>,
@@ -287,7 +287,7 @@ impl World {
         passed.into_iter().map(|attempt| attempt.id).filter(|id| seen.insert(*id)).collect()
     }
 
-    /// In the order on which the nodes have agreed.
+    /// The events in their committed order.
     fn agreed(&self) -> Vec<u64> {
         self.log.chronicle().after(0).map(|event| event.event.what.parse().unwrap()).collect()
     }
