@@ -236,8 +236,7 @@ fn no_module_uses_one_above_it() {
 #[test]
 fn only_the_composition_root_sees_the_whole_node() {
     let features = files(".rs").into_iter().filter(|(path, _)| {
-        path.strip_prefix("node/daemon/src/")
-            .is_some_and(|path| !path.starts_with("run/") && !path.starts_with("forward/"))
+        path.strip_prefix("node/daemon/src/").is_some_and(|path| !path.starts_with("run/"))
     });
     let broken: Vec<_> =
         features.filter(|(_, text)| text.contains("crate::run")).map(|(path, _)| path).collect();

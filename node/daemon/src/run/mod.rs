@@ -6,7 +6,7 @@
 //! the data path, and the log.
 
 mod args;
-pub(crate) mod node;
+mod node;
 mod start;
 
 use std::fs;
@@ -44,7 +44,7 @@ pub use args::{RunArgs, Stage};
 const CONTROL_THREADS: usize = 2;
 /// How long open connections may continue after a stop was requested. The whole stop must fit into
 /// `TimeoutStopSec=` of the service unit, after which systemd kills the process.
-pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the elections may take to resign and to release the addresses: three seconds to prepare a move,
 /// one until the other node has taken over, two for connections that end by themselves, and two to remove the
 /// addresses.
@@ -55,7 +55,7 @@ const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the elections may take to end without a resignation, including a second for their guard.
 const CEDE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long API requests in progress may still take.
-pub(crate) const API_TIMEOUT: Duration = Duration::from_secs(1);
+const API_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long tasks that have not ended by then may take.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 /// Why a process ends that was about to take over.
@@ -223,7 +223,7 @@ async fn run_until_stopped(
     if settled == Some(Settled::Undone) {
         withdraw(node, tasks, &task).await;
     } else {
-        node.events.record(Severity::Info, "node", "stopping", why.as_str());
+        node.context.events.record(Severity::Info, "node", "stopping", why.as_str());
         drop(open);
         stop(node, tasks, end, &mut task).await;
     }
@@ -243,8 +243,9 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
     let (end, ended) = oneshot::channel::<()>();
     let (open, opened) = oneshot::channel::<()>();
     let api = node.router();
-    let roles = node.config.roles.as_ref().map(|roles| api::accounts::resolve(roles, &node.events));
-    let (events, upgrade) = (node.events.clone(), Arc::clone(&node.upgrader.state));
+    let roles =
+        node.context.config.roles.as_ref().map(|roles| api::accounts::resolve(roles, &node.context.events));
+    let (events, upgrade) = (node.context.events.clone(), Arc::clone(&node.upgrader.state));
     let task = tokio::spawn(async move {
         // Nothing is ever sent: dropping the sender is the signal.
         let _ = opened.await;
@@ -256,8 +257,8 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
 
 /// Completes the start: the node is up, or another process of this node has handed over to this one.
 async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: PathBuf) -> Settled {
-    let what = format!("{} {} has started", node.config.name, env!("CARGO_PKG_VERSION"));
-    node.events.record(Severity::Info, "node", what, "");
+    let what = format!("{} {} has started", node.context.config.name, env!("CARGO_PKG_VERSION"));
+    node.context.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
         Some(succession) => (settle(&node.upgrader, succession).await, Duration::ZERO),
         None => (Settled::Done, cluster_file::CATCH_UP_TIME),
@@ -266,19 +267,19 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
         node.upgrader.state.old.set_complete();
         node.in_charge.send_replace(true);
 
-        tokio::spawn(cluster_file::warn_if_different(Arc::clone(&**node), cluster_file, known_after));
+        tokio::spawn(cluster_file::warn_if_different(Arc::clone(&node.context), cluster_file, known_after));
     }
     settled
 }
 
 /// Ends this process, and leaves everything to the one before it.
 async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle<io::Result<()>>) {
-    if let Some(vips) = &node.vips {
+    if let Some(vips) = &node.context.vips {
         let _ = timeout(RESIGN_TIMEOUT, vips.cede()).await;
     }
     tasks.shutdown().await;
     serving.abort();
-    node.log.stop().await;
+    node.context.log.stop().await;
     Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await;
 }
 
@@ -299,14 +300,14 @@ async fn stop(
     serving: &mut JoinHandle<io::Result<()>>,
 ) {
     node.upgrader.state.old.end_all(STOP_TIMEOUT);
-    if let Some(vips) = &node.vips
+    if let Some(vips) = &node.context.vips
         && timeout(RESIGN_TIMEOUT, vips.stop()).await.is_err()
     {
         tracing::error!("the elections did not end; the guard takes the addresses away");
     }
     tokio::join!(node.forward.flush(), hooks::finish(&node.hooks));
     tasks.shutdown().await;
-    crate::forward::stop_forwarding(node, &node.forward);
+    crate::forward::stop_forwarding(&node.context, &node.forward);
     hooks::close(&node.hooks, hooks::End::Stop).await;
     // Fails only if the API has ended already.
     let _ = end.send(());
@@ -315,14 +316,14 @@ async fn stop(
         serving.abort();
     }
     // The file may have been removed already.
-    let _ = fs::remove_file(&node.config.api);
+    let _ = fs::remove_file(&node.context.config.api);
     if let Some(report) =
         Traffic::blocking(node.traffic.as_ref(), |traffic| traffic.workers.stop(STOP_TIMEOUT)).await
         && report.cut > 0
     {
         tracing::warn!("{} connections had not ended after {STOP_TIMEOUT:?} and were cut", report.cut);
     }
-    node.log.stop().await;
+    node.context.log.stop().await;
 }
 
 /// Leaves everything to the new process except the connections, and waits for their end.
@@ -336,7 +337,7 @@ async fn retire(
 ) {
     tasks.shutdown().await;
     hooks::close(&node.hooks, hooks::End::Upgrade).await;
-    if let Some(vips) = &node.vips
+    if let Some(vips) = &node.context.vips
         && timeout(CEDE_TIMEOUT, vips.cede()).await.is_err()
     {
         tracing::error!("the elections did not end; they end with this process");
@@ -351,7 +352,7 @@ async fn retire(
         serving.abort();
     }
     // The log is closed already, so its thread is not needed.
-    node.log.stop().await;
+    node.context.log.stop().await;
     retirement.outlive(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
 }
 

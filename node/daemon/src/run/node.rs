@@ -1,6 +1,5 @@
 //! Builds the features of a node, each with the handles that it needs, and lists their tasks and routes.
 
-use std::ops::Deref;
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
@@ -39,9 +38,9 @@ use crate::upgrade::{self, UpgradeState, Upgrader};
 use crate::{access, api, certificates, clients, cluster, conditions, dashboard, events, machines, why};
 
 /// All parts of a running node.
-pub(crate) struct Node {
-    context: Arc<NodeContext>,
-    pub(crate) traffic: Option<Arc<Traffic>>,
+pub(super) struct Node {
+    pub(super) context: Arc<NodeContext>,
+    pub(super) traffic: Option<Arc<Traffic>>,
     /// The node's certificate and key for connections to other nodes; `None` if they are unencrypted.
     security: Option<Arc<Security>>,
     kept: Arc<KeptCertificates>,
@@ -56,8 +55,8 @@ pub(crate) struct Node {
     drills: Arc<Drills>,
     pub(super) dsr: Arc<DsrState>,
     expiry: Arc<ExpiryMonitor>,
-    pub(crate) forward: Arc<ForwardState>,
-    pub(crate) health: Arc<Monitor>,
+    pub(super) forward: Arc<ForwardState>,
+    pub(super) health: Arc<Monitor>,
     pub(super) hooks: Arc<Hooks>,
     load: Arc<LoadHistory>,
     metrics: Arc<Metrics>,
@@ -67,14 +66,6 @@ pub(crate) struct Node {
     status: Arc<StatusCollector>,
     switchover: Arc<Switchover>,
     pub(super) upgrader: Arc<Upgrader>,
-}
-
-impl Deref for Node {
-    type Target = Arc<NodeContext>;
-
-    fn deref(&self) -> &Self::Target {
-        &self.context
-    }
 }
 
 impl Node {
@@ -271,7 +262,7 @@ impl Node {
         tasks.spawn(hooks::store(self.hooks.clone()));
         tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions));
         tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
-        tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.log.clone()));
+        tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.context.log.clone()));
         tasks
     }
 
@@ -287,10 +278,10 @@ impl Node {
 
     /// Passes the messages of other nodes to the features or to the elections.
     async fn receive_messages(self: Arc<Self>) {
-        let Some(mut messages) = self.log.words() else { return std::future::pending().await };
+        let Some(mut messages) = self.context.log.words() else { return std::future::pending().await };
         while let Some((from, message)) = messages.recv().await {
             let is_request = self.peers.receive(from, &message, |request| self.clone().serve_peer(request));
-            if let Some(vips) = self.vips.as_ref().filter(|_| !is_request) {
+            if let Some(vips) = self.context.vips.as_ref().filter(|_| !is_request) {
                 vips.hear(from, message);
             }
         }
