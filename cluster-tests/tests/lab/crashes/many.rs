@@ -46,6 +46,13 @@ fn a_node_that_joins_knows_a_hundred_thousand_connections_soon_and_takes_over_as
     enter::lab(|| {
         let mut pair = Forwarding::start(100)?;
         pair.crash("lb2")?;
+        // The servers do not have these connections, and a probe would find that out.
+        for server in ["db1", "db2", "db3"] {
+            let drop = format!(
+                "add table ip t; add chain ip t c {{ type filter hook input priority 0; }}; add rule ip t c ip saddr {VIP} drop"
+            );
+            command::run("nsenter", &[&format!("--net=/run/netns/{server}"), "--", "nft", &drop])?;
+        }
         // A node lists what its kernel has when it starts.
         pair.all.node_mut("lb1")?.kill()?;
         let fill =

@@ -42,7 +42,7 @@ fn a_saved_ruleset_does_not_bring_a_removed_service_back() -> Result<()> {
     enter::lab(|| {
         let (all, _standing) = start()?;
         let saved = nft("lb1", "list ruleset")?;
-        all.node("lb1")?.apply(&ClusterSettings { preempt: false, ..ClusterSettings::default() }.text())?;
+        all.node("lb1")?.apply(&cluster().text().replace("forward = \"kernel\"\n", ""))?;
         let is_gone = || {
             until(LIMIT, "the rules to go", || {
                 Ok((!nft("lb1", "list tables")?.contains("cygnet_forward")).then_some(()))

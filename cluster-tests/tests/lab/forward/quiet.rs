@@ -20,11 +20,14 @@ fn idle_and_half_closed_connections_outlast_the_kernels_timeouts_and_a_dead_one_
         let listener = inside::call("db1", || Ok(TcpListener::bind("0.0.0.0:6000")?))?;
         let service = format!(
             "[[service]]\nname = \"quiet\"\nforward = \"kernel\"\nlisten = [\"{VIP}:6000\"]\n\
-             check = {{ type = \"tcp\", port = {PORT} }}\nserver = [{{ name = \"db1\", address = \"192.0.2.21:6000\" }}]\n"
+             server = [{{ name = \"db1\", address = \"192.0.2.21:6000\" }}]\n"
         );
         all.node("lb1")?.apply(&(cluster().text() + &service))?;
         let connect = || {
-            anyhow::Ok((inside::call(CLIENT, || Ok(TcpStream::connect((VIP, 6000))?))?, listener.accept()?.0))
+            let client = inside::call(CLIENT, || Ok(TcpStream::connect((VIP, 6000))?))?;
+            // The nodes connect too, to test the server.
+            let is_client = |stream: &TcpStream| stream.peer_addr().is_ok_and(|peer| peer.ip() == VIP);
+            anyhow::Ok((client, listener.incoming().flatten().find(is_client).context("no client")?))
         };
         let (idle, half_closed, dead) = (connect()?, connect()?, connect()?);
         all_told(&all, "lb1", 3)?;
