@@ -10,7 +10,7 @@ pub(super) type Range = (u128, Option<u128>);
 
 /// The permitted ranges of a family, sorted, with gaps between them.
 pub(super) fn permitted(access: &Access, family: Family) -> Vec<Range> {
-    // Each entry begins and ends somewhere. Between two such buckets, the earliest open entry decides.
+    // Each entry begins and ends somewhere. Between two such points, the earliest open entry decides.
     let mut edges: Vec<(u128, bool, usize)> = Vec::with_capacity(access.entries.len() * 2);
     for (index, (_, network)) in access.entries.iter().enumerate() {
         if Family::from(network.address) == family {

@@ -1,24 +1,24 @@
-//! Direct server return: packets of clients go on to their servers as they are, as soon as the kernel sees them, and the servers answer
-//! clients themselves. The table is of the family `netdev`, and knows no connections.
+//! Direct server return: clients' packets are forwarded unchanged at the ingress of an interface, and servers respond
+//! to clients directly. The table is of the family `netdev`, and tracks no connections.
 //!
 //! | chain | hook | effect |
 //! |---|---|---|
-//! | `from_LINK` | ingress of the interface | leads packets to the chain of their service |
-//! | `NAME_FAMILY_LINK` | | refuses clients that the access list forbids, or that come too often, and chooses the server |
+//! | `from_LINK` | ingress of the interface | goes to the chain of the packet's service |
+//! | `NAME_FAMILY_LINK` | | applies the access list and the rate limit, and chooses the server |
 //!
 //! A router sends its ICMP "too big" about a response to the virtual address. The message quotes the response's header, so
 //! the same hash finds the server that must send smaller packets (RFC 7690).
 //!
-//! A packet that is not sent on comes to this host itself, which refuses it.
+//! A packet that is not forwarded reaches this host itself, which refuses it.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 
 use super::access::permitted;
-use super::plan::{Endpoint, Line, buckets, counters, names, rate_set};
+use super::plan::{Endpoint, RuleSpec, buckets, counters, names, rate_set};
 use super::rate::new_clients;
-use super::rules::{key, new_counter, protocol, write_line};
+use super::rules::{key, new_counter, protocol, write_rule};
 use super::{OURS, Service};
 use crate::conntrack::Transport;
 use crate::guard::LOOPBACK;
@@ -34,7 +34,7 @@ const PACKET_TYPE: u32 = 19;
 
 const FAMILIES: [Family; 2] = [Family::Ip, Family::Ip6];
 
-/// A network interface: its name and its number, which is another one when it comes again.
+/// An interface's name and index. The index changes when the interface is recreated.
 type Link = (String, u32);
 
 /// The table has these services, with their names, on the interfaces over which their clients come.
@@ -45,9 +45,9 @@ pub(super) struct Wanted {
 }
 
 impl Wanted {
-    /// Of all services, those whose servers answer clients themselves.
+    /// Selects the services with direct server return.
     pub(super) fn of(services: &[Service]) -> Self {
-        // This is asked several times a second, mostly in vain, and the lists of buckets are long.
+        // This runs several times a second, and cloning the buckets is expensive.
         if services.iter().all(|service| service.direct.is_none()) {
             return Self::default();
         }
@@ -140,7 +140,7 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
     Ok(())
 }
 
-/// The table has the clients of both families.
+/// The name of a service's rate set. One table holds those of both families.
 fn rate_set_of(name: &str, family: Family) -> String {
     rate_set(&format!("{name}_{}", family.word()))
 }
@@ -155,7 +155,7 @@ fn write_service(
     new_chain(batch, family, chain, None);
     let (begun, refused) = counters(name);
     if let Some(access) = &service.clients {
-        write_line(batch, family, chain, &Line::Permit(permitted(access, family), refused.clone()));
+        write_rule(batch, family, chain, &RuleSpec::Permit(permitted(access, family), refused.clone()));
     }
     if let Some(rate) = service.rate.filter(|_| service.transport == Transport::Tcp) {
         let clients = rate_set_of(name, family);
@@ -166,14 +166,14 @@ fn write_service(
     }
     let buckets = buckets(service, family)?;
     if buckets.is_empty() {
-        write_line(batch, family, chain, &Line::Count(refused));
+        write_rule(batch, family, chain, &RuleSpec::Count(refused));
         return Ok(());
     }
     if service.transport == Transport::Tcp {
         new_rule(batch, family, chain, |it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(&begun));
     }
     write_forward(batch, family, (chain, link), &buckets, |it| {
-        // nft only reads the rule again if the protocol comes first.
+        // nft can parse its own listing of the rule only if the protocol comes first.
         it.of_family().bucket(service.transport, service.with_port);
     });
     Ok(())

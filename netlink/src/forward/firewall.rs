@@ -20,8 +20,7 @@ const GET_RULES: u16 = 7;
 const BOTH: u8 = 1;
 /// Chains that lead to each other go no deeper (NFT_JUMP_STACK_SIZE).
 const DEPTH_MAX: usize = 16;
-/// What connection tracking says of the first packet of such a connection, where filters of `forward` see it: a new
-/// connection (as a bit of `ct state`), and a translated destination (as a bit of `ct status`).
+/// The `ct state` and `ct status` bits of a forwarded connection's first packet in the `forward` hook.
 const NEW: u32 = 8;
 const TRANSLATED: u32 = 0x20;
 
@@ -38,7 +37,7 @@ enum Verdict {
     GoTo(String),
 }
 
-/// What is in a register, of the things that are known of the packet.
+/// A register's content, if it is a known property of the packet.
 #[derive(Clone, Copy)]
 enum Known {
     In,
@@ -47,7 +46,7 @@ enum Known {
     Bits(u32),
 }
 
-/// A rule: whether the packet fits, if that is known, and what happens to it then.
+/// A rule: whether it matches the packet (`None`: unknown), and its verdict.
 type Rule = (Option<bool>, Verdict);
 
 /// The nftables rules of other programs.
@@ -114,7 +113,8 @@ impl Firewall {
         hasher.finish()
     }
 
-    /// What becomes of the packet: it may be accepted, is dropped for sure, or comes to the end.
+    /// Follows a chain. `Accept`: the packet may be accepted; `Drop`: it is dropped for sure; `Return`: it reaches the
+    /// end.
     fn follow(&self, name: &Name, depth: usize) -> Verdict {
         if depth == 0 {
             return Verdict::Accept;
@@ -206,7 +206,7 @@ fn rule(body: &[u8], interfaces: &BTreeSet<String>) -> Option<(Name, Rule)> {
     Some((chain, (fits, verdict?)))
 }
 
-/// Loads something into a register, of which it may be known what it is.
+/// Evaluates a `meta` or `ct` expression that loads a register.
 fn load(name: &str, data: &[u8], registers: &mut BTreeMap<u32, Known>) {
     let Some(register) = number(data, 1) else { return };
     let known = match (name, number(data, 2)) {
@@ -237,7 +237,7 @@ fn mask(data: &[u8], registers: &mut BTreeMap<u32, Known>) {
     }
 }
 
-/// Whether a comparison holds. `None`: it may.
+/// Evaluates a comparison. `None`: unknown.
 fn compare(known: Known, data: &[u8], interfaces: &BTreeSet<String>) -> Option<bool> {
     let value = attribute(attribute(data, 3)?, 1)?;
     let is_equal = match known {
@@ -267,7 +267,7 @@ fn compare(known: Known, data: &[u8], interfaces: &BTreeSet<String>) -> Option<b
     }
 }
 
-/// The match `conntrack` of iptables (`xt_conntrack_mtinfo3`), if it asks for nothing but the state.
+/// Evaluates the `conntrack` match of iptables (`xt_conntrack_mtinfo3`), if it tests only the state.
 fn old_state(info: &[u8]) -> Option<bool> {
     const STATE_ONLY: u16 = 1;
     /// Bits of the states NEW and DNAT.

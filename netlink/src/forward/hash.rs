@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use super::BUCKETS;
 use crate::nft::set::socket;
 
-/// The same on all nodes, in all versions: otherwise a node that takes over would lead a connection that it
-/// was not told of to another server.
+/// The seed must be the same on all nodes and in all versions. A new holder then finds the server of a connection even
+/// without its copy.
 pub(super) const SEED: u32 = 0x5eed;
 
 /// The bucket of a client, as the kernel computes it.

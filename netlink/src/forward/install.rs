@@ -1,4 +1,4 @@
-//! Keeps the rules in the kernel as the services want them.
+//! Installs the rules of the services, and keeps them intact.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +31,7 @@ pub struct Forward {
     router: Router,
     /// The interfaces over which clients and servers reach this node. Some may not exist yet.
     interfaces: BTreeSet<String>,
-    /// Settings that were changed since [`Forward::enable_forwarding`] last told of them.
+    /// The sysctls that were changed since the last [`Forward::take_changes`].
     changes: Vec<Change>,
     /// `None`: nothing was installed yet, and the rules of an earlier process stay.
     services: Option<Vec<Service>>,
@@ -39,13 +39,13 @@ pub struct Forward {
     held: Option<BTreeSet<IpAddr>>,
     /// The interfaces, guards and held addresses that the present rules were made for.
     made_for: (BTreeSet<String>, [Guarded; 2], Option<BTreeSet<IpAddr>>),
-    /// What is in the kernel.
+    /// The plans of the tables that are in the kernel.
     installed: BTreeMap<Family, Plan>,
-    /// ... for the services whose servers answer clients themselves.
+    /// The installed services with direct server return.
     direct: Wanted,
     counts: Counts,
     proxied: Proxied,
-    /// Whether the present rules hide it from connection tracking.
+    /// Whether the present rules keep the proxy's traffic untracked.
     exempts: bool,
     /// The addresses at which the kernel may have translated connections.
     translated: BTreeSet<Endpoint>,
@@ -53,10 +53,10 @@ pub struct Forward {
 }
 
 impl Forward {
-    /// Connects to the kernel, and has it check everything that the rules need, without any effect.
+    /// Connects to the kernel, and checks without any effect that it supports all rules.
     ///
     /// # Errors
-    /// What the kernel lacks, with the remedy.
+    /// A feature is missing; the error names the remedy.
     pub fn open(settings: Settings) -> io::Result<Self> {
         trial::run(&settings)?;
         let kernel = Kernel::connect(OURS)?;
@@ -94,10 +94,8 @@ impl Forward {
         self.held = Some(held);
     }
 
-    /// Has the kernel forward packets that arrive on these interfaces, in the address families of the
-    /// services. An interface from which nothing was forwarded before forwards nothing but the packets of our
-    /// services. Returns the settings that have been changed since the last call, also by the other methods:
-    /// [`Forward::install`] may bring another family, and an interface may appear later.
+    /// Enables forwarding on these interfaces, for the address families of the services. An interface that forwarded
+    /// nothing before forwards only our services' packets. Returns [`Forward::take_changes`].
     ///
     /// # Errors
     /// The kernel's, with the setting's name.
@@ -107,15 +105,16 @@ impl Forward {
         Ok(self.take_changes())
     }
 
-    /// The settings that have been changed since they were last asked for.
+    /// The sysctls that were changed since the last call. Any method may change some, because a family or an interface
+    /// can appear later.
     pub fn take_changes(&mut self) -> Vec<Change> {
         std::mem::take(&mut self.changes)
     }
 
-    /// Replaces the services, all or nothing. Connections that stand go on, also those with servers that are
-    /// in no bucket any more; clients that wait for such a server's first answer get another one at their next
-    /// try. Without any service, empty chains remain, as the kernel would otherwise stop to translate
-    /// connections; [`super::remove`] deletes them.
+    /// Replaces the services in one transaction. Open connections continue, also to servers without a bucket. Clients
+    /// that still wait for such a server's first reply get another server when they retransmit. Without any service,
+    /// empty chains remain, because the kernel would stop translating open connections; [`super::remove`] deletes
+    /// them.
     ///
     /// # Errors
     /// The kernel's; `InvalidInput` if two services have the same address and port, if one listens on all
@@ -123,9 +122,9 @@ impl Forward {
     pub fn install(&mut self, services: &[Service]) -> io::Result<()> {
         let before = self.services.take();
         let applied = self.apply(Some(services));
-        super::LEADS.store(!services.is_empty(), Ordering::Relaxed);
+        super::IS_FORWARDING.store(!services.is_empty(), Ordering::Relaxed);
         if self.services.is_none() {
-            // What was installed is still there.
+            // The transaction has failed, and the previous rules remain.
             self.services = before;
         } else if let Err(error) = unreplied::release(&before.unwrap_or_default(), services) {
             tracing::debug!(%error, "clients that wait for a server that is gone go on waiting");
@@ -143,7 +142,7 @@ impl Forward {
         self.apply(None)
     }
 
-    /// What each service has done, in the order in which they were installed.
+    /// The counters of each service, in the order of the last [`Forward::install`].
     ///
     /// # Errors
     /// The kernel's.
@@ -153,8 +152,8 @@ impl Forward {
         Ok(plan::names(services).iter().map(|name| self.counts.of(name)).collect())
     }
 
-    /// The connections that were led to a server, and that this host then has not forwarded: if they become
-    /// more and more, another firewall on it drops them. A few may just be on their way.
+    /// The number of connections that were translated but did not leave this host. If it keeps growing, another
+    /// firewall drops them.
     ///
     /// # Errors
     /// The kernel's.
@@ -207,7 +206,7 @@ impl Forward {
         direct.map(|()| repaired)
     }
 
-    /// Does so for the services whose servers answer clients themselves.
+    /// Replaces the table for direct server return, if it is outdated.
     fn apply_direct(&mut self, is_intact: bool) -> io::Result<()> {
         let wanted = Wanted::of(self.services.as_deref().unwrap_or_default());
         if wanted == self.direct && is_intact {
@@ -230,7 +229,7 @@ impl Forward {
         Ok(())
     }
 
-    /// Makes the kernel's tables what the services need.
+    /// Updates the tables of the translated services.
     fn replace(&mut self, services: &[Service], exempts: bool, is_intact: bool) -> io::Result<()> {
         for service in services {
             for at in &service.listen {
@@ -249,7 +248,7 @@ impl Forward {
         }
     }
 
-    /// Does so in one transaction. Tables that are not intact are written anew.
+    /// Updates the tables in one transaction. Tables that are not intact are written anew.
     fn replace_once(&mut self, services: &[Service], untracked: &Proxied, is_intact: bool) -> io::Result<()> {
         let there = self.kernel.marked()?;
         let mut plans = BTreeMap::new();
@@ -307,8 +306,8 @@ impl Forward {
     }
 }
 
-/// Whether the new plan has all chains, counters and rates of the old one, in the same buckets. Chains are not deleted
-/// one by one: older kernels take some time until they know that no rule leads there any more.
+/// Whether the new plan has all chains, counters and rate sets of the old one. Otherwise the table is replaced as a
+/// whole, because older kernels refuse for a while to delete a chain that a rule has just referred to.
 fn covers(new: &Plan, old: &Plan) -> bool {
     let same =
         |one: &plan::Chain| new.chains.iter().any(|other| (&other.name, other.hook) == (&one.name, one.hook));

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
-use super::plan::{BEFORE_TRACKING, Endpoint, Line, Plan};
+use super::plan::{BEFORE_TRACKING, Endpoint, Plan, RuleSpec};
 use crate::nft::objects::{OUTPUT, PREROUTING};
 use crate::nft::rule::End;
 
@@ -32,13 +32,14 @@ pub(super) fn add_chains(plan: &mut Plan, translated: &Translated, interfaces: &
     let mut inbound = Vec::new();
     if !interfaces.is_empty() {
         // Nearly all packets leave here. That includes those that still arrive after the address has moved away.
-        inbound.push(Line::PassArriving(End::Destination, services.clone(), interfaces.clone()));
-        inbound.push(Line::PassArriving(End::Source, servers.clone(), interfaces.clone()));
+        inbound.push(RuleSpec::AcceptArriving(End::Destination, services.clone(), interfaces.clone()));
+        inbound.push(RuleSpec::AcceptArriving(End::Source, servers.clone(), interfaces.clone()));
     }
     // The second rule is for containers and other hosts that this node routes for.
-    inbound.extend([Line::ZoneFromPeer(addresses.clone()), Line::ZoneThroughToPeer(addresses.clone())]);
+    inbound
+        .extend([RuleSpec::ZoneFromPeer(addresses.clone()), RuleSpec::ZoneThroughToPeer(addresses.clone())]);
     plan.hooked("peer_in", "filter", PREROUTING, BEFORE_TRACKING - 1, inbound);
-    let mut outbound = vec![Line::ZoneToPeer(addresses.clone())];
-    outbound.extend(local_udp.iter().map(|server| Line::CorrectSource(*server, addresses.clone())));
+    let mut outbound = vec![RuleSpec::ZoneToPeer(addresses.clone())];
+    outbound.extend(local_udp.iter().map(|server| RuleSpec::CorrectSource(*server, addresses.clone())));
     plan.hooked("peer_out", "filter", OUTPUT, BEFORE_TRACKING - 1, outbound);
 }

@@ -9,6 +9,7 @@ mod access;
 mod cleanup;
 mod counters;
 mod direct;
+mod expressions;
 mod firewall;
 mod hash;
 mod install;
@@ -58,8 +59,8 @@ const OURS: Table = Table { name: TABLE, mark: "made by Cygnet to forward connec
 /// server. A prime, so that clients spread evenly.
 pub const BUCKETS: usize = 2039;
 
-/// Whether the kernel leads packets to servers by rules of this process.
-pub(crate) static LEADS: AtomicBool = AtomicBool::new(false);
+/// Whether this process has installed rules for any service.
+pub(crate) static IS_FORWARDING: AtomicBool = AtomicBool::new(false);
 
 /// Whether an address belongs to this host.
 #[must_use]
@@ -67,17 +68,16 @@ pub fn is_local(address: IpAddr) -> bool {
     crate::source::resolve_route(address).is_ok_and(|route| route.is_local())
 }
 
-/// A service that the kernel leads to its servers. Clients and servers of the two address families do not
-/// mix.
+/// A service that the kernel forwards. Clients only get servers of their own address family.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// Any text. Only for those who read the rules.
+    /// The service's name, from which the names of its chains derive.
     pub name: String,
     /// TCP or UDP.
     pub transport: Transport,
     /// The virtual addresses with their ports.
     pub listen: Vec<SocketAddr>,
-    /// Whether a client's port chooses its server too, or its address alone.
+    /// Whether the hash includes the client's port.
     pub with_port: bool,
     /// The server of each bucket.
     pub buckets: Buckets,
@@ -85,27 +85,26 @@ pub struct Service {
     pub servers: Vec<SocketAddr>,
     /// Those of them that run on this node.
     pub local_servers: Vec<SocketAddr>,
-    /// The addresses that servers see as their client, at most one of each family. Without one, they see the
-    /// virtual address that the client asked. Needed where servers cannot reach that one: the address must
-    /// then move together with the virtual address.
+    /// The addresses that servers see as their client, at most one of each family. The default is the address that the
+    /// client connected to. A source must move together with that address.
     pub sources: Vec<IpAddr>,
-    /// Who may begin a connection. `None`: everybody.
+    /// The clients that may connect; `None`: all.
     pub clients: Option<Access>,
-    /// How often a client may begin one. Not for datagrams with `direct`, as nothing is known of their flows. Who comes more often
-    /// is refused.
+    /// The most new connections of one client; further ones are refused. Not for UDP with `direct`, which has no
+    /// flows.
     pub rate: Option<Rate>,
-    /// Servers see their clients' own addresses, and send all answers through this host. Clients that come in over one
-    /// of these interfaces and leave over the same one are excepted: servers would answer them directly.
+    /// Servers see their clients' own addresses, and route their responses through this host. That excludes clients
+    /// that arrive over the server's interface, if it is one of these: the server would respond to them directly.
     pub transparent: Option<BTreeSet<String>>,
-    /// Servers have the virtual address, too, and answer clients themselves: packets go on as they are. They come over these
-    /// interfaces, and the server must be behind the same one.
+    /// Direct server return: packets are forwarded unchanged, and servers respond to clients directly. Packets arrive
+    /// over these interfaces, and the server must be on the same one.
     pub direct: Option<BTreeSet<String>>,
     /// The kernel counts the bytes and the duration of each connection.
     pub logged: bool,
 }
 
-/// The server of each bucket, for both families. Each list has [`BUCKETS`] entries, or none: then nobody can
-/// serve, and new clients of this family are refused at once.
+/// The server of each bucket, for both families. Each list has [`BUCKETS`] entries. If it is empty, new clients of
+/// that family are refused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buckets {
     /// For clients with an IPv4 address.
@@ -114,12 +113,12 @@ pub struct Buckets {
     pub v6: Vec<SocketAddrV6>,
 }
 
-/// An access list. The first entry that fits a client decides.
+/// An access list. The first entry that matches a client decides.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     /// Whether the entry permits, and its network.
     pub entries: Vec<(bool, Network)>,
-    /// Whether clients are permitted that no entry fits.
+    /// Whether a client that matches no entry is permitted.
     pub otherwise: bool,
 }
 
@@ -132,7 +131,7 @@ pub struct Network {
     pub prefix: u8,
 }
 
-/// What differs between the nodes.
+/// The settings that differ between the nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The source ports of this node's UDP flows to servers. The nodes' ranges must not overlap: a new holder that does
@@ -142,16 +141,16 @@ pub struct Settings {
     pub journal: Option<PathBuf>,
 }
 
-/// What a service has done since its rules were first installed.
+/// The counters of a service, since its rules were first installed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Connections, or UDP flows, that were led to a server.
+    /// Connections or UDP flows that were translated to a server.
     pub begun: u64,
-    /// Packets of clients that were refused: their access list or their rate forbids them, or nobody could serve.
+    /// Packets that were refused because of the access list, the rate limit, or a lack of servers.
     pub refused: u64,
 }
 
-/// A setting of the kernel that was changed.
+/// A sysctl that was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     /// As `sysctl` names it.

@@ -1,23 +1,23 @@
-//! Works out the chains for a list of services. Pure: [`super::rules`] writes them for the kernel.
+//! Derives the chains from a list of services. Pure: [`super::rules`] encodes them for the kernel.
 //!
 //! | chain | hook | effect |
 //! |---|---|---|
-//! | `in` | nat prerouting | leads connections to `services` |
+//! | `in` | nat prerouting | goes to `services` |
 //! | `own` | nat output | the same for clients on this host, if it has the address |
-//! | `services` | | leads to the chain of the service |
-//! | `clients_NAME` | | refuses clients that the access list forbids, or that come too often |
+//! | `services` | | goes to the chain of the packet's service |
+//! | `clients_NAME` | | applies the access list and the rate limit |
 //! | `servers_NAME` | | chooses the server |
 //! | `out` | nat postrouting | servers see the virtual address as their client |
 //! | `local` | nat input | the same for servers on this host |
 //! | `peer_in`, `peer_out` | filter prerouting, output | choose the conntrack zone for clients and servers on this host (`local.rs`) |
-//! | `strays` | filter forward | where servers see their clients: drops answers that belong to no known connection |
-//! | `silent` | filter input | what is here has no server; most of it gets no answer |
+//! | `strays` | filter forward | for transparent services: drops responses that belong to no known connection |
+//! | `silent` | filter input | handles packets that were not translated: refuses new connections, and drops the rest |
 //! | `guard` | filter forward | only on hosts that were no routers: forwards nothing else |
-//! | `guard_INTERFACE` | | empty: notes where forwarding is to be switched off again |
+//! | `guard_INTERFACE` | | empty: records that forwarding was off on this interface |
 //! | `proxy_in`, `proxy_out` | filter prerouting, output | hide the packets of the proxy from connection tracking (`untracked.rs`) |
 //!
-//! A chain of type nat only sees the first packet of a connection. Packets that are not ours leave `silent`,
-//! which sees all of them, with its first rules.
+//! A nat chain sees only the first packet of a connection. `silent` sees all local packets, and accepts foreign ones
+//! with its first rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,7 +35,7 @@ use crate::nft::objects::{FORWARD, Hook, INPUT, OUTPUT, POSTROUTING, PREROUTING}
 use crate::nft::rule::End;
 use crate::nft::set::NAME_MAX;
 
-/// Before the chains of other programs, which mostly have the round numbers.
+/// Priorities just before the standard ones, which other programs use.
 const BEFORE_DESTINATION: i32 = -105;
 const BEFORE_SOURCE: i32 = 95;
 pub(super) const BEFORE_FILTER: i32 = -5;
@@ -49,9 +49,9 @@ pub(super) type Endpoint = (Transport, SocketAddr);
 pub(super) struct Plan {
     /// Names of counters.
     pub(super) counters: BTreeSet<String>,
-    /// Names of sets of clients, and how often each client may come.
+    /// The names of the rate sets, with their limits.
     pub(super) rates: BTreeMap<String, Rate>,
-    /// A chain comes after those to which it leads.
+    /// Each chain follows the chains that it refers to.
     pub(super) chains: Vec<Chain>,
 }
 
@@ -59,25 +59,25 @@ pub(super) struct Plan {
 pub(super) struct Chain {
     pub(super) name: String,
     pub(super) hook: Option<Hook>,
-    pub(super) rules: Vec<Line>,
+    pub(super) rules: Vec<RuleSpec>,
 }
 
-/// A rule.
+/// A rule, before it is encoded. Accepting a packet in a nat chain leaves it untranslated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Line {
-    /// Leads packets to the chain.
+pub(super) enum RuleSpec {
+    /// Goes to the chain.
     GoTo(String),
-    /// Leads packets of this host to itself to the chain.
+    /// The same for packets from this host to itself.
     OwnGoTo(String),
-    /// Leads packets by their destination.
+    /// Goes to the chain of the packet's destination.
     Dispatch(BTreeMap<Endpoint, String>),
-    /// Counts and passes by clients outside of these ranges.
+    /// Counts and accepts clients outside these ranges, so that `silent` refuses them.
     Permit(Vec<Range>, String),
-    /// Counts and passes by clients that come too often. The set has them all.
+    /// The same for clients that exceed the rate. The fields are the rate set, the rate and the counter.
     Limit(String, Rate, String),
-    /// Passes by segments of a connection that a process of this host has.
-    PassOwnSockets,
-    /// Counts.
+    /// Accepts segments of a connection that a local socket has.
+    AcceptOwnSockets,
+    /// Counts the packet.
     Count(String),
     /// Counts the first segment of a TCP connection.
     CountSyn(String),
@@ -85,17 +85,17 @@ pub(super) enum Line {
     Report(Transport),
     /// Chooses the server by a hash of the client's address, and of its port if `with_port`.
     Dnat { transport: Transport, with_port: bool, buckets: Vec<SocketAddr> },
-    /// Passes by packets to other destinations.
-    PassOthers(BTreeSet<Endpoint>),
+    /// Accepts packets to any other destination.
+    AcceptOthers(BTreeSet<Endpoint>),
     /// Replaces the client's address by the source that `sources` has for the service's address. With `udp_ports`, it
     /// matches UDP only, and takes the port from that range.
     Source { sources: BTreeMap<IpAddr, IpAddr>, udp_ports: Option<RangeInclusive<u16>>, counted: bool },
     /// Gives this host's own connections to these virtual addresses its own address as their source.
     MasqueradeOwn(BTreeSet<IpAddr>),
     /// Accepts packets from these endpoints.
-    PassFrom(BTreeSet<Endpoint>),
+    AcceptFrom(BTreeSet<Endpoint>),
     /// Accepts packets from, or to, these endpoints if they arrive over one of these interfaces.
-    PassArriving(End, BTreeSet<Endpoint>, BTreeSet<String>),
+    AcceptArriving(End, BTreeSet<Endpoint>, BTreeSet<String>),
     /// Puts packets that arrive from one of these addresses on another host into the peer zone.
     ZoneFromPeer(BTreeSet<IpAddr>),
     /// The same for packets that this host routes to such an address.
@@ -103,7 +103,7 @@ pub(super) enum Line {
     /// The same for packets that this host sends to such an address.
     ZoneToPeer(BTreeSet<IpAddr>),
     /// Accepts packets in the peer zone.
-    PassPeerZone,
+    AcceptPeerZone,
     /// Gives a local UDP server's replies to these addresses the server's address as their source. A socket that is bound
     /// to all addresses would reply to a local address from that same address.
     CorrectSource(SocketAddr, BTreeSet<IpAddr>),
@@ -113,36 +113,36 @@ pub(super) enum Line {
     CaptureFlows(BTreeSet<(SocketAddr, SocketAddr)>, u16),
     /// Diverts a SYN-ACK or reset that acknowledges a probe to an NFLOG group.
     CaptureProbeReplies(u16),
-    /// Passes by what belongs to a known connection.
-    PassKnown,
-    /// The same, and what is hidden from connection tracking.
-    PassKnownOrUntracked,
-    /// Passes by packets to other addresses.
-    PassOtherAddresses(BTreeSet<IpAddr>),
-    /// Drops packets from these.
+    /// Accepts packets of established and related connections.
+    AcceptKnown,
+    /// The same, and untracked packets.
+    AcceptKnownOrUntracked,
+    /// Accepts packets to any other address.
+    AcceptOtherAddresses(BTreeSet<IpAddr>),
+    /// Drops packets from these endpoints.
     DropFrom(BTreeSet<Endpoint>),
-    /// Leads the first segment of a TCP connection to the chain.
+    /// Goes to the chain with a SYN.
     SynGoTo(String),
-    /// Drops other TCP segments.
+    /// Drops TCP segments.
     DropTcp,
-    /// Answers that nobody is there, and drops the packet.
+    /// Rejects the packet with a reset, or with ICMP port unreachable.
     Refuse,
-    /// Passes by packets that came in over other interfaces.
-    PassOtherInterfaces(BTreeSet<String>),
-    /// Passes by packets whose destination is translated, with their answers.
-    PassTranslated,
-    /// Counts and passes by connections that were led to a server.
+    /// Accepts packets from any other interface.
+    AcceptOtherInterfaces(BTreeSet<String>),
+    /// Accepts both directions of connections with a translated destination.
+    AcceptTranslated,
+    /// The same, and counts them as passed.
     CountTranslated,
-    /// Counts and passes by connections whose clients asked one of these, unless they leave over one of these
-    /// interfaces, over which they have come.
-    PassTransparent(BTreeSet<Endpoint>, BTreeSet<String>),
+    /// Counts and accepts connections to these services, unless they enter and leave over the same one of these
+    /// interfaces.
+    AcceptTransparent(BTreeSet<Endpoint>, BTreeSet<String>),
     /// Drops TCP segments from these, unless they begin a connection.
     DropStrays(BTreeSet<Endpoint>),
-    /// Resets connections whose clients asked the first, and were led to one of the others. Beginnings pass.
+    /// Resets connections from this service to one of these servers. A SYN passes.
     ResetTo(Endpoint, BTreeSet<Endpoint>),
     /// Drops the packet.
     Drop,
-    /// Hides packets from, or to, these from connection tracking, and passes by them.
+    /// Keeps packets from, or to, these endpoints untracked.
     Untrack(End, BTreeSet<Endpoint>),
     /// The same if that end has one of these addresses, and the other end is one of the endpoints.
     UntrackBetween(End, BTreeSet<IpAddr>, BTreeSet<Endpoint>),
@@ -165,13 +165,13 @@ struct Transparent {
     interfaces: BTreeSet<String>,
 }
 
-/// What the names of the counters of connections begin with.
+/// The prefix of the counters of new connections.
 pub(super) const BEGUN: &str = "begun_";
 
 /// The name of the chain that keeps this host from being a router for others.
 pub(super) const GUARD: &str = "guard";
 
-/// Works out the table of a family. It has no chains if no service has an address of the family.
+/// Derives the table of a family. It has no chains if no service has an address of that family.
 ///
 /// # Errors
 /// The services contradict each other, or a list of buckets has a wrong length.
@@ -179,7 +179,7 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
     let ours = |address: &SocketAddr| Family::from(address.ip()) == family;
     let names = names(services);
     let mut plan = Plan::default();
-    let (mut leads, mut arrivals) = (BTreeMap::new(), BTreeMap::new());
+    let (mut chains, mut arrivals) = (BTreeMap::new(), BTreeMap::new());
     let (mut traffic, mut sources) = (Translated::default(), BTreeMap::new());
     let mut transparent = Transparent::default();
     let translated = services.iter().zip(&names).filter(|(service, _)| service.direct.is_none());
@@ -202,7 +202,7 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
                 transparent.interfaces.extend(interfaces.iter().cloned());
             }
             arrivals.insert(endpoint, chain.to_owned());
-            if leads.insert(endpoint, format!("clients_{name}")).is_some() {
+            if chains.insert(endpoint, format!("clients_{name}")).is_some() {
                 return Err(invalid(format!("two services have the address {address}")));
             }
             let virtual_address = address.ip();
@@ -222,23 +222,23 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
         }
         plan.add_service(service, name, family, buckets);
     }
-    if !leads.is_empty() {
-        traffic.services = leads.keys().copied().collect();
+    if !chains.is_empty() {
+        traffic.services = chains.keys().copied().collect();
         traffic.addresses = sources.iter().flat_map(|(address, source)| [*address, *source]).collect();
         plan.add_source_nat(&traffic.servers, transparent, &sources, host);
         local::add_chains(&mut plan, &traffic, host.interfaces);
-        plan.add_common(leads, arrivals, traffic.servers, traffic.addresses);
+        plan.add_common(chains, arrivals, traffic.servers, traffic.addresses);
         plan.add_guard(host.guarded);
     }
     Ok(plan)
 }
 
-/// The chains that have to stay for connections that stand, when no service is left: without any chain of type
-/// nat, the kernel stops to translate them, and without any rule that asks for connections, to track them.
+/// The chains that open connections need when no service is left. The kernel stops translating without a nat chain,
+/// and stops tracking without a `ct` rule.
 pub(super) fn empty(guarded: &Guarded) -> Plan {
     let mut plan = Plan::default();
-    plan.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![Line::PassKnown]);
-    plan.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, vec![Line::PassKnown]);
+    plan.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![RuleSpec::AcceptKnown]);
+    plan.hooked("out", "nat", POSTROUTING, BEFORE_SOURCE, vec![RuleSpec::AcceptKnown]);
     plan.add_guard(guarded);
     plan
 }
@@ -259,7 +259,7 @@ pub(super) fn buckets(service: &Service, family: Family) -> io::Result<Vec<Socke
 }
 
 impl Plan {
-    fn chain(&mut self, name: impl Into<String>, rules: Vec<Line>) {
+    fn chain(&mut self, name: impl Into<String>, rules: Vec<RuleSpec>) {
         self.chains.push(Chain { name: name.into(), hook: None, rules });
     }
 
@@ -269,7 +269,7 @@ impl Plan {
         kind: &'static str,
         number: u32,
         priority: i32,
-        rules: Vec<Line>,
+        rules: Vec<RuleSpec>,
     ) {
         self.chains.push(Chain { name: name.into(), hook: Some(Hook { kind, number, priority }), rules });
     }
@@ -278,59 +278,69 @@ impl Plan {
         let (begun, refused) = counters(name);
         let (transport, with_port) = (service.transport, service.with_port);
         let servers = match buckets.is_empty() {
-            true => vec![Line::Count(refused.clone())],
+            true => vec![RuleSpec::Count(refused.clone())],
             false => vec![
                 match transport {
-                    // What comes after a reset begins nothing.
-                    Transport::Tcp => Line::CountSyn(begun.clone()),
-                    Transport::Udp => Line::Count(begun.clone()),
+                    // Only a SYN counts: a segment after a reset also creates an entry.
+                    Transport::Tcp => RuleSpec::CountSyn(begun.clone()),
+                    Transport::Udp => RuleSpec::Count(begun.clone()),
                 },
-                Line::Report(transport),
-                Line::Dnat { transport, with_port, buckets },
+                RuleSpec::Report(transport),
+                RuleSpec::Dnat { transport, with_port, buckets },
             ],
         };
         let name_of_servers = format!("servers_{name}");
         self.chain(&name_of_servers, servers);
         // The proxy may still have connections that are older than these rules.
-        let mut clients = if transport == Transport::Tcp { vec![Line::PassOwnSockets] } else { Vec::new() };
+        let mut clients =
+            if transport == Transport::Tcp { vec![RuleSpec::AcceptOwnSockets] } else { Vec::new() };
         if let Some(access) = &service.clients {
-            clients.push(Line::Permit(permitted(access, family), refused.clone()));
+            clients.push(RuleSpec::Permit(permitted(access, family), refused.clone()));
         }
         if let Some(rate) = service.rate {
             let rate_set = rate_set(name);
-            clients.push(Line::Limit(rate_set.clone(), rate, refused.clone()));
+            clients.push(RuleSpec::Limit(rate_set.clone(), rate, refused.clone()));
             self.rates.insert(rate_set, rate);
         }
-        clients.push(Line::GoTo(name_of_servers));
+        clients.push(RuleSpec::GoTo(name_of_servers));
         self.chain(format!("clients_{name}"), clients);
         self.counters.extend([begun, refused]);
     }
 
     fn add_common(
         &mut self,
-        leads: BTreeMap<Endpoint, String>,
+        chains: BTreeMap<Endpoint, String>,
         arrivals: BTreeMap<Endpoint, String>,
         servers: BTreeSet<Endpoint>,
         addresses: BTreeSet<IpAddr>,
     ) {
-        let go_to = |name: &str| Line::GoTo(name.to_owned());
+        let go_to = |name: &str| RuleSpec::GoTo(name.to_owned());
         self.counters.insert(PASSED.to_owned());
-        self.chain("services", vec![Line::Dispatch(leads)]);
-        self.hooked("in", "nat", PREROUTING, BEFORE_DESTINATION, vec![Line::PassPeerZone, go_to("services")]);
-        let own = vec![Line::OwnGoTo("services".to_owned())];
+        self.chain("services", vec![RuleSpec::Dispatch(chains)]);
+        self.hooked(
+            "in",
+            "nat",
+            PREROUTING,
+            BEFORE_DESTINATION,
+            vec![RuleSpec::AcceptPeerZone, go_to("services")],
+        );
+        let own = vec![RuleSpec::OwnGoTo("services".to_owned())];
         self.hooked("own", "nat", OUTPUT, BEFORE_DESTINATION, own);
-        self.chain("refuse", vec![Line::Refuse]);
-        // No server can have this client. One that was connected to a server that is gone must notice.
-        self.chain("closed", vec![Line::PassOwnSockets, go_to("refuse")]);
-        // Without an answer, a client tries again until this node has been told of its connection.
-        let beginning = Line::SynGoTo("refuse".to_owned());
-        self.chain("unknown", vec![beginning, Line::PassOwnSockets, Line::DropTcp, go_to("refuse")]);
+        self.chain("refuse", vec![RuleSpec::Refuse]);
+        // The service has no server. A client that was connected to one must notice.
+        self.chain("closed", vec![RuleSpec::AcceptOwnSockets, go_to("refuse")]);
+        // A dropped segment is retransmitted, and the copy of its connection may have arrived by then.
+        let beginning = RuleSpec::SynGoTo("refuse".to_owned());
+        self.chain(
+            "unknown",
+            vec![beginning, RuleSpec::AcceptOwnSockets, RuleSpec::DropTcp, go_to("refuse")],
+        );
         let silent = vec![
-            Line::PassKnownOrUntracked,
-            Line::CountTranslated,
-            Line::PassOtherAddresses(addresses),
-            Line::Dispatch(arrivals),
-            Line::DropFrom(servers),
+            RuleSpec::AcceptKnownOrUntracked,
+            RuleSpec::CountTranslated,
+            RuleSpec::AcceptOtherAddresses(addresses),
+            RuleSpec::Dispatch(arrivals),
+            RuleSpec::DropFrom(servers),
         ];
         self.hooked("silent", "filter", INPUT, BEFORE_FILTER, silent);
     }
@@ -344,23 +354,23 @@ impl Plan {
         host: &Host<'_>,
     ) {
         let source = |counted| {
-            [Some(host.udp_ports.clone()), None].map(|udp_ports| Line::Source {
+            [Some(host.udp_ports.clone()), None].map(|udp_ports| RuleSpec::Source {
                 sources: sources.clone(),
                 udp_ports,
                 counted,
             })
         };
-        let mut out = vec![Line::PassOthers(servers.clone())];
+        let mut out = vec![RuleSpec::AcceptOthers(servers.clone())];
         let mut local = out.clone();
         // After a planned move, an address stays on the loopback interface while proxied connections need it. Local clients
         // are then translated here, and the responses must not go to the holder.
         let is_away = |address: &&IpAddr| host.held.is_some_and(|held| !held.contains(address));
         let away: BTreeSet<IpAddr> = sources.keys().filter(is_away).copied().collect();
-        out.extend((!away.is_empty()).then_some(Line::MasqueradeOwn(away)));
+        out.extend((!away.is_empty()).then_some(RuleSpec::MasqueradeOwn(away)));
         if !transparent.services.is_empty() {
-            out.push(Line::PassTransparent(transparent.services, transparent.interfaces));
-            local = vec![Line::PassOthers(servers - &transparent.servers)];
-            let strays = vec![Line::PassKnown, Line::DropStrays(transparent.servers)];
+            out.push(RuleSpec::AcceptTransparent(transparent.services, transparent.interfaces));
+            local = vec![RuleSpec::AcceptOthers(servers - &transparent.servers)];
+            let strays = vec![RuleSpec::AcceptKnown, RuleSpec::DropStrays(transparent.servers)];
             self.hooked("strays", "filter", FORWARD, BEFORE_FILTER, strays);
         }
         out.extend(source(true));
@@ -373,7 +383,7 @@ impl Plan {
     fn add_guard(&mut self, guarded: &Guarded) {
         let mut rules = match guarded {
             Guarded::Nowhere => return,
-            Guarded::From(interfaces) => vec![Line::PassOtherInterfaces(interfaces.clone())],
+            Guarded::From(interfaces) => vec![RuleSpec::AcceptOtherInterfaces(interfaces.clone())],
             Guarded::Everywhere => Vec::new(),
         };
         if let Guarded::From(interfaces) = guarded {
@@ -381,8 +391,8 @@ impl Plan {
             notes.into_iter().for_each(|note| self.chain(note, Vec::new()));
         }
         // Nearly all packets leave with this one.
-        rules.insert(0, Line::PassTranslated);
-        rules.extend([Line::PassKnown, Line::Drop]);
+        rules.insert(0, RuleSpec::AcceptTranslated);
+        rules.extend([RuleSpec::AcceptKnown, RuleSpec::Drop]);
         self.hooked(GUARD, "filter", FORWARD, BEFORE_FILTER, rules);
     }
 }
@@ -397,7 +407,7 @@ pub(super) fn marker_chain(interface: &str) -> String {
     format!("{GUARD}_{}", plain(interface))
 }
 
-/// A name that nft accepts.
+/// Replaces the characters that nft does not accept in a name.
 fn plain(name: &str) -> String {
     let harmless = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '_' };
     name.chars().take(NAME_MAX / 2).map(harmless).collect()
@@ -408,7 +418,7 @@ pub(super) fn rate_set(name: &str) -> String {
     format!("clients_of_{name}")
 }
 
-/// Distinct names, of which nft accepts each.
+/// A distinct name for each service that nft accepts.
 pub(super) fn names(services: &[Service]) -> Vec<String> {
     let mut taken = BTreeSet::new();
     let mut name = |service: &Service| {

@@ -10,7 +10,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use super::plan::Line;
+use super::plan::RuleSpec;
 use super::tap::{Segment, Tap};
 use crate::conntrack::{Connection, Table, Transport};
 use crate::wire::tcp::flag::{ACK, RST, SYN};
@@ -95,7 +95,7 @@ impl<'c> Resetter<'c> {
         }
         let tap = Tap::open(connections, |family, group| {
             let of_family = ends.keys().filter(|(source, _)| family == source.ip().into());
-            Line::CaptureFlows(of_family.copied().collect(), group)
+            RuleSpec::CaptureFlows(of_family.copied().collect(), group)
         })?;
         let progress = vec![Progress::default(); connections.len()];
         Ok(Self { tap, connections, ends, progress, silent_clients: connections.len() })
@@ -164,7 +164,7 @@ pub fn delete_dead(connections: &[Connection]) -> io::Result<BTreeSet<Connection
         return Ok(dead);
     }
     let (table, tap) =
-        (Table::open()?, Tap::open(&connections, |_, group| Line::CaptureProbeReplies(group))?);
+        (Table::open()?, Tap::open(&connections, |_, group| RuleSpec::CaptureProbeReplies(group))?);
     let by_flow: HashMap<Flow, &Connection> = connections.iter().map(|it| (flows(it)[SERVER], it)).collect();
     let mut receive = |timeout| {
         for segment in tap.receive(timeout)?.into_iter().filter(|segment| segment.flags & SYN != 0) {

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
 
-use super::plan::{BEFORE_FILTER, Line, Plan};
+use super::plan::{BEFORE_FILTER, Plan, RuleSpec};
 use super::rules::write_all;
 use super::tap::Tap;
 use crate::conntrack::Transport;
@@ -65,8 +65,8 @@ impl Rejector {
         for family in [Family::Ip, Family::Ip6] {
             let tcp = |address: &SocketAddr| (Transport::Tcp, *address);
             let of_family = rejected.iter().filter(|(service, _)| family == service.ip().into());
-            let rules: Vec<Line> = of_family
-                .map(|(service, servers)| Line::ResetTo(tcp(service), servers.iter().map(tcp).collect()))
+            let rules: Vec<RuleSpec> = of_family
+                .map(|(service, servers)| RuleSpec::ResetTo(tcp(service), servers.iter().map(tcp).collect()))
                 .collect();
             if rules.is_empty() {
                 continue;

@@ -1,54 +1,29 @@
-//! Writes the chains of a [`Plan`] as messages for nf_tables.
+//! Encodes the chains of a [`Plan`] as nf_tables messages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use super::BUCKETS;
 use super::access::Range;
 use super::counters::PASSED;
-use super::hash::SEED;
+use super::expressions::{
+    CT_ADDRESS, CT_ADDRESS6, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, KNOWN, META_IIF, META_IIFNAME,
+    META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
+};
 use super::local::PEER_ZONE;
-use super::plan::{Chain, Endpoint, Line, Plan};
-use super::probe::PROBE_SEQUENCE;
+use super::plan::{Chain, Endpoint, Plan, RuleSpec};
 use super::rate::new_clients;
 use super::tap::TAP_PRIORITY;
 use crate::conntrack::Transport;
-use crate::guard::LOOPBACK;
 use crate::nft::objects::{new_chain, new_rule};
 use crate::nft::rule::{ACK, Base, End, FIN, FIRST, Is, RST, Rule, SECOND, SYN, WORDS, octets};
 use crate::nft::set::{Anonymous, Type, endpoint, new_chain_map, new_intervals, new_map, new_set, socket};
 use crate::nft::{Batch, Family, MessageType, Verdict};
 
-const TCP: u8 = 6;
+pub(super) const TCP: u8 = 6;
 const UDP: u8 = 17;
 /// NFT_OBJECT_COUNTER.
 pub(super) const COUNTER: u32 = 1;
-/// Keys of `ct`.
-const CT_STATE: u32 = 0;
-const CT_STATUS: u32 = 2;
-const CT_PORT: u32 = 12;
-const CT_ZONE: u32 = 17;
-const CT_EVENTS: u32 = 18;
-const CT_ADDRESS: u32 = 20;
-const CT_ADDRESS6: u32 = 22;
-/// Keys of `meta`.
-const META_PRIORITY: u32 = 2;
-const META_IIF: u32 = 4;
-const META_OIF: u32 = 5;
-const META_IIFNAME: u32 = 6;
-const META_OIFNAME: u32 = 7;
-/// The states `established` and `related`.
-const KNOWN: u32 = 6;
-const UNTRACKED: u32 = 64;
-const IPS_DST_NAT: u32 = 0x20;
-const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 1 << 1;
-const NF_NAT_RANGE_PROTO_RANDOM_FULLY: u32 = 1 << 4;
-const IPCT_NEW: u32 = 1;
-const IPCT_DESTROY: u32 = 1 << 2;
-const IPCT_REPLY: u32 = 1 << 3;
-const IPCT_ASSURED: u32 = 1 << 4;
-const IPCT_PROTOINFO: u32 = 1 << 5;
 
 /// Creates a table's counters, sets and chains, with their rules.
 pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
@@ -73,11 +48,11 @@ pub(super) fn new_counter(batch: &mut Batch, family: Family, name: &str) {
 
 /// Adds the rules to the chain.
 pub(super) fn write_rules(batch: &mut Batch, family: Family, chain: &Chain) {
-    chain.rules.iter().for_each(|line| write_line(batch, family, &chain.name, line));
+    chain.rules.iter().for_each(|spec| write_rule(batch, family, &chain.name, spec));
 }
 
-pub(super) fn write_line(batch: &mut Batch, family: Family, chain: &str, line: &Line) {
-    Writer { batch, family, chain }.line(line);
+pub(super) fn write_rule(batch: &mut Batch, family: Family, chain: &str, spec: &RuleSpec) {
+    Writer { batch, family, chain }.write(spec);
 }
 
 pub(super) fn protocol(transport: Transport) -> u8 {
@@ -98,102 +73,106 @@ impl Writer<'_, '_> {
         new_rule(self.batch, self.family, self.chain, fill);
     }
 
-    fn line(&mut self, line: &Line) {
-        match line {
-            Line::GoTo(chain) => self.rule(|it| _ = it.go_to(chain)),
-            Line::OwnGoTo(chain) => self.rule(|it| _ = it.leaves_over_loopback().go_to(chain)),
-            Line::Dispatch(chains) => self.dispatch(chains),
-            Line::Permit(ranges, refused) => self.permit(ranges, refused),
-            Line::Limit(clients, rate, refused) => self.rule(|it| {
+    fn write(&mut self, spec: &RuleSpec) {
+        match spec {
+            RuleSpec::GoTo(chain) => self.rule(|it| _ = it.go_to(chain)),
+            RuleSpec::OwnGoTo(chain) => self.rule(|it| _ = it.leaves_over_loopback().go_to(chain)),
+            RuleSpec::Dispatch(chains) => self.dispatch(chains),
+            RuleSpec::Permit(ranges, refused) => self.permit(ranges, refused),
+            RuleSpec::Limit(clients, rate, refused) => self.rule(|it| {
                 it.exceeds_rate(clients, *rate).count(refused).verdict(Verdict::Accept);
             }),
-            Line::PassOwnSockets => self.pass_own_sockets(),
-            Line::Count(counter) => self.rule(|it| _ = it.count(counter)),
-            Line::CountSyn(counter) => {
+            RuleSpec::AcceptOwnSockets => self.accept_own_sockets(),
+            RuleSpec::Count(counter) => self.rule(|it| _ = it.count(counter)),
+            RuleSpec::CountSyn(counter) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).count(counter));
             }
-            Line::Report(transport) => self.rule(|it| _ = it.report(*transport)),
-            Line::Dnat { transport, with_port, buckets } => self.dnat(*transport, *with_port, buckets),
+            RuleSpec::Report(transport) => self.rule(|it| _ = it.report(*transport)),
+            RuleSpec::Dnat { transport, with_port, buckets } => self.dnat(*transport, *with_port, buckets),
             // An empty set cannot be written in nft's syntax, and a saved ruleset must load.
-            Line::PassOthers(servers) if servers.is_empty() => {
+            RuleSpec::AcceptOthers(servers) if servers.is_empty() => {
                 self.rule(|it| _ = it.verdict(Verdict::Accept));
             }
-            Line::PassFrom(servers)
-            | Line::DropFrom(servers)
-            | Line::PassArriving(_, servers, _)
-            | Line::DropStrays(servers)
+            RuleSpec::AcceptFrom(servers)
+            | RuleSpec::DropFrom(servers)
+            | RuleSpec::AcceptArriving(_, servers, _)
+            | RuleSpec::DropStrays(servers)
                 if servers.is_empty() => {}
-            Line::PassOthers(servers) => self.by_endpoint(End::Destination, servers, true, Verdict::Accept),
-            Line::PassFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Accept),
-            Line::DropFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Drop),
-            Line::PassArriving(end, endpoints, interfaces) => {
+            RuleSpec::AcceptOthers(servers) => {
+                self.by_endpoint(End::Destination, servers, true, Verdict::Accept);
+            }
+            RuleSpec::AcceptFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Accept),
+            RuleSpec::DropFrom(servers) => self.by_endpoint(End::Source, servers, false, Verdict::Drop),
+            RuleSpec::AcceptArriving(end, endpoints, interfaces) => {
                 let (endpoints, interfaces) = (self.endpoints(endpoints), self.interfaces(interfaces));
                 self.rule(|it| {
                     it.endpoint(*end).lookup(endpoints, FIRST, false);
                     it.meta(META_IIFNAME).lookup(interfaces, FIRST, false).verdict(Verdict::Accept);
                 });
             }
-            Line::ZoneFromPeer(addresses) => {
+            RuleSpec::ZoneFromPeer(addresses) => {
                 self.zone(End::Source, addresses, |it| it.not_loopback(META_IIF));
             }
-            Line::ZoneThroughToPeer(addresses) => {
+            RuleSpec::ZoneThroughToPeer(addresses) => {
                 self.zone(End::Destination, addresses, |it| it.address_type(End::Destination, Is::NotEqual));
             }
-            Line::ZoneToPeer(addresses) => {
+            RuleSpec::ZoneToPeer(addresses) => {
                 self.zone(End::Destination, addresses, |it| it.not_loopback(META_OIF));
             }
-            Line::PassPeerZone => self.rule(|it| {
+            RuleSpec::AcceptPeerZone => self.rule(|it| {
                 it.connection(CT_ZONE, false)
                     .compare(Is::Equal, &PEER_ZONE.to_ne_bytes())
                     .verdict(Verdict::Accept);
             }),
-            Line::MasqueradeOwn(addresses) => self.masquerade_own(addresses),
-            Line::CorrectSource(server, addresses) => self.correct_source(*server, addresses),
-            Line::UntrackTap => {
+            RuleSpec::MasqueradeOwn(addresses) => self.masquerade_own(addresses),
+            RuleSpec::CorrectSource(server, addresses) => self.correct_source(*server, addresses),
+            RuleSpec::UntrackTap => {
                 self.rule(|it| {
                     _ = it.meta(META_PRIORITY).compare(Is::Equal, &TAP_PRIORITY.to_ne_bytes()).untrack();
                 });
             }
-            Line::CaptureFlows(flows, group) => self.capture_flows(flows, *group),
-            Line::CaptureProbeReplies(group) => self.rule(|it| _ = it.replies_to_probe().capture(*group)),
-            Line::Source { sources, udp_ports, counted } => {
+            RuleSpec::CaptureFlows(flows, group) => self.capture_flows(flows, *group),
+            RuleSpec::CaptureProbeReplies(group) => self.rule(|it| _ = it.replies_to_probe().capture(*group)),
+            RuleSpec::Source { sources, udp_ports, counted } => {
                 self.source(sources, udp_ports.as_ref(), *counted);
             }
-            Line::PassKnown => self.rule(|it| _ = it.has(CT_STATE, KNOWN).verdict(Verdict::Accept)),
-            Line::PassKnownOrUntracked => {
+            RuleSpec::AcceptKnown => self.rule(|it| _ = it.has(CT_STATE, KNOWN).verdict(Verdict::Accept)),
+            RuleSpec::AcceptKnownOrUntracked => {
                 self.rule(|it| _ = it.has(CT_STATE, KNOWN | UNTRACKED).verdict(Verdict::Accept));
             }
-            Line::PassTranslated => {
+            RuleSpec::AcceptTranslated => {
                 self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).verdict(Verdict::Accept));
             }
-            Line::CountTranslated => {
+            RuleSpec::CountTranslated => {
                 self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).count(PASSED).verdict(Verdict::Accept));
             }
-            Line::PassTransparent(services, interfaces) => self.pass_transparent(services, interfaces),
-            Line::DropStrays(servers) => {
+            RuleSpec::AcceptTransparent(services, interfaces) => {
+                self.accept_transparent(services, interfaces);
+            }
+            RuleSpec::DropStrays(servers) => {
                 let set = self.endpoints(servers);
                 self.rule(|it| {
                     it.endpoint(End::Source).lookup(set, FIRST, false).not_syn().verdict(Verdict::Drop);
                 });
             }
-            Line::ResetTo(service, servers) => self.reset(*service, servers),
-            Line::PassOtherAddresses(addresses) => self.pass_other_addresses(addresses),
-            Line::SynGoTo(chain) => {
+            RuleSpec::ResetTo(service, servers) => self.reset(*service, servers),
+            RuleSpec::AcceptOtherAddresses(addresses) => self.accept_other_addresses(addresses),
+            RuleSpec::SynGoTo(chain) => {
                 self.rule(|it| _ = it.flags(FIN | SYN | RST | ACK, SYN).go_to(chain));
             }
-            Line::DropTcp => self.rule(|it| _ = it.protocol(TCP).verdict(Verdict::Drop)),
-            Line::Refuse => {
+            RuleSpec::DropTcp => self.rule(|it| _ = it.protocol(TCP).verdict(Verdict::Drop)),
+            RuleSpec::Refuse => {
                 self.rule(|it| _ = it.protocol(TCP).reject(1, 0));
                 let port_unreachable = if self.family == Family::Ip6 { 4 } else { 3 };
                 self.rule(|it| _ = it.reject(0, port_unreachable));
             }
-            Line::PassOtherInterfaces(interfaces) => self.pass_other_interfaces(interfaces),
-            Line::Drop => self.rule(|it| _ = it.verdict(Verdict::Drop)),
-            Line::Untrack(end, endpoints) => {
+            RuleSpec::AcceptOtherInterfaces(interfaces) => self.accept_other_interfaces(interfaces),
+            RuleSpec::Drop => self.rule(|it| _ = it.verdict(Verdict::Drop)),
+            RuleSpec::Untrack(end, endpoints) => {
                 let set = self.endpoints(endpoints);
                 self.rule(|it| _ = it.endpoint(*end).lookup(set, FIRST, false).untrack());
             }
-            Line::UntrackBetween(end, addresses, others) => self.untrack_between(*end, addresses, others),
+            RuleSpec::UntrackBetween(end, addresses, others) => self.untrack_between(*end, addresses, others),
         }
     }
 
@@ -293,7 +272,7 @@ impl Writer<'_, '_> {
         new_set(self.batch, self.family, Type::Address, &keys)
     }
 
-    fn pass_other_addresses(&mut self, addresses: &BTreeSet<IpAddr>) {
+    fn accept_other_addresses(&mut self, addresses: &BTreeSet<IpAddr>) {
         let set = self.addresses(addresses);
         self.rule(|it| {
             let (at, length) = it.address_at(End::Destination);
@@ -331,7 +310,7 @@ impl Writer<'_, '_> {
     }
 
     /// Matches neither the first segment of a connection, nor a socket that listens on all addresses.
-    fn pass_own_sockets(&mut self) {
+    fn accept_own_sockets(&mut self) {
         const WILDCARD: u32 = 2;
         self.rule(|it| {
             it.not_syn().expression("socket", |it| {
@@ -381,8 +360,8 @@ impl Writer<'_, '_> {
         });
     }
 
-    fn pass_transparent(&mut self, services: &BTreeSet<Endpoint>, interfaces: &BTreeSet<String>) {
-        // nft only reads the rule again if the protocol comes first.
+    fn accept_transparent(&mut self, services: &BTreeSet<Endpoint>, interfaces: &BTreeSet<String>) {
+        // nft can parse its own listing of the rule only if the protocol comes first.
         for transport in [Transport::Tcp, Transport::Udp] {
             let of_transport = services.iter().filter(|(other, _)| *other == transport).copied();
             let services: BTreeSet<Endpoint> = of_transport.collect();
@@ -406,7 +385,7 @@ impl Writer<'_, '_> {
         new_set(self.batch, self.family, Type::Interface, &names)
     }
 
-    fn pass_other_interfaces(&mut self, interfaces: &BTreeSet<String>) {
+    fn accept_other_interfaces(&mut self, interfaces: &BTreeSet<String>) {
         let set = self.interfaces(interfaces);
         self.rule(|it| _ = it.meta(META_IIFNAME).lookup(set, FIRST, true).verdict(Verdict::Accept));
     }
@@ -420,151 +399,4 @@ fn interface_name(name: &str) -> Vec<u8> {
 
 pub(super) fn key((transport, address): &Endpoint) -> Vec<u8> {
     endpoint(address.ip(), protocol(*transport), address.port())
-}
-
-impl Rule<'_, '_> {
-    /// Loads an address with its protocol and port into the first registers.
-    pub(super) fn endpoint(&mut self, end: End) -> &mut Self {
-        let (at, length) = self.address_at(end);
-        let port = if matches!(end, End::Source) { 0 } else { 2 };
-        let after = WORDS + length / 4;
-        self.load(Base::Network, at, length, FIRST).load_protocol(after).load(
-            Base::Transport,
-            port,
-            2,
-            after + 1,
-        )
-    }
-
-    /// Matches packets of this protocol, and loads the bucket of their client into the first register.
-    pub(super) fn bucket(&mut self, transport: Transport, with_port: bool) -> &mut Self {
-        let (at, length) = self.address_at(End::Source);
-        self.protocol(protocol(transport)).load(Base::Network, at, length, SECOND);
-        if with_port {
-            self.load(Base::Transport, 0, 2, WORDS + 4 + length / 4);
-        }
-        self.hash_client(with_port)
-    }
-
-    /// Loads the bucket of the client whose address, and port, are in the second register.
-    pub(super) fn hash_client(&mut self, with_port: bool) -> &mut Self {
-        let length = self.address_at(End::Source).1;
-        self.expression("hash", |it| {
-            it.number(1, SECOND);
-            it.number(2, FIRST);
-            it.number(3, length + if with_port { 4 } else { 0 });
-            it.number(4, BUCKETS as u32);
-            it.number(5, SEED);
-            it.number(6, 0);
-            it.number(7, 0);
-        })
-    }
-
-    /// Loads the address that the client of the connection asked, with its protocol and port, into the first registers.
-    fn original_destination(&mut self) -> &mut Self {
-        let (address, length) = if self.family == Family::Ip6 { (CT_ADDRESS6, 16) } else { (CT_ADDRESS, 4) };
-        let after = WORDS + length / 4;
-        self.connection(address, true).load_protocol(after).connection_to(after + 1, CT_PORT, true)
-    }
-
-    /// Matches TCP segments that do not begin a connection.
-    fn not_syn(&mut self) -> &mut Self {
-        self.protocol(TCP)
-            .load(Base::Transport, 13, 1, FIRST)
-            .mask(&[SYN | ACK])
-            .compare(Is::NotEqual, &[SYN])
-    }
-
-    pub(super) fn count(&mut self, counter: &str) -> &mut Self {
-        self.expression("objref", |it| {
-            it.number(1, COUNTER);
-            it.text(2, counter);
-        })
-    }
-
-    /// Matches connections that have one of these bits.
-    fn has(&mut self, key: u32, bits: u32) -> &mut Self {
-        self.connection(key, false).mask(&bits.to_ne_bytes()).compare(Is::NotEqual, &[0; 4])
-    }
-
-    fn untrack(&mut self) -> &mut Self {
-        self.expression("notrack", |_| {}).verdict(Verdict::Accept)
-    }
-
-    /// `IPCT_PROTOINFO` reports the end of a TCP connection at once; its entry stays for two more minutes.
-    fn report(&mut self, transport: Transport) -> &mut Self {
-        let events = if transport == Transport::Tcp { IPCT_PROTOINFO } else { IPCT_NEW | IPCT_REPLY };
-        self.value(FIRST, &(events | IPCT_ASSURED | IPCT_DESTROY).to_ne_bytes()).set_connection(CT_EVENTS)
-    }
-
-    /// Sets a property of the packet's connection from the first register.
-    fn set_connection(&mut self, key: u32) -> &mut Self {
-        self.expression("ct", |it| {
-            it.number(2, key);
-            it.number(4, FIRST);
-        })
-    }
-
-    fn address_in(&mut self, end: End, set: Anonymous) -> &mut Self {
-        let (at, length) = self.address_at(end);
-        self.load(Base::Network, at, length, FIRST).lookup(set, FIRST, false)
-    }
-
-    fn not_loopback(&mut self, key: u32) -> &mut Self {
-        self.meta(key).compare(Is::NotEqual, &LOOPBACK.to_ne_bytes())
-    }
-
-    /// Compares the type of an address with `local`.
-    fn address_type(&mut self, end: End, is: Is) -> &mut Self {
-        const NFT_FIB_RESULT_ADDRTYPE: u32 = 3;
-        const NFTA_FIB_F_SADDR: u32 = 1;
-        const NFTA_FIB_F_DADDR: u32 = 2;
-        self.expression("fib", |it| {
-            it.number(1, FIRST);
-            it.number(2, NFT_FIB_RESULT_ADDRTYPE);
-            it.number(3, if end == End::Source { NFTA_FIB_F_SADDR } else { NFTA_FIB_F_DADDR });
-        });
-        self.compare(is, &u32::from(libc::RTN_LOCAL).to_ne_bytes())
-    }
-
-    /// Matches a SYN-ACK or reset that acknowledges either of the two probes.
-    fn replies_to_probe(&mut self) -> &mut Self {
-        const LOWER_HALF: u32 = u32::MAX >> 1;
-        self.protocol(TCP).load(Base::Transport, 8, 4, FIRST).mask(&LOWER_HALF.to_be_bytes());
-        self.compare(Is::Equal, &((PROBE_SEQUENCE + 1) & LOWER_HALF).to_be_bytes());
-        self.load(Base::Transport, 13, 1, FIRST).mask(&[SYN | RST]).compare(Is::NotEqual, &[0])
-    }
-
-    /// Sends the packet to an NFLOG group, and drops it.
-    fn capture(&mut self, group: u16) -> &mut Self {
-        self.expression("log", |it| it.bytes(1, &group.to_be_bytes())).verdict(Verdict::Drop)
-    }
-
-    /// Replaces the destination, or the source, by the address in the first register. `ports`: the registers
-    /// with the port, or with the first and the last of a range.
-    ///
-    /// A port from a range is random. The kernel would otherwise keep the clients' ports, which fill parts of the range
-    /// without gaps, and it gives up when its few attempts to find a free port land there.
-    fn translate(&mut self, destination: bool, ports: Option<(u32, Option<u32>)>) -> &mut Self {
-        let family = self.family as u32;
-        self.expression("nat", |it| {
-            it.number(1, destination.into());
-            it.number(2, family);
-            it.number(3, FIRST);
-            if let Some((first, last)) = ports {
-                it.number(5, first);
-                if let Some(last) = last {
-                    it.number(6, last);
-                    it.number(7, NF_NAT_RANGE_PROTO_SPECIFIED | NF_NAT_RANGE_PROTO_RANDOM_FULLY);
-                }
-            }
-        })
-    }
-
-    fn reject(&mut self, kind: u32, code: u8) -> &mut Self {
-        self.expression("reject", |it| {
-            it.number(1, kind);
-            it.bytes(2, &[code]);
-        })
-    }
 }

@@ -1,4 +1,4 @@
-//! Flows of datagrams that are older than the rules of their service.
+//! Deletes UDP flows that are older than the rules of their service.
 //!
 //! The kernel decides with a flow's first datagram whether to translate it, and each further one prolongs that decision. A client that
 //! keeps sending from one port (syslog, SIP, a VPN) would never reach a server if it began before the service did, while the proxy had
@@ -11,18 +11,19 @@ use std::time::{Duration, Instant};
 use super::Service;
 use crate::conntrack::{Table, Transport};
 
-/// When entries are deleted, after the rules were installed, the latest first. The proxy's answers make new ones for as long as it still listens.
+/// The times of the sweeps after an installation, the latest first. The proxy's responses create new entries while it
+/// still listens.
 const SWEEPS: [Duration; 3] = [Duration::from_secs(5), Duration::from_millis(1500), Duration::ZERO];
 
 #[derive(Debug, Default)]
 pub(super) struct StaleFlows {
-    /// The addresses of the services with datagrams.
+    /// The addresses of the UDP services.
     listen: BTreeSet<SocketAddr>,
     due: Vec<Instant>,
 }
 
 impl StaleFlows {
-    /// The kernel has the rules for these services now. `restored`: they had been missing.
+    /// Schedules sweeps for the services that are new, or for all if the rules had been missing (`restored`).
     pub(super) fn installed(&mut self, services: &[Service], restored: bool) {
         let udp =
             services.iter().filter(|service| service.transport == Transport::Udp && service.direct.is_none());
@@ -33,7 +34,7 @@ impl StaleFlows {
         self.listen = listen;
     }
 
-    /// Deletes such entries if it is time to.
+    /// Deletes the untranslated flows if a sweep is due.
     pub(super) fn sweep(&mut self) {
         if self.due.pop_if(|due| *due <= Instant::now()).is_some()
             && let Err(error) = Table::open().and_then(|table| table.delete_untranslated_flows(&self.listen))

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-use super::plan::{BEFORE_TRACKING, Line, Plan};
+use super::plan::{BEFORE_TRACKING, Plan, RuleSpec};
 use super::rules::write_all;
 use crate::conntrack::Connection;
 use crate::dump::{self, attribute};
@@ -73,7 +73,7 @@ impl Tap {
     /// `capture` makes the rule that diverts segments of a family to an NFLOG group.
     pub(super) fn open(
         connections: &[Connection],
-        capture: impl Fn(Family, u16) -> Line,
+        capture: impl Fn(Family, u16) -> RuleSpec,
     ) -> io::Result<Self> {
         let _exclusive = EXCLUSIVE.lock().unwrap_or_else(PoisonError::into_inner);
         let families: BTreeSet<Family> = connections.iter().map(|it| it.client.ip().into()).collect();
@@ -136,10 +136,10 @@ impl Drop for Tap {
 }
 
 /// An end on this host sends through `output`, the others through `prerouting`.
-pub(super) fn add_chains(plan: &mut Plan, capture: Line) {
+pub(super) fn add_chains(plan: &mut Plan, capture: RuleSpec) {
     const FIRST: i32 = BEFORE_TRACKING - 10;
     plan.hooked("tap_in", "filter", PREROUTING, FIRST, vec![capture.clone()]);
-    plan.hooked("tap_out", "filter", OUTPUT, FIRST, vec![Line::UntrackTap, capture]);
+    plan.hooked("tap_out", "filter", OUTPUT, FIRST, vec![RuleSpec::UntrackTap, capture]);
 }
 
 fn raw_socket(family: Family) -> io::Result<Socket> {

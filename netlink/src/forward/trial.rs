@@ -1,26 +1,26 @@
-//! Has the kernel check all rules once, in a transaction that is bound to fail, so that a feature that it
-//! lacks is named at the start and not when it is needed.
+//! Checks that the kernel supports all rules, in a transaction that is made to fail. A missing module is then named at
+//! the start, not when it is needed.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::time::Duration;
 
-use super::plan::{Host, Line, plan};
+use super::plan::{Host, RuleSpec, plan};
 use super::rate::new_clients;
 use super::router::Guarded;
-use super::rules::write_line;
+use super::rules::write_rule;
 use super::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service, Settings, direct, tap};
 use crate::conntrack::Transport;
 use crate::nft::objects::{delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
 
-/// Never exists.
+/// The table of the trial, which is never committed.
 const TRIAL: Table = Table { name: "cygnet_trial", mark: "" };
-/// Is deleted at the end of the transaction, which fails, as it does not exist.
+/// The trial ends by deleting the table of this family, which does not exist.
 const MISSING: Family = Family::Arp;
 
-/// Services that need everything.
+/// Services that use every kind of rule.
 fn services() -> [Service; 2] {
     let (v4, v6) = (Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST);
     [Transport::Tcp, Transport::Udp].map(|transport| Service {
@@ -47,7 +47,7 @@ fn services() -> [Service; 2] {
 }
 
 /// # Errors
-/// What the kernel lacks, with the remedy.
+/// A feature is missing; the error names the remedy.
 pub(super) fn run(settings: &Settings) -> io::Result<()> {
     let services = services();
     let interfaces = BTreeSet::from([String::from("lo")]);
@@ -69,26 +69,26 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         parts.push((batch.sequence(), "nf_tables"));
         let mut plan = plan(&services, family, &host)?;
         proxied.exempt(&mut plan, family, &services);
-        tap::add_chains(&mut plan, Line::CaptureProbeReplies(0));
+        tap::add_chains(&mut plan, RuleSpec::CaptureProbeReplies(0));
         plan.counters.iter().for_each(|name| super::rules::new_counter(&mut batch, family, name));
         plan.rates.iter().for_each(|(name, rate)| new_clients(&mut batch, family, name, *rate));
         for chain in &plan.chains {
             new_chain(&mut batch, family, &chain.name, chain.hook);
             let is_nat = chain.hook.is_some_and(|hook| hook.kind == "nat");
             parts.push((batch.sequence(), if is_nat { "nft_chain_nat" } else { "nf_tables" }));
-            for line in &chain.rules {
-                write_line(&mut batch, family, &chain.name, line);
-                parts.push((batch.sequence(), module(line)));
+            for spec in &chain.rules {
+                write_rule(&mut batch, family, &chain.name, spec);
+                parts.push((batch.sequence(), module(spec)));
             }
         }
     }
     finish(batch, &parts)
 }
 
-/// Has the kernel check the rules for services whose servers answer clients themselves, without any effect.
+/// Checks without any effect that the kernel supports direct server return.
 ///
 /// # Errors
-/// What it lacks, with the remedy.
+/// A feature is missing; the error names the remedy.
 pub fn run_direct() -> io::Result<()> {
     let services = services().map(|service| Service { direct: Some(BTreeSet::new()), ..service });
     let mut batch = Batch::new(TRIAL);
@@ -123,19 +123,22 @@ fn finish(mut batch: Batch, parts: &[(u32, &str)]) -> io::Result<()> {
 }
 
 /// The module that a rule needs first.
-fn module(line: &Line) -> &'static str {
-    match line {
-        Line::Dnat { .. } => "nft_hash",
-        Line::Source { .. } => "nft_nat",
-        Line::Limit(..) => "nft_limit",
-        Line::PassOwnSockets => "nft_socket",
-        Line::Report(_) | Line::PassKnown | Line::PassKnownOrUntracked | Line::PassTranslated => "nft_ct",
-        Line::Untrack(..) | Line::UntrackBetween(..) => "nft_ct",
-        Line::PassPeerZone | Line::ZoneFromPeer(_) | Line::ZoneToPeer(_) => "nft_ct",
-        Line::ZoneThroughToPeer(_) => "nft_fib",
-        Line::CaptureProbeReplies(_) => "nft_log",
-        Line::MasqueradeOwn(_) => "nft_masq",
-        Line::Refuse => "nft_reject",
+fn module(spec: &RuleSpec) -> &'static str {
+    match spec {
+        RuleSpec::Dnat { .. } => "nft_hash",
+        RuleSpec::Source { .. } => "nft_nat",
+        RuleSpec::Limit(..) => "nft_limit",
+        RuleSpec::AcceptOwnSockets => "nft_socket",
+        RuleSpec::Report(_)
+        | RuleSpec::AcceptKnown
+        | RuleSpec::AcceptKnownOrUntracked
+        | RuleSpec::AcceptTranslated => "nft_ct",
+        RuleSpec::Untrack(..) | RuleSpec::UntrackBetween(..) => "nft_ct",
+        RuleSpec::AcceptPeerZone | RuleSpec::ZoneFromPeer(_) | RuleSpec::ZoneToPeer(_) => "nft_ct",
+        RuleSpec::ZoneThroughToPeer(_) => "nft_fib",
+        RuleSpec::CaptureProbeReplies(_) => "nft_log",
+        RuleSpec::MasqueradeOwn(_) => "nft_masq",
+        RuleSpec::Refuse => "nft_reject",
         _ => "nf_tables",
     }
 }

@@ -1,5 +1,5 @@
-//! Clients that wait for a server's first answer when the server loses its buckets. The kernel would lead all
-//! their further attempts to the same server, for two minutes.
+//! Releases clients that wait for the first reply of a server that has lost its buckets. Their entries would send all
+//! retransmissions to that server, for two minutes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -9,8 +9,8 @@ use super::plan::Endpoint;
 use super::{Buckets, Service};
 use crate::conntrack::Table;
 
-/// Has such clients led to another server at their next attempt. Takes a while if the host has very many
-/// connections and no recent kernel, so it is only done if there is such a server.
+/// Deletes those entries. Listing them is slow on old kernels with large tables, so it is skipped if no server has
+/// lost its buckets.
 pub(super) fn release(before: &[Service], now: &[Service]) -> io::Result<()> {
     let lost = lost(before, now);
     if lost.is_empty() {

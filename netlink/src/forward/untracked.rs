@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::path::Path;
 
 use super::Service;
-use super::plan::{BEFORE_TRACKING, Endpoint, Line, Plan};
+use super::plan::{BEFORE_TRACKING, Endpoint, Plan, RuleSpec};
 use crate::nft::objects::{OUTPUT, PREROUTING};
 use crate::nft::rule::End;
 use crate::nft::{Family, Kernel};
@@ -60,13 +60,13 @@ impl Proxied {
         for (name, hook, here) in
             [("proxy_in", PREROUTING, End::Destination), ("proxy_out", OUTPUT, End::Source)]
         {
-            let of_clients = (!listen.is_empty()).then(|| Line::Untrack(here, listen.clone()));
+            let of_clients = (!listen.is_empty()).then(|| RuleSpec::Untrack(here, listen.clone()));
             let of_servers = (!servers.is_empty() && !sources.is_empty())
-                .then(|| Line::UntrackBetween(here, sources.clone(), servers.clone()));
+                .then(|| RuleSpec::UntrackBetween(here, sources.clone(), servers.clone()));
             // The source port of a forwarded connection may be the port of a listener.
             let replies = (hook == PREROUTING && !listen.is_empty() && !forwarded.is_empty())
-                .then(|| Line::PassFrom(forwarded.clone()));
-            let rules: Vec<Line> = [of_servers, replies, of_clients].into_iter().flatten().collect();
+                .then(|| RuleSpec::AcceptFrom(forwarded.clone()));
+            let rules: Vec<RuleSpec> = [of_servers, replies, of_clients].into_iter().flatten().collect();
             if !rules.is_empty() {
                 plan.hooked(name, "filter", hook, BEFORE_TRACKING, rules);
             }

@@ -273,7 +273,7 @@ impl Steer {
     /// The kernel's.
     pub fn hand_over(&mut self, address: IpAddr, to: &Neighbour, handing: Handing) -> io::Result<()> {
         let to = *to;
-        let leads = forward::LEADS.load(Ordering::Relaxed);
+        let leads = forward::IS_FORWARDING.load(Ordering::Relaxed);
         let priority = if leads { HAND_TRANSLATED_PRIORITY } else { HAND_PRIORITY };
         self.install(Part::Hand, address, move |batch| {
             let (family, name) = (Family::from(address), Part::Hand.name(address));

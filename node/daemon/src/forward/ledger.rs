@@ -11,7 +11,7 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{Connection, Counted, Transport};
 use cygnet_traffic::ending::{By, End, Phase};
 
-/// Transport, client and service: what stays the same when a client's packets are led to another server.
+/// Transport, client and service. These stay the same when a client gets another server.
 type Key = (Transport, SocketAddr, SocketAddr);
 
 fn key(connection: &Connection) -> Key {
@@ -21,9 +21,9 @@ fn key(connection: &Connection) -> Key {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Open,
-    /// Its line waits for what the kernel has counted.
+    /// The connection has ended, and its line waits for the kernel's counters.
     Closed(End),
-    /// This node has ended it, and has written its line. What its client still sends is no new attempt.
+    /// This node has reset the connection, and has logged it. Further segments from its client are no new attempt.
     Cut,
 }
 
@@ -32,16 +32,16 @@ struct Entry {
     seen: Time,
     taken_over: bool,
     state: State,
-    /// Lists of the kernel in a row that did not have it.
+    /// The number of consecutive lists of the kernel that lacked the connection.
     missed: u8,
 }
 
-/// What a line says.
+/// The contents of a log line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Line {
     pub(super) counted: Counted,
     pub(super) end: End,
-    /// When this node first saw it, for kernels that do not say when it began.
+    /// When this node first saw the connection, for kernels without timestamps.
     pub(super) seen: Option<Time>,
     pub(super) taken_over: bool,
 }
@@ -53,7 +53,7 @@ pub(super) struct Ledger {
 }
 
 impl Ledger {
-    /// Returns false if there is no room for it.
+    /// Enters a connection. Returns false if the ledger is full.
     pub(super) fn begun(&mut self, now: Time, connection: &Connection, taken_over: bool) -> bool {
         let new = Entry { seen: now, taken_over, state: State::Open, missed: 0 };
         let is_full = self.entries.len() >= CONNECTIONS_MAX;
@@ -66,7 +66,7 @@ impl Ledger {
         true
     }
 
-    /// Returns whether the kernel is to be asked for its counts, which then go to [`Ledger::counted`].
+    /// Marks a connection as closed. Returns whether its counters must be read and passed to [`Ledger::counted`].
     pub(super) fn closed(&mut self, connection: &Connection, reset: bool) -> bool {
         let open = self.entries.get_mut(&key(connection)).filter(|entry| entry.state == State::Open);
         open.map(|entry| entry.state = State::Closed(if reset { End::RESET } else { End::PROPER })).is_some()
@@ -78,7 +78,7 @@ impl Ledger {
         if is_closed { self.forgotten(counted) } else { None }
     }
 
-    /// The kernel has forgotten a connection.
+    /// Handles the removal of an entry from the kernel's table.
     pub(super) fn forgotten(&mut self, counted: Counted) -> Option<Line> {
         let entry = self.entries.remove(&key(&counted.connection))?;
         let end = match (entry.state, counted.connection.transport) {
@@ -90,7 +90,7 @@ impl Ledger {
         Some(entry.line(counted, end))
     }
 
-    /// The same of one that got no answer. Many datagrams need none.
+    /// The same for an entry without a reply, which is normal for many UDP flows.
     pub(super) fn unreplied(&self, counted: Counted) -> Option<Line> {
         let end = match counted.connection.transport {
             Transport::Udp => End::PROPER,
@@ -100,7 +100,7 @@ impl Ledger {
         Some(Line { counted, end, seen: None, taken_over: false })
     }
 
-    /// This node has ended a connection.
+    /// Handles a connection that this node has reset.
     pub(super) fn cut(&mut self, counted: Counted, by: By) -> Option<Line> {
         let entry =
             self.entries.get_mut(&key(&counted.connection)).filter(|entry| entry.state != State::Cut)?;

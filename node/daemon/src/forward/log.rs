@@ -16,7 +16,7 @@ use cygnet_traffic::proxy::Workers;
 use super::ledger::{Ledger, Line};
 use super::state::Services;
 
-/// The number by which lines and `cygnet connections` name a connection, on all nodes.
+/// The id of a connection in the log and in `cygnet connections`. It is the same on all nodes.
 pub(crate) fn number(connection: &Connection) -> u64 {
     number_of_forwarded(connection.client, connection.service, connection.transport == Transport::Udp)
 }
@@ -28,14 +28,14 @@ pub(super) struct ConnectionLog<'w> {
     services: BTreeMap<(Transport, SocketAddr), Arc<ServicePlan>>,
     generation: u64,
     ledger: Ledger,
-    /// Connections whose counts are to be asked for.
+    /// The closed connections whose counters are still to be read.
     closed: Vec<Connection>,
     /// The virtual addresses that were here at the last list.
     held: Option<BTreeSet<IpAddr>>,
 }
 
 impl<'w> ConnectionLog<'w> {
-    /// `None`: there is one already.
+    /// Takes the log's queue for the kernel; `None`: it was taken before.
     pub(super) fn new(workers: &'w Workers) -> Option<Self> {
         let (services, ledger, closed) = Default::default();
         Some(Self {
@@ -53,7 +53,7 @@ impl<'w> ConnectionLog<'w> {
         self.services.contains_key(&(connection.transport, connection.service))
     }
 
-    /// `is_new`: no node had the connection before, if one begins.
+    /// Handles an event. `is_new`: a connection that begins is no copy from another node.
     pub(super) fn take(&mut self, event: &Event, is_new: bool) {
         let line = match *event {
             Event::Begun(connection) if self.is_logged(&connection) => {
@@ -73,13 +73,13 @@ impl<'w> ConnectionLog<'w> {
         self.write(line);
     }
 
-    /// This node has ended a connection.
+    /// Logs a connection that this node has reset.
     pub(super) fn cut(&mut self, counted: Counted, by: By) {
         let line = self.ledger.cut(counted, by);
         self.write(line);
     }
 
-    /// The kernel has these connections, and this node these virtual addresses.
+    /// Compares the ledger with the kernel's list of connections.
     pub(super) fn listed(&mut self, connections: &[Connection], held: &BTreeSet<IpAddr>) {
         let before = self.held.replace(held.clone());
         let is_here = |transport, at: SocketAddr| {
@@ -91,7 +91,7 @@ impl<'w> ConnectionLog<'w> {
         }
     }
 
-    /// The addresses of the services have changed.
+    /// Makes the next turn read the services again, because their addresses have changed.
     pub(super) fn forget_services(&mut self) {
         self.generation = 0;
     }

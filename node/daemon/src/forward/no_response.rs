@@ -1,16 +1,16 @@
-//! Finds out that no server of a service answers new clients.
+//! Detects that no server of a service responds to new clients.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// So many clients in a row, over so long, are no coincidence. A server that is down is noticed earlier.
+/// The least number of clients without a response, and the least time. Health checks find a dead server sooner.
 const ROW: u64 = 3;
 const LONG: Duration = Duration::from_secs(5);
 
-/// What has happened since a service's servers last answered a new client.
+/// The counters at the time when a server last responded to a new client.
 #[derive(Clone, Copy, Debug)]
 struct Row {
-    answered: u64,
+    established: u64,
     begun: u64,
     since: Instant,
 }
@@ -20,18 +20,18 @@ struct Row {
 pub(super) struct NoResponse(BTreeMap<String, Row>);
 
 impl NoResponse {
-    /// Whether new clients of a service get no answer. `begun`: connections that were led to a server; `answered`: those of them that came
-    /// about.
-    pub(super) fn update(&mut self, service: &str, begun: u64, answered: u64, now: Instant) -> bool {
-        let row = self.0.entry(service.to_owned()).or_insert(Row { answered, begun, since: now });
+    /// Returns whether the new clients of a service get no response. `begun` counts the translated SYNs, `established`
+    /// the completed handshakes.
+    pub(super) fn update(&mut self, service: &str, begun: u64, established: u64, now: Instant) -> bool {
+        let row = self.0.entry(service.to_owned()).or_insert(Row { established, begun, since: now });
         // The counter restarts when the rules of the service are installed anew.
-        if answered != row.answered || begun <= row.begun {
-            *row = Row { answered, begun, since: now };
+        if established != row.established || begun <= row.begun {
+            *row = Row { established, begun, since: now };
         }
         begun - row.begun >= ROW && now.duration_since(row.since) >= LONG
     }
 
-    /// Forgets all other services.
+    /// Forgets the services that `is_known` rejects.
     pub(super) fn keep(&mut self, is_known: impl Fn(&str) -> bool) {
         self.0.retain(|service, _| is_known(service));
     }
@@ -44,8 +44,8 @@ mod tests {
     #[test]
     fn a_service_that_answers_nobody_is_found_and_one_that_answers_again_is_not() {
         let (start, mut detector) = (Instant::now(), NoResponse::default());
-        let mut look = |second, begun, answered| {
-            detector.update("db", begun, answered, start + Duration::from_secs(second))
+        let mut look = |second, begun, established| {
+            detector.update("db", begun, established, start + Duration::from_secs(second))
         };
         assert!(!look(0, 10, 10), "all is well");
         assert!(!look(1, 11, 10) && !look(2, 20, 10), "they may be on their way");

@@ -1,18 +1,18 @@
-//! Finds out when to tell that the kernel refuses clients.
+//! Limits the rate of events about clients that the kernel refuses.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A service is told of once in this time, as clients go on trying.
+/// The least time between two events of one service.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// What was told of each service, by its name.
+/// The time and the count of each service's last event.
 #[derive(Debug, Default)]
 pub(super) struct Refusals(BTreeMap<String, (Instant, u64)>);
 
 impl Refusals {
-    /// Whether it is time to tell of a service's refused packets, and how many there were since it was last told. `refused`: since its
-    /// rules were first installed.
+    /// Returns the packets that were refused since the last event, if another one is due. `refused` is the service's
+    /// counter.
     pub(super) fn update(&mut self, service: &str, refused: u64, now: Instant) -> Option<u64> {
         let last = self.0.get(service).copied();
         let before = last.map_or(0, |(_, before)| before);
@@ -24,7 +24,7 @@ impl Refusals {
         Some(refused - before)
     }
 
-    /// Forgets all other services.
+    /// Forgets the services that `is_known` rejects.
     pub(super) fn keep(&mut self, is_known: impl Fn(&str) -> bool) {
         self.0.retain(|service, _| is_known(service));
     }

@@ -1,5 +1,4 @@
-//! What the kernel is to do for the services that it forwards: from the plan, and from who serves at the moment.
-//! Pure.
+//! Derives the kernel's services from the plan and from the servers' health. Pure.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -14,11 +13,11 @@ use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
 
-/// The lowest port from which UDP servers are asked, and how many there are from there on.
+/// The first source port of UDP flows, and the number of ports from there on.
 const FIRST_PORT: usize = 1024;
 const PORTS: usize = 65536 - FIRST_PORT;
 
-/// Who serves in each service that the kernel forwards. As long as it is the same, so are the rules.
+/// The servers that get new clients in each kernel service. The rules change only when this does.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Serving {
     /// The plan that the positions belong to.
@@ -34,13 +33,13 @@ impl Serving {
     }
 }
 
-/// A server that cannot serve, with its service's addresses. The clients that it had wait in vain.
+/// A server whose sessions must end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Dead {
     pub(super) service: String,
     pub(super) name: String,
     pub(super) address: SocketAddr,
-    /// The operator sends its clients elsewhere; false: it is down.
+    /// The server was drained with `--move`; otherwise it is down, or has another role.
     pub(super) is_away: bool,
 }
 
@@ -68,7 +67,7 @@ pub(super) fn listen<'p>(services: impl Iterator<Item = &'p ServicePlan>) -> Lis
     services.flat_map(of).collect()
 }
 
-/// The traffic of the other services. Of one that listens on all addresses, only that to the virtual ones counts.
+/// The traffic of the proxied services. Of a wildcard listener, only the virtual addresses count.
 pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
     let mut all = Proxied::default();
     let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
@@ -147,7 +146,7 @@ pub(super) fn transport(transport: Transport) -> conntrack::Transport {
     }
 }
 
-/// The configuration refuses lists here that name countries, or masks that are no networks.
+/// Converts an access list. The configuration has already refused countries, and masks with gaps.
 fn access(list: &Acl) -> Access {
     let entry = |entry: &cygnet_config::model::AclEntry| {
         let (address, prefix) = match entry.who {
@@ -182,8 +181,8 @@ pub(super) fn dead(
     dead
 }
 
-/// The ports for asking UDP servers of the node that has so many before it, of `nodes`: an equal part for each, so that
-/// one that takes over never gives a new client the port of a flow that it does not know yet.
+/// The UDP source ports of the node at position `before` among `nodes`. The ranges are disjoint, so that a new holder
+/// never gives a client the port of a flow that it does not know yet.
 pub(super) fn udp_ports(before: usize, nodes: usize) -> RangeInclusive<u16> {
     let share = (PORTS / nodes.max(1)).max(1);
     let first = FIRST_PORT + share * before.min(nodes.saturating_sub(1));

@@ -1,4 +1,4 @@
-//! Services that the kernel forwards: whether their connections would go on if this node died.
+//! The status of kernel forwarding, above all whether its connections would outlive this node.
 
 use std::net::SocketAddr;
 
@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::status::conditions::{Findings, degraded, down};
 use crate::status::{Facts, age, services, verdict};
 
-/// Another node may be behind for so long, for example while it joins, before that is a problem, ms.
+/// How long another node may lag, for example while it joins, before that is a problem, ms.
 const BEHIND_MS: u64 = 3000;
 /// From this share on, the host's table of connections is nearly full, %.
 const NEARLY_FULL: u64 = 80;
@@ -40,16 +40,16 @@ pub struct ForwardFacts {
     /// Why the kernel does not forward them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
-    /// Another firewall on the node drops connections; this is what helps.
+    /// The remedy, if another firewall on the node drops connections.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub blocked: Option<String>,
-    /// Services whose servers answer no client, although they are up.
+    /// The services whose servers are up, but respond to no client.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unanswered: Vec<String>,
     /// Servers whose source ports are nearly used up.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scarce_ports: Vec<ScarcePorts>,
-    /// What the nodes know of each other's connections.
+    /// The progress of copying connections between the nodes.
     #[serde(default)]
     pub connections: Figures,
     /// Entries in the host's table of connections, which is for all programs.
