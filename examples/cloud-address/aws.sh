@@ -1,5 +1,5 @@
 #!/bin/sh
-# Gives the virtual address to the network interface of the node that has taken it over.
+# Assigns the virtual address to the network interface of the node that has taken it over.
 set -eu
 
 case "$CYGNET_EVENT_NODE" in
@@ -8,7 +8,7 @@ case "$CYGNET_EVENT_NODE" in
     *) echo "no interface is known of $CYGNET_EVENT_NODE" >&2; exit 1 ;;
 esac
 
-# Several addresses are several arguments.
+# Unquoted, so that each address is a separate argument.
 # shellcheck disable=SC2086
 exec aws ec2 assign-private-ip-addresses --allow-reassignment \
     --network-interface-id "$interface" --private-ip-addresses $CYGNET_EVENT_ADDRESSES

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Gives the floating IP to the server that has taken it over. The servers are called as the nodes are.
+# Assigns the floating IP to the server that has taken it over. The servers must have the same names as the nodes.
 set -eu
 
 HCLOUD_TOKEN=$(cat /etc/cygnet/hcloud.token)
