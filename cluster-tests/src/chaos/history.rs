@@ -81,7 +81,7 @@ impl Fact {
     pub(super) fn drops_packets_of(self, machine: Name) -> bool {
         match self {
             Self::Unreachable(_, name) => name == machine,
-            Self::Firewalled(_) => true,
+            Self::Firewalled(_) | Self::Reloading(_) => true,
             _ => self.separates_nodes(),
         }
     }

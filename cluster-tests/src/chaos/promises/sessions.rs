@@ -82,7 +82,7 @@ fn may_end(timeline: &Timeline, session: &Session, time: Time) -> bool {
         Some(node) => breaks_proxy(&spans, node),
         None => breaks_forwarding(&spans, session) || outlasts_conntrack(&spans, session),
     };
-    by_path || lost_server(&spans, session, time)
+    by_path || met_flush(&spans, session) || lost_server(&spans, session, time)
 }
 
 /// Whether the session's server died, or gave strong evidence that the session should end.
@@ -129,6 +129,17 @@ fn breaks_forwarding(spans: &[&Span], session: &Session) -> bool {
     // Both links of one node are one fault.
     let is_same = |pair: &[&&Span]| matches!((pair[0].fact, pair[1].fact), (Fact::Cut(one, FRONT), Fact::Cut(other, BACK)) if one == other);
     is_unknown || !faults.windows(2).all(is_same)
+}
+
+/// Whether the session may have had a packet in a node at the moment when `flush ruleset` had removed the rules that it needs.
+fn met_flush(spans: &[&Span], session: &Session) -> bool {
+    let holds = |node| spans.iter().any(|span| span.fact == Fact::Holds(node));
+    spans.iter().any(|span| {
+        let Fact::Reloading(node) = span.fact else { return false };
+        // A proxied session needs rules only after its address has moved to the other node.
+        let needs_rules = session.proxy().map_or(holds(node), |proxy| holds(other_balancer(proxy)));
+        needs_rules && span.until.saturating_add(SLACK) >= session.worked
+    })
 }
 
 /// Whether a holder may have dropped the session's packets for so long that its conntrack entry rightly expired.
@@ -183,5 +194,13 @@ mod tests {
         assert!(is_entitled("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
         assert!(!is_entitled("shop", &[first, moved]));
         assert!(is_entitled("shop", &[first, second]));
+    }
+
+    #[test]
+    fn a_flush_ends_only_sessions_that_need_the_rules_at_that_moment() {
+        assert!(is_entitled("shop", &[(Fact::Reloading("lb1"), 50, 50)]));
+        assert!(!is_entitled("shop", &[(Fact::Reloading("lb1"), 47, 47)]), "it has worked since");
+        assert!(!is_entitled("shop", &[(Fact::Reloading("lb2"), 50, 50)]));
+        assert!(!is_entitled("api", &[(Fact::Reloading("lb1"), 50, 50)]));
     }
 }
