@@ -68,9 +68,9 @@ impl Reader {
             let (datagram, _) = self.0.recv_from_full()?;
             let mut rest = &datagram[..];
             while !rest.is_empty() {
-                let answer = NetlinkMessage::deserialize(rest).context("a bad list of addresses")?;
-                rest = rest.get((answer.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
-                match answer.payload {
+                let response = NetlinkMessage::deserialize(rest).context("a bad list of addresses")?;
+                rest = rest.get((response.header.length as usize).next_multiple_of(4)..).unwrap_or_default();
+                match response.payload {
                     NetlinkPayload::InnerMessage(RouteNetlinkMessage::NewAddress(one)) => all.push(one),
                     NetlinkPayload::Done(_) => return Ok(all),
                     other => bail!("the kernel lists no addresses: {other:?}"),

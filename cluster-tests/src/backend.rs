@@ -135,7 +135,7 @@ impl Session {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => "reset".to_owned(),
             Err(error) => error.to_string(),
         };
-        session.tell(&fate);
+        session.report(&fate);
     }
 
     async fn serve(&mut self, name: &str) -> io::Result<()> {
@@ -150,7 +150,7 @@ impl Session {
                     if line.len() > MAX_LINE {
                         return Err(io::Error::other("line too long"));
                     }
-                    self.answer(name, &line).await?;
+                    self.respond(name, &line).await?;
                     line.clear();
                 }
                 () = tick(&mut self.ticks) => {
@@ -161,7 +161,7 @@ impl Session {
         }
     }
 
-    async fn answer(&mut self, name: &str, line: &[u8]) -> io::Result<()> {
+    async fn respond(&mut self, name: &str, line: &[u8]) -> io::Result<()> {
         if let Some(report) = &mut self.report {
             report.received += 1;
             return self.send(line).await;
@@ -180,7 +180,7 @@ impl Session {
                 unix_ms: 0,
             };
             self.report = Some(report);
-            self.tell("open");
+            self.report("open");
             if let Some(ms) = words.next().and_then(|word| word.parse().ok()).filter(|ms| *ms > 0) {
                 let mut ticks = interval(Duration::from_millis(ms));
                 ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -197,7 +197,7 @@ impl Session {
         self.write.write_all(bytes).await
     }
 
-    fn tell(&mut self, fate: &str) {
+    fn report(&mut self, fate: &str) {
         let Some(report) = &mut self.report else { return };
         fate.clone_into(&mut report.fate);
         report.unix_ms = crate::probe::unix_ms();

@@ -18,8 +18,8 @@ use crate::enter;
 pub const PROGRAM: &str = "CYGNET_CHROMIUM";
 /// Its names on `PATH`.
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
-/// How long an answer may take on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a response may take on a busy machine.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Messages that are not read yet. The browser waits for room.
 const MESSAGES: usize = 4096;
 /// It reaches for nothing by itself.
@@ -105,7 +105,7 @@ impl Browser {
         }
         self.input.write_all(message.to_string().as_bytes())?;
         self.input.write_all(&[0])?;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RESPONSE_TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let message =
@@ -192,7 +192,7 @@ impl Browser {
     ///
     /// # Errors
     /// If it has ended.
-    pub fn asked_for(&mut self) -> Result<Vec<String>> {
+    pub fn requested_urls(&mut self) -> Result<Vec<String>> {
         self.value("0")?;
         let asked = self.events.iter().filter(|event| event["method"] == "Network.requestWillBeSent");
         Ok(asked.filter_map(|event| event["params"]["request"]["url"].as_str()).map(str::to_owned).collect())

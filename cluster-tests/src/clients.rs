@@ -27,7 +27,7 @@ pub struct Crowd {
     pub rate: u32,
     /// Connections open at once, at most.
     pub at_once: usize,
-    /// A client without its answer after this time has failed.
+    /// A client without its response after this time has failed.
     pub deadline: Duration,
     /// Whether the report names each client's server.
     pub list: bool,
@@ -128,17 +128,17 @@ pub async fn run(crowd: Crowd) -> Result<CrowdReport> {
     Ok(report)
 }
 
-type Done = (IpAddr, Duration, Result<crate::probe::Answer, crate::probe::Failure>);
+type Done = (IpAddr, Duration, Result<crate::probe::Response, crate::probe::Failure>);
 
 impl CrowdReport {
     fn note(&mut self, (address, took, outcome): Done, list: bool, latencies: &mut Vec<u64>) {
         match outcome {
-            Ok(answer) => {
+            Ok(response) => {
                 self.succeeded += 1;
                 latencies.push(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
-                *self.servers.entry(answer.server.clone()).or_default() += 1;
+                *self.servers.entry(response.server.clone()).or_default() += 1;
                 if list {
-                    self.list.insert(address, answer.server);
+                    self.list.insert(address, response.server);
                 }
             }
             Err(failure) => *self.failed.entry(failure.name()).or_default() += 1,

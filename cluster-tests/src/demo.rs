@@ -198,8 +198,8 @@ impl Demo {
         }
         self.line_at = Instant::now();
         let tick = probe.tick();
-        let (answers, at) = self.last;
-        let rate = (tick.succeeded - answers) as f64 * 1e3 / tick.unix_ms.saturating_sub(at).max(1) as f64;
+        let (responses, at) = self.last;
+        let rate = (tick.succeeded - responses) as f64 * 1e3 / tick.unix_ms.saturating_sub(at).max(1) as f64;
         self.last = (tick.succeeded, tick.unix_ms);
         let holders = self.holders()?;
         let holders = if holders.is_empty() { "nobody".to_owned() } else { holders.join(" and ") };
@@ -213,7 +213,7 @@ impl Demo {
 
     fn print_events(&mut self, node: &'static str) {
         let after = self.events.get(node).copied().unwrap_or(0);
-        // A dead node does not answer.
+        // A dead node does not respond.
         let Ok(shown) = cygnet::get(node, &format!("/v1/events?after={after}")) else { return };
         for event in shown["events"].as_array().into_iter().flatten() {
             let text = |key: &str| event[key].as_str().unwrap_or_default().to_owned();

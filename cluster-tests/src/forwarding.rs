@@ -29,7 +29,7 @@ const SERVICES: [(&str, &str); 2] = [("db", "tcp"), ("dns", "udp")];
 /// The nodes make their figures once a second: only later ones tell of all who are connected.
 const FIGURES: Duration = Duration::from_millis(1200);
 /// How long thousands of connections may take until the other node knows them, on a busy machine.
-const TOLD_LIMIT: Duration = Duration::from_secs(30);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pair and the clients' connections.
 #[derive(Debug)]
@@ -225,14 +225,14 @@ impl Forwarding {
     /// If that does not happen in time.
     pub fn synced(&self, node: &str, count: u64) -> Result<()> {
         let (mut last, start) = (String::new(), Instant::now());
-        let told = until(TOLD_LIMIT, &format!("the connections of {node} to be known"), || {
+        let synced = until(SYNC_TIMEOUT, &format!("the connections of {node} to be known"), || {
             let status = self.all.node(node)?.json(&["status"])?;
             let connections = &status["forward"]["connections"];
             last = connections.to_string();
             let knows_all = connections["nodes"][0]["knows_all"] == true && start.elapsed() > FIGURES;
             Ok((connections["own"].as_u64() >= Some(count) && knows_all).then_some(()))
         });
-        told.map_err(|error| error.context(format!("{count} clients; {last}")))
+        synced.map_err(|error| error.context(format!("{count} clients; {last}")))
     }
 
     /// The power of a node fails: it is frozen, so that nothing of it can say goodbye, its links are cut, and all its processes are dead.

@@ -14,7 +14,7 @@ use crate::wait;
 /// How long the start may take on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
 /// A check that says nothing for so long is given up.
-const PATIENCE: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The server, in a node.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ impl Health {
     ///
     /// # Errors
     /// If the file cannot be written.
-    pub fn answer(&self, status: u16) -> Result<()> {
+    pub fn set_status(&self, status: u16) -> Result<()> {
         // Renamed, so that nobody reads half of it.
         let new = self.file.with_extension("new");
         std::fs::write(&new, status.to_string())?;
@@ -61,13 +61,13 @@ pub fn serve(listen: SocketAddr, file: &Path) -> Result<()> {
     println!("listening on {listen}");
     for stream in listener.incoming() {
         // Whoever hung up has had enough.
-        let _ = stream.and_then(|stream| answer(&stream, file));
+        let _ = stream.and_then(|stream| respond(&stream, file));
     }
     Ok(())
 }
 
-fn answer(stream: &TcpStream, file: &Path) -> std::io::Result<()> {
-    stream.set_read_timeout(Some(PATIENCE))?;
+fn respond(stream: &TcpStream, file: &Path) -> std::io::Result<()> {
+    stream.set_read_timeout(Some(READ_TIMEOUT))?;
     let mut lines = BufReader::new(stream).lines();
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
     let status = std::fs::read_to_string(file)?;

@@ -194,7 +194,7 @@ async fn ask(target: SocketAddr, source: Option<IpAddr>) -> Result<()> {
     // One that nobody has to wait for: longer than the kernel's first two retransmissions.
     let deadline = Duration::from_secs(5);
     match probe::request(target, source, deadline).await {
-        Ok(answer) => println!("{} {}", answer.server, answer.peer),
+        Ok(response) => println!("{} {}", response.server, response.peer),
         Err(failure) => anyhow::bail!("{failure:?}"),
     }
     Ok(())

@@ -28,7 +28,7 @@ impl NameServer {
     /// Starts it at `address` of a node. `records`: lines of the zone.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If it does not respond.
     pub fn start(node: &str, address: &str, records: &str) -> Result<Self> {
         write_zone(1, records)?;
         let folder = folder();
@@ -42,7 +42,7 @@ impl NameServer {
         fs::write(folder.join("root"), format!("$TTL 1\n. SOA . . 1 60 60 60 1\n. NS .\n. A {address}\n"))?;
         let process = run(node)?;
         let server = Self { node: node.to_owned(), address: address.to_owned(), process, serial: 1 };
-        server.answers()?;
+        server.wait_for_zone()?;
         Ok(server)
     }
 
@@ -50,10 +50,10 @@ impl NameServer {
     ///
     /// # Errors
     /// If it does not take them.
-    pub fn tell(&mut self, records: &str) -> Result<()> {
+    pub fn set_records(&mut self, records: &str) -> Result<()> {
         self.serial += 1;
         write_zone(self.serial, records)?;
-        self.answers()
+        self.wait_for_zone()
     }
 
     /// Ends it at once.
@@ -67,16 +67,16 @@ impl NameServer {
     /// Starts it again after [`NameServer::kill`], with these records.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If it does not respond.
     pub fn start_again(&mut self, records: &str) -> Result<()> {
         self.serial += 1;
         write_zone(self.serial, records)?;
         self.process = run(&self.node)?;
-        self.answers()
+        self.wait_for_zone()
     }
 
     /// Waits until it has the newest zone.
-    fn answers(&self) -> Result<()> {
+    fn wait_for_zone(&self) -> Result<()> {
         let at = format!("@{}", self.address);
         let net = format!("--net=/run/netns/{}", self.node);
         let args = [&net, "--", "dig", "+short", "+time=1", "+tries=1", &at, DOMAIN, "SOA"];

@@ -177,7 +177,7 @@ impl Lab {
     /// The addresses of a node by its kernel's word, loopback left out.
     ///
     /// # Errors
-    /// If there is no such node, or its kernel does not answer.
+    /// If there is no such node, or its kernel does not respond.
     pub fn addresses(&self, node: &str) -> Result<Vec<HeldAddress>> {
         let reader = self.readers.get(node).with_context(|| format!("no node {node}"))?;
         reader.lock().unwrap_or_else(PoisonError::into_inner).read().with_context(|| node.to_owned())
@@ -186,7 +186,7 @@ impl Lab {
     /// The nodes on which `address` is at this moment, by asking each node's kernel.
     ///
     /// # Errors
-    /// If a kernel does not answer.
+    /// If a kernel does not respond.
     pub fn holders(&self, address: IpAddr) -> Result<Vec<String>> {
         let mut holders = Vec::new();
         for node in self.nodes() {

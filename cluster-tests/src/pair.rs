@@ -30,7 +30,7 @@ pub const BALANCERS: [&str; 2] = ["lb1", "lb2"];
 pub const WITNESS: &str = "w1";
 /// The client's node.
 pub const CLIENT: &str = "client";
-/// The servers: node (and name in the answers) and address.
+/// The servers: node (and name in the responses) and address.
 pub const SERVERS: [(&str, &str); 2] = [("backend1", "10.1.0.11:8080"), ("backend2", "10.1.0.12:8080")];
 /// The balancers' interface towards the clients.
 pub const FRONT: &str = "eth0";

@@ -20,7 +20,7 @@ use crate::{enter, wait};
 pub const LIMIT: Duration = Duration::from_secs(20);
 /// A second address of the machine, for a second client.
 pub const SECOND: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 15);
-/// The headers of an HTTP answer, and of a name server's.
+/// The headers of an HTTP response, and of a name server's.
 const HEAD_MAX: usize = 16 * 1024;
 /// A question's fixed part (RFC 1035 section 4.1.1).
 const QUESTION_HEAD: usize = 12;
@@ -46,14 +46,14 @@ pub fn serve_page(port: u16, text: &str) -> Result<()> {
         for client in listener.incoming().flatten() {
             let text = text.clone();
             // One thread a client: a handful in any test.
-            std::thread::spawn(move || answer(client, &text));
+            std::thread::spawn(move || respond(client, &text));
         }
     })?;
     Ok(())
 }
 
 /// Answers requests of one connection until it ends.
-fn answer(mut client: TcpStream, text: &str) -> Option<()> {
+fn respond(mut client: TcpStream, text: &str) -> Option<()> {
     let mut requests = BufReader::new(client.try_clone().ok()?);
     loop {
         let mut head = String::new();
@@ -72,7 +72,7 @@ fn answer(mut client: TcpStream, text: &str) -> Option<()> {
     }
 }
 
-/// Starts a name server on `address` that knows one answer: 1.1.1.1 for those who ask from 127.0.0.0/8, else 2.2.2.2.
+/// Starts a name server on `address` that knows one response: 1.1.1.1 for those who ask from 127.0.0.0/8, else 2.2.2.2.
 ///
 /// # Errors
 /// If the port is taken.
@@ -82,7 +82,7 @@ pub fn serve_names(address: SocketAddr) -> Result<()> {
         let mut buffer = [0; HEAD_MAX];
         while let Ok((length, from)) = socket.recv_from(&mut buffer) {
             if let Some(reply) = resolve(&buffer[..length], from.ip()) {
-                // A client that is gone needs no answer.
+                // A client that is gone needs no response.
                 let _ = socket.send_to(&reply, from);
             }
         }
@@ -90,7 +90,7 @@ pub fn serve_names(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// The answer to a question (RFC 1035 section 4); `None`: it is none.
+/// The response to a question (RFC 1035 section 4); `None`: it is none.
 fn resolve(question: &[u8], from: IpAddr) -> Option<Vec<u8>> {
     let mut end = QUESTION_HEAD;
     while *question.get(end)? != 0 {
@@ -187,7 +187,7 @@ pub struct Running<'i> {
 }
 
 impl Running<'_> {
-    /// Runs `penctl` with these words, and gives the answer.
+    /// Runs `penctl` with these words, and gives the response.
     ///
     /// # Errors
     /// If it does not end with 0.
@@ -244,10 +244,10 @@ impl Drop for Running<'_> {
     }
 }
 
-/// Fetches a page from `address`: the answer with its head, from the client address `from` if one is given.
+/// Fetches a page from `address`: the response with its head, from the client address `from` if one is given.
 ///
 /// # Errors
-/// If there is no whole answer.
+/// If there is no whole response.
 pub fn fetch(address: SocketAddr, from: Option<IpAddr>) -> Result<String> {
     let domain = if address.is_ipv4() { socket2::Domain::IPV4 } else { socket2::Domain::IPV6 };
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
@@ -268,17 +268,17 @@ pub fn fetch(address: SocketAddr, from: Option<IpAddr>) -> Result<String> {
 /// The name of the server that answers at a port of 127.0.0.1.
 ///
 /// # Errors
-/// If there is no whole answer.
+/// If there is no whole response.
 pub fn ask(port: u16) -> Result<String> {
     page(&fetch(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), None)?)
 }
 
-/// The name in an answer.
+/// The name in a response.
 ///
 /// # Errors
 /// If there is none.
-pub fn page(answer: &str) -> Result<String> {
-    let (_, body) = answer.split_once("\r\n\r\n").context("no end of the head")?;
+pub fn page(response: &str) -> Result<String> {
+    let (_, body) = response.split_once("\r\n\r\n").context("no end of the head")?;
     Ok(body.trim_end().to_owned())
 }
 

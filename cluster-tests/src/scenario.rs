@@ -200,7 +200,7 @@ pub type Fault<'a> = &'a mut dyn FnMut(&mut CygnetPair) -> Result<()>;
 /// The first virtual address as a node's API shows it.
 ///
 /// # Errors
-/// If the node does not answer, or has none.
+/// If the node does not respond, or has none.
 pub fn shown(node: &str) -> Result<Value> {
     let shown = cygnet::get(node, "/v1/vips")?;
     shown["vips"].get(0).cloned().with_context(|| shown.to_string())
@@ -214,7 +214,7 @@ pub fn has_its_role_since(node: &str, then: Instant) -> Result<()> {
     /// What is shown is made every 100 ms, and its ages are those of that moment: only what has just been made tells.
     const JUST_MADE: Duration = Duration::from_millis(10);
     wait::until(LIMIT, &format!("{node} to have had its role for all that time"), || {
-        // Reckoned before it is asked, for the answer takes a while.
+        // Reckoned before it is asked, for the response takes a while.
         let stood = then.elapsed();
         let age = Duration::from_millis(shown(node)?["role_age_ms"].as_u64().context("no age")?);
         Ok((age + JUST_MADE >= stood).then_some(()))

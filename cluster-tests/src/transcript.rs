@@ -83,12 +83,12 @@ fn commands(block: &[(usize, &str)]) -> Result<Vec<Step>> {
 
 /// Whether what was printed is what the page says.
 #[must_use]
-pub fn answers(said: &[&str], page: &[String]) -> bool {
+pub fn matches_page(said: &[&str], page: &[String]) -> bool {
     let Some((first, rest)) = page.split_first() else { return said.is_empty() };
     if first == "..." {
-        return (0..=said.len()).any(|skipped| answers(&said[skipped..], rest));
+        return (0..=said.len()).any(|skipped| matches_page(&said[skipped..], rest));
     }
-    said.split_first().is_some_and(|(line, others)| same(line, first) && answers(others, rest))
+    said.split_first().is_some_and(|(line, others)| same(line, first) && matches_page(others, rest))
 }
 
 fn same(said: &str, page: &str) -> bool {
@@ -169,9 +169,9 @@ mod tests {
             "...".to_owned(),
             "token cyg1-abc".to_owned(),
         ];
-        assert!(answers(&["at 10:00:00 v2 (3 of 3), 1m2s ago,", "x", "y", "token cyg1-def"], &page));
-        assert!(!answers(&["at 10:00:00 v3 (3 of 3), 1m2s ago,", "token cyg1-def"], &page));
-        assert!(!answers(&["at 10:00:00 v2 (2 of 3), 1m2s ago,", "token cyg1-def"], &page));
-        assert!(!answers(&["at 10:00:00 v2 (3 of 3), 1m2s ago,", "token cyg1-def", "more"], &page));
+        assert!(matches_page(&["at 10:00:00 v2 (3 of 3), 1m2s ago,", "x", "y", "token cyg1-def"], &page));
+        assert!(!matches_page(&["at 10:00:00 v3 (3 of 3), 1m2s ago,", "token cyg1-def"], &page));
+        assert!(!matches_page(&["at 10:00:00 v2 (2 of 3), 1m2s ago,", "token cyg1-def"], &page));
+        assert!(!matches_page(&["at 10:00:00 v2 (3 of 3), 1m2s ago,", "token cyg1-def", "more"], &page));
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn start() -> Result<()> {
 }
 
 /// Waits until echoes come through the proxy; it must live meanwhile.
-pub(super) fn answers(proxy: &mut Running) -> Result<()> {
+pub(super) fn wait_until_serving(proxy: &mut Running) -> Result<()> {
     for number in 0..PROOFS {
         wait_for("an echo", START_DEADLINE, || {
             proxy.check()?;

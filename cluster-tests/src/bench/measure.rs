@@ -195,7 +195,7 @@ fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
     ensure!(done.operations >= fewest, "only {} operations", done.operations);
     if args.workload.is_bulk() {
         let least = done.operations * origin::BULK_BYTES as u64;
-        ensure!(done.bytes >= least, "{} bytes for {} large answers", done.bytes, done.operations);
+        ensure!(done.bytes >= least, "{} bytes for {} large responses", done.bytes, done.operations);
     }
     Ok(measured)
 }

@@ -18,9 +18,9 @@ use super::workload::Handshake;
 pub(super) const SMALL_PATH: &str = "/small";
 pub(super) const BULK_PATH: &str = "/bulk";
 
-/// The small answer: 71 bytes, as in the first measurements of the data path.
+/// The small response: 71 bytes, as in the first measurements of the data path.
 const SMALL: &str = "Cygnet: seventy-one bytes of answer, so that a request is a small one.\n";
-/// Bytes of the large answer.
+/// Bytes of the large response.
 pub(super) const BULK_BYTES: usize = 8 << 20;
 /// How long a server or a proxy may take until it answers right.
 const START_DEADLINE: Duration = Duration::from_secs(20);
@@ -42,17 +42,21 @@ pub(super) fn start(folder: &Path) -> Result<Running> {
         &folder.join("origin.log"),
     )?;
     for server in SERVERS {
-        answers(&mut origin, server, None)?;
+        wait_until_serving(&mut origin, server, None)?;
     }
     Ok(origin)
 }
 
 /// Waits until both documents come back right from `address`, over TLS if it has an identity, which it must show;
 /// `program` must live meanwhile.
-pub(super) fn answers(program: &mut Running, address: &str, identity: Option<&Identity>) -> Result<()> {
+pub(super) fn wait_until_serving(
+    program: &mut Running,
+    address: &str,
+    identity: Option<&Identity>,
+) -> Result<()> {
     let address: SocketAddr = address.parse().context("an address")?;
     let mut last = None;
-    let waited = wait_for("a right answer", START_DEADLINE, || {
+    let waited = wait_for("a right response", START_DEADLINE, || {
         program.check()?;
         match fetch(address, SMALL_PATH, identity) {
             Ok(_) => Ok(Some(())),
@@ -90,13 +94,13 @@ fn fetch(address: SocketAddr, path: &str, identity: Option<&Identity>) -> Result
 
 fn get(mut stream: impl Read + Write, path: &str) -> Result<Vec<u8>> {
     stream.write_all(request(path, false).as_bytes()).context("send")?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).context("receive")?;
-    let head = answer.windows(4).position(|window| window == b"\r\n\r\n").context("no HTTP answer")?;
-    if !answer.starts_with(b"HTTP/1.1 200 ") {
-        bail!("answer: {}", String::from_utf8_lossy(&answer[..answer.len().min(40)]));
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).context("receive")?;
+    let head = response.windows(4).position(|window| window == b"\r\n\r\n").context("no HTTP response")?;
+    if !response.starts_with(b"HTTP/1.1 200 ") {
+        bail!("answer: {}", String::from_utf8_lossy(&response[..response.len().min(40)]));
     }
-    Ok(answer.split_off(head + 4))
+    Ok(response.split_off(head + 4))
 }
 
 /// The text of a request.

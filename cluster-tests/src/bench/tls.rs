@@ -41,7 +41,7 @@ impl Client {
         builder.set_cipher_list(CIPHERS_12)?;
         builder.set_verify(SslVerifyMode::NONE);
         builder.set_session_cache_mode(SslSessionCacheMode::OFF);
-        // Pen ends without a word; that nothing is missing is seen by the length of the answer.
+        // Pen ends without a word; that nothing is missing is seen by the length of the response.
         builder.set_options(SslOptions::from_bits_truncate(IGNORE_UNEXPECTED_EOF));
         builder.set_read_ahead(true); // fewer reads on our side
         Ok(Self { context: builder.build() })

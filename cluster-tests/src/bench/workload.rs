@@ -10,29 +10,29 @@ use super::origin;
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
-    /// A connection for each small answer, 64 at a time.
+    /// A connection for each small response, 64 at a time.
     Connection,
-    /// Small answers on 64 connections that stay open.
+    /// Small responses on 64 connections that stay open.
     KeepAlive,
-    /// Answers of 8 MiB, one after the other, on one connection.
+    /// Responses of 8 MiB, one after the other, on one connection.
     #[value(name = "bulk-1")]
     BulkOne,
-    /// Answers of 8 MiB on eight connections.
+    /// Responses of 8 MiB on eight connections.
     #[value(name = "bulk-8")]
     BulkEight,
-    /// A full TLS 1.3 handshake for each small answer, certificate on P-256.
+    /// A full TLS 1.3 handshake for each small response, certificate on P-256.
     TlsFullEcdsa,
     /// The same, with a certificate of RSA, 2048 bits.
     TlsFullRsa,
-    /// A TLS 1.3 handshake resumed by ticket for each small answer.
+    /// A TLS 1.3 handshake resumed by ticket for each small response.
     #[value(name = "tls-resume-13")]
     TlsResume13,
-    /// A TLS 1.2 handshake resumed for each small answer.
+    /// A TLS 1.2 handshake resumed for each small response.
     #[value(name = "tls-resume-12")]
     TlsResume12,
-    /// Small answers on 64 TLS connections that stay open.
+    /// Small responses on 64 TLS connections that stay open.
     TlsRequest,
-    /// Answers of 8 MiB on eight TLS connections.
+    /// Responses of 8 MiB on eight TLS connections.
     TlsBulk,
     /// Datagrams and their echoes, over 1,000 flows that stay.
     UdpEcho,
@@ -106,7 +106,7 @@ impl Workload {
         }
     }
 
-    /// Large answers: who knows such loads gives the proxy other buffers.
+    /// Large responses: who knows such loads gives the proxy other buffers.
     pub(super) const fn is_bulk(self) -> bool {
         matches!(self, Self::BulkOne | Self::BulkEight | Self::TlsBulk)
     }
@@ -137,16 +137,16 @@ impl Workload {
 
     pub(super) const fn title(self) -> &'static str {
         match self {
-            Self::Connection => "a new TCP connection for each 71-byte answer, 64 at a time",
-            Self::KeepAlive => "71-byte answers on 64 connections that stay open",
-            Self::BulkOne => "8 MiB answers, one connection",
-            Self::BulkEight => "8 MiB answers, 8 connections",
-            Self::TlsFullEcdsa => "TLS 1.3, full handshake for each 71-byte answer, P-256",
-            Self::TlsFullRsa => "TLS 1.3, full handshake for each 71-byte answer, RSA-2048",
-            Self::TlsResume13 => "TLS 1.3, resumed handshake for each 71-byte answer",
-            Self::TlsResume12 => "TLS 1.2, resumed handshake for each 71-byte answer",
-            Self::TlsRequest => "71-byte answers on 64 TLS connections that stay open",
-            Self::TlsBulk => "8 MiB answers, 8 TLS connections",
+            Self::Connection => "a new TCP connection for each 71-byte response, 64 at a time",
+            Self::KeepAlive => "71-byte responses on 64 connections that stay open",
+            Self::BulkOne => "8 MiB responses, one connection",
+            Self::BulkEight => "8 MiB responses, 8 connections",
+            Self::TlsFullEcdsa => "TLS 1.3, full handshake for each 71-byte response, P-256",
+            Self::TlsFullRsa => "TLS 1.3, full handshake for each 71-byte response, RSA-2048",
+            Self::TlsResume13 => "TLS 1.3, resumed handshake for each 71-byte response",
+            Self::TlsResume12 => "TLS 1.2, resumed handshake for each 71-byte response",
+            Self::TlsRequest => "71-byte responses on 64 TLS connections that stay open",
+            Self::TlsBulk => "8 MiB responses, 8 TLS connections",
             Self::UdpEcho => "UDP, 64-byte echoes over 1,000 flows",
             Self::UdpFlow => "UDP, a new flow for each 64-byte echo",
             Self::Idle => "memory of an idle connection, 9,500 of them",

@@ -1,6 +1,6 @@
-//! A script's bytes as the body of a request, and of its answer.
+//! A script's bytes as the body of a request, and of its response.
 //!
-//! How the answer is to be framed is what the request says, so that the server knows it without the script. A body that
+//! How the response is to be framed is what the request says, so that the server knows it without the script. A body that
 //! ends before its framing says so is an error: it was broken off.
 
 use std::io::{self, ErrorKind};
@@ -39,13 +39,13 @@ impl Frame {
         }
     }
 
-    fn of(head: &str, is_answer: bool) -> io::Result<Self> {
+    fn of(head: &str, is_response: bool) -> io::Result<Self> {
         if field(head, "transfer-encoding").is_some_and(|value| value.eq_ignore_ascii_case("chunked")) {
             return Ok(Self::Chunked);
         }
         match field(head, "content-length").map(str::parse) {
             Some(Ok(length)) => Ok(Self::Length(length)),
-            None if is_answer => Ok(Self::Close),
+            None if is_response => Ok(Self::Close),
             _ => Err(wrong("no end of the body")),
         }
     }
@@ -75,7 +75,7 @@ enum Reading {
     Over,
 }
 
-/// One side of one request and its answer.
+/// One side of one request and its response.
 pub(super) struct Spoken {
     inner: Stream,
     is_server: bool,
@@ -98,7 +98,7 @@ impl Spoken {
         let number = script.number;
         let frame =
             if number.is_multiple_of(2) { Frame::Length(script.up + NUMBER_LEN) } else { Frame::Chunked };
-        let answer = match number % 3 {
+        let response = match number % 3 {
             0 => format!("length {}", script.down),
             1 => "chunked".to_owned(),
             _ => "close".to_owned(),
@@ -106,7 +106,7 @@ impl Spoken {
         let half_closes = (number / 6).is_multiple_of(2);
         let after = if half_closes { "ends" } else { "stays" };
         let head = format!(
-            "POST /{number} HTTP/1.1\r\nHost: integrity.test\r\nX-Forwarded-For: 6.6.6.6\r\nX-Answer: {answer}\r\n\
+            "POST /{number} HTTP/1.1\r\nHost: integrity.test\r\nX-Forwarded-For: 6.6.6.6\r\nX-Answer: {response}\r\n\
              X-Client: {after}\r\n{}\r\n",
             frame.lines()
         );
@@ -139,7 +139,7 @@ impl Spoken {
         }
     }
 
-    /// The head is read: what it makes of the body, and of the answer.
+    /// The head is read: what it makes of the body, and of the response.
     fn has_head(&mut self, head: &str) -> io::Result<()> {
         let frame = Frame::of(head, !self.is_server)?;
         self.reading = match frame {
@@ -154,14 +154,14 @@ impl Spoken {
         if head.contains("6.6.6.6") || field(head, "x-forwarded-for").is_none() {
             return Err(wrong("a forged X-Forwarded-For, or none"));
         }
-        let answer = field(head, "x-answer").unwrap_or_default();
-        self.frame = match answer.split_once(' ') {
+        let response = field(head, "x-answer").unwrap_or_default();
+        self.frame = match response.split_once(' ') {
             Some(("length", length)) => Frame::Length(length.parse().map_err(|_| wrong("a bad X-Answer"))?),
-            _ if answer == "chunked" => Frame::Chunked,
+            _ if response == "chunked" => Frame::Chunked,
             _ => Frame::Close,
         };
         self.half_closes = field(head, "x-client") == Some("ends");
-        self.drips = (answer.len() as u64).is_multiple_of(DRIPS_ONE_IN);
+        self.drips = (response.len() as u64).is_multiple_of(DRIPS_ONE_IN);
         self.sending = Sending::Head(Some(format!(
             "HTTP/1.1 200 OK\r\nServer: integrity\r\n{}\r\n",
             self.frame.lines()

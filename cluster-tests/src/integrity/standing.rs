@@ -31,7 +31,7 @@ const BULK: usize = 64 << 10;
 const BULK_EVERY: u32 = 50;
 /// After the end of a test everything must have been said within this time: a retransmission may wait for twice as long
 /// as the fault lasted.
-const PATIENCE: Duration = Duration::from_secs(8);
+const FINISH_TIMEOUT: Duration = Duration::from_secs(8);
 /// How many failures are listed.
 const SHOWN: usize = 5;
 
@@ -181,7 +181,7 @@ impl Standing {
             let (listener, socket) = runtime.block_on(runtime.spawn(listen(address)))??;
             let shared = (Arc::clone(&courses), ends.clone(), name.clone());
             tasks.push(runtime.spawn(accept(listener, shared.clone())));
-            tasks.push(runtime.spawn(answer(socket, shared)));
+            tasks.push(runtime.spawn(datagram_server(socket, shared)));
         }
         self.servers.insert(node.to_owned(), tasks);
         Ok(())
@@ -206,7 +206,7 @@ impl Standing {
             clients.push(runtime.spawn(both(stream, number, true, courses, ends)));
         }
         for number in first + count..first + 2 * count {
-            clients.push(runtime.spawn(ask(service, number, Arc::clone(&courses), ends.clone())));
+            clients.push(runtime.spawn(datagram_client(service, number, Arc::clone(&courses), ends.clone())));
         }
         self.clients.extend(clients);
         // Each flow has to be known before something happens to it.
@@ -217,7 +217,11 @@ impl Standing {
             if known >= 2 * count as usize {
                 return Ok(());
             }
-            ensure!(start.elapsed() < PATIENCE, "{known} of {} clients have reached a server", 2 * count);
+            ensure!(
+                start.elapsed() < FINISH_TIMEOUT,
+                "{known} of {} clients have reached a server",
+                2 * count
+            );
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -282,12 +286,12 @@ impl Standing {
             }
             anyhow::Ok(())
         };
-        runtime.block_on(async { timeout(PATIENCE + PATIENCE, all).await })??;
+        runtime.block_on(async { timeout(FINISH_TIMEOUT + FINISH_TIMEOUT, all).await })??;
         // The servers hear the last word a moment later.
         let start = std::time::Instant::now();
         let is_open =
             |course: &Course| course.is_tcp && course.fault(1).is_some() && course.failure.is_none();
-        while self.courses.all().values().any(is_open) && start.elapsed() < PATIENCE {
+        while self.courses.all().values().any(is_open) && start.elapsed() < FINISH_TIMEOUT {
             std::thread::sleep(Duration::from_millis(10));
         }
         let failed: Vec<String> = self
@@ -365,7 +369,7 @@ async fn accept(listener: TcpListener, (courses, ends, name): Shared) {
 }
 
 async fn connect(service: SocketAddr, number: u32) -> io::Result<TcpStream> {
-    let mut stream = timeout(PATIENCE, TcpStream::connect(service)).await??;
+    let mut stream = timeout(FINISH_TIMEOUT, TcpStream::connect(service)).await??;
     stream.set_nodelay(true)?;
     stream.write_u32(number).await?;
     Ok(stream)
@@ -463,7 +467,7 @@ async fn receive(
     loop {
         let late = async {
             let _ = ends.wait_for(|ends| *ends).await;
-            sleep(PATIENCE).await;
+            sleep(FINISH_TIMEOUT).await;
         };
         let count = tokio::select! {
             count = read.read(&mut buffer) => count?,
@@ -484,7 +488,7 @@ async fn receive(
 }
 
 /// A server of datagrams: it answers each, and goes on sending to those clients who only listen.
-async fn answer(socket: UdpSocket, (courses, ends, name): Shared) {
+async fn datagram_server(socket: UdpSocket, (courses, ends, name): Shared) {
     let (socket, mut bytes) = (Arc::new(socket), [0; 2048]);
     let mut pushes = tokio::task::JoinSet::new();
     while let Ok((count, peer)) = socket.recv_from(&mut bytes).await {
@@ -496,16 +500,16 @@ async fn answer(socket: UdpSocket, (courses, ends, name): Shared) {
             course.servers.insert(name.clone());
             is_new = course.seen.insert(peer);
         });
-        let answer = datagram(number, 1);
-        // The client asks again if the answer is lost.
-        let _ = socket.send_to(&answer, peer).await;
+        let response = datagram(number, 1);
+        // The client asks again if the response is lost.
+        let _ = socket.send_to(&response, peer).await;
         if is_new && Kind::of(number).sends(false) == Sends::Always {
             let (socket, ends) = (Arc::clone(&socket), ends.clone());
             pushes.spawn(async move {
                 // Until the client has heard that it still does, and some.
-                let mut left = PATIENCE.as_millis() / PACE.as_millis();
+                let mut left = FINISH_TIMEOUT.as_millis() / PACE.as_millis();
                 while left > 0 {
-                    let _ = socket.send_to(&answer, peer).await;
+                    let _ = socket.send_to(&response, peer).await;
                     sleep(PACE).await;
                     left -= u128::from(*ends.borrow());
                 }
@@ -519,7 +523,12 @@ fn datagram(number: u32, side: usize) -> Vec<u8> {
 }
 
 /// A client of datagrams. At the end the server must still answer it, or be heard without being asked.
-async fn ask(service: SocketAddr, number: u32, courses: Arc<Courses>, ends: watch::Receiver<bool>) {
+async fn datagram_client(
+    service: SocketAddr,
+    number: u32,
+    courses: Arc<Courses>,
+    ends: watch::Receiver<bool>,
+) {
     if let Err(error) = flow(service, number, &courses, ends).await {
         courses.fail(number, format!("datagrams: {error}"));
     }
@@ -556,7 +565,7 @@ async fn flow(
 /// Waits for a datagram, and asks for one if `asks`.
 async fn hear(socket: &UdpSocket, number: u32, asks: bool) -> io::Result<()> {
     let start = Instant::now();
-    while start.elapsed() < PATIENCE {
+    while start.elapsed() < FINISH_TIMEOUT {
         if asks {
             let _ = socket.send(&datagram(number, 0)).await;
         }

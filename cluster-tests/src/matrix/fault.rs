@@ -18,7 +18,7 @@ use crate::wait;
 /// within 210 ms of it.
 const QUIET: Duration = Duration::from_secs(2);
 /// A service that has not come back after this time is written down as such.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the other node may take to hold the address too while the holder is cut off.
 const SPLIT_LIMIT: Duration = Duration::from_secs(20);
 /// How long a holder is frozen.
@@ -135,10 +135,10 @@ pub fn measure(contender: Contender, fault: Fault, interval: Duration) -> Result
     if fault == Fault::Moved {
         // keepalived's other node waits for three intervals, and ucarp's comes late, too; what never comes is seen by the address.
         let moved = || Ok(stage.pair.lab.holders(VIP)?.contains(&"lb2".to_owned()).then_some(()));
-        let _ = wait::until(PATIENCE, "the other node to have the address", moved);
+        let _ = wait::until(RECOVERY_TIMEOUT, "the other node to have the address", moved);
     }
     let made = unix_ms();
-    let recovered = probe.settled(made, QUIET, PATIENCE).is_ok();
+    let recovered = probe.settled(made, QUIET, RECOVERY_TIMEOUT).is_ok();
     let holders = stage.pair.lab.holders(VIP)?;
     let report = probe.finish()?;
     // What was before the fault is the machine's. The last request that was answered may have begun a deadline earlier.

@@ -165,11 +165,11 @@ fn rows(arguments: &MatrixArguments) -> Vec<Vec<Cell>> {
             if !arguments.intervals.is_empty() && !arguments.intervals.contains(interval_ms) {
                 continue;
             }
-            let is_asked = |contender: &Contender| {
+            let is_selected = |contender: &Contender| {
                 let named = arguments.contenders.is_empty() || arguments.contenders.contains(contender);
                 named && contender.tries(fault, *interval_ms)
             };
-            let contenders = Contender::ALL.into_iter().filter(is_asked);
+            let contenders = Contender::ALL.into_iter().filter(is_selected);
             let cell = |contender| Cell { fault, interval_ms: *interval_ms, contender, trials: Vec::new() };
             rows.push(contenders.map(cell).collect());
         }

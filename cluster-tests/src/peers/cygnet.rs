@@ -251,7 +251,7 @@ pub struct VipFacts {
 }
 
 impl VipFacts {
-    /// The first virtual address in the answer to `vip`.
+    /// The first virtual address in the response to `vip`.
     ///
     /// # Errors
     /// If there is none.
@@ -466,7 +466,7 @@ impl Cygnet {
     /// The virtual address of the pair as this node sees it.
     ///
     /// # Errors
-    /// If the node does not answer or does not know it.
+    /// If the node does not respond or does not know it.
     pub fn vip(&self) -> Result<VipFacts> {
         VipFacts::first_of(&self.json(&["vip"])?)
     }
@@ -474,7 +474,7 @@ impl Cygnet {
     /// The state of the node and of the others as it knows them.
     ///
     /// # Errors
-    /// If the node does not answer.
+    /// If the node does not respond.
     pub fn status(&self) -> Result<StatusFacts> {
         let shown = self.json(&["status"])?;
         serde_json::from_value(shown.clone()).with_context(|| shown.to_string())
@@ -492,7 +492,7 @@ impl Cygnet {
     ) -> Result<StatusFacts> {
         let mut last = None;
         let outcome = wait::until(limit, what, || {
-            // A node that starts does not answer yet.
+            // A node that starts does not respond yet.
             let Ok(facts) = self.status() else { return Ok(None) };
             last = Some(facts.clone());
             Ok(condition(&facts).then_some(facts))
@@ -503,7 +503,7 @@ impl Cygnet {
     /// Asks the API without the program in between: for what is looked at many times a second.
     ///
     /// # Errors
-    /// If the node does not answer with JSON.
+    /// If the node does not respond with JSON.
     pub fn get(&self, path: &str) -> Result<Value> {
         get(&self.name, path)
     }
@@ -520,7 +520,7 @@ impl Cygnet {
     ) -> Result<VipFacts> {
         let mut last = None;
         let outcome = wait::until(limit, what, || {
-            // A node that starts does not answer yet.
+            // A node that starts does not respond yet.
             let Ok(facts) = self.vip() else { return Ok(None) };
             last = Some(facts.clone());
             Ok(condition(&facts).then_some(facts))
@@ -567,15 +567,15 @@ impl Cygnet {
 /// Asks the API of `node` for `path` over its socket.
 ///
 /// # Errors
-/// If the node does not answer with JSON.
+/// If the node does not respond with JSON.
 pub fn get(node: &str, path: &str) -> Result<Value> {
     let mut socket = UnixStream::connect(api(node))?;
     socket.set_read_timeout(Some(LIMIT))?;
     write!(socket, "GET {path} HTTP/1.1\r\nHost: {node}\r\nConnection: close\r\n\r\n")?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer)?;
-    let (head, body) = answer.split_once("\r\n\r\n").with_context(|| answer.clone())?;
-    ensure!(head.contains(" 200 "), "{answer}");
+    let mut response = String::new();
+    socket.read_to_string(&mut response)?;
+    let (head, body) = response.split_once("\r\n\r\n").with_context(|| response.clone())?;
+    ensure!(head.contains(" 200 "), "{response}");
     Ok(serde_json::from_str(body)?)
 }
 

@@ -13,7 +13,7 @@ use serde::Deserialize;
 use super::{Report, Settings, Tick};
 use crate::{command, process, wait};
 
-/// How long the prober may take to get its first answers, or to write its report.
+/// How long the prober may take to get its first responses, or to write its report.
 const LIMIT: Duration = Duration::from_secs(20);
 /// So many answers without a failure: the service works.
 const WARM: u64 = 100;
@@ -74,7 +74,7 @@ impl Probe {
     /// Starts one and waits until the service answers it without failures.
     ///
     /// # Errors
-    /// If the service does not answer.
+    /// If the service does not respond.
     pub fn start_warm(node: &str, settings: &Settings) -> Result<Self> {
         let probe = Self::start(node, settings)?;
         wait::until(LIMIT, "the service to answer the prober", || {

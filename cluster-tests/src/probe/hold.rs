@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-use super::request::{Answer, connect};
+use super::request::{Response, connect};
 use crate::process::{self, Process};
 use crate::wait;
 
@@ -54,7 +54,7 @@ pub async fn hold(target: SocketAddr, name: &str, every: Duration) -> Result<()>
     lines.get_mut().write_all(format!("STREAM {name} {}\n", every.as_millis()).as_bytes()).await?;
     let mut line = String::new();
     lines.read_line(&mut line).await?;
-    Answer::parse(line.as_bytes()).with_context(|| format!("wrong answer {line:?}"))?;
+    Response::parse(line.as_bytes()).with_context(|| format!("wrong answer {line:?}"))?;
     loop {
         line.clear();
         if lines.read_line(&mut line).await? == 0 {

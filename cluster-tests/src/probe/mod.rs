@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 pub use handle::{Probe, ask};
 pub use hold::{Held, hold};
 pub use record::{Quantiles, quantiles};
-pub use request::{Answer, Failure, request};
+pub use request::{Failure, Response, request};
 pub use run::run;
 
 use crate::figures::{BARS_RUNS, runs};
@@ -41,7 +41,7 @@ pub struct Settings {
     pub target: SocketAddr,
     /// One request every so often.
     pub interval: Duration,
-    /// A request without its answer after this time has failed. Below the kernel's first retransmission of a SYN
+    /// A request without its response after this time has failed. Below the kernel's first retransmission of a SYN
     /// (1 s), so that an attempt that was lost and repeated does not count as a success at its start.
     pub deadline: Duration,
     /// How many long-lived sessions run beside the requests.
@@ -113,7 +113,7 @@ pub struct SessionFate {
     pub session: String,
     /// The server that it got.
     pub server: String,
-    /// `up`, `silent` (no answer for over a second at the end of the run), `reset`, `eof`, `timeout` or another error.
+    /// `up`, `silent` (no response for over a second at the end of the run), `reset`, `eof`, `timeout` or another error.
     pub fate: String,
     /// Lines that came back.
     pub exchanges: u64,

@@ -10,14 +10,14 @@ use tokio::time::{Instant, timeout_at};
 
 /// The server's answer to `GET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Response {
     /// The server's name.
     pub server: String,
     /// The peer's address as the server sees it.
     pub peer: String,
 }
 
-impl Answer {
+impl Response {
     pub(crate) fn parse(line: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(line).ok()?;
         let (server, peer) = text.trim_end().split_once(' ')?;
@@ -37,12 +37,12 @@ pub enum Failure {
     Unreachable,
     /// No connection within the deadline.
     ConnectTimeout,
-    /// A connection, but no answer within the deadline.
-    AnswerTimeout,
-    /// Closed before the answer.
+    /// A connection, but no response within the deadline.
+    ResponseTimeout,
+    /// Closed before the response.
     Empty,
     /// Something else came back.
-    WrongAnswer,
+    WrongResponse,
     /// Another error of the kernel.
     Other(String),
 }
@@ -54,9 +54,9 @@ impl Failure {
             Self::Reset => "reset",
             Self::Unreachable => "unreachable",
             Self::ConnectTimeout => "connect timeout",
-            Self::AnswerTimeout => "answer timeout",
+            Self::ResponseTimeout => "answer timeout",
             Self::Empty => "empty",
-            Self::WrongAnswer => "wrong answer",
+            Self::WrongResponse => "wrong answer",
             Self::Other(what) => what,
         }
         .to_owned()
@@ -73,7 +73,7 @@ impl Failure {
     }
 }
 
-/// Connects (from `source`, if given), asks `GET`, reads the answer and closes.
+/// Connects (from `source`, if given), asks `GET`, reads the response and closes.
 ///
 /// # Errors
 /// The kind of failure.
@@ -81,13 +81,13 @@ pub async fn request(
     target: SocketAddr,
     source: Option<IpAddr>,
     deadline: Duration,
-) -> Result<Answer, Failure> {
+) -> Result<Response, Failure> {
     let end = Instant::now() + deadline;
     let connecting = timeout_at(end, connect(target, source)).await;
     let mut stream = connecting.map_err(|_| Failure::ConnectTimeout)?.map_err(|error| Failure::of(&error))?;
     match timeout_at(end, exchange(&mut stream)).await {
-        Err(_) => Err(Failure::AnswerTimeout),
-        Ok(answer) => answer,
+        Err(_) => Err(Failure::ResponseTimeout),
+        Ok(response) => response,
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) async fn connect(target: SocketAddr, source: Option<IpAddr>) -> io::R
     Ok(stream)
 }
 
-async fn exchange(stream: &mut TcpStream) -> Result<Answer, Failure> {
+async fn exchange(stream: &mut TcpStream) -> Result<Response, Failure> {
     stream.write_all(b"GET\n").await.map_err(|error| Failure::of(&error))?;
     let mut buffer = [0; 256];
     let mut filled = 0;
@@ -109,10 +109,10 @@ async fn exchange(stream: &mut TcpStream) -> Result<Answer, Failure> {
         let count = stream.read(&mut buffer[filled..]).await.map_err(|error| Failure::of(&error))?;
         filled += count;
         if let Some(end) = buffer[..filled].iter().position(|byte| *byte == b'\n') {
-            return Answer::parse(&buffer[..end]).ok_or(Failure::WrongAnswer);
+            return Response::parse(&buffer[..end]).ok_or(Failure::WrongResponse);
         }
         if count == 0 {
-            return Err(if filled == 0 { Failure::Empty } else { Failure::WrongAnswer });
+            return Err(if filled == 0 { Failure::Empty } else { Failure::WrongResponse });
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, interval_at};
 
 use super::record::{self, Record};
-use super::{Answer, Failure, Settings, Tick, request, session, unix_ms};
+use super::{Failure, Response, Settings, Tick, request, session, unix_ms};
 
 /// How often the state is printed.
 const TICK: Duration = Duration::from_millis(100);
@@ -79,19 +79,19 @@ async fn send(settings: &Settings, origin: Instant, started_ms: u64, seen: &Arc<
             let mut seen = seen.lock().unwrap_or_else(PoisonError::into_inner);
             let start_ms = started_ms + start_us / 1000;
             seen.note(start_ms, &outcome);
-            let outcome = outcome.map(|answer| (answer.server, took));
+            let outcome = outcome.map(|response| (response.server, took));
             seen.records.push(Record { start_us, late_us, outcome });
         });
     }
 }
 
 impl Seen {
-    fn note(&mut self, start_ms: u64, outcome: &Result<Answer, Failure>) {
+    fn note(&mut self, start_ms: u64, outcome: &Result<Response, Failure>) {
         match outcome {
-            Ok(answer) => {
+            Ok(response) => {
                 self.tick.succeeded += 1;
                 self.tick.last_success_ms = self.tick.last_success_ms.max(start_ms);
-                self.tick.server.clone_from(&answer.server);
+                self.tick.server.clone_from(&response.server);
             }
             Err(_) => {
                 self.tick.failed += 1;

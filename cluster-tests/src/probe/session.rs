@@ -12,12 +12,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use tokio_openssl::SslStream;
 
-use super::request::{Answer, Failure, connect};
+use super::request::{Failure, Response, connect};
 use super::{SessionFate, Settings, unix_ms};
 
 /// A session whose line has not come back after this time is dead as far as its user is concerned. Longer than the
 /// slowest take-over that the lab measures (ucarp, 5 s), so that what ends a session is what really happened to it.
-const PATIENCE: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A session that waits for its line for so long when the run ends is not called up.
 const SILENT: Duration = Duration::from_secs(1);
 
@@ -71,7 +71,7 @@ async fn live(
     heard: &mut Instant,
 ) -> String {
     let place = places.acquire().await;
-    let opened = timeout(PATIENCE, open(settings, secure)).await;
+    let opened = timeout(RESPONSE_TIMEOUT, open(settings, secure)).await;
     drop(place);
     let stream = match opened {
         Err(_) => return "connect timeout".to_owned(),
@@ -84,14 +84,14 @@ async fn live(
     let mut request = format!("SESSION {}\n", fate.session);
     loop {
         every.tick().await;
-        let line = match timeout(PATIENCE, exchange(&mut lines, request.as_bytes())).await {
+        let line = match timeout(RESPONSE_TIMEOUT, exchange(&mut lines, request.as_bytes())).await {
             Err(_) => return "timeout".to_owned(),
             Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return "eof".to_owned(),
             Ok(Err(error)) => return Failure::of(&error).name(),
             Ok(Ok(line)) => line,
         };
-        match Answer::parse(line.as_bytes()) {
-            Some(answer) if fate.exchanges == 0 => fate.server = answer.server,
+        match Response::parse(line.as_bytes()) {
+            Some(response) if fate.exchanges == 0 => fate.server = response.server,
             _ if fate.exchanges > 0 && line == request => {}
             _ => return format!("wrong answer {line:?}"),
         }

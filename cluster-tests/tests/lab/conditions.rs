@@ -50,7 +50,7 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
             pager()
         );
         all.node("lb1")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
-        shop.answer(503)?;
+        shop.set_status(503)?;
         let mut expected = vec!["no-server service shop"];
         paged(&expected)?;
         // The other node would raise the alert 2 s later, unless it has learnt of this one.
@@ -66,7 +66,7 @@ fn an_outage_gives_one_alert_and_one_all_clear_although_its_reporter_is_upgraded
         expected.push("node-lost node lb1");
         paged(&expected)?;
 
-        shop.answer(200)?;
+        shop.set_status(200)?;
         expected.push("no-server-cleared service shop");
         paged(&expected)?;
         all.restart("lb1")?;

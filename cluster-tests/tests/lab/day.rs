@@ -11,7 +11,7 @@ use cygnet_lab::command::Signal;
 use cygnet_lab::pair::Pair;
 use cygnet_lab::peers::cygnet::{LIMIT, program};
 use cygnet_lab::process::{Process, in_node};
-use cygnet_lab::transcript::{Step, answers, steps};
+use cygnet_lab::transcript::{Step, matches_page, steps};
 use cygnet_lab::{command, enter, wait};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
@@ -133,7 +133,7 @@ impl Hosts {
             let code = output.status.code().unwrap_or(-1);
             last = format!("{said}{}", if code == 0 { String::new() } else { format!("? {code}\n") });
             let lines: Vec<&str> = said.lines().collect();
-            Ok((code == status && answers(&lines, page)).then_some(()))
+            Ok((code == status && matches_page(&lines, page)).then_some(()))
         });
         Ok(outcome.is_err().then_some(last))
     }

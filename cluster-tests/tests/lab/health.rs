@@ -117,7 +117,7 @@ fn a_server_that_answers_503_gets_no_new_connection_until_it_has_risen() -> Resu
         let checked = Checked::start("", "")?;
         let both = checked.answered(10)?;
         ensure!(both.iter().any(|server| server == "backend1"), "{both:?}");
-        checked.health[0].answer(503)?;
+        checked.health[0].set_status(503)?;
         let since = Instant::now();
         let check = checked.becomes("lb1", "backend1", "down", LIMIT)?;
         let took = since.elapsed();
@@ -134,7 +134,7 @@ fn a_server_that_answers_503_gets_no_new_connection_until_it_has_risen() -> Resu
         let events = checked.said("lb1", &["events"])?;
         ensure!(events.contains("server backend1 (10.1.0.11:8080) is down from here"), "{events}");
 
-        checked.health[0].answer(200)?;
+        checked.health[0].set_status(200)?;
         checked.becomes("lb1", "backend1", "up", LIMIT)?;
         let again = checked.answered(10)?;
         ensure!(again.iter().any(|server| server == "backend1"), "{again:?}");
@@ -184,7 +184,7 @@ fn down_from_here_is_told_apart_from_down_and_the_address_moves_only_to_a_node_t
 
         // What is down for both moves nothing, and is served as well as it goes.
         for health in &checked.health {
-            health.answer(500)?;
+            health.set_status(500)?;
         }
         for node in BALANCERS {
             for (server, _) in SERVERS {
@@ -237,7 +237,7 @@ fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the
             }
             Ok(())
         };
-        checked.health[0].answer(503)?;
+        checked.health[0].set_status(503)?;
         are_closed(left)?;
         let mut still = Vec::new();
         for (server, mut stream) in others {
@@ -254,13 +254,13 @@ fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the
             Ok(events.contains(&told).then_some(()))
         })?;
         // Nobody passes now, and nobody is to be served: also who was there before.
-        checked.health[1].answer(503)?;
+        checked.health[1].set_status(503)?;
         are_closed(still)?;
         for _ in 0..4 {
             let served = ask(CLIENT, SERVICE, None);
             ensure!(served.is_err(), "{served:?}");
         }
-        checked.health[1].answer(200)?;
+        checked.health[1].set_status(200)?;
         checked.becomes("lb1", "backend2", "up", LIMIT)?;
         ensure!(checked.answered(2)? == ["backend2", "backend2"]);
         Ok(())
@@ -283,7 +283,7 @@ fn the_standby_leaves_the_asking_to_the_active_node_until_that_one_has_doubts_or
             Ok((passed(&checked, "lb2")? == before).then_some(()))
         })?;
         for (status, state) in [(503, "down"), (200, "up")] {
-            checked.health[0].answer(status)?;
+            checked.health[0].set_status(status)?;
             checked.becomes("lb2", "backend1", state, LIMIT)?;
         }
         checked.all.node_mut("lb1")?.kill()?;

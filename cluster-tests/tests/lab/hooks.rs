@@ -66,14 +66,14 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
 
         // The node has dozens of them.
         let first = "begin lb2 192.0.2.100 on 10.1.0.2 with 0 sockets";
-        chat.answer(500)?;
+        chat.set_status(500)?;
         move_from(&all, "lb1")?;
         written(&[first, "end lb2 on 10.1.0.2"])?;
         until(LIMIT, "the failure of the URL", || {
             let told = all.node("lb2")?.get("/v1/hooks")?["hooks"][1]["failed"].to_string();
             Ok(told.contains("10.1.0.3 responds with 500").then_some(()))
         })?;
-        chat.answer(200)?;
+        chat.set_status(200)?;
         until(LIMIT, "the URL to be told on both nodes", || {
             let waiting = |node: &str| -> Result<bool> {
                 let hook = &all.node(node)?.get("/v1/hooks")?["hooks"][1];
@@ -105,13 +105,13 @@ fn an_address_follows_a_program_and_stays_where_it_is_when_it_fails_everywhere()
         let [first, second] = own;
         let (first, second) = (first?, second?);
         all.node("lb1")?.apply(&ClusterSettings { more: check, ..ClusterSettings::default() }.text())?;
-        first.answer(503)?;
+        first.set_status(503)?;
         all.holder_is("lb2")?;
         let status = all.node("lb2")?.get("/v1/status")?["reasons"].to_string();
         ensure!(status.contains("lb1 cannot serve vip www: 127.0.0.1:9000 fails"), "{status}");
         let refused = all.node("lb2")?.command(&["switchover", "--yes"])?;
         ensure!(!refused.status.success(), "it would go to a node without the program");
-        second.answer(503)?;
+        second.set_status(503)?;
         until(LIMIT, "the other program to be found dead", || {
             let reasons = all.node("lb2")?.get("/v1/status")?["reasons"].to_string();
             Ok(reasons.contains("lb2 should not hold vip www").then_some(()))

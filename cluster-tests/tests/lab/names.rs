@@ -78,7 +78,7 @@ fn clients_follow_a_name_and_a_silent_name_server_changes_nothing() -> Result<()
 
         let before = crowd()?;
         ensure!(before.servers.len() == 2, "{:?}", before.servers);
-        dns.tell(SWAPPED)?;
+        dns.set_records(SWAPPED)?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")?;
         moves(&all, &BALANCERS, "backend2", "10.1.0.11:8080")?;
         let after = crowd()?;
@@ -117,7 +117,7 @@ fn the_other_node_goes_on(all: &mut CygnetPair, dns: &mut NameServer) -> Result<
         all.node("lb1")?.get("/v1/status")?["quorum"]["leader"].as_str().context("a leader")?.to_owned();
     let other = if leader == "lb1" { "lb2" } else { "lb1" };
     all.node_mut(&leader)?.kill()?;
-    dns.tell(HERE)?;
+    dns.set_records(HERE)?;
     moves(all, &[other], "backend1", "10.1.0.11:8080")?;
     crowd()?;
     all.restart(&leader)?;
@@ -191,20 +191,20 @@ fn a_machine_keeps_its_clients_and_its_drain_while_the_records_change() -> Resul
         lb1.json(&["server", "drain", "m14.lab.test", "--yes"])?;
         let before = crowd()?;
 
-        dns.tell(&pool(33, &[10, 11, 12]))?;
+        dns.set_records(&pool(33, &[10, 11, 12]))?;
         moves(&all, &BALANCERS, "backend1-5", "10.1.0.10:8080")?;
         ensure!(crowd()?.list == before.list, "clients have moved");
         for node in BALANCERS {
             ensure!(drained(&all, node)?.is_empty(), "a drain has passed to another machine");
         }
 
-        dns.tell(&pool(25, &[11, 12, 13, 14]))?;
+        dns.set_records(&pool(25, &[11, 12, 13, 14]))?;
         moves(&all, &BALANCERS, "backend1-3", "10.1.0.13:8080")?;
         for node in BALANCERS {
             ensure!(drained(&all, node)? == ["10.1.0.13:8080", "10.1.0.14:8080"], "a drain was lost");
         }
 
-        dns.tell(&pool(25, &[10, 11, 12]))?;
+        dns.set_records(&pool(25, &[10, 11, 12]))?;
         moves(&all, &BALANCERS, "backend1-5", "10.1.0.10:8080")?;
         lb1.json(&["server", "ready", "web", "backend1-3"]).context("a machine that has left").map(drop)
     })
@@ -218,7 +218,7 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
         let check = "check = { type = \"tcp\", interval = \"200ms\" }";
         all.node("lb1")?.apply(&with_entry(check, "app.lab.test:8080"))?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.3:8080")?;
-        dns.tell("app 600 A 10.1.0.3\napp 600 A 10.1.0.12")?;
+        dns.set_records("app 600 A 10.1.0.3\napp 600 A 10.1.0.12")?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
     })
 }
@@ -235,7 +235,7 @@ fn names_are_followed_when_only_the_node_that_resolves_them_loses_its_name_serve
         let rules = "add table inet dns; add chain inet dns out { type filter hook output priority 0; }; \
                      add rule inet dns out th dport 53 reject";
         cygnet_lab::command::run("ip", &["netns", "exec", leader, "nft", rules])?;
-        dns.tell(SWAPPED)?;
+        dns.set_records(SWAPPED)?;
         moves(&all, &BALANCERS, "backend1", "10.1.0.12:8080")
     })
 }

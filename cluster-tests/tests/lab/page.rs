@@ -166,7 +166,7 @@ fn what_breaks_is_on_the_page_within_two_seconds_and_nothing_comes_from_elsewher
 
         pictures(&mut browser)?;
         let elsewhere: Vec<String> = browser
-            .asked_for()?
+            .requested_urls()?
             .into_iter()
             .filter(|url| !url.starts_with(&format!("http://{address}/")))
             .collect();

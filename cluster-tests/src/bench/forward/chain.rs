@@ -24,7 +24,7 @@ use crate::{inside, wait};
 pub(super) const LINK: &str = "eth0";
 pub(super) const SERVICE: &str = "10.1.0.100";
 pub(super) const SERVER: &str = "10.1.0.11:8080";
-/// The service, and where the same is set up for large answers, if the program should be told.
+/// The service, and where the same is set up for large responses, if the program should be told.
 pub(super) const PORT: u16 = 443;
 pub(super) const BULK_PORT: u16 = 444;
 /// How long a pair may take until it serves.
@@ -93,7 +93,7 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// Builds it, and waits until right answers come.
+    /// Builds it, and waits until right responses come.
     pub(super) fn build(lab: &mut Lab, way: Way) -> Result<Self> {
         let name = |what: &str| format!("{what}{}", way as usize);
         let (bridge, client, server) = (name("br"), name("client"), name("server"));

@@ -14,25 +14,25 @@ use tokio::time::timeout;
 
 /// Bytes of a request, and of a datagram.
 const REQUEST: usize = 64;
-/// Bytes of a small answer, as in the other benchmarks.
-const ANSWER: u32 = 71;
+/// Bytes of a small response, as in the other benchmarks.
+const SMALL_RESPONSE: u32 = 71;
 /// Bytes read or written at once.
 const PIECE: usize = 256 << 10;
-/// A datagram that has not come back is sent again after this time, and a connection may take as long for its answer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// A datagram that has not come back is sent again after this time, and a connection may take as long for its response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKLOG: u32 = 4096;
 
 /// The work of the clients in a burst.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Deed {
-    /// Small answers on connections that stay open.
+    /// Small responses on connections that stay open.
     Request,
-    /// Large answers.
+    /// Large responses.
     Bulk,
     /// Datagrams and their echoes.
     Datagram,
-    /// A connection for each small answer.
+    /// A connection for each small response.
     Connection,
 }
 
@@ -80,7 +80,7 @@ pub(super) fn serve(runtime: &Runtime, address: SocketAddr) -> Result<()> {
     runtime.spawn(async move {
         let mut bytes = [0; 2 * REQUEST];
         loop {
-            // An error is the answer to an echo that nobody waits for any more.
+            // An error is the response to an echo that nobody waits for any more.
             if let Ok((count, client)) = datagrams.recv_from(&mut bytes).await {
                 let _ = datagrams.send_to(&bytes[..count], client).await;
             }
@@ -93,15 +93,15 @@ async fn accept(listener: TcpListener) {
     while let Ok((stream, _)) = listener.accept().await {
         tokio::spawn(async move {
             // The client sees what went wrong.
-            let _ = answer(stream).await;
+            let _ = respond(stream).await;
         });
     }
 }
 
 /// Answers until the client has had enough, or once if it says so. Then the server closes first, and has the ports in TIME_WAIT.
-async fn answer(mut stream: TcpStream) -> std::io::Result<()> {
+async fn respond(mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
-    let (mut request, mut piece) = ([0; REQUEST], vec![0_u8; ANSWER as usize]);
+    let (mut request, mut piece) = ([0; REQUEST], vec![0_u8; SMALL_RESPONSE as usize]);
     loop {
         stream.read_exact(&mut request).await?;
         let mut left = u32::from_be_bytes([request[0], request[1], request[2], request[3]]) as usize;
@@ -138,10 +138,10 @@ impl Clients {
         let open = async move {
             let mut streams = Vec::new();
             for _ in 0..count {
-                let mut stream = timeout(PATIENCE, TcpStream::connect(service)).await??;
+                let mut stream = timeout(RESPONSE_TIMEOUT, TcpStream::connect(service)).await??;
                 stream.set_nodelay(true)?;
-                // Only an answer shows that it has a server.
-                ask(&mut stream, ANSWER, &mut Vec::new()).await?;
+                // Only a response shows that it has a server.
+                fetch(&mut stream, SMALL_RESPONSE, &mut Vec::new()).await?;
                 streams.push(stream);
             }
             anyhow::Ok(streams)
@@ -173,8 +173,8 @@ impl Clients {
     }
 }
 
-/// One answer, of which nothing is missing.
-async fn ask(stream: &mut TcpStream, bytes: u32, buffer: &mut Vec<u8>) -> Result<()> {
+/// One response, of which nothing is missing.
+async fn fetch(stream: &mut TcpStream, bytes: u32, buffer: &mut Vec<u8>) -> Result<()> {
     buffer.resize(PIECE.min(bytes as usize), 0);
     stream.write_all(&request(bytes, false)).await?;
     let mut left = bytes as usize;
@@ -190,23 +190,23 @@ async fn ask(stream: &mut TcpStream, bytes: u32, buffer: &mut Vec<u8>) -> Result
 async fn requests(mut stream: TcpStream, count: u64) -> Result<()> {
     let mut buffer = Vec::new();
     for _ in 0..count {
-        ask(&mut stream, ANSWER, &mut buffer).await?;
+        fetch(&mut stream, SMALL_RESPONSE, &mut buffer).await?;
     }
     Ok(())
 }
 
 async fn download(mut stream: TcpStream, megabytes: u64) -> Result<()> {
-    ask(&mut stream, u32::try_from(megabytes * 1_000_000)?, &mut Vec::new()).await
+    fetch(&mut stream, u32::try_from(megabytes * 1_000_000)?, &mut Vec::new()).await
 }
 
 async fn connections(service: SocketAddr, count: u64) -> Result<()> {
     let mut buffer = Vec::new();
     for _ in 0..count {
-        let mut stream = timeout(PATIENCE, TcpStream::connect(service)).await??;
-        stream.write_all(&request(ANSWER, true)).await?;
+        let mut stream = timeout(RESPONSE_TIMEOUT, TcpStream::connect(service)).await??;
+        stream.write_all(&request(SMALL_RESPONSE, true)).await?;
         buffer.clear();
         stream.read_to_end(&mut buffer).await?;
-        ensure!(buffer.len() == ANSWER as usize, "an answer of {} bytes", buffer.len());
+        ensure!(buffer.len() == SMALL_RESPONSE as usize, "a response of {} bytes", buffer.len());
     }
     Ok(())
 }
@@ -218,7 +218,8 @@ async fn datagrams(service: SocketAddr, count: u64) -> Result<()> {
     for number in 0..u32::try_from(count)? {
         let datagram = request(number, false);
         socket.send(&datagram).await?;
-        let length = timeout(PATIENCE, socket.recv(&mut buffer)).await.context("a datagram was lost")??;
+        let length =
+            timeout(RESPONSE_TIMEOUT, socket.recv(&mut buffer)).await.context("a datagram was lost")??;
         ensure!(buffer[..length] == datagram, "another datagram came back");
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::{command, enter, wait};
 /// How long a pair may take until it serves.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// HAProxy or nginx, with what is best for large answers at a port of its own.
+/// HAProxy or nginx, with what is best for large responses at a port of its own.
 pub(super) fn peer(way: Way, node: &str) -> Result<Process> {
     let (program, text) = if way == Way::Haproxy {
         let listen = |port, more| {

@@ -109,7 +109,7 @@ impl Datagrams {
         datagram[8..16].copy_from_slice(&self.sent.to_be_bytes());
         match client.socket.send(&datagram) {
             Ok(_) => {}
-            // The answer to an earlier datagram: nobody listened. This one is lost then, and counted so.
+            // The response to an earlier datagram: nobody listened. This one is lost then, and counted so.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Err(error) => return Err(error).context("cannot send a datagram"),
         }

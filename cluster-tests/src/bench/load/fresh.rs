@@ -16,7 +16,7 @@ use super::super::workload::Handshake;
 use super::{Done, Latencies, Load, Until, Wire, connect, is_complete};
 
 /// A head and 71 bytes fit.
-const ANSWER_BYTES: usize = 1024;
+const RESPONSE_BYTES: usize = 1024;
 
 /// Threads that open a connection, ask, read to the end, and open the next one.
 pub(in super::super) struct Fresh<Open> {
@@ -54,24 +54,24 @@ pub(in super::super) fn tls(handshake: Handshake, together: usize) -> Result<Box
     })
 }
 
-/// A session that can be resumed: with TLS 1.3 its ticket comes with the answer.
+/// A session that can be resumed: with TLS 1.3 its ticket comes with the response.
 fn first_session(client: &Client) -> Result<Resumption> {
     let mut stream: SslStream<TcpStream> = client.connect(connect(FRONT)?)?;
-    ask(&mut stream)?;
+    fetch(&mut stream)?;
     let session = Resumption::of(stream.ssl()).context("the server gave no session")?;
     stream.end();
     Ok(session)
 }
 
-/// One request and its answer, read until the server closes. Returns the bytes of the answer.
-fn ask(stream: &mut impl Wire) -> Result<usize> {
+/// One request and its response, read until the server closes. Returns the bytes of the response.
+fn fetch(stream: &mut impl Wire) -> Result<usize> {
     stream
         .write_all(origin::request(origin::SMALL_PATH, false).as_bytes())
         .context("cannot send a request")?;
-    let mut answer = Vec::with_capacity(ANSWER_BYTES);
-    stream.read_to_end(&mut answer).context("cannot read an answer")?;
-    ensure!(is_complete(&answer)?, "an answer that is cut short");
-    Ok(answer.len())
+    let mut response = Vec::with_capacity(RESPONSE_BYTES);
+    stream.read_to_end(&mut response).context("cannot read a response")?;
+    ensure!(is_complete(&response)?, "a response that is cut short");
+    Ok(response.len())
 }
 
 impl<S: Wire, Open: Fn() -> Result<S> + Sync> Load for Fresh<Open> {
@@ -109,7 +109,7 @@ fn one_thread<S: Wire>(open: impl Fn() -> Result<S>, more: impl Fn() -> bool) ->
     while more() {
         let begun = Instant::now();
         let mut stream = open()?;
-        done.bytes += ask(&mut stream)? as u64;
+        done.bytes += fetch(&mut stream)? as u64;
         stream.end();
         done.operations += 1;
         latencies.add(begun);

@@ -8,12 +8,12 @@ use anyhow::{Context, Result, anyhow, ensure};
 use openssl::ssl::SslStream;
 
 use super::super::{Workload, origin};
-use super::{Done, Latencies, Load, Until, Wire, answer_length, connect, connect_tls};
+use super::{Done, Latencies, Load, Until, Wire, connect, connect_tls, response_length};
 
-/// Bytes read at once: large answers in few steps.
+/// Bytes read at once: large responses in few steps.
 const READ_BYTES: usize = 128 << 10;
 
-/// Kept connections in groups, each group a thread's; every connection has had its first answer: what follows is requests
+/// Kept connections in groups, each group a thread's; every connection has had its first response: what follows is requests
 /// and nothing else.
 pub(in super::super) struct Kept<S> {
     groups: Vec<Group<S>>,
@@ -27,7 +27,7 @@ struct Group<S> {
 }
 
 impl Kept<TcpStream> {
-    /// Opens `count` plain connections to `address`, for small answers.
+    /// Opens `count` plain connections to `address`, for small responses.
     pub(in super::super) fn plain(address: &str, count: usize) -> Result<Self> {
         Self::open(count, 1, origin::SMALL_PATH, || connect(address))
     }
@@ -39,7 +39,7 @@ impl Kept<SslStream<TcpStream>> {
         Self::open(workload.together(), groups, workload.path(), connect_tls)
     }
 
-    /// Opens `count` TLS connections, for small answers.
+    /// Opens `count` TLS connections, for small responses.
     pub(in super::super) fn tls_small(count: usize) -> Result<Self> {
         Self::open(count, 1, origin::SMALL_PATH, connect_tls)
     }
@@ -127,7 +127,7 @@ impl<S: Wire> Group<S> {
             stream.write_all(self.request.as_bytes()).context("cannot send a request")?;
         }
         for stream in &mut self.streams {
-            done.bytes += read_answer(stream, &mut self.buffer)? as u64;
+            done.bytes += read_response(stream, &mut self.buffer)? as u64;
             done.operations += 1;
             latencies.add(asked);
         }
@@ -135,24 +135,24 @@ impl<S: Wire> Group<S> {
     }
 }
 
-/// Reads one answer to its end, and not beyond: the server sends no more than was asked for.
-fn read_answer(stream: &mut impl Wire, buffer: &mut [u8]) -> Result<usize> {
+/// Reads one response to its end, and not beyond: the server sends no more than was asked for.
+fn read_response(stream: &mut impl Wire, buffer: &mut [u8]) -> Result<usize> {
     let (mut length, mut filled) = (None, 0);
     while length.is_none() {
         let free =
             buffer.get_mut(filled..).filter(|free| !free.is_empty()).context("a head that is too long")?;
-        let count = stream.read(free).context("cannot read an answer")?;
+        let count = stream.read(free).context("cannot read a response")?;
         ensure!(count > 0, "the connection was closed");
         filled += count;
-        length = answer_length(&buffer[..filled])?;
+        length = response_length(&buffer[..filled])?;
     }
     let length = length.unwrap_or(0);
     while filled < length {
-        let count = stream.read(buffer).context("cannot read an answer")?;
+        let count = stream.read(buffer).context("cannot read a response")?;
         ensure!(count > 0, "the connection was closed");
         filled += count;
     }
-    ensure!(filled == length, "more bytes than the answer has");
+    ensure!(filled == length, "more bytes than the response has");
     Ok(length)
 }
 
@@ -164,12 +164,12 @@ mod tests {
     use super::*;
 
     /// A server that answers `answers` requests on each of `clients` connections.
-    fn server(clients: usize, answers: usize) -> (String, thread::JoinHandle<()>) {
+    fn server(clients: usize, responses: usize) -> (String, thread::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let thread = thread::spawn(move || {
             let mut streams: Vec<_> = (0..clients).map(|_| listener.accept().unwrap().0).collect();
-            for _ in 0..answers {
+            for _ in 0..responses {
                 for stream in &mut streams {
                     let mut request = [0; 512];
                     assert!(stream.read(&mut request).unwrap() > 0);

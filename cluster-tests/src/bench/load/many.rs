@@ -11,16 +11,16 @@ use super::super::origin;
 use super::super::sandbox::FRONT;
 use super::super::workload::Workload;
 use super::ready::Ready;
-use super::{ANSWER_DEADLINE, Done, Latencies, Load, Until, is_complete};
+use super::{Done, Latencies, Load, RESPONSE_TIMEOUT, Until, is_complete};
 
-/// Connections that are all asked for before the first answer is read.
+/// Connections that are all asked for before the first response is read.
 pub(in super::super) struct Burst;
 
 /// One of them.
 struct Waiting {
     stream: TcpStream,
-    asked: bool,
-    answer: Vec<u8>,
+    is_sent: bool,
+    response: Vec<u8>,
 }
 
 impl Load for Burst {
@@ -39,29 +39,29 @@ fn burst(address: SocketAddr, count: usize) -> Result<Done> {
     for number in 0..count {
         let stream = begin(address)?;
         ready.add(&stream, number)?;
-        let mut connection = Waiting { stream, asked: false, answer: Vec::new() };
+        let mut connection = Waiting { stream, is_sent: false, response: Vec::new() };
         // On loopback the handshake is over when connect returns, unless the listener's queue is full.
-        connection.ask(request.as_bytes())?;
+        connection.send(request.as_bytes())?;
         waiting.push(Some(connection));
     }
     let (mut done, mut latencies) = (Done::default(), Latencies::default());
     let (mut numbers, mut left) = (Vec::new(), count);
     while left > 0 {
         ready.wait(Duration::from_millis(100), &mut numbers)?;
-        ensure!(started.elapsed() < 3 * ANSWER_DEADLINE, "{left} of {count} connections are not through");
+        ensure!(started.elapsed() < 3 * RESPONSE_TIMEOUT, "{left} of {count} connections are not through");
         for &number in &numbers {
             let Some(connection) = waiting.get_mut(number).and_then(Option::as_mut) else { continue };
             if connection.read()? {
                 latencies.add(started);
                 done.operations += 1;
-                done.bytes += connection.answer.len() as u64;
+                done.bytes += connection.response.len() as u64;
                 waiting[number] = None;
                 left -= 1;
             }
         }
         if numbers.is_empty() {
             for connection in waiting.iter_mut().flatten() {
-                connection.ask(request.as_bytes())?;
+                connection.send(request.as_bytes())?;
             }
         }
     }
@@ -85,14 +85,14 @@ fn begin(address: SocketAddr) -> Result<TcpStream> {
 
 impl Waiting {
     /// Sends the request, if the connection stands and it has not been sent.
-    fn ask(&mut self, request: &[u8]) -> Result<()> {
-        if self.asked {
+    fn send(&mut self, request: &[u8]) -> Result<()> {
+        if self.is_sent {
             return Ok(());
         }
         match self.stream.write(request) {
             Ok(count) => {
                 ensure!(count == request.len(), "a request of {} bytes does not fit", request.len());
-                self.asked = true;
+                self.is_sent = true;
                 Ok(())
             }
             Err(error)
@@ -106,13 +106,13 @@ impl Waiting {
 
     /// Reads what is there. Returns whether all has come, and the end.
     fn read(&mut self) -> Result<bool> {
-        match self.stream.read_to_end(&mut self.answer) {
+        match self.stream.read_to_end(&mut self.response) {
             Ok(_) => {
-                ensure!(is_complete(&self.answer)?, "an answer that is cut short");
+                ensure!(is_complete(&self.response)?, "a response that is cut short");
                 Ok(true)
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
-            Err(error) => Err(error).context("cannot read an answer"),
+            Err(error) => Err(error).context("cannot read a response"),
         }
     }
 }

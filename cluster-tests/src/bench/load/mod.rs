@@ -23,8 +23,8 @@ use super::sandbox::FRONT;
 use super::tls::Client;
 use super::workload::Handshake;
 
-/// How long an answer may take.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(10);
+/// How long a response may take.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a load did.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -103,8 +103,8 @@ pub(super) fn connect(address: &str) -> Result<TcpStream> {
 /// A connection that waits for nothing for ever.
 pub(super) fn limits(stream: TcpStream) -> Result<TcpStream> {
     stream.set_nodelay(true).context("no delay")?;
-    stream.set_read_timeout(Some(ANSWER_DEADLINE)).context("time limit")?;
-    stream.set_write_timeout(Some(ANSWER_DEADLINE)).context("time limit")?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).context("time limit")?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT)).context("time limit")?;
     Ok(stream)
 }
 
@@ -113,10 +113,10 @@ pub(super) fn connect_tls() -> Result<SslStream<TcpStream>> {
     Client::new(Handshake::Full13)?.connect(connect(FRONT)?)
 }
 
-/// The length of a whole answer as soon as its head is there.
-fn answer_length(answer: &[u8]) -> Result<Option<usize>> {
-    let Some(head) = answer.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
-    let text = String::from_utf8_lossy(&answer[..head]);
+/// The length of a whole response as soon as its head is there.
+fn response_length(response: &[u8]) -> Result<Option<usize>> {
+    let Some(head) = response.windows(4).position(|window| window == b"\r\n\r\n") else { return Ok(None) };
+    let text = String::from_utf8_lossy(&response[..head]);
     ensure!(text.starts_with("HTTP/1.1 200 "), "answer: {text}");
     let length = text.lines().find_map(|line| line.strip_prefix("Content-Length: "));
     let length: usize = length.and_then(|length| length.trim().parse().ok()).context("no Content-Length")?;
@@ -124,10 +124,10 @@ fn answer_length(answer: &[u8]) -> Result<Option<usize>> {
 }
 
 /// Whether `answer` holds a head and as many bytes after it as the head says.
-fn is_complete(answer: &[u8]) -> Result<bool> {
-    let Some(length) = answer_length(answer)? else { return Ok(false) };
-    ensure!(answer.len() <= length, "more bytes than the answer has");
-    Ok(answer.len() == length)
+fn is_complete(response: &[u8]) -> Result<bool> {
+    let Some(length) = response_length(response)? else { return Ok(false) };
+    ensure!(response.len() <= length, "more bytes than the response has");
+    Ok(response.len() == length)
 }
 
 /// How long operations took, for the 99th percentile.

@@ -141,11 +141,13 @@ impl Contender {
 
     /// The proxy, as soon as right data comes through it.
     pub(super) fn served(self, site: &Site, mut proxy: Running, log: &Path) -> Result<Running> {
-        let answers = match site.workload.front() {
-            Front::Udp => echo::answers(&mut proxy),
-            Front::Tcp | Front::Tls(_) => origin::answers(&mut proxy, FRONT, site.identity.as_ref()),
+        let serving = match site.workload.front() {
+            Front::Udp => echo::wait_until_serving(&mut proxy),
+            Front::Tcp | Front::Tls(_) => {
+                origin::wait_until_serving(&mut proxy, FRONT, site.identity.as_ref())
+            }
         };
-        answers.with_context(|| self.last_words(log))?;
+        serving.with_context(|| self.last_words(log))?;
         Ok(proxy)
     }
 

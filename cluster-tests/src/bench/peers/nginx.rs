@@ -10,7 +10,7 @@ use crate::bench::process::{Running, find};
 use crate::bench::sandbox::{BACKLOG, FRONT};
 use crate::bench::workload::{Front, Workload};
 
-/// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one answer ends a flow
+/// A listening socket for each worker; large buffers for bulk, small ones where memory counts; one response ends a flow
 /// where each datagram is one.
 pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
     let config = site.folder.join("nginx.conf");

@@ -91,7 +91,7 @@ struct Paced {
 impl Paced {
     fn receive(&self, inbox: &mut Inbox) -> u64 {
         let mut echoes = 0;
-        // Nothing more has come, or an answer that nobody listened.
+        // Nothing more has come, or a response that nobody listened.
         while let Ok(count @ 1..) = inbox.receive(&self.socket) {
             echoes += count as u64;
         }

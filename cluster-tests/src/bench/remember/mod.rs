@@ -28,7 +28,7 @@ use pair::Pair;
 /// Clients that may be missing at the peer: places that were taken by chance, one in ten thousand.
 const FORGOTTEN: u64 = 10_000;
 /// So long the peer may take to hear of the rest.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct RememberArgs {
@@ -134,7 +134,7 @@ fn apart(args: &RememberArgs, row: &Row) -> Result<Remembered> {
     arguments.extend(["--rate".to_owned(), rate.to_string()]);
     let memory = row.memory.to_possible_value().context("a memory without a name")?;
     arguments.extend(["--memory".to_owned(), memory.get_name().to_owned()]);
-    sandbox::measure(&arguments, Duration::from_secs(args.seconds.into()) + 2 * PATIENCE)
+    sandbox::measure(&arguments, Duration::from_secs(args.seconds.into()) + 2 * SYNC_TIMEOUT)
 }
 
 /// The inner process: one measurement.
@@ -150,7 +150,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
     let ended = Instant::now();
     // What is still to be told belongs to it.
     let clients =
-        (args.memory == Memory::Shared).then(|| pair.wait_for_all(FORGOTTEN, PATIENCE)).transpose()?;
+        (args.memory == Memory::Shared).then(|| pair.wait_for_all(FORGOTTEN, SYNC_TIMEOUT)).transpose()?;
     let after_ms = millis(ended);
     let ns = cpu::Sample::take(stage.proxy.pid())?.since(&before);
     ensure!(done.operations > 0 && done.errors == 0, "{done:?}");
@@ -163,7 +163,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
             after_ms,
             peer_kib: (peer, kib(pair.peer())?),
             disk: disk.zip(pair.disk()),
-            joined: pair.join_anew(FORGOTTEN, PATIENCE)?,
+            joined: pair.join_anew(FORGOTTEN, SYNC_TIMEOUT)?,
         }),
     };
     Ok(Remembered { done, us, own_kib, shared })

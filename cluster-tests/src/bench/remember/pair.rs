@@ -95,9 +95,9 @@ impl Pair {
     }
 
     /// Waits until the peer knows all clients of the proxy, but for one in `forgotten`: how many each knows.
-    pub(super) fn wait_for_all(&self, forgotten: u64, patience: Duration) -> Result<(u64, u64)> {
+    pub(super) fn wait_for_all(&self, forgotten: u64, timeout: Duration) -> Result<(u64, u64)> {
         let mut last = (0, 0);
-        wait_for("the peer to know all clients", patience, || {
+        wait_for("the peer to know all clients", timeout, || {
             last = (self.known(0)?, self.known(1).unwrap_or(0));
             Ok((last.0 > 0 && last.1 + last.0 / forgotten + 1 >= last.0).then_some(last))
         })
@@ -105,13 +105,13 @@ impl Pair {
     }
 
     /// The peer starts again without what it had: how long until it knows all, in milliseconds, and the bytes on its disk then.
-    pub(super) fn join_anew(&mut self, forgotten: u64, patience: Duration) -> Result<Option<(u64, u64)>> {
+    pub(super) fn join_anew(&mut self, forgotten: u64, timeout: Duration) -> Result<Option<(u64, u64)>> {
         let Some(state) = self.state(1) else { return Ok(None) };
         self.peer = None;
         fs::remove_dir_all(&state).context("cannot remove the peer's log")?;
         let began = Instant::now();
         self.start_peer()?;
-        self.wait_for_all(forgotten, patience)?;
+        self.wait_for_all(forgotten, timeout)?;
         Ok(Some((super::millis(began), size(&state))))
     }
 
@@ -174,7 +174,7 @@ fn used(socket: &Path) -> Result<u64> {
     let mut stream = UnixStream::connect(socket).context("cannot reach haproxy")?;
     stream.write_all(b"show table\n").context("cannot ask haproxy")?;
     let mut text = String::new();
-    stream.read_to_string(&mut text).context("haproxy does not answer")?;
+    stream.read_to_string(&mut text).context("haproxy does not respond")?;
     let used = text.lines().find_map(|line| line.split("used:").nth(1));
     used.and_then(|used| used.trim().parse().ok()).with_context(|| format!("haproxy says {text}"))
 }

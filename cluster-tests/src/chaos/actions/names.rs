@@ -53,5 +53,5 @@ fn publish(world: &World, changes: &[(Name, bool)]) -> Result<()> {
     if world.history.timeline().is(Fact::NameServerDown) {
         return Ok(());
     }
-    name_server.tell(&zone(&world.history))
+    name_server.set_records(&zone(&world.history))
 }

@@ -10,15 +10,15 @@ use tokio::time::timeout;
 use super::Settings;
 use super::exchange::Exchange;
 
-/// A question without an answer is asked again after this time: shorter than what a late answer takes.
+/// A question without a response is asked again after this time: shorter than what a late answer takes.
 const AGAIN: Duration = Duration::from_millis(120);
 /// No question takes longer, also on a busy machine and while servers die.
-const ANSWER_LIMIT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Room for one datagram more than there is.
 const ROOM: usize = 1 << 16;
 /// Clients that listen on when they have all their answers: as long as these are overtaken by so many others.
 const LISTENING: usize = 400;
-/// All clients have this port, and addresses of their own: the answer for one who has gone is nobody else's.
+/// All clients have this port, and addresses of their own: the response for one who has gone is nobody else's.
 const PORT: u16 = 20_000;
 
 /// A client who is through, or has given up.
@@ -26,7 +26,7 @@ pub(super) struct Done {
     settings: Settings,
     flow: u64,
     socket: UdpSocket,
-    pub(super) answers: u64,
+    pub(super) responses: u64,
     pub(super) bytes: u64,
     /// The question that waited longest, until it was answered.
     pub(super) longest: Duration,
@@ -40,10 +40,10 @@ pub(super) async fn play(settings: Settings, flow: u64, front: SocketAddr) -> Re
     socket.connect(front)?;
     socket.set_nonblocking(true)?;
     let (longest, theirs) = (Duration::ZERO, socket.try_clone()?);
-    let mut done = Done { settings, flow, socket: theirs, answers: 0, bytes: 0, longest, failure: None };
+    let mut done = Done { settings, flow, socket: theirs, responses: 0, bytes: 0, longest, failure: None };
     let socket = tokio::net::UdpSocket::from_std(socket)?;
     for number in 0..Exchange::count(settings, flow) {
-        if let Err(failure) = ask(Exchange::new(settings, flow, number), &socket, &mut done).await {
+        if let Err(failure) = query(Exchange::new(settings, flow, number), &socket, &mut done).await {
             done.failure = Some(failure);
             break;
         }
@@ -52,10 +52,10 @@ pub(super) async fn play(settings: Settings, flow: u64, front: SocketAddr) -> Re
 }
 
 /// Asks one question until it is answered.
-async fn ask(exchange: Exchange, socket: &tokio::net::UdpSocket, done: &mut Done) -> Result<(), String> {
+async fn query(exchange: Exchange, socket: &tokio::net::UdpSocket, done: &mut Done) -> Result<(), String> {
     let (start, question) = (Instant::now(), exchange.question());
     let mut buffer = vec![0; ROOM];
-    while start.elapsed() < ANSWER_LIMIT {
+    while start.elapsed() < RESPONSE_TIMEOUT {
         // An error is an ICMP answer: nobody listens yet, or there was no room.
         let _ = socket.send(&question).await;
         let asked = Instant::now();
@@ -69,11 +69,11 @@ async fn ask(exchange: Exchange, socket: &tokio::net::UdpSocket, done: &mut Done
             }
         }
     }
-    Err(format!("no answer in {ANSWER_LIMIT:?} to {exchange:?}"))
+    Err(format!("no answer in {RESPONSE_TIMEOUT:?} to {exchange:?}"))
 }
 
 impl Done {
-    /// An answer must be one to this client, and be right. Returns to which of its questions.
+    /// A response must be one to this client, and be right. Returns to which of its questions.
     fn compare(&mut self, datagram: &[u8]) -> Result<u32, String> {
         let of = Exchange::of(self.settings, datagram);
         let exchange =
@@ -81,10 +81,10 @@ impl Done {
         if exchange.flow != self.flow {
             return Err(format!("STRAY: an answer for flow {} came to flow {}", exchange.flow, self.flow));
         }
-        if exchange.answer() != datagram {
+        if exchange.response() != datagram {
             return Err(format!("{} bytes are wrong: {exchange:?}", datagram.len()));
         }
-        self.answers += 1;
+        self.responses += 1;
         self.bytes += datagram.len() as u64;
         Ok(exchange.number)
     }

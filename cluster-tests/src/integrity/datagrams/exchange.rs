@@ -1,4 +1,4 @@
-//! A question and its answer, from the numbers of both alone.
+//! A question and its response, from the numbers of both alone.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ const LONGEST: u64 = 65_507;
 const BITS: u64 = 17;
 /// Questions of a flow, at most.
 const QUESTIONS: u64 = 4;
-/// One answer in so many comes late ...
+/// One response in so many comes late ...
 const LATE_ONE_IN: u64 = 12;
 /// ... by at most so many milliseconds.
 const LATE_MAX_MS: u64 = 200;
@@ -28,7 +28,7 @@ pub(super) struct Exchange {
     pub(super) number: u32,
     seed: u64,
     question_bytes: usize,
-    answer_bytes: usize,
+    response_bytes: usize,
     /// How long the server takes.
     pub(super) delay: Duration,
     pub(super) is_doubled: bool,
@@ -42,11 +42,11 @@ impl Exchange {
             let bits = dice.below(BITS);
             (HEADER as u64 + dice.below(1 << bits)).min(LONGEST) as usize
         };
-        let (question_bytes, answer_bytes) = (size(), size());
+        let (question_bytes, response_bytes) = (size(), size());
         let is_late = dice.below(LATE_ONE_IN) == 0;
         let delay = Duration::from_millis(if is_late { dice.below(LATE_MAX_MS) } else { 0 });
         let is_doubled = dice.below(DOUBLED_ONE_IN) == 0;
-        Self { flow, number, seed: settings.seed, question_bytes, answer_bytes, delay, is_doubled }
+        Self { flow, number, seed: settings.seed, question_bytes, response_bytes, delay, is_doubled }
     }
 
     /// How many questions a flow has.
@@ -66,8 +66,8 @@ impl Exchange {
         self.bytes(UP, self.question_bytes)
     }
 
-    pub(super) fn answer(&self) -> Vec<u8> {
-        self.bytes(DOWN, self.answer_bytes)
+    pub(super) fn response(&self) -> Vec<u8> {
+        self.bytes(DOWN, self.response_bytes)
     }
 
     fn bytes(&self, direction: u64, length: usize) -> Vec<u8> {
@@ -96,8 +96,8 @@ mod tests {
         for flow in 0..settings.flows {
             let exchange = Exchange::new(settings, flow, 0);
             assert_eq!(Exchange::of(settings, &exchange.question()), Some(exchange));
-            assert_eq!(Exchange::of(settings, &exchange.answer()), Some(exchange));
-            assert_ne!(exchange.question(), exchange.answer());
+            assert_eq!(Exchange::of(settings, &exchange.response()), Some(exchange));
+            assert_ne!(exchange.question(), exchange.response());
             lengths.insert(exchange.question().len());
         }
         assert!(lengths.len() > 50, "{lengths:?}");

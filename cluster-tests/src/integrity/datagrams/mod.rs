@@ -2,8 +2,8 @@
 //! proxy, compared byte by byte on both sides.
 //!
 //! A client asks a few questions, one after the other, each again and again until it is answered: datagrams may be lost.
-//! What must hold, whatever happens: a datagram that arrives is whole and right, an answer reaches the client who has asked
-//! and no other, and in the end each client has all its answers. Servers answer some questions late, when the proxy may have
+//! What must hold, whatever happens: a datagram that arrives is whole and right, a response reaches the client who has asked
+//! and no other, and in the end each client has all its responses. Servers answer some questions late, when the proxy may have
 //! ended the flow and given its place to another, and some twice; and they may die.
 
 mod client;
@@ -41,14 +41,14 @@ pub struct Outcome {
     /// Flows that had all their answers.
     pub whole: u64,
     /// Answers that were compared by clients, doubled ones among them.
-    pub answers: u64,
+    pub responses: u64,
     /// Questions that were compared by servers, asked again or not.
     pub questions: u64,
     /// Bytes that were compared.
     pub bytes: u64,
     /// How often a flow came from a port that had been another one's.
     pub ports_shared: u64,
-    /// The question that waited longest for its answer.
+    /// The question that waited longest for its response.
     pub longest: Duration,
     /// What must not be.
     pub failures: Vec<String>,
@@ -58,9 +58,9 @@ impl Outcome {
     /// In words.
     #[must_use]
     pub fn text(&self) -> String {
-        let Self { whole, answers, questions, bytes, ports_shared, longest, failures } = self;
+        let Self { whole, responses, questions, bytes, ports_shared, longest, failures } = self;
         format!(
-            "{whole} flows whole, {ports_shared} on ports of earlier ones, {questions} questions, {answers} answers, {} MiB compared, longest wait {} ms, {} failures",
+            "{whole} flows whole, {ports_shared} on ports of earlier ones, {questions} questions, {responses} answers, {} MiB compared, longest wait {} ms, {} failures",
             bytes >> 20,
             longest.as_millis(),
             failures.len()
@@ -108,7 +108,7 @@ pub async fn run(settings: Settings, front: SocketAddr, servers: &Servers) -> Re
 }
 
 fn add(outcome: &mut Outcome, finished: &mut Finished, done: Done) {
-    outcome.answers += done.answers;
+    outcome.responses += done.responses;
     outcome.bytes += done.bytes;
     outcome.longest = outcome.longest.max(done.longest);
     outcome.whole += u64::from(done.failure.is_none());

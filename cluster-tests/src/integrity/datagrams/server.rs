@@ -127,7 +127,7 @@ impl Shared {
             {
                 let (to, exchange) = first.remove();
                 for _ in 0..=usize::from(exchange.is_doubled) {
-                    let _ = open.send_to(&exchange.answer(), to);
+                    let _ = open.send_to(&exchange.response(), to);
                 }
             }
         }

@@ -39,7 +39,7 @@ fn new_clients_follow_the_servers_name_and_connected_ones_stay_also_when_the_hol
         let service = SocketAddr::new(VIP, 5001);
         is_at(&all, "192.0.2.21")?;
         standing.connect(CLIENT, service, COUNT)?;
-        dns.tell("db A 192.0.2.22")?;
+        dns.set_records("db A 192.0.2.22")?;
         is_at(&all, "192.0.2.22")?;
         standing.connect(CLIENT, service, COUNT)?;
         let each = 2 * COUNT as usize;
