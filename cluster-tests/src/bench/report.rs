@@ -331,7 +331,7 @@ mod tests {
         let rows = [row(Contender::Pen, &[8]), row(Contender::Cygnet, &[0])];
         assert_eq!(missed(Workload::KeepAlive, &rows).len(), 1);
         let text = summary(&[Contender::Pen, Contender::Cygnet], &[(Workload::KeepAlive, rows.into())]);
-        assert!(text.ends_with("| `keep-alive` | us/request | 8000 | failed | - |\n"), "{text}");
+        assert!(text.ends_with("| `keep-alive` | us/request | 8.00 | failed | - |\n"), "{text}");
     }
 
     #[test]
