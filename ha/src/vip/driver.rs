@@ -215,7 +215,7 @@ impl VipHandle {
         });
     }
 
-    /// While deferred, this node preempts no holder. It still takes an address that is handed over, or that has no holder.
+    /// While deferred, this node neither preempts nor gives way to a preferred node. It still takes an address that is handed over, or that has no holder.
     pub fn defer_preemption(&self, is_deferred: bool) {
         self.inputs.ready.send_if_modified(|known| {
             std::mem::replace(&mut known.defers_preemption, is_deferred) != is_deferred

@@ -12,7 +12,6 @@ pub(super) const TCP_CONNTRACK_CLOSE: u8 = 8;
 
 pub(super) const IP_CT_TCP_FLAG_WINDOW_SCALE: u8 = 0x01;
 pub(super) const IP_CT_TCP_FLAG_SACK_PERM: u8 = 0x02;
-const IP_CT_TCP_FLAG_CLOSE_INIT: u8 = 0x04;
 pub(super) const IP_CT_TCP_FLAG_BE_LIBERAL: u8 = 0x08;
 pub(super) const IP_CT_TCP_FLAG_DATA_UNACKNOWLEDGED: u8 = 0x10;
 pub(super) const IP_CT_TCP_FLAG_MAXACK_SET: u8 = 0x20;
@@ -78,10 +77,10 @@ impl Tcp {
         self.state == TCP_CONNTRACK_ESTABLISHED
     }
 
-    /// Whether the client has shut its direction down, and may still wait for the server's response.
+    /// Whether one end has shut its direction down, and the other may still send.
     #[must_use]
-    pub fn is_half_closed_by_client(self) -> bool {
-        self.state == TCP_CONNTRACK_CLOSE_WAIT && self.flags[0] & IP_CT_TCP_FLAG_CLOSE_INIT != 0
+    pub fn is_half_closed(self) -> bool {
+        self.state == TCP_CONNTRACK_CLOSE_WAIT
     }
 
     /// Whether this kernel has missed a part of the connection: the entry is a copy, or was [renewed](super::Table::renew).

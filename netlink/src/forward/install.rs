@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::Ordering;
 
 use super::counters::Counts;
@@ -14,7 +14,7 @@ use super::rules::{new_counter, write_all, write_rules};
 use super::stale::StaleFlows;
 use super::untracked::{Proxied, has_firewall};
 use super::{Change, Counters, OURS, Service, Settings, trial, unreplied};
-use crate::conntrack::Table;
+use crate::conntrack::{Table, Transport};
 use crate::nft::audit::{Audit, Finding};
 use crate::nft::objects::{delete_rules, delete_table, new_chain, new_table};
 use crate::nft::{Batch, Family, Kernel};
@@ -37,8 +37,11 @@ pub struct Forward {
     services: Option<Vec<Service>>,
     /// The virtual addresses that this node holds; `None`: unknown.
     held: Option<BTreeSet<IpAddr>>,
-    /// The interfaces, guards and held addresses that the present rules were made for.
-    made_for: (BTreeSet<String>, [Guarded; 2], Option<BTreeSet<IpAddr>>),
+    /// The former services, and the virtual addresses that their connections may use.
+    former_services: BTreeSet<Endpoint>,
+    former: BTreeSet<IpAddr>,
+    /// The interfaces and guards that the present rules were made for; `None`: other inputs have changed since.
+    made_for: Option<(BTreeSet<String>, [Guarded; 2])>,
     /// The plans of the tables that are in the kernel.
     installed: BTreeMap<Family, Plan>,
     /// The installed services with direct server return.
@@ -72,7 +75,9 @@ impl Forward {
             changes: Vec::new(),
             services: None,
             held: None,
-            made_for: Default::default(),
+            former_services: BTreeSet::new(),
+            former: BTreeSet::new(),
+            made_for: None,
             installed: BTreeMap::new(),
             direct: Wanted::default(),
             counts: Counts::default(),
@@ -91,7 +96,23 @@ impl Forward {
     /// Sets the virtual addresses that this node holds, from the next [`Forward::install`] or [`Forward::repair`] on. They
     /// matter only for clients on this node: a take-over does not wait for the rules.
     pub fn set_held(&mut self, held: BTreeSet<IpAddr>) {
-        self.held = Some(held);
+        if self.held.as_ref() != Some(&held) {
+            (self.held, self.made_for) = (Some(held), None);
+        }
+    }
+
+    /// Keeps the connections of services that are no longer installed working, also on a node that has never had their
+    /// rules. `services` are their endpoints, and `addresses` the virtual addresses that their clients and servers use.
+    pub fn set_former(
+        &mut self,
+        services: impl IntoIterator<Item = (Transport, SocketAddr)>,
+        addresses: BTreeSet<IpAddr>,
+    ) {
+        let services: BTreeSet<Endpoint> = services.into_iter().collect();
+        services.iter().for_each(|service| self.router.journal.add_service(*service));
+        if (&self.former_services, &self.former) != (&services, &addresses) {
+            (self.former_services, self.former, self.made_for) = (services, addresses, None);
+        }
     }
 
     /// Enables forwarding on these interfaces, for the address families of the services. An interface that forwarded
@@ -179,14 +200,14 @@ impl Forward {
         let Some(services) = new.or(self.services.as_deref()) else { return Ok(false) };
         let translated = services.iter().filter(|service| service.direct.is_none());
         let addresses = translated.flat_map(|service| &service.listen);
-        let families: BTreeSet<Family> = addresses.map(|address| address.ip().into()).collect();
+        let families: BTreeSet<Family> =
+            addresses.map(SocketAddr::ip).chain(self.former.iter().copied()).map(Family::from).collect();
         // The guard must be there before the host forwards anything.
         let wanted =
             self.router.survey(&self.interfaces, families, services.iter().any(|service| service.logged));
         let finding = self.audit.check(&self.kernel)?;
         let is_intact = finding == Finding::Intact;
-        let made_for =
-            (self.interfaces.clone(), FAMILIES.map(|family| self.router.guarded(family)), self.held.clone());
+        let made_for = Some((self.interfaces.clone(), FAMILIES.map(|family| self.router.guarded(family))));
         let exempts = self.proxied != Proxied::default() && !has_firewall(&self.kernel)?;
         if let Some(services) = new {
             self.replace(services, exempts, is_intact)?;
@@ -237,8 +258,11 @@ impl Forward {
                 self.router.journal.add_service((service.transport, *at));
             }
         }
-        let untracked =
-            if exempts { self.proxied.apart_from(services, &self.translated) } else { Proxied::default() };
+        let untracked = if exempts {
+            self.proxied.apart_from(services, &(&self.translated | &self.former_services))
+        } else {
+            Proxied::default()
+        };
         match self.replace_once(services, &untracked, is_intact) {
             // Another program has deleted them at this very moment.
             Err(error) if error.raw_os_error() == Some(libc::ENOENT) => {
@@ -258,6 +282,7 @@ impl Forward {
                 udp_ports: &self.settings.udp_ports,
                 interfaces: &self.interfaces,
                 guarded: &guarded,
+                former: &self.former,
                 held: self.held.as_ref(),
             };
             let mut plan = plan(services, family, &host)?;

@@ -36,8 +36,7 @@ pub(super) fn add_chains(plan: &mut Plan, translated: &Translated, interfaces: &
         inbound.push(RuleSpec::AcceptArriving(End::Source, servers.clone(), interfaces.clone()));
     }
     // The second rule is for containers and other hosts that this node routes for.
-    inbound
-        .extend([RuleSpec::ZoneFromPeer(addresses.clone()), RuleSpec::ZoneThroughToPeer(addresses.clone())]);
+    inbound.extend([RuleSpec::ZoneFromPeer(addresses.clone()), RuleSpec::ZoneToPeer(addresses.clone())]);
     plan.hooked("peer_in", "filter", PREROUTING, BEFORE_TRACKING - 1, inbound);
     let mut outbound = vec![RuleSpec::ZoneToPeer(addresses.clone())];
     outbound.extend(local_udp.iter().map(|server| RuleSpec::CorrectSource(*server, addresses.clone())));

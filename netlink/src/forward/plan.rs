@@ -98,9 +98,8 @@ pub(super) enum RuleSpec {
     AcceptArriving(End, BTreeSet<Endpoint>, BTreeSet<String>),
     /// Puts packets that arrive from one of these addresses on another host into the peer zone.
     ZoneFromPeer(BTreeSet<IpAddr>),
-    /// The same for packets that this host routes to such an address.
-    ZoneThroughToPeer(BTreeSet<IpAddr>),
-    /// The same for packets that this host sends to such an address.
+    /// The same for packets to such an address. The route is looked up anew: an IPv6 socket keeps its cached route when the
+    /// address becomes local.
     ZoneToPeer(BTreeSet<IpAddr>),
     /// Accepts packets in the peer zone.
     AcceptPeerZone,
@@ -153,6 +152,8 @@ pub(super) struct Host<'h> {
     pub(super) udp_ports: &'h RangeInclusive<u16>,
     pub(super) interfaces: &'h BTreeSet<String>,
     pub(super) guarded: &'h Guarded,
+    /// Further virtual addresses that connections of former services may use.
+    pub(super) former: &'h BTreeSet<IpAddr>,
     /// The virtual addresses that this node holds; `None`: unknown.
     pub(super) held: Option<&'h BTreeSet<IpAddr>>,
 }
@@ -171,7 +172,7 @@ pub(super) const BEGUN: &str = "begun_";
 /// The name of the chain that keeps this host from being a router for others.
 pub(super) const GUARD: &str = "guard";
 
-/// Derives the table of a family. It has no chains if no service has an address of that family.
+/// Derives the table of a family. It has no chains if no present or former service has an address of that family.
 ///
 /// # Errors
 /// The services contradict each other, or a list of buckets has a wrong length.
@@ -222,13 +223,18 @@ pub(super) fn plan(services: &[Service], family: Family, host: &Host<'_>) -> io:
         }
         plan.add_service(service, name, family, buckets);
     }
+    let former: BTreeSet<IpAddr> = host.former.iter().copied().filter(|it| family == (*it).into()).collect();
     if !chains.is_empty() {
         traffic.services = chains.keys().copied().collect();
         traffic.addresses = sources.iter().flat_map(|(address, source)| [*address, *source]).collect();
+        traffic.addresses.extend(&former);
         plan.add_source_nat(&traffic.servers, transparent, &sources, host);
         local::add_chains(&mut plan, &traffic, host.interfaces);
         plan.add_common(chains, arrivals, traffic.servers, traffic.addresses);
         plan.add_guard(host.guarded);
+    } else if !former.is_empty() {
+        plan = empty(host.guarded);
+        local::add_chains(&mut plan, &Translated { addresses: former, ..traffic }, host.interfaces);
     }
     Ok(plan)
 }

@@ -113,11 +113,8 @@ impl Writer<'_, '_> {
             RuleSpec::ZoneFromPeer(addresses) => {
                 self.zone(End::Source, addresses, |it| it.not_loopback(META_IIF));
             }
-            RuleSpec::ZoneThroughToPeer(addresses) => {
-                self.zone(End::Destination, addresses, |it| it.address_type(End::Destination, Is::NotEqual));
-            }
             RuleSpec::ZoneToPeer(addresses) => {
-                self.zone(End::Destination, addresses, |it| it.not_loopback(META_OIF));
+                self.zone(End::Destination, addresses, |it| it.address_type(End::Destination, Is::NotEqual));
             }
             RuleSpec::AcceptPeerZone => self.rule(|it| {
                 it.connection(CT_ZONE, false)

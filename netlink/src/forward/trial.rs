@@ -56,6 +56,7 @@ pub(super) fn run(settings: &Settings) -> io::Result<()> {
         udp_ports: &settings.udp_ports,
         interfaces: &interfaces,
         guarded: &guarded,
+        former: &BTreeSet::new(),
         held: Some(&BTreeSet::new()),
     };
     let ends: BTreeSet<_> = services[0].listen.iter().map(|at| (Transport::Tcp, *at)).collect();
@@ -134,8 +135,8 @@ fn module(spec: &RuleSpec) -> &'static str {
         | RuleSpec::AcceptKnownOrUntracked
         | RuleSpec::AcceptTranslated => "nft_ct",
         RuleSpec::Untrack(..) | RuleSpec::UntrackBetween(..) => "nft_ct",
-        RuleSpec::AcceptPeerZone | RuleSpec::ZoneFromPeer(_) | RuleSpec::ZoneToPeer(_) => "nft_ct",
-        RuleSpec::ZoneThroughToPeer(_) => "nft_fib",
+        RuleSpec::AcceptPeerZone | RuleSpec::ZoneFromPeer(_) => "nft_ct",
+        RuleSpec::ZoneToPeer(_) => "nft_fib",
         RuleSpec::CaptureProbeReplies(_) => "nft_log",
         RuleSpec::MasqueradeOwn(_) => "nft_masq",
         RuleSpec::Refuse => "nft_reject",

@@ -52,6 +52,25 @@ fn a_service_changes_between_proxy_and_kernel_and_nobody_is_refused() -> Result<
 }
 
 #[test]
+fn a_rebooted_node_gets_the_connections_of_a_service_that_has_changed_to_the_proxy() -> Result<()> {
+    enter::lab(|| {
+        let mut pair = cygnet_lab::forwarding::Forwarding::start(100)?;
+        pair.connect(40)?;
+        let node = pair.all.node("lb1")?;
+        let text = String::from_utf8(node.command(&["config", "show"])?.stdout)?;
+        ensure!(text.contains("forward = \"kernel\"\n"), "{text}");
+        node.apply(&text.replace("forward = \"kernel\"\n", ""))?;
+        let events = node.json(&["events"])?.to_string();
+        ensure!(!events.contains("a new election begins"), "{events}");
+        pair.crash("lb2")?;
+        pair.revive("lb2")?;
+        pair.told("lb1")?;
+        pair.crash("lb1")?;
+        pair.finish().map(drop)
+    })
+}
+
+#[test]
 fn connections_that_the_kernel_keeps_after_a_change_to_the_proxy_outlive_an_upgrade_and_a_crash() -> Result<()>
 {
     enter::lab(|| {

@@ -29,20 +29,21 @@ fn idle_and_half_closed_connections_outlast_the_kernels_timeouts_and_a_dead_one_
             let is_client = |stream: &TcpStream| stream.peer_addr().is_ok_and(|peer| peer.ip() == VIP);
             anyhow::Ok((client, listener.incoming().flatten().find(is_client).context("no client")?))
         };
-        let (idle, half_closed, dead) = (connect()?, connect()?, connect()?);
-        all_told(&all, "lb1", 3)?;
+        let (idle, half_closed, upload, dead) = (connect()?, connect()?, connect()?, connect()?);
+        all_told(&all, "lb1", 4)?;
         half_closed.0.shutdown(Shutdown::Write)?;
+        upload.1.shutdown(Shutdown::Write)?;
         // The server's reset is lost.
         nft("db1", "add table ip loss; add chain ip loss out { type filter hook output priority 0; }")?;
         nft("db1", "add rule ip loss out tcp flags & rst == rst drop")?;
         socket2::SockRef::from(&dead.1).set_linger(Some(Duration::ZERO))?;
         drop(dead.1);
         sleep(Duration::from_secs(14));
-        ensure!(all.node("lb1")?.json(&["status"])?["forward"]["connections"]["own"] == 2);
-        for (mut client, mut server) in [idle, half_closed] {
-            server.write_all(b"!")?;
-            client.set_read_timeout(Some(LIMIT))?;
-            client.read_exact(&mut [0])?;
+        ensure!(all.node("lb1")?.json(&["status"])?["forward"]["connections"]["own"] == 3);
+        for (mut receiver, mut sender) in [idle, half_closed, (upload.1, upload.0)] {
+            sender.write_all(b"!")?;
+            receiver.set_read_timeout(Some(LIMIT))?;
+            receiver.read_exact(&mut [0])?;
         }
         Ok(())
     })

@@ -31,6 +31,8 @@ impl Holder {
         let same_rank = new.protocol != Protocol::Carp || new.interval == self.settings.interval;
         let mut as_new = VipSettings { priority: new.priority, ..self.settings.clone() };
         as_new.sync_group.clone_from(&new.sync_group);
+        // This follows from the services, and is no key of the address.
+        as_new.patience.for_connections_only = new.patience.for_connections_only;
         KEYS.iter().for_each(|(_, copy)| copy(&mut as_new, new));
         same_rank && as_new == *new
     }

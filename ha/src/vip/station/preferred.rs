@@ -52,7 +52,10 @@ impl Preferred {
 impl Station {
     /// Hands each address over to the node that will preempt it.
     pub(super) fn give_way(&mut self, now: Time) {
-        if self.node.ending.is_some() || !self.node.handovers.is_empty() {
+        if self.node.ending.is_some()
+            || !self.node.handovers.is_empty()
+            || self.node.readiness.defers_preemption
+        {
             return;
         }
         let better: Vec<Option<u64>> =

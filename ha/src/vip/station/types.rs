@@ -27,7 +27,7 @@ pub(crate) struct Readiness {
     pub reason: String,
     /// Why nothing may be handed over to it yet, although it can serve; empty: it may.
     pub not_yet: String,
-    /// The node lacks the holder's connections, so it preempts no holder.
+    /// Forwarded connections would break in a move, so the node neither preempts nor gives way to a preferred node.
     pub defers_preemption: bool,
 }
 

@@ -54,6 +54,34 @@ fn connections_to_servers_on_the_nodes_survive_a_move() {
 }
 
 #[test]
+fn a_server_on_the_new_holder_may_send_first() {
+    in_namespace(|| {
+        lab();
+        let on_standby = ["192.0.2.2:8080", "[2001:db8::2]:8080"];
+        let services = [Service { servers: addresses(&on_standby), ..services(&on_standby).remove(0) }];
+        let _forwards = ["a", "b"].map(|host| open(host, &services));
+        let listener = inside("b", || std::net::TcpListener::bind("[::]:8080").expect("a listener"));
+        let mut pairs = [VIP, VIP6].map(|vip| (connect(vip), listener.accept().expect("accepted").0));
+        let mut push = || {
+            for (client, server) in &mut pairs {
+                server.write_all(b"!").and_then(|()| client.read_exact(&mut [0])).expect("pushed");
+            }
+        };
+        push();
+        copy_connections();
+        // Unlike `take_over`, this leaves the cached routes of the standby's sockets alone.
+        ip("link set a0 down");
+        add_address("b", "100");
+        ip("neigh flush all");
+        let retransmissions =
+            || inside("b", || run("nstat", "-asz TcpRetransSegs").lines().last().map(str::to_owned));
+        let before = retransmissions();
+        push();
+        assert_eq!(retransmissions(), before);
+    });
+}
+
+#[test]
 fn connections_of_a_client_on_the_standby_survive_a_move() {
     in_namespace(|| {
         lab();

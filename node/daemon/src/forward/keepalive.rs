@@ -171,8 +171,6 @@ fn need(entry: &Entry, is_held: bool, timeouts: &Timeouts) -> Option<Need> {
             // The kernel may have missed the acknowledgment, and a firewall may drop the probe.
             Some(if tcp.is_adopted() && tcp.has_unacknowledged_data() { Need::Both } else { Need::Probe })
         }
-        Some(tcp) => {
-            (tcp.is_half_closed_by_client() && is_below_half(timeouts.close_wait)).then_some(Need::Probe)
-        }
+        Some(tcp) => (tcp.is_half_closed() && is_below_half(timeouts.close_wait)).then_some(Need::Probe),
     }
 }

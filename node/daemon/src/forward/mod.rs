@@ -44,6 +44,7 @@ use crate::health::Monitor;
 pub use clean::clean;
 pub(crate) use clean::stop_forwarding;
 pub(crate) use log::number;
+pub use state::FormerService;
 pub(crate) use state::ForwardState;
 #[cfg(test)]
 pub(crate) use state::SHUTDOWN_TIMEOUT;

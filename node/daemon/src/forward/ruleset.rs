@@ -113,12 +113,16 @@ impl Ruleset {
         }
         if is_slow_poll {
             self.last_slow_poll = Some(Instant::now());
+            self.adopt_former_services(handles);
         }
         let listen = rules::listen(rules::forwarded(&plan));
         if listen.is_empty() {
             // `block_in_place` costs a thread, which a node without rules need not have.
             match self.has_traces {
-                Some(true) if is_slow_poll => block_in_place(|| self.wind_down(handles)),
+                Some(true) if is_slow_poll => {
+                    self.paths.interfaces.extend(node.vip_views().iter().map(|view| view.interface.clone()));
+                    block_in_place(|| self.wind_down(handles));
+                }
                 Some(true) => self.forward.iter_mut().for_each(|(_, it)| _ = block_in_place(|| it.repair())),
                 _ => self.publish(handles, listen),
             }
@@ -135,7 +139,7 @@ impl Ruleset {
         let serving = rules::serving_now(&plan, traffic.workers.now());
         let failed = state.shared().problem.is_some();
         if self.installed.as_ref() != Some(&serving) && (!failed || is_slow_poll) {
-            let result = block_in_place(|| self.install(node, &plan, &running, &serving));
+            let result = block_in_place(|| self.install(handles, &plan, &running, &serving));
             self.installed = result.is_ok().then_some(serving);
             report(handles, result.err());
         } else if !failed {
@@ -153,10 +157,24 @@ impl Ruleset {
         self.publish(handles, listen);
     }
 
+    /// Takes over the former services that other nodes report.
+    fn adopt_former_services(&mut self, Handles { node, state, .. }: &Handles) {
+        let reported = node.peer_reports().into_iter().flat_map(|peer| peer.report.former_services);
+        let transport = |is_udp| rules::transport(if is_udp { Transport::Udp } else { Transport::Tcp });
+        let former: Listen = reported.map(|it| ((transport(it.is_udp), it.address), it.name)).collect();
+        let services = state.services();
+        let new: Listen = former.clone().into_iter().filter(|(at, _)| services.at(at).is_none()).collect();
+        if !new.is_empty() {
+            self.has_traces = Some(true);
+            self.inherited.extend(new);
+        }
+        state.shared().peers_former = former;
+    }
+
     /// Passes all addresses to the other tasks in one step. The other nodes would take a part of the connections for all,
     /// and delete the rest.
     fn publish(&mut self, Handles { node, state, .. }: &Handles, listen: Listen) {
-        if !listen.is_empty() && state.services.borrow().is_empty() {
+        if !(listen.is_empty() && self.inherited.is_empty()) && state.services.borrow().is_empty() {
             // Before the node becomes ready. The synchronization lifts it.
             node.vips.iter().for_each(|vips| vips.defer_preemption(true));
         }
@@ -181,13 +199,14 @@ impl Ruleset {
 
     fn install(
         &mut self,
-        node: &NodeContext,
+        handles: &Handles,
         plan: &Plan,
         running: &Running,
         serving: &Serving,
     ) -> io::Result<()> {
+        let node = &handles.node;
         let ((ports, mut forward), Paths { interfaces, local, .. }) = (self.open(node)?, &self.paths);
-        forward.set_held(held(node));
+        update_addresses(&mut forward, handles);
         forward.exempt(rules::proxied(plan, &running.cluster));
         // First, so that the host forwards as soon as the rules translate anything.
         let mut changes = forward.enable_forwarding(&Vec::from_iter(interfaces.iter().cloned()))?;
@@ -200,7 +219,7 @@ impl Ruleset {
 
     fn repair(&mut self, handles: &Handles) {
         let Some((_, forward)) = &mut self.forward else { return };
-        forward.set_held(held(&handles.node));
+        update_addresses(forward, handles);
         match forward.repair() {
             Ok(false) => {}
             Ok(true) => {
@@ -255,14 +274,25 @@ impl Ruleset {
         let Handles { node, state, .. } = handles;
         // New clients are no longer translated; open connections continue.
         self.installed = None;
-        if let Err(error) = self.open(node).and_then(|open| self.forward.insert(open).1.install(&[])) {
-            tracing::warn!(%error, "cannot remove the rules for new connections");
-        }
         state.shared().forwarded_since.clear();
         self.publish(handles, Listen::new());
+        let interfaces = Vec::from_iter(self.paths.interfaces.iter().cloned());
+        let installed = self.open(node).and_then(|open| {
+            let (_, forward) = self.forward.insert(open);
+            update_addresses(forward, handles);
+            forward.install(&[])?;
+            forward.enable_forwarding(&interfaces)
+        });
+        match installed {
+            Ok(changes) => {
+                report_changes(node, changes, "the kernel still forwards connections of a former service");
+            }
+            Err(error) => tracing::warn!(%error, "cannot remove the rules for new connections"),
+        }
         let services = state.services();
         let left = Table::open().and_then(|table| table.list(|open| services.of(open).is_some()));
-        if self.forward.is_some() && left.is_ok_and(|left| !left.is_empty()) {
+        let is_needed = left.is_ok_and(|left| !left.is_empty()) || !state.shared().peers_former.is_empty();
+        if self.forward.is_some() && is_needed {
             return;
         }
         match forward::remove(Some(&journal(&node.config.state_dir))) {
@@ -297,6 +327,17 @@ impl Paths {
         paths.interfaces.extend(node.vip_views().iter().map(|view| view.interface.clone()));
         paths
     }
+}
+
+/// Passes the held addresses and the former services to the rules.
+fn update_addresses(forward: &mut Forward, Handles { node, state, .. }: &Handles) {
+    forward.set_held(held(node));
+    let former = state.services.borrow().former.clone();
+    // The source of a former service is not known any more, so all virtual addresses of its family count.
+    let is_used = |address: &IpAddr| former.keys().any(|(_, at)| at.is_ipv4() == address.is_ipv4());
+    let addresses =
+        node.vip_views().iter().flat_map(|view| &view.addresses).copied().filter(is_used).collect();
+    forward.set_former(former.into_keys(), addresses);
 }
 
 fn report_changes(node: &NodeContext, changes: Vec<Change>, why: &str) {

@@ -12,6 +12,7 @@ use cygnet_netlink::forward::Counters;
 use cygnet_traffic::ending::By;
 use cygnet_traffic::plan::ListenAt;
 use cygnet_traffic::proxy::Stats;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
@@ -50,6 +51,18 @@ pub(crate) struct Services {
     pub(super) former: Listen,
 }
 
+/// An address at which a node still forwards connections, although no kernel service has it any more. The node reports it,
+/// because a node that has booted since has no other way to know.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerService {
+    /// The service's name.
+    pub name: String,
+    /// Its virtual address and port.
+    pub address: SocketAddr,
+    /// The service is of UDP, not of TCP.
+    pub is_udp: bool,
+}
+
 /// The progress of the synchronization with the other nodes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SyncState {
@@ -77,6 +90,9 @@ pub(super) struct Shared {
     /// The services whose servers respond to no client.
     pub(super) no_response: Vec<String>,
     pub(super) scarce_ports: Vec<ScarcePorts>,
+    /// The former services in this node's report, and in those of the other nodes.
+    pub(super) own_former: Vec<FormerService>,
+    pub(super) peers_former: Listen,
     /// The connections that this node is resetting, with the cause for the log.
     pub(super) ended: Vec<(Counted, By)>,
 }
@@ -176,13 +192,20 @@ impl ForwardState {
         shared.ended.extend(connections.take(room));
     }
 
-    /// Forgets the addresses in `former` that have no connection among `listed`, which are all that the kernel has.
+    /// Forgets the addresses in `former` that have no connection among `listed`, which are all that the kernel has, and
+    /// that no other node reports.
     pub(super) fn forget_unused(&self, former: &Listen, listed: &[Connection]) {
         let mut unused = former.clone();
+        self.shared().peers_former.keys().for_each(|at| _ = unused.remove(at));
         listed.iter().for_each(|connection| _ = unused.remove(&(connection.transport, connection.service)));
         if !unused.is_empty() {
             self.services.send_modify(|services| services.former.retain(|at, _| !unused.contains_key(at)));
         }
+    }
+
+    /// The former services of which this node forwards connections, for its report.
+    pub(crate) fn former_services(&self) -> Vec<FormerService> {
+        self.shared().own_former.clone()
     }
 
     /// Before a planned move: waits briefly until the other nodes have all connections.

@@ -75,6 +75,12 @@ impl ForwardFacts {
                 }
             }
         };
+        if *own == 0 && self.connections.told > 0 {
+            return format!(
+                "forwarded by the kernel: {} connections on other nodes, copied to this one",
+                self.connections.told
+            );
+        }
         let nodes: Vec<String> = nodes.iter().map(node).collect();
         let told = if nodes.is_empty() { "no other node knows them".to_owned() } else { nodes.join(", ") };
         format!("forwarded by the kernel: {own} connections, {told}")

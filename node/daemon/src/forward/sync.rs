@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use super::log::ConnectionLog;
 use super::ports::Ports;
 use super::ruleset::{traffic_nodes, udp_ports};
-use super::state::{Services, SyncState};
+use super::state::{FormerService, Services, SyncState};
 use super::status::ScarcePorts;
 use super::{Handles, SUBJECT, held, is_private};
 
@@ -34,6 +34,8 @@ const LIST_INTERVAL_PER_CONNECTION: Duration = Duration::from_millis(2);
 /// The delay of a second list after a move. A client that connects at that moment may get an entry on both nodes, and
 /// the event of the replaced one is read after the first list.
 const LIST_AFTER_MOVE: Duration = Duration::from_secs(1);
+/// The most former services in a node's report, whose length is limited.
+const FORMER_REPORTED: usize = 32;
 /// The delay after an error.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -222,9 +224,13 @@ impl<'h> Driver<'h> {
             self.list(log)?;
         }
         self.is_in_sync = self.machine.is_in_sync(&self.addresses, self.peers);
-        node.vips.iter().for_each(|vips| vips.defer_preemption(!self.is_in_sync));
+        let figures = self.machine.figures(self.now());
+        // A peer that has just booted may not know yet that it lacks connections.
+        let is_peer_behind =
+            figures.own > 0 && figures.nodes.iter().any(|peer| peer.connected && !peer.answers);
+        node.vips.iter().for_each(|vips| vips.defer_preemption(!self.is_in_sync || is_peer_behind));
         state.sync.send_replace(Some(SyncState {
-            figures: self.machine.figures(self.now()),
+            figures,
             last_begun: self.machine.all_know().then_some(self.last_begun),
             is_replaced: self.held.is_empty() && self.machine.peers_hold(&self.addresses),
         }));
@@ -293,8 +299,9 @@ impl<'h> Driver<'h> {
             .filter(|it| *it > 0)
             .unwrap_or(usize::MAX);
         self.peers = traffic_nodes(&self.handles.node).1.saturating_sub(1);
-        let mut connections = BTreeMap::new();
+        let (mut connections, mut in_use) = (BTreeMap::new(), BTreeSet::new());
         for ((transport, service, server), count) in self.machine.by_server() {
+            in_use.insert((transport, service));
             if let Some(service) = self.services.at(&(transport, service)) {
                 *connections.entry((service.clone(), server)).or_default() += count;
             }
@@ -303,6 +310,14 @@ impl<'h> Driver<'h> {
         scarce.sort();
         let mut shared = self.handles.state.shared();
         (shared.connections, shared.scarce_ports) = (connections, scarce);
+        let former = self.services.former.iter().filter(|(at, _)| in_use.contains(at)).take(FORMER_REPORTED);
+        shared.own_former = former
+            .map(|(&(transport, address), name)| FormerService {
+                name: name.clone(),
+                address,
+                is_udp: transport == Transport::Udp,
+            })
+            .collect();
         shared.begun.retain(|(service, _), _| self.services.all().any(|(_, known)| known == service));
         for ((at, server), count) in std::mem::take(&mut self.begun) {
             if let Some(service) = self.services.at(&at) {

@@ -153,6 +153,7 @@ impl StatusCollector {
                 .traffic
                 .as_ref()
                 .map_or_else(TrafficReport::default, |traffic| rates::report(traffic, holds)),
+            former_services: self.forward.former_services(),
             conditions: self.conditions.borrow().clone(),
             moves: self.node.events.newest(MOVES_REPORTED, is_move),
             request_level: peer::message::LEVEL,

@@ -28,6 +28,7 @@ use cygnet_traffic::tls::Stage;
 use serde::{Deserialize, Serialize};
 
 use crate::clients::report::TrafficReport;
+use crate::forward::FormerService;
 use crate::forward::status::ForwardFacts;
 use crate::health::types::{HealthReport, ServerCheck};
 use crate::hooks::types::{FailingHook, HooksReport};
@@ -301,6 +302,9 @@ pub struct NodeReport {
     /// Blacklisted servers, and clients near their rate limit.
     #[serde(rename = "learnt", default, skip_serializing_if = "TrafficReport::is_empty")]
     pub traffic: TrafficReport,
+    /// The former kernel services whose connections it still forwards.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_services: Vec<FormerService>,
     /// The node's part in announcing conditions; `None`: it takes none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<ConditionsReport>,
