@@ -339,7 +339,7 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/man/cygnet-conf
 fn with_the_rules_of_the_manual_servers_see_the_client_itself() -> Result<()> {
     let page = std::fs::read_to_string(PAGE).context(PAGE)?;
     let rules = page.split("```").find(|block| block.contains("socket transparent")).context("no rules")?;
-    let rules = rules.trim_start_matches("sh").to_owned();
+    let rules = rules.trim_start_matches("text").to_owned();
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let text =

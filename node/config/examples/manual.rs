@@ -1,4 +1,4 @@
-//! Writes the tables of cygnet-config(5) anew: `make manual`.
+//! Regenerates the key reference in cygnet-config(5): `make manual`.
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/man/cygnet-config.5.md");

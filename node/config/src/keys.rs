@@ -1,12 +1,13 @@
-//! The keys of the files. Each stands in one table of this module, with how it is read and shown, which services can have it, and
-//! its line of the manual page: parsing, `config diff`, [`to_toml`](super::to_toml) and cygnet-config(5) all go by that entry.
+//! The keys of the node file and the cluster file.
+//!
+//! Each key has one entry in a table of this module. The parser, `config diff`, [`to_toml`](super::to_toml) and cygnet-config(5) are
+//! all driven by that entry.
 
 mod check;
 mod dns;
 mod dsr;
 mod hook;
 mod http;
-mod manual;
 mod node;
 mod proxy;
 mod server;
@@ -24,7 +25,6 @@ pub(crate) use dns::DNS;
 pub(crate) use dsr::DSR;
 pub(crate) use hook::HOOK;
 pub(crate) use http::HTTP;
-pub use manual::manual;
 pub(crate) use node::{CLUSTER, MEMBER, NODE, NODE_VIP, REMOTE, ROLES, STORAGE, usual_node};
 pub(crate) use server::{OF_MANY, SERVER};
 pub(crate) use service::{ACL, ROUTE, SERVICE, usual};
@@ -128,13 +128,23 @@ impl<M> Key<M> {
     };
 }
 
-/// A list of keys. The comment above a key is its line of the manual page. `NAME = READER` is a key whose field in the model has the
-/// same name; whatever else is not usual follows, as fields of [`Key`].
+/// Builds a table of keys. `NAME = READER` declares a key whose model field has the same name; other fields of [`Key`] follow as
+/// `field: value`. The doc comment is the key's entry in the manual:
+///
+/// ```text
+/// /// A summary in one sentence.
+/// /// Values: 1 s to 1 h.
+/// /// Applies to: an optional restriction, which replaces the text for `scope`.
+/// ///
+/// /// Optional details, in Markdown.
+/// ///
+/// ///     example = "indented by four spaces; a test parses it"
+/// ```
 macro_rules! keys {
     ($($(#[doc = $doc:literal])+ $name:ident $(= $reader:expr)? $(, $what:ident: $value:expr)*;)+) => {
         &[$($crate::keys::Key {
             name: stringify!($name),
-            doc: concat!($($doc),+),
+            doc: concat!($($doc, "\n"),+),
             $(
                 read: Some(|model, value| $crate::keys::put(&mut model.$name, value, $reader)),
                 show: |model| $crate::keys::Show::show(&model.$name),

@@ -21,6 +21,7 @@ mod keys;
 mod lists;
 mod load;
 mod locate;
+mod manual;
 pub mod model;
 mod node;
 mod pair;
@@ -56,8 +57,8 @@ pub use encoding::text_of;
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
 pub use hosts::{is_several, mistyped_addresses};
-pub use keys::manual;
 pub use locate::{FileKind, file_kind, locate};
+pub use manual::manual;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
 pub use pair::{
     CLUSTER_FILE, NODE_FILE, check_pair, parse_cluster_for, unused_sections, vip_settings, virtual_source,

@@ -69,121 +69,243 @@ const METHODS: [(&str, HttpMethod); 3] = [
 ];
 
 pub(crate) const CHECK: &[Key<Check>] = keys! {
-    /// `"tcp"`: the server listens; without `send` and `expect` its program does not hear of the check. `"tls"`: and makes a
-    /// TLS handshake. `"http"`: it answers an HTTP/1.1 request, over TLS if it has `[service.server.tls]`. `"https"`: the same,
-    /// always over TLS, also where clients' TLS passes through. `"udp"`: it answers a datagram, and is the default where
-    /// `transport` is `"udp"`. The others speak the protocol of the server, with a goodbye: `"mysql"`, `"postgresql"`,
-    /// `"redis"`, `"ldap"`, `"smtp"`, `"imap"`, `"pop3"`, `"dns"`, `"sip"`, `"mqtt"`, `"amqp"`,
-    /// `"radius"`, `"grpc"`, and `"patroni"`, which uses port 8008 unless the server has a `check_port` (docs/health-checks.md).
-    type, default: Some("`\"tcp\"`"), told: Told::Never;
+    /// The protocol that the health check uses.
+    /// Values: `"tcp"`, `"tls"`, `"http"`, `"https"`, `"udp"`, `"mysql"`, `"postgresql"`, `"patroni"`, `"redis"`, `"ldap"`, `"smtp"`,
+    /// `"imap"`, `"pop3"`, `"dns"`, `"sip"`, `"mqtt"`, `"amqp"`, `"radius"` or `"grpc"`.
+    ///
+    /// - `"tcp"`: the server listens on its port. Without `send` and `expect`, only its kernel sees the check, so the application logs
+    ///   nothing.
+    /// - `"tls"`: the server completes a TLS handshake.
+    /// - `"http"`: the server responds to an HTTP/1.1 request, over TLS if it has `[service.server.tls]`.
+    /// - `"https"`: the same, but always over TLS. Use this with TLS passthrough, for example for the Kubernetes API.
+    /// - `"udp"`: the server responds to a datagram.
+    /// - `"patroni"`: a request to Patroni's REST API, on port 8008 unless the server has a `check_port`.
+    /// - The other types speak the server's own protocol, and end the session cleanly. docs/health-checks.md describes each.
+    ///
+    ///     type = "postgresql"
+    type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), told: Told::Never;
 
-    /// From one check of a server to the next, 100 ms to 1 h; shortened at random by up to a tenth, so that checks do not come
-    /// in step.
+    /// The time between two health checks of a server.
+    /// Values: 100 ms to 1 h.
+    ///
+    /// Each interval is shortened at random by up to 10 %, so that checks do not run in lockstep.
+    ///
+    ///     interval = "5s"
     interval = every, told: Told::Given, common: true;
 
-    /// The same while a server goes up or down: after a check that contradicts what is believed.
-    fast_interval = every, default: Some("as `interval`"), common: true;
+    /// A shorter check interval that is used while a server is about to go up or down.
+    /// Values: 100 ms up to `interval`.
+    ///
+    /// This interval is used after each check whose result differs from the server's current state.
+    ///
+    ///     fast_interval = "500ms"
+    fast_interval = every, default: Some("the same as `interval`"), common: true;
 
-    /// The same on a node without a virtual address, while the active node finds the same as it does; never less than
-    /// `interval`.
-    standby_interval = every, default: Some("3 times `interval`"), common: true;
+    /// The check interval on a standby node, as long as its results agree with those of the active node.
+    /// Values: 100 ms to 1 h; a value below `interval` is raised to `interval`.
+    ///
+    ///     standby_interval = "10s"
+    standby_interval = every, default: Some("three times `interval`"), common: true;
 
-    /// A check that takes longer has failed; no more than `interval`, and that is the default where it is shorter.
+    /// The time after which an unfinished health check counts as failed.
+    /// Values: 10 ms up to `interval`.
+    ///
+    /// If `interval` is shorter than the default, it is the default instead.
+    ///
+    ///     timeout = "500ms"
     timeout = |v| duration(v, Duration::from_millis(10)..=CHECK_INTERVAL_MAX), told: Told::Given, common: true;
 
-    /// 1 to 100 in a row must pass before a server that is down is up again.
+    /// The number of consecutive successful checks after which a server that is down is marked up.
+    /// Values: 1 to 100.
+    ///
+    ///     rise = 3
     rise = row, told: Told::Given, common: true;
 
-    /// 1 to 100 in a row must fail before a server that is up is down.
+    /// The number of consecutive failed checks after which a server is marked down.
+    /// Values: 1 to 100.
+    ///
+    ///     fall = 2
     fall = row, told: Told::Given, common: true;
 
-    /// What becomes of the connections through this node to a server that is down, while another server of the service is
-    /// not, or while clients are refused (`when_none = "refuse"`): `"keep"`: they go on; `"close"`: they are reset, and
-    /// clients connect again. A flow of datagrams goes to another server with its next one.
+    /// The action for existing connections to a server when it is marked down.
+    /// Values: `"keep"` leaves them open; `"close"` resets them, so that the clients reconnect.
+    ///
+    /// Connections are closed only if another server of the service is not down, or if the service has `when_none = "refuse"`. A closed
+    /// UDP flow moves to another server with its next datagram.
+    ///
+    ///     on_down = "close"
     on_down,
         read: Some(|check, v| put(&mut check.closes, v, |v| choice(v, &ON_DOWN))),
         show: |check| Some(word_for(&ON_DOWN, check.closes)),
-        default: Some("`\"keep\"`; of datagrams, and with `forward = \"kernel\"`, `\"close\"`"), told: Told::Given;
+        default: Some(r#"`"keep"`; `"close"` for UDP services and with kernel forwarding"#), told: Told::Given;
 
-    /// `http`: or `"HEAD"` or `"OPTIONS"`.
+    /// The HTTP method of the health check request.
+    /// Values: `"GET"`, `"HEAD"` or `"OPTIONS"`.
+    /// Applies to: the check types `http` and `https`.
+    ///
+    ///     type = "http"
+    ///     method = "HEAD"
     method,
         read: Some(|check, v| put(&mut http(check)?.method, v, |v| choice(v, &METHODS))),
         show: |check| Some(request(check)?.method.word().into()),
         default: Some("`\"GET\"`"), told: Told::Given;
 
-    /// `http`: what is asked for, at most 1024 bytes.
+    /// The URL path that the health check requests.
+    /// Values: a path that begins with `/`, optionally with a query; at most 1024 bytes.
+    /// Applies to: the check types `http` and `https`.
+    ///
+    ///     type = "https"
+    ///     path = "/readyz"
     path,
         read: Some(|check, v| put(&mut http(check)?.path, v, path)), show: |check| request(check)?.path.show(),
         default: Some("`\"/\"`"), told: Told::Given, mask: Some(Mask::Query);
 
-    /// `http`: the `Host` of the request, with or without a port. The TLS handshake has this name, unless `tls` has one.
+    /// The `Host` header of the health check request.
+    /// Values: a host name or an address, with or without a port.
+    /// Applies to: the check types `http` and `https`.
+    ///
+    /// The name is also sent in the TLS handshake (SNI), unless `[service.check.tls]` has a `name`.
+    ///
+    ///     type = "http"
+    ///     host = "www.example.org"
     host,
         read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| request(check)?.host.show(),
-        default: Some("the server's host name or TLS name, else its address");
+        default: Some("the server's host name or TLS name, or else its address");
 
-    /// `http`: more headers of the request, at most 16, each as `"Name: value"`. Their values are shown to operators
-    /// alone, by `config show`.
+    /// Additional headers for the health check request.
+    /// Values: a list of at most 16 headers, each as `"Name: value"`.
+    /// Applies to: the check types `http` and `https`.
+    ///
+    /// The header values are treated as secrets: only operators see them, in `config show`.
+    ///
+    ///     type = "http"
+    ///     headers = ["X-Probe: 1"]
     headers,
         read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| request(check)?.headers.show(),
         mask: Some(Mask::HeaderValues);
 
-    /// `http`: a text that the first 64 KiB of the body must have, up to 512 bytes.
+    /// A string that the response body must contain for the check to pass.
+    /// Values: 1 to 512 bytes.
+    /// Applies to: the check types `http` and `https`.
+    ///
+    /// Only the first 64 KiB of the body are searched.
+    ///
+    ///     type = "http"
+    ///     contains = "ready"
     contains,
         read: Some(|check, v| put(&mut http(check)?.contains, v, |v| text_of(v, CONTAINS_MAX, "\"ready\""))),
-        show: |check| request(check)?.contains.show(), default: Some("none");
+        show: |check| request(check)?.contains.show();
 
-    /// `mysql`, `postgresql`, `redis`, `ldap` (a distinguished name), `http`: who logs in, best without any rights.
+    /// The user name with which the health check logs in.
+    /// Values: 1 to 255 bytes; for `ldap`, a distinguished name.
+    /// Applies to: the check types `mysql`, `postgresql`, `redis`, `ldap`, `http` and `https`.
+    ///
+    /// Use an account without any privileges.
+    ///
+    ///     type = "mysql"
+    ///     user = "cygnet"
     user,
         read: Some(|check, v| put(user(check)?, v, |v| text_of(v, USER_MAX, "\"cygnet\""))),
         show: |check| request(check).map_or_else(|| known(check)?.user.show(), |http| http.user.show()),
-        default: Some("`mysql` needs it; `\"postgres\"`");
+        default: Some(r#"`"postgres"` for `postgresql`; required for `mysql`; otherwise none"#);
 
-    /// The file with the password of `user`, or with the secret of `radius`; each node has it, and not everybody may read it.
-    /// Or `"cluster:NAME"`: the one that the nodes keep (`cygnet certificate add NAME --password FILE`). The password itself
-    /// does not belong here.
-    password = password, default: Some("none");
+    /// The file or cluster secret that holds the password of `user`, or the shared secret of a RADIUS check.
+    /// Values: an absolute path, or `"cluster:NAME"`; never the password itself.
+    /// Applies to: the check types `mysql`, `postgresql`, `redis`, `ldap`, `radius`, `http` and `https`.
+    ///
+    /// A file must exist on each node, and must not be world-readable. `cygnet certificate add NAME --password FILE` stores a password in
+    /// the cluster.
+    ///
+    ///     type = "postgresql"
+    ///     user = "cygnet"
+    ///     password = "/etc/cygnet/check.password"
+    password = password;
 
-    /// `mysql`, `postgresql`, `patroni`, `redis`: a server is usable only as `"primary"` or `"replica"`.
+    /// The replication role that a database server must report in order to get clients.
+    /// Values: `"primary"` or `"replica"`.
+    /// Applies to: the check types `mysql`, `postgresql`, `patroni` and `redis`.
+    ///
+    /// To make sure that clients only ever write to the primary, also set `on_down = "close"` here, and `when_none = "refuse"` in the
+    /// service.
+    ///
+    ///     type = "patroni"
+    ///     role = "primary"
     role, read: Some(|check, v| put(role(check)?, v, word::<Role>)), show: |check| check.role().show(),
-        default: Some("any");
+        default: Some("any role");
 
-    /// `postgresql`: the database to log in to. PgBouncer accepts only those that it lists.
+    /// The PostgreSQL database that the health check logs in to.
+    /// Values: 1 to 255 bytes.
+    /// Applies to: the check type `postgresql`.
+    ///
+    /// PgBouncer accepts only the databases that are listed in its configuration.
+    ///
+    ///     type = "postgresql"
+    ///     database = "shop"
     database,
         read: Some(|check, v| {
             put(&mut speaking(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
         }),
         show: |check| known(check)?.database.show(), default: Some("`\"postgres\"`");
 
-    /// `smtp`: the host name that the check sends in `EHLO`.
+    /// The host name that an SMTP health check sends in `EHLO`.
+    /// Values: a host name.
+    /// Applies to: the check type `smtp`.
+    ///
+    ///     type = "smtp"
+    ///     ehlo = "lb.example.org"
     ehlo,
         read: Some(|check, v| put(&mut speaking(check, ServerProtocol::Smtp)?.ehlo, v, host)),
-        show: |check| known(check)?.ehlo.show(), default: Some("the node's address, as `[10.1.0.1]`");
+        show: |check| known(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`");
 
-    /// `dns`: a name for which the server must return an address. `grpc`: the service whose health is requested. `patroni`: the
-    /// query string, such as `"lag=16MB"`.
+    /// The DNS name, gRPC service or Patroni query string that the health check requests.
+    /// Values: a string, whose meaning depends on the check type.
+    /// Applies to: the check types `dns`, `grpc` and `patroni`.
+    ///
+    /// - `dns`: a name for which the server must return an address. Without it, any response passes.
+    /// - `grpc`: the service whose health is requested. Without it, the health of the whole server is requested.
+    /// - `patroni`: the query string of the request, such as `"lag=16MB"`.
+    ///
+    ///     type = "dns"
+    ///     query = "example.org"
     query, read: Some(query), show: |check| match &check.kind {
             CheckKind::Grpc(service) => service.show(),
             CheckKind::Patroni(patroni) => patroni.query.show(),
             _ => known(check)?.query.show(),
-        },
-        default: Some("none: any answer will do; the health of the whole server");
+        };
 
-    /// `tcp`, `tls`, `udp`: what is sent, 1 to 512 bytes, written as `expect` is. `udp` needs it.
+    /// The data that the health check sends to the server.
+    /// Values: 1 to 512 bytes, as text or in hexadecimal as `"hex:0a1b"`.
+    /// Applies to: the check types `tcp`, `tls` and `udp`.
+    ///
+    ///     send = "PING\r\n"
+    ///     expect = "+PONG"
     send, read: Some(|check, v| put(&mut talk(check)?.send, v, bytes)), show: |check| shown(&said(check)?.send),
-        mask: Some(Mask::Whole);
+        default: Some("none; required for `udp`"), mask: Some(Mask::Whole);
 
-    /// `http`: the statuses of a server that is well, such as `"200-299,401"`, `204` or `["200-299", 401]`. Otherwise what an
-    /// answer must begin with, 1 to 512 bytes as a text, or in hexadecimal digits as `"hex:0a1b"`; none: a connection, or any
-    /// datagram, is enough. A database counts each check that reads its greeting as a connection without a login, and may lock
-    /// the balancer out: leave `expect` away, or ask a program beside it (`check_port`).
+    /// The HTTP status codes, or the first bytes of the response, that make the health check pass.
+    /// Values: for HTTP, status codes such as `204`, `"200-299,401"` or `["200-299", 401]`; otherwise 1 to 512 bytes, as text or in
+    /// hexadecimal as `"hex:0a1b"`.
+    /// Applies to: the check types `http`, `https`, `tcp`, `tls` and `udp`.
+    ///
+    /// Do not use `expect` to read the greeting of a database. The database counts each such check as a connection without a login, and may
+    /// block the node. Use the database's own check type, omit `expect`, or check a helper program on `check_port`.
+    ///
+    ///     type = "http"
+    ///     expect = "200-299,401"
     expect, read: Some(expect), show: |check| match request(check) {
             Some(http) => Some(http.expect.to_string().into()),
             None => shown(&said(check)?.expect),
         },
-        default: Some("`\"200-399\"`"), told: Told::Given;
+        default: Some(r#"`"200-399"` for HTTP; otherwise an accepted connection, or any datagram, passes"#), told: Told::Given;
 
-    /// `tcp`, `tls`: what else is said after `send` and `expect`: at most 16 steps, each as
-    /// `{ send = "QUIT\r\n", expect = "221" }` or with one of the two. These texts may stand anywhere in the answer.
+    /// Further send/expect exchanges that the health check performs after `send` and `expect`.
+    /// Values: a list of at most 16 steps, each with `send`, `expect` or both.
+    /// Applies to: the check types `tcp` and `tls`.
+    ///
+    /// The `expect` of a step may match anywhere in the response, not only at its start.
+    ///
+    ///     expect = "220"
+    ///     steps = [{ send = "QUIT\r\n", expect = "221" }]
     steps,
         read: Some(|check, v| match &check.kind {
             CheckKind::Tcp(_) | CheckKind::Tls(_) => put(&mut check.steps, v, steps::steps),
@@ -191,8 +313,19 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
         }),
         show: |check| steps::shown(&check.steps), mask: Some(Mask::Whole);
 
-    /// TLS of the check alone, with the keys of `[service.server.tls]`.
-    tls, table: Some("[service.check.tls]"), show: |check| table(check.tls.as_ref()), default: Some("see below");
+    /// Sets TLS options for the health check alone, with the keys of `[service.server.tls]`.
+    /// Applies to: all check types except `tcp` and checks over UDP.
+    ///
+    /// A check over TLS uses this table, or else the server's `[service.server.tls]`, and verifies the certificate accordingly. With
+    /// neither table it accepts any certificate, unless it has a `password`.
+    ///
+    /// The name in the handshake (SNI) is the first of these that is set: `name` in this table, the check's `host`, the server's TLS name,
+    /// the server's host name.
+    ///
+    ///     type = "https"
+    ///     [service.check.tls]
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
+    tls, table: Some("[service.check.tls]"), show: |check| table(check.tls.as_ref());
 };
 
 fn word_for<T: PartialEq>(words: &[(&str, T)], wanted: T) -> Value {

@@ -22,14 +22,25 @@ words! {
 }
 
 pub(crate) const DNS: &[Key<Dns>] = keys! {
-    /// The name servers, queried in this order: 1 to 3 addresses, with a port if it is not 53.
-    nameservers = nameservers, default: Some("those of `/etc/resolv.conf`");
+    /// The DNS servers that resolve the host names of servers, queried in this order.
+    /// Values: a list of 1 to 3 addresses, each with a port if it is not 53.
+    ///
+    ///     nameservers = ["10.0.0.53", "10.0.1.53"]
+    nameservers = nameservers, default: Some("the servers in `/etc/resolv.conf`");
 
-    /// The address family of servers. `"prefer-ipv4"` and `"prefer-ipv6"` use the other family if a name has no address of the
-    /// preferred one, or if only the other has a route. `"ipv4"` and `"ipv6"` never do.
+    /// Selects whether the IPv4 or the IPv6 addresses of a server's host name are used.
+    /// Values: `"prefer-ipv4"`, `"prefer-ipv6"`, `"ipv4"` or `"ipv6"`.
+    ///
+    /// The two `prefer` values fall back to the other family if the name has no address in the preferred one, or if only the other family
+    /// has a route. `"ipv4"` and `"ipv6"` never fall back.
+    ///
+    ///     family = "ipv6"
     family = word::<AddressFamily>;
 
-    /// The longest time between two look-ups of a name, whatever its time to live: 5s to 5m.
+    /// The maximum time between two lookups of a host name, even if its DNS record has a longer TTL.
+    /// Values: 5 s to 5 min.
+    ///
+    ///     max_ttl = "30s"
     max_ttl = |v| duration(v, Dns::TTL_MIN..=Dns::TTL_MAX);
 };
 

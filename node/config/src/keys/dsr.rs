@@ -10,23 +10,43 @@ use crate::problem::Fault;
 use crate::values::{address, integer, interface, name};
 
 pub(crate) const DSR: &[Key<Direct>] = keys! {
-    /// The address that clients ask.
+    /// The IP address that clients connect to, and that every server also has.
+    /// Values: an IPv4 address that is on no interface of the nodes.
+    ///
+    ///     address = "192.0.2.80"
     address = ipv4, required: Some("\"192.0.2.80\""), told: Told::Never;
 
-    /// Its port; the servers' addresses have the same. Without it, their ports count for health checks alone.
-    port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("all"), told: Told::Never;
+    /// The port that clients connect to.
+    /// Values: 1 to 65535.
+    ///
+    /// The servers' addresses must have the same port. Without this key, the ports in their addresses are used only for health checks.
+    ///
+    ///     port = 80
+    port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("all ports"), told: Told::Never;
 
-    /// The holder of this virtual address serves, on its interface.
+    /// The virtual address whose current holder forwards this service's frames, on the interface of that address.
+    /// Values: the name of a `[[vip]]`.
+    ///
+    ///     vip = "www"
     vip,
         read: Some(|direct, v| name(v).map(|vip| direct.place = Place::Vip(vip))),
         show: |direct| if let Place::Vip(vip) = &direct.place { vip.show() } else { None };
 
-    /// Instead of `vip`, on a node that has no other beside it: the interface.
+    /// The interface on which a standalone node forwards this service's frames, as an alternative to `vip`.
+    /// Values: an interface name.
+    /// Applies to: clusters with a single node.
+    ///
+    ///     interface = "eth0"
     interface,
         read: Some(|direct, v| interface(v).map(|interface| direct.place = Place::Interface(interface))),
         show: |direct| if let Place::Interface(interface) = &direct.place { interface.show() } else { None };
 
-    /// An access list. Its addresses are answered for in ARP, TCP connections to them are accepted, and nothing follows.
+    /// An access list of unused IP addresses on which Cygnet runs a tarpit, to slow down port scanners.
+    /// Values: the name of an `[[acl]]`.
+    ///
+    /// Cygnet replies to ARP requests for these addresses and accepts TCP connections to them, but never sends any data.
+    ///
+    ///     tarpit = "unused-addresses"
     tarpit = name;
 };
 

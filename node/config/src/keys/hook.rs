@@ -17,50 +17,106 @@ use crate::section::{shortened, wrong_type};
 use crate::values::{boolean, choice, duration, name, path, text_of};
 
 pub(crate) const HOOK: &[Key<Hook>] = keys! {
-    /// Its name.
+    /// The name of the hook, used in commands and events.
+    /// Values: a name.
+    ///
+    ///     name = "chat"
     name = name, required: Some("\"chat\""), told: Told::Never;
 
-    /// For which events, a list. `"active"`, `"standby"`, `"down"`: a node came to have this role for a virtual address.
-    /// `"server-down"`, `"server-up"`: by the health checks. `"second-holder"`, `"flapping"`: what is wrong with an address.
-    /// `"command"`: an operator has changed something. `"warning"`: all warnings and alerts; `"alert"`: alerts alone.
-    /// Or the kind of a condition, such as `"no-server"` or `"node-lost"`. A hook that gets the beginning of a condition gets its end too.
+    /// The kinds of event that trigger the hook.
+    /// Values: a list of the event kinds below.
+    ///
+    /// - `"active"`, `"standby"`, `"down"`: a node has taken this role for a virtual address.
+    /// - `"server-down"`, `"server-up"`: the health checks have marked a server down or up.
+    /// - `"second-holder"`, `"flapping"`: two routers claim the same address, or an address keeps moving.
+    /// - `"command"`: an operator has changed something.
+    /// - `"warning"`: all warnings and alerts. `"alert"`: alerts only.
+    /// - A condition (docs/operation.md), which triggers the hook both when it begins and when it ends: `"no-server"`, `"service-down"`,
+    ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
+    ///   `"log-unwritable"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
+    ///
+    ///     events = ["active", "server-down", "alert"]
     events = events, required: Some("[\"active\"]"), told: Told::Always;
 
-    /// Only events about these, as `cygnet events` names them: `["vip www", "service web"]`.
-    about = about, default: Some("all");
+    /// Restricts the hook to events about these virtual addresses, services or other subjects.
+    /// Values: a list of 1 to 256 subjects, written as `cygnet events` shows them.
+    ///
+    ///     about = ["vip www", "service web"]
+    about = about, default: Some("all subjects");
 
-    /// The program, by its absolute path, and its arguments, at most 64. It must be there on each node. No shell reads them.
-    /// `config diff` does not show the arguments.
+    /// The program that the hook runs, with its arguments.
+    /// Values: a list of at most 64 strings, of which the first is the absolute path of the program.
+    ///
+    /// The program must exist on each node, and is run without a shell. `config diff` hides the arguments.
+    ///
+    ///     command = ["/etc/cygnet/move-address", "--zone", "eu-1"]
     command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), told: Told::Given,
         mask: Some(Mask::Arguments);
 
-    /// Or the URL to which the event is sent as JSON, by `POST`: `"https://..."`, or `"http://..."`. `config diff` does not show
-    /// it, for many a URL is a secret itself.
+    /// The webhook URL to which each event is posted as JSON, as an alternative to `command`.
+    /// Values: an `https://` or `http://` URL.
+    ///
+    /// `config diff` hides the URL, because webhook URLs often contain a secret.
+    ///
+    ///     url = "https://chat.example.org/hooks/4711"
     url = url, told: Told::Given, mask: Some(Mask::Url);
 
-    /// With `url`: the name of the header that has the secret.
+    /// The name of the HTTP header in which the webhook request carries the `secret`.
+    /// Values: a header name.
+    /// Applies to: hooks with `url` and `secret`.
+    ///
+    ///     header = "X-Api-Key"
+    ///     secret = "/etc/cygnet/chat.secret"
     header = header, told: Told::Set;
 
-    /// With `url`: the file with the value of that header, such as `Bearer ...`, which each node has, and which not everybody may
-    /// read. Or `"cluster:NAME"`: the one that the nodes keep (`cygnet certificate add NAME --password FILE`).
+    /// The file or cluster secret that holds the value of the webhook's authentication header, such as `Bearer TOKEN`.
+    /// Values: an absolute path, or `"cluster:NAME"`; never the secret itself.
+    /// Applies to: hooks with `url`.
+    ///
+    /// A file must exist on each node, and must not be world-readable. `cygnet certificate add NAME --password FILE` stores a secret in the
+    /// cluster.
+    ///
+    ///     secret = "cluster:chat"
     secret = password;
 
-    /// With `url`: its certificate, with the keys of `[service.server.tls]`.
-    tls, table: Some("[hook.tls]"), show: |hook| table(hook.tls.as_ref()), default: Some("the system's authorities");
+    /// Sets the TLS options of the webhook request, with the keys of `[service.server.tls]`.
+    /// Applies to: hooks with an `https://` URL.
+    ///
+    /// Without this table, the server's certificate is verified against the system's CA certificates.
+    ///
+    ///     [hook.tls]
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
+    tls, table: Some("[hook.tls]"), show: |hook| table(hook.tls.as_ref());
 
-    /// A command that runs longer is killed, and a request given up, 1 s to 10 min. Then it has failed.
+    /// The time after which the hook's command is killed, or its request is aborted, and the run counts as failed.
+    /// Values: 1 s to 10 min.
+    ///
+    ///     timeout = "10s"
     timeout = |v| duration(v, Duration::from_secs(1)..=TIMEOUT_MAX);
 
-    /// What has failed is tried again, after 1 s at first and every minute at last, until the event is so old; at most a day.
-    /// Later events wait meanwhile. A longer `Retry-After` of the server is honoured.
+    /// How long a failing hook is retried, counted from the time of the event.
+    /// Values: 0 s to 24 h.
+    ///
+    /// The delay between attempts grows from 1 s to 1 min, or is longer if the server sends `Retry-After`. Later events wait meanwhile.
+    ///
+    ///     retry_for = "10m"
     retry_for = |v| duration(v, Duration::ZERO..=RETRY_FOR_MAX);
 
-    /// An event is left out when a newer one about the same subject waits already. With `"active"`, the hook follows the holder
-    /// of the address: it runs there at once, and again whenever another node may have run it since.
+    /// Skips a queued event if a newer event about the same subject is queued too.
+    /// Values: `true` or `false`.
+    ///
+    /// With the event `"active"`, the hook also follows the holder of the address. It runs on a new holder at once, and again whenever
+    /// another node may have run it since (docs/hooks.md).
+    ///
+    ///     latest_only = true
     latest_only = boolean;
 
-    /// For commands that act on their own machine: each node runs the hook for its own events, in order, and never for those of
-    /// another node.
+    /// Makes each node run the hook only for its own events, in order, and never on behalf of another node.
+    /// Values: `true` or `false`.
+    ///
+    /// Use this for commands that act on the node itself, like keepalived's `notify` scripts.
+    ///
+    ///     local = true
     local = boolean;
 };
 

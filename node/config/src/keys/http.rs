@@ -11,19 +11,39 @@ use crate::secure::WORDS_BYTES_MAX;
 use crate::values::boolean;
 
 pub(crate) const HTTP: &[Key<Http>] = keys! {
-    /// `X-Forwarded-For` and `X-Forwarded-Proto` of each request: `"keep"` leaves them alone; `"replace"` removes the client's
-    /// and sets ours, which nobody can forge; `"append"` adds the client's address to the list that it brings, for clients
-    /// that are proxies themselves; `"if-absent"` sets ours where there is none.
+    /// Controls the `X-Forwarded-For` and `X-Forwarded-Proto` headers of each request.
+    /// Values: `"keep"`, `"replace"`, `"append"` or `"if-absent"`.
+    ///
+    /// - `"keep"`: passes the client's headers on unchanged, and adds none.
+    /// - `"replace"`: removes the client's headers and sets new ones, so that clients cannot forge them.
+    /// - `"append"`: appends the client's address to its `X-Forwarded-For`. Use this only if all clients are trusted proxies.
+    /// - `"if-absent"`: sets each header only if the client has not sent it.
+    ///
+    ///     forwarded = "replace"
     forwarded = word::<Forwarded>;
 
-    /// The value of `Strict-Transport-Security` in answers over TLS, such as `"max-age=63072000"`.
+    /// Adds a `Strict-Transport-Security` header with this value to responses.
+    /// Values: a header value that includes `max-age`.
+    /// Applies to: services with `[service.tls]`.
+    ///
+    ///     hsts = "max-age=63072000"
     hsts = hsts;
 
-    /// What is not understood passes as it is, instead of being refused.
+    /// Passes malformed requests and non-HTTP traffic on unchanged, instead of refusing them.
+    /// Values: `true` or `false`.
+    ///
+    /// This turns off the protection against request smuggling (docs/http.md).
+    ///
+    ///     lenient = true
     lenient = boolean;
 
-    /// `"https"`: every request is answered with a redirect to the same host and path over HTTPS. Such a service has no
-    /// servers. See docs/http.md, also for certificates by ACME.
+    /// Redirects every request to the same host and path over HTTPS.
+    /// Values: `"https"`.
+    /// Applies to: services without servers and without `[service.tls]`.
+    ///
+    /// docs/http.md explains how this works with ACME challenges.
+    ///
+    ///     redirect = "https"
     redirect = word::<Redirect>;
 };
 

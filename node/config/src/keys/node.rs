@@ -18,140 +18,304 @@ use crate::problem::Fault;
 use crate::values::{PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX, integer, interface, listen_inet, name, path};
 
 pub(crate) const NODE: &[Key<NodeConfig>] = keys! {
-    /// This node, as the others call it.
+    /// The name of this node, unique within the cluster.
+    /// Values: a name.
+    ///
+    ///     name = "lb1"
     name = name, required: Some("\"lb1\"");
 
-    /// Where the replicated log and its snapshots are kept. Absolute.
+    /// The directory in which the node stores the replicated log and its snapshots.
+    /// Values: an absolute path.
+    ///
+    ///     state_dir = "/srv/cygnet"
     state_dir = |v| path(v, PATH_BYTES_MAX);
 
-    /// The Unix socket of the API, mode 0660: whoever may open it may change the cluster, unless there are `[roles]`. At most
-    /// 107 bytes.
+    /// The Unix socket of the API, which the `cygnet` commands connect to.
+    /// Values: an absolute path of at most 107 bytes.
+    ///
+    /// The socket has mode 0660. Without `[roles]`, any user who can open it can change the cluster.
+    ///
+    ///     api = "/run/cygnet/lb1.sock"
     api = |v| path(v, SOCKET_PATH_BYTES_MAX);
 
-    /// Threads that move traffic, 1 to 256.
+    /// The number of threads that proxy traffic.
+    /// Values: 1 to 256.
+    ///
+    ///     workers = 2
     workers, read: Some(|node, v| put(&mut node.workers, v, |v| integer(v, 1..=WORKERS_MAX, "number of workers"))),
-        default: Some("number of CPUs");
+        default: Some("the number of CPUs");
 
-    /// Where connections to servers start from: `"auto"`, an address, or a list of up to 16. Connections of proxied services
-    /// start from all of the list that are on this node, in turn: each allows some 28,000 connections at once to one server. A
-    /// virtual address is refused: it would move away and break every session with the servers. `"auto"` is the address that
-    /// the kernel takes for any other program, by its rules (`ip rule`), all its tables and the `src` of its routes; if that is
-    /// virtual, this node's own address on the way to the server.
+    /// The source address of this node's connections to servers.
+    /// Values: `"auto"`, an address, or a list of up to 16 addresses.
+    ///
+    /// Virtual addresses are refused, because a failover would break every connection to the servers.
+    ///
+    /// `"auto"` uses the address that the kernel would choose for any other program, following `ip rule`, all routing tables and
+    /// the `src` of routes. If that is a virtual address, the node uses its own address on the route to the server instead.
+    ///
+    /// One source address allows about 28,000 concurrent connections to one server. For more, list several addresses. Proxied
+    /// connections use those that are present on this node in turn, and skip an address that has no free port. The servers must
+    /// accept all of them.
+    ///
+    /// When the client closes first (PHP to Redis, curl), the source port stays in TIME_WAIT for a minute. The kernel's 28,232 ports
+    /// then allow only 470 new connections per second to each server. The Cygnet package removes this limit with
+    /// `net.ipv4.tcp_tw_reuse = 1`; on other installations, set it yourself (docs/install.md). An event reports when ports run out.
+    ///
+    ///     source = ["10.1.0.1", "10.1.0.2", "10.1.0.3"]
     source, read: Some(|node, v| put(&mut node.source, v, source)), default: Some("`\"auto\"`");
 
-    /// The interface of the virtual addresses.
+    /// The network interface on which this node holds virtual addresses.
+    /// Values: an interface name.
+    ///
+    /// Each virtual address needs an interface, from this key or from its `[vip.NAME]` table. A witness needs none. Changing the
+    /// interface restarts the election.
+    ///
+    ///     interface = "eth0"
     interface = interface;
 
-    /// This node's priority in elections, 1 to 254; higher is preferred. Keep to 10 and more: a node that cannot serve, and does
-    /// not hear the others, advertises 9 or less. CARP's advskew is 254 less this.
+    /// This node's priority in the elections for virtual addresses; the highest priority wins.
+    /// Values: 1 to 254.
+    ///
+    /// Use 10 or more, because a node that cannot serve and has no contact with the other nodes advertises 9 or less. With CARP, the
+    /// advskew is 254 minus the priority. `cygnet upgrade` applies a new priority without restarting the election.
+    ///
+    ///     priority = 150
     priority = priority;
 
-    /// The country database (MaxMind's format, such as GeoLite2-Country.mmdb) for access lists that name countries. A new file is
-    /// in use within seconds.
+    /// The GeoIP database for access lists that have `country` entries.
+    /// Values: the absolute path of a file in MaxMind's format.
+    ///
+    /// The node reloads the file within seconds when it changes.
+    ///
+    ///     countries = "/usr/share/GeoIP/GeoLite2-Country.mmdb"
     countries = |v| path(v, PATH_BYTES_MAX);
 
-    /// Who may use the API; see below.
+    /// Restricts the API socket to the listed local users and groups.
+    ///
+    /// With this table, any user can open the socket, and the node checks the user ID that the kernel reports. Users who have neither
+    /// role are refused. Root and the user that runs Cygnet are always operators.
+    ///
+    ///     [roles]
+    ///     operators = ["alice", "@netops"]
+    ///     readers = ["*"]
     roles, table: Some("[roles]");
 
-    /// The API for other machines, over TLS. It needs encrypted links.
+    /// Serves the API to other machines, over TLS with client certificates.
+    /// Applies to: clusters without `insecure = true`.
+    ///
+    /// The table needs `operators`, `readers` or both. `cygnet access create NAME` issues a client certificate (docs/api.md).
+    ///
+    ///     [remote]
+    ///     listen = "10.0.0.1:7301"
+    ///     operators = ["anna"]
     remote, table: Some("[remote]");
 
-    /// Where Prometheus and its kin are answered, over plain HTTP: an address of this node with its port, not a virtual one.
-    /// docs/metrics.md names the numbers.
+    /// The address on which this node serves Prometheus metrics over plain HTTP.
+    /// Values: an address of this node with a port; not a virtual address.
+    ///
+    /// docs/metrics.md lists the metrics.
+    ///
+    ///     metrics = "10.0.0.1:9300"
     metrics = listen_inet;
 
-    /// When the log is cut, and what stays of it.
+    /// Controls when the replicated log is compacted into a snapshot, and how much of it is kept.
+    ///
+    /// The log file grows to about twice the sum of the snapshot size, `snapshot_mib` and `tail_mib`.
+    ///
+    ///     [storage]
+    ///     snapshot_entries = 4096
+    ///     snapshot_mib = 4
     storage, table: Some("[storage]");
 
-    /// What differs for one virtual address. It may be there before its address is in the cluster, and after; an event tells of
-    /// it, and `cygnet config check` with both files names it.
+    /// Overrides this node's interface or priority for the virtual address called NAME.
+    ///
+    /// You can add the table before the virtual address is in the cluster file, and keep it afterwards. An event reports such an unused
+    /// table, and so does `cygnet config check` when it is given both files.
+    ///
+    ///     [vip.www]
+    ///     interface = "eth1"
+    ///     priority = 90
     vip, table: Some("[vip.NAME]");
 
-    /// The cluster, and this node's part in it.
-    cluster, table: Some("[cluster]"), default: Some("required");
+    /// Names the cluster that this node belongs to, and sets how the other nodes reach it.
+    ///
+    /// This table is required. Before its first start, a node becomes a member with `cygnet cluster init` or `cygnet cluster join`.
+    ///
+    ///     [cluster]
+    ///     name = "demo"
+    ///     address = "10.0.0.1:7300"
+    cluster, table: Some("[cluster]");
 };
 
 pub(crate) const ROLES: &[Key<ApiRoles>] = keys! {
-    /// With `[roles]` the socket may be opened by everybody, and the kernel says who that is. These may change something, besides
-    /// root and the user of the program: at most 64 users (`"alice"`), groups (`"@netops"`), or `"*"`.
+    /// The local users and groups that may run all commands, including those that change the cluster.
+    /// Values: a list of at most 64 users (`"alice"`), groups (`"@netops"`), or `"*"` for all users.
+    ///
+    ///     operators = ["alice", "@netops"]
     operators;
 
-    /// These may look: every command that changes nothing, `config check` and `config diff` among them. The others are refused.
+    /// The local users and groups that have read-only access.
+    /// Values: a list of at most 64 users (`"alice"`), groups (`"@netops"`), or `"*"` for all users.
+    ///
+    /// They can run every command that changes nothing, including `config check` and `config diff`.
+    ///
+    ///     readers = ["@monitoring"]
     readers;
 };
 
 pub(crate) const REMOTE: &[Key<Remote>] = keys! {
-    /// An address of this node with its port, not a virtual one.
-    listen, default: Some("required");
+    /// The address on which this node serves the remote API.
+    /// Values: an address of this node with a port; not a virtual address.
+    ///
+    ///     listen = "10.0.0.1:7301"
+    listen, default: Some("none; required");
 
-    /// Whose certificates may change something, at most 64 names. `cygnet access create NAME` makes one; docs/api.md says how
-    /// it is used.
+    /// The names of the client certificates that may change the cluster.
+    /// Values: a list of at most 64 names, or `"*"` for every client certificate that this cluster has issued.
+    ///
+    ///     operators = ["anna", "deploy"]
     operators;
 
-    /// Whose may look. `"*"`: everybody whom this cluster has given a certificate.
+    /// The names of the client certificates that have read-only access.
+    /// Values: a list of at most 64 names, or `"*"` for every client certificate that this cluster has issued.
+    ///
+    ///     readers = ["*"]
     readers;
 };
 
 pub(crate) const STORAGE: &[Key<LogLimits>] = keys! {
-    /// The log is cut, and the state written as a snapshot, after so many entries, 64 to 1000000 ...
+    /// The number of new log entries after which the node writes a snapshot and truncates the log.
+    /// Values: 64 to 1000000.
+    ///
+    ///     snapshot_entries = 4096
     snapshot_entries = entries;
 
-    /// ... or so many MiB of log, 1 to 256, or as many as the last snapshot was long, whichever is more.
+    /// The growth of the log, in MiB, after which the node writes a snapshot and truncates the log.
+    /// Values: 1 to 256.
+    ///
+    /// If the last snapshot was larger than this, its size is the threshold instead.
+    ///
+    ///     snapshot_mib = 16
     snapshot_mib, read: Some(|log, v| mib(v).map(|mib| log.snapshot_bytes = mib * MIB)),
         show: |log| (log.snapshot_bytes / MIB).show();
 
-    /// Entries that stay behind a snapshot, so that a node which was away for a moment needs no snapshot, 64 to 1000000 ...
+    /// The number of recent log entries that the node keeps when it truncates the log.
+    /// Values: 64 to 1000000.
+    ///
+    /// A node that was briefly offline catches up from these entries, and needs no snapshot.
+    ///
+    ///     tail_entries = 2048
     tail_entries = entries;
 
-    /// ... within so many MiB, 1 to 256. The file takes about twice the snapshot, `snapshot_mib` and `tail_mib` together.
+    /// The maximum size, in MiB, of the log entries that the node keeps when it truncates the log.
+    /// Values: 1 to 256.
+    ///
+    ///     tail_mib = 8
     tail_mib, read: Some(|log, v| mib(v).map(|mib| log.tail_bytes = mib * MIB)), show: |log| (log.tail_bytes / MIB).show();
 };
 
 pub(crate) const NODE_VIP: &[Key<NodeVip>] = keys! {
-    /// The interface of this address.
-    interface = interface, default: Some("the node's");
+    /// The network interface on which this node holds this virtual address.
+    /// Values: an interface name.
+    ///
+    /// Changing the interface restarts the election.
+    ///
+    ///     interface = "eth1"
+    interface = interface, default: Some("the node's `interface`");
 
-    /// The priority for this address; 255 where it is this node's own.
-    priority = priority_or_owner, default: Some("the node's");
+    /// This node's priority in the election for this virtual address; the highest priority wins.
+    /// Values: 1 to 254, or 255 if this node is the VRRP address owner.
+    ///
+    /// A change to or from 255 restarts the election.
+    ///
+    ///     priority = 90
+    priority = priority_or_owner, default: Some("the node's `priority`");
 
-    /// For CARP, instead of `priority`: 0 to 254 as the other hosts count; lower is preferred. advbase is the `interval` of the
-    /// virtual address.
-    advskew = |v| integer(v, 0..=254, "advskew"), default: Some("from `priority`");
+    /// This node's CARP advskew for this virtual address, as an alternative to `priority`; the lowest advskew wins.
+    /// Values: 0 to 254.
+    /// Applies to: `protocol = "carp"`.
+    ///
+    /// The value means the same as on other CARP hosts. CARP's advbase is the `interval` of the virtual address.
+    ///
+    ///     advskew = 100
+    advskew = |v| integer(v, 0..=254, "advskew"), default: Some("254 minus the priority");
 };
 
 pub(crate) const CLUSTER: &[Key<NodeConfig>] = keys! {
-    /// The cluster, the same on all nodes.
-    name, default: Some("required");
+    /// The name of the cluster, which must be the same on all nodes.
+    /// Values: a name.
+    ///
+    ///     name = "demo"
+    name, default: Some("none; required");
 
-    /// Where this node listens for the other nodes over TCP, and hears there over UDP that one of them has died: let both through.
-    /// Its own address, not a virtual one. Or a list with one address for each link between the nodes, up to 4: a cut link does
-    /// not part them then (docs/links.md).
-    address, default: Some("required");
+    /// The address on which this node listens for the other nodes.
+    /// Values: an address of this node with a port, or a list of up to 4; no virtual addresses.
+    ///
+    /// Open the port in the firewall for both TCP and UDP. The nodes communicate over TCP, and use UDP to report that a node has died.
+    ///
+    /// If there are several network links between the nodes, list one address for each, so that the cluster survives the loss of a
+    /// link (docs/links.md).
+    ///
+    ///     address = ["10.0.0.1:7300", "192.0.2.1:7300"]
+    address, default: Some("none; required unless `insecure` is set");
 
-    /// This node is a third voter without traffic. It needs no `interface`, and joins by a token made with `--witness`.
+    /// Makes this node a witness: a third member that counts towards the quorum, but carries no traffic.
+    /// Values: `true` or `false`.
+    ///
+    /// A witness needs no `interface`. It joins with a token that was created with `--witness`.
+    ///
+    ///     witness = true
     witness, default: Some("`false`");
 
-    /// The links between the nodes are not encrypted, and anybody who reaches them may speak. Instead of `address`, the file lists
-    /// the first members, and nobody joins by a token. For tests, and for links that are protected otherwise; `cygnet status`
-    /// warns of it.
+    /// Turns off encryption and authentication between the nodes.
+    /// Values: `true` or `false`.
+    ///
+    /// Any host that can reach the cluster port can then act as a node. Use this only for tests, or on links that are protected by
+    /// other means; `cygnet status` warns about it. Nodes do not join with a token. Instead of setting `address`, list them in
+    /// `[[cluster.member]]`.
+    ///
+    ///     insecure = true
+    ///     member = [{ id = 1, name = "lb1", address = "10.0.0.1:7300" }]
     insecure, default: Some("`false`");
 
-    /// Only with `insecure`: each node, this one too, the same list on all nodes; at most 7. Once the nodes have agreed, members
-    /// come and go by `cygnet cluster`, and the list only says how a node without a state begins.
+    /// Lists the initial members of a cluster without encryption, at most 7.
+    /// Applies to: clusters with `insecure = true`.
+    ///
+    /// Use the same list on all nodes, and include the node itself. A node reads the list only when it starts without stored state.
+    /// Once the cluster has formed, add and remove members with `cygnet cluster`.
+    ///
+    ///     [[cluster.member]]
+    ///     id = 1
+    ///     name = "lb1"
+    ///     address = "10.0.0.1:7300"
     member, table: Some("[[cluster.member]]");
 };
 
 pub(crate) const MEMBER: &[Key<Member>] = keys! {
-    /// A number from 1 on that is never given to another machine.
-    id, default: Some("required");
+    /// The member's numeric ID, which must never be reused for another machine.
+    /// Values: 1 to 4294967295.
+    ///
+    ///     id = 2
+    id, default: Some("none; required");
 
-    /// The member's name.
-    name, default: Some("required");
+    /// The member's name, as set by `name` in its own node file.
+    /// Values: a name.
+    ///
+    ///     name = "lb2"
+    name, default: Some("none; required");
 
-    /// Where it listens for the other nodes; its own address, not a virtual one. Or a list, as above.
-    address, default: Some("required");
+    /// The address on which the member listens for the other nodes.
+    /// Values: an address of the member with a port, or a list of up to 4 (one for each network link); no virtual addresses.
+    ///
+    ///     address = "10.0.0.2:7300"
+    address, default: Some("none; required");
 
-    /// A third voter without traffic. It needs no `interface`.
+    /// Marks the member as a witness, which counts towards the quorum but carries no traffic.
+    /// Values: `true` or `false`.
+    ///
+    /// A witness needs no `interface`.
+    ///
+    ///     witness = true
     witness, default: Some("`false`");
 };
 

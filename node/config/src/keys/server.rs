@@ -14,55 +14,113 @@ words! {
 }
 
 pub(crate) const SERVER: &[Key<Server>] = keys! {
-    /// Its name, unique within the service.
+    /// The name of the server, unique within its service.
+    /// Values: a name.
+    ///
+    ///     name = "s1"
     name = name, required: Some("\"s1\""), told: Told::Never;
 
-    /// Its address and port, or a Unix socket; not a virtual address. Or a host name with the port, `"db1.example.org:5432"`, or
-    /// the name of SRV records without one, `"_postgresql._tcp.example.org"` (docs/names.md).
+    /// The address at which Cygnet connects to the server.
+    /// Values: an address with a port, a host name with a port, an SRV name without a port, or a Unix socket; not a virtual address.
+    ///
+    /// A host name looks like `"db1.example.org:5432"`, and an SRV name like `"_postgresql._tcp.example.org"`. docs/names.md describes
+    /// how names are resolved.
+    ///
+    ///     address = "10.1.0.11:8080"
     address = server, required: Some("\"10.1.0.11:8080\""), told: Told::Always;
 
-    /// Of a host name: `"first"`, one server at one of its addresses; `"all"`, a server at each, called `NAME-1`, `NAME-2` and so on. SRV
-    /// records are always all.
+    /// Selects whether a host name with several addresses yields one server, or one server for each address.
+    /// Values: `"first"` or `"all"`.
+    /// Applies to: servers with a host name.
+    ///
+    /// With `"all"`, the servers are called `NAME-1`, `NAME-2` and so on. An SRV name always yields one server for each record.
+    ///
+    ///     address = "app.example.org:8080"
+    ///     resolve = "all"
     resolve = word::<Resolve>;
 
-    /// Its share of the connections, 1 to 256. To take it out of service, use `cygnet server drain`: it gets no new clients.
-    /// With `sticky`, those that it had still come to it until they are forgotten; if nobody may come any more, stop it, or
-    /// remove it from the file.
+    /// The server's share of new connections, relative to the weights of the other servers.
+    /// Values: 1 to 256.
+    ///
+    /// There is no weight 0: use `cygnet server drain` to keep new clients off a server. Sticky clients still reach a drained server until
+    /// their entries expire. To keep them off too, stop the server or remove it from the file.
+    ///
+    ///     weight = 2
     weight,
         read: Some(|server, v| put(&mut server.weight, v, weight)),
         show: |server| server.weight.show().filter(|_| server.weight > 0),
         told: Told::Always, common: true;
 
-    /// The lower the earlier, with `algorithm = "priority"`.
+    /// The server's rank with `algorithm = "priority"`; the server with the lowest value is used first.
+    /// Values: a 32-bit integer, which may be negative.
+    ///
+    ///     priority = 1
     priority = |v| integer(v, i32::MIN..=i32::MAX, "priority"), fits: Fits::Passing;
 
-    /// The server gets clients only while health checks or drains have taken out all servers that are no backups. Without a health
-    /// check, TCP servers are out when they accept no connection.
+    /// Makes this a backup server, which gets clients only while all regular servers are down or drained.
+    /// Values: `true` or `false`.
+    ///
+    /// Without a health check, a TCP server counts as down when it accepts no connections.
+    ///
+    ///     backup = true
     backup,
         read: Some(|server, v| put(&mut server.tier, v, |v| boolean(v).map(u32::from))),
         show: |server| (server.tier > 0).show(), fits: Fits::Passing;
 
-    /// Connections at once, up to 1000000; 0: no limit. A connection whose server has hung up does not count any more, though
-    /// its client may still be there.
-    /// With HTTP, idle keep-alive connections count too.
+    /// The maximum number of concurrent connections from each node to this server.
+    /// Values: 1 to 1000000, or 0 for no limit.
+    ///
+    /// A connection stops counting when the server has closed it, even if the client is still connected. With HTTP, idle keep-alive
+    /// connections count too.
+    ///
+    ///     max = 100
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied, told: Told::Always, common: true;
 
-    /// The limit for clients that are remembered with this server, more than `max`.
+    /// A higher connection limit for sticky clients, so that they can still reach their server when it is at `max`.
+    /// Values: more than `max`, up to 1000000; or 0 to apply `max` to them too.
+    ///
+    ///     max = 100
+    ///     hard = 120
     hard = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied;
 
-    /// The access list that clients of this server must pass.
+    /// The access list that decides which clients may be sent to this server.
+    /// Values: the name of an `[[acl]]`.
+    ///
+    ///     acl = "customers"
     acl = name, fits: Fits::Proxied, common: true;
 
-    /// The port that the health check asks.
-    check_port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("that of `address`");
+    /// The port to which health checks connect, if it differs from the port for clients.
+    /// Values: 1 to 65535.
+    /// Applies to: services with `[service.check]`.
+    ///
+    ///     check_port = 8081
+    check_port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("the port in `address`");
 
-    /// The server is told who its client is, by a header of the PROXY protocol: `true` or `"v2"`, version 2; `"v1"`, version 1.
-    /// See below.
+    /// Sends the client's address to the server in a PROXY protocol header at the start of each connection.
+    /// Values: `true` or `"v2"` (version 2), `"v1"` (the text version, for older servers), or `false`.
+    ///
+    /// The header comes before TLS and all other data, so it also works with TLS passthrough, mail and HTTP/2. It has the client's address
+    /// and the address that the client connected to. A client of a Unix socket appears to come from the node itself.
+    ///
+    /// The server must expect the header (nginx `listen ... proxy_protocol`, HAProxy `accept-proxy`, Postfix, Dovecot, Apache
+    /// mod_remoteip), and should trust it only from the nodes. Change both sides together, one server at a time.
+    ///
+    /// Health checks send the header too, unless they use another port (`check_port`) or are plain `tcp` checks that send nothing. The key
+    /// cannot be combined with `dummy` or `idlers`.
+    ///
+    ///     proxy_protocol = true
     proxy_protocol,
         read: Some(super::proxy::version), show: super::proxy::show, default: Some("`false`"),
         fits: Fits::Tcp, common: true;
 
-    /// TLS towards the server.
+    /// Encrypts the connections to the server with TLS.
+    ///
+    /// The table may be empty. Its keys are also those of `[service.emergency.tls]`, `[service.abuse.tls]`, `[service.check.tls]`,
+    /// `[vip.check.tls]` and `[hook.tls]`.
+    ///
+    ///     [service.server.tls]
+    ///     name = "shop.internal"
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
     tls, table: Some("[service.server.tls]"), show: |server| table(server.tls.as_ref()), fits: Fits::Tcp;
 };
 

@@ -20,174 +20,459 @@ const HOUR: Duration = Duration::from_secs(3600);
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
 pub(crate) const SERVICE: &[Key<Service>] = keys! {
-    /// Its name.
+    /// The name of the service, used in commands, events, logs and metrics.
+    /// Values: a name.
+    ///
+    ///     name = "web"
     name = name, required: Some("\"web\""), told: Told::Never;
 
-    /// `"tcp"`, or `"udp"` for datagrams: those of one client address and port stay with one server.
+    /// The transport protocol that the service balances.
+    /// Values: `"tcp"` or `"udp"`.
+    ///
+    /// With UDP, all datagrams from one client address and port form a flow, and go to the same server (docs/udp.md).
+    ///
+    ///     transport = "udp"
     transport, read: Some(transport), show: |service| service.transport.show(), told: Told::First;
 
-    /// Where clients connect, at most 64 addresses with their ports, or Unix sockets as `"unix:/run/cygnet/web.sock"` or
-    /// just the path (under the unit that comes with Cygnet the group `cygnet` may connect: its `UMask`). `0.0.0.0` and
-    /// `[::]` take the whole port of their family, and share it with nothing. Only a service that others route to may do
-    /// without, or one with direct server return.
-    listen, show: |service| service.listen.show(), default: Some("required"), fits: Fits::Passing, told: Told::Always;
+    /// The addresses on which the service accepts clients.
+    /// Values: a list of at most 64 addresses with ports, or Unix sockets as `"unix:/PATH"` or `"/PATH"`.
+    ///
+    /// `0.0.0.0` and `[::]` take the port on all addresses of their family, so no other listener can use that port. Under the packaged
+    /// systemd unit, members of the group `cygnet` can connect to a Unix socket; the unit's `UMask` decides this.
+    ///
+    /// A service needs no `listen` if it is the target of a `[[service.route]]`, or if it has `[service.dsr]`.
+    ///
+    ///     listen = ["192.0.2.100:80", "unix:/run/cygnet/web.sock"]
+    listen, show: |service| service.listen.show(), default: Some("none; required"), fits: Fits::Passing, told: Told::Always;
 
-    /// Who leads clients to the servers: `"proxy"`, this program; `"kernel"`, the kernels of the nodes by rules that Cygnet gives
-    /// them: connections, and flows of datagrams, go on when the active node dies. Bytes then pass unchanged. See below.
+    /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
+    /// Values: `"proxy"` or `"kernel"`.
+    ///
+    /// With `"kernel"`, TCP connections and UDP flows survive the failure of the active node (docs/forward.md). The payload passes
+    /// unchanged. `config check` refuses the keys that do not apply, and gives the reason.
+    ///
+    /// - `listen` must have virtual addresses, of the same address families as the servers.
+    /// - Servers see the virtual address as the client address. If they are in another network, set `source` to a virtual address in
+    ///   that network and in the same `sync_group`.
+    /// - With `transparent`, servers see the real client address, and need such a virtual address as their gateway.
+    ///
+    ///     forward = "kernel"
     forward = word::<Forward>, fits: Fits::Passing, told: Told::Set;
 
-    /// For a client without a remembered server: `"round-robin"`; `"least-connections"` (per weight); `"priority"`, the
-    /// server with the lowest `priority` that can serve, equals by least connections; `"source-hash"`, by the client's
-    /// address, so that a client has the same server on all nodes and keeps it when others come or go;
-    /// `"source-port-hash"`, by its address and port.
-    algorithm = word::<Algorithm>, told: Told::Always, common: true;
+    /// The load-balancing algorithm, which selects the server for a client that has no sticky server.
+    /// Values: `"round-robin"`, `"least-connections"`, `"priority"`, `"source-hash"` or `"source-port-hash"`.
+    ///
+    /// - `"round-robin"`: the servers in turn.
+    /// - `"least-connections"`: the server with the fewest connections relative to its `weight`.
+    /// - `"priority"`: the available server with the lowest `priority`; among equals, the one with the fewest connections.
+    /// - `"source-hash"`: a hash of the client address. A client gets the same server on all nodes, and keeps it when other servers are
+    ///   added or removed.
+    /// - `"source-port-hash"`: a hash of the client address and port.
+    ///
+    /// Kernel forwarding supports the two hashes and `"priority"`. `[service.dsr]` supports only the two hashes.
+    ///
+    ///     algorithm = "least-connections"
+    algorithm = word::<Algorithm>, told: Told::Always, common: true,
+        default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#);
 
-    /// How long a client's server is remembered after its last connection, 1 s to 30 days, or `"forever"` (as long as there
-    /// is room). Without it, clients are not remembered.
+    /// Sends a returning client to the same server, for this long after its last connection.
+    /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
+    ///
+    ///     sticky = "30m"
     sticky = sticky, fits: Fits::Proxied, told: Told::Always, common: true;
 
-    /// By what clients are remembered: `"address"`; `"mqtt-client"`, the client identifier of MQTT; `"rdp-user"`, the user in the
-    /// cookie of RDP (`mstshash`); `"tls-name"`, the name for which they ask in TLS. Who has none is remembered by the address.
-    /// See below.
+    /// Selects how `sticky` identifies a client.
+    /// Values: `"address"`, `"mqtt-client"`, `"rdp-user"` or `"tls-name"`.
+    ///
+    /// - `"address"`: the client's IP address. All clients behind one NAT address get the same server.
+    /// - `"mqtt-client"`: the MQTT client identifier.
+    /// - `"rdp-user"`: the user name in the RDP cookie (`mstshash`).
+    /// - `"tls-name"`: the TLS server name (SNI).
+    ///
+    /// With an identifier, a client finds its server again from another address, and on every node. Cygnet reads the identifier from the
+    /// client's first bytes, also if it terminates TLS. A client that has none is identified by its address. `cygnet clients list` shows
+    /// an identifier as an address that begins with `ff`.
+    ///
+    /// The client has 10 s to send these bytes, so identifiers do not suit protocols in which the server speaks first. Stickiness by TLS
+    /// session is not possible: since TLS 1.3, only the server can tell which session a client resumes.
+    ///
+    ///     sticky = "12h"
+    ///     sticky_by = "mqtt-client"
     sticky_by = word::<StickyBy>, fits: Fits::Tcp;
 
-    /// A client whose server fails is closed, not sent to another one.
+    /// Closes a client's connection if its selected server fails, instead of trying another server.
+    /// Values: `true` or `false`.
+    ///
+    ///     stubborn = true
     stubborn = boolean, fits: Fits::Proxied, common: true;
 
-    /// The access list that clients must pass. Those whom it denies are refused, or go to the `abuse` server.
+    /// The access list that decides which clients may use the service.
+    /// Values: the name of an `[[acl]]`.
+    ///
+    /// Denied clients are refused, or sent to the `[service.abuse]` server if there is one. With kernel forwarding, the list cannot have
+    /// `country` entries.
+    ///
+    ///     clients = "customers"
     clients = name, fits: Fits::Passing, common: true;
 
-    /// The access list of the balancers in front of this one. They begin each connection with a header of the PROXY protocol,
-    /// version 1 or 2, and the client that it names counts everywhere. See below.
+    /// Accepts the PROXY protocol from the load balancers in this access list, to learn the real client address.
+    /// Values: the name of an `[[acl]]`.
+    ///
+    /// Use this if another load balancer, such as a cloud provider's, is in front of Cygnet. Each listed balancer must begin every
+    /// connection with a PROXY header of version 1 or 2, before TLS (HAProxy: `send-proxy` or `send-proxy-v2`; nginx:
+    /// `proxy_protocol on`). Change both sides together. Any other host is an ordinary client, and is refused if it sends such a header.
+    ///
+    /// The client address in the header is used for `clients`, `client_rate`, `sticky`, `X-Forwarded-For`, `transparent` and
+    /// `proxy_protocol`. A header without a client (`LOCAL`, `UNKNOWN`) leaves the balancer's own address in effect, so `clients` should
+    /// permit that address.
+    ///
+    ///     accept_proxy = "front-balancers"
     accept_proxy = name, fits: Fits::Tcp;
 
-    /// How many connections one client may make, as `"100/10s"`: 1 to 10000 connections within 1 s to 1 h. Further ones are
-    /// refused, or go to the `abuse` server. See below.
+    /// Limits how many new connections one client may open within a period.
+    /// Values: `"COUNT/PERIOD"`, with 1 to 10000 connections and a period of 1 s to 1 h.
+    ///
+    /// Further connections are refused, or sent to the `[service.abuse]` server if there is one. Refused connections do not count, so a
+    /// client that keeps retrying still gets its allowed rate. A UDP flow counts as one connection, and an IPv6 /64 as one client.
+    ///
+    /// The limit covers all nodes together; they exchange their counts within half a second. With kernel forwarding, each node counts
+    /// separately, so a client's count can start again when the address moves.
+    ///
+    /// The rate is estimated from two counters. A client that was idle before can open up to twice as many connections in one period.
+    /// Up to 65,536 clients are tracked at a time.
+    ///
+    ///     client_rate = "100/10s"
     client_rate = client_rate, fits: Fits::Passing, common: true;
 
-    /// A server that has not accepted by then is passed over, 1 ms to 1 h.
+    /// How long Cygnet waits for a server to accept a connection before it tries the next server.
+    /// Values: 1 ms to 1 h.
+    ///
+    ///     connect_timeout = "1s"
     connect_timeout = |v| duration(v, Duration::from_millis(1)..=HOUR), fits: Fits::Proxied, told: Told::Always, common: true;
 
-    /// How long a client that has no other server retries those that refuse the connect, or waits for a pending health check, 0 s
-    /// to 1 h. Servers that are known to be down are not waited for.
+    /// How long Cygnet keeps retrying servers that refuse a client's connection, if no other server is available.
+    /// Values: 0 s to 1 h.
+    ///
+    /// The same limit applies while a client waits for the result of a pending health check. Clients do not wait for servers that are
+    /// known to be down.
+    ///
+    ///     connect_retry = "5s"
     connect_retry = |v| duration(v, Duration::ZERO..=HOUR), fits: Fits::Tcp, common: true;
 
-    /// How long a server is avoided after a failed connect, 0 s to 24 h. `rise` health checks that pass end this earlier.
+    /// How long a server is avoided after a connection to it has failed.
+    /// Values: 0 s to 24 h.
+    ///
+    /// The server returns earlier if it passes `rise` health checks. A UDP server is blacklisted when it rejects a datagram of a flow to
+    /// which it has never responded.
+    ///
+    /// When the holder of the virtual address blacklists a TCP server, the other nodes do so too, unless they can reach it. A node that
+    /// takes the address over therefore avoids the same servers.
+    ///
+    ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), told: Told::Always, common: true;
 
-    /// Connections at once through one node, up to 1000000; 0: no limit but those of the servers. Those of the `abuse` server do
-    /// not count.
+    /// The maximum number of concurrent connections to the service on each node.
+    /// Values: 1 to 1000000, or 0 for no limit.
+    ///
+    /// Each server's own `max` applies as well. Connections to the `[service.abuse]` server do not count.
+    ///
+    ///     max = 5000
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied;
 
-    /// So many clients may wait when all servers are at their `max`, or the service at its own, up to 100000. 0: they are
-    /// refused at once. See below.
-    /// With HTTP, they wait for the end of a connection, not of a request.
+    /// The number of clients that may wait for a free connection when the service, or all its servers, have reached `max`.
+    /// Values: 0 to 100000; with 0, such clients are refused at once.
+    ///
+    /// Waiting clients are served in order of arrival, whenever a connection ends. With HTTP, they also wait for the end of a connection,
+    /// not of a request. A sticky client does not wait while its server is below its `hard` limit. If servers have an `acl`, or the
+    /// service is `stubborn`, a client can overtake an earlier one that cannot use the free server.
+    ///
+    /// Each node has its own queue and counts its own connections. `cygnet status`, `cygnet server list` and the metric
+    /// `cygnet_service_waiting` show how many clients wait.
+    ///
+    ///     max = 500
+    ///     queue = 1000
     queue = |v| integer(v, 0..=QUEUE_MAX, "number of clients"), fits: Fits::Tcp, common: true;
 
-    /// For so long a client may wait, 1 s to 1 h. Then it is refused; with `[service.http]` it gets the status 503.
+    /// The maximum time that a client waits in the `queue`.
+    /// Values: 1 s to 1 h.
+    ///
+    /// The client is then sent to the emergency server if there is one, or refused. With `[service.http]`, a refused client gets status 503.
+    ///
+    ///     queue_timeout = "30s"
     queue_timeout = |v| duration(v, SECOND..=HOUR), fits: Fits::Tcp, common: true;
 
-    /// For so long a server that returns gets less than its share of new connections, and more from moment to moment, 1 s to
-    /// 1 h. See below.
-    slow_start = |v| duration(v, SECOND..=HOUR), default: Some("none: its share at once"), fits: Fits::Proxied, common: true;
+    /// The time over which a returning server's share of new connections ramps up to its full weight.
+    /// Values: 1 s to 1 h.
+    ///
+    /// The ramp starts when a server returns from being down, blacklisted or drained, or is added to a running service. With `"1m"`, the
+    /// server has half of its share after 30 s; `cygnet server list` shows the progress, for example `ready 40 %`.
+    ///
+    /// The server gets more if the other servers are full or unavailable, and its sticky clients return at once. There is no ramp when
+    /// Cygnet itself starts, or when another node takes the address over.
+    ///
+    ///     slow_start = "1m"
+    slow_start = |v| duration(v, SECOND..=HOUR), default: Some("none; the server gets its full share at once"), fits: Fits::Proxied, common: true;
 
-    /// A connection without a byte either way for so long is closed, 1 s to 30 days, or `"never"`. The default is `"1m"` for
-    /// datagrams. Where the server has hung up, one minute is enough.
+    /// Closes a connection or UDP flow after this long without data in either direction.
+    /// Values: 1 s to 30 days, or `"never"`.
+    ///
+    /// Once the server has closed its side of a connection, the timeout is at most one minute. UDP services do not inherit this key from
+    /// `[defaults.service]`.
+    ///
+    ///     idle_timeout = "10m"
     idle_timeout,
         read: Some(|service, v| put(&mut service.idle_timeout, v, |v| duration_or_never(v, SECOND..=MONTH))),
         show: |service| service.idle_timeout.map_or(Some("never".into()), |time| time.show()),
+        default: Some(r#"`"1h"` for TCP; `"1m"` for UDP"#),
         fits: Fits::Proxied, told: Told::Always, common: true;
 
-    /// Whose end of stream closes the connection at once when nothing waits to be sent: the server's (`"up"`), the client's
-    /// (`"down"`), either's (`"both"`). Otherwise an end is passed on, and the other direction goes on.
+    /// Closes both directions of a connection as soon as one side has closed, instead of allowing a half-closed connection.
+    /// Values: `"off"`; `"up"` (when the server closes); `"down"` (when the client closes); `"both"` (when either closes).
+    ///
+    /// Pending data is sent first. With `"off"`, Cygnet passes the FIN on, and the other direction stays open.
+    ///
+    ///     fast_close = "up"
     fast_close = word::<FastClose>, fits: Fits::Tcp, common: true;
 
-    /// TCP keepalive towards clients and servers.
+    /// Enables TCP keepalive on the connections to clients and to servers.
+    /// Values: `true` or `false`.
+    ///
+    ///     keepalive = true
     keepalive = boolean, fits: Fits::Tcp, common: true;
 
-    /// Connections to servers start from the client's own address. The servers must route their answers back through this
-    /// node. Without `forward = "kernel"`, each node needs rules that bring them to Cygnet, which does not make them: see below.
+    /// Uses the client's own IP address as the source address of the connection to the server.
+    /// Values: `true` or `false`.
+    ///
+    /// The servers must route their responses back through the active node. In a pair, their gateway should be a virtual address in the
+    /// same `sync_group` as the address that clients use.
+    ///
+    /// Kernel forwarding needs nothing more. For a proxied service, each node also needs the following rules, which deliver the responses
+    /// to Cygnet. Cygnet does not install them, and without them no connection succeeds. For IPv6, repeat them with `ip6` and `ip -6`.
+    ///
+    /// ```text
+    /// nft add table ip responses
+    /// nft 'add chain ip responses in { type filter hook prerouting priority mangle; }'
+    /// nft add rule ip responses in socket transparent 1 meta mark set 1
+    /// ip rule add fwmark 1 lookup 100
+    /// ip route add local default dev lo table 100
+    /// ```
+    ///
+    ///     transparent = true
     transparent = boolean, fits: Fits::Passing;
 
-    /// Servers answer clients themselves, and only requests pass through the nodes. Needs `forward = "kernel"`, and the service's
-    /// addresses on each server: see docs/forward.md.
+    /// Lets the servers send their responses directly to the clients, so that only requests pass through the nodes.
+    /// Values: `true` or `false`.
+    /// Applies to: kernel forwarding.
+    ///
+    /// Each server must have the service's addresses, and listen on the same port as the service (docs/forward.md).
+    ///
+    ///     forward = "kernel"
+    ///     direct_return = true
     direct_return = boolean, fits: Fits::Passing;
 
-    /// The address that connections to servers start from; never a virtual one. Every node must have it. Only with `forward =
-    /// "kernel"` a virtual one, of the servers' network: see below.
-    source = address, default: Some("the node's");
+    /// The source address of this service's connections to its servers.
+    /// Values: an IP address.
+    ///
+    /// For a proxied service, the address must exist on every node, and must not be virtual. With kernel forwarding, it must be a virtual
+    /// address in the servers' network, and in the same `sync_group` as the addresses in `listen`.
+    ///
+    ///     source = "10.1.0.1"
+    source = address, default: Some("the node's `source`");
 
-    /// No server is asked: each client gets the same small HTTP answer, to try a balancer before there are servers.
+    /// Sends every client a small fixed HTTP response, so that you can test the load balancer before there are servers.
+    /// Values: `true` or `false`.
+    ///
+    ///     dummy = true
     dummy = boolean, fits: Fits::Tcp;
 
-    /// So many connections to the servers are kept open without a client, in turn, up to 1000. Servers that are drained,
-    /// down or blacklisted get none; one that refuses is blacklisted. Not for databases: they count connections without a
-    /// login, and lock the balancer out.
+    /// The number of idle connections that Cygnet keeps open to the servers, without any client.
+    /// Values: 0 to 1000.
+    ///
+    /// The connections are spread over the servers in turn. Servers that are drained, down or blacklisted get none, and a server that
+    /// refuses one is blacklisted. Do not use this with databases: they count connections that never log in, and may block the node.
+    ///
+    ///     idlers = 10
     idlers = |v| integer(v, 0..=IDLERS_MAX, "number of connections"), fits: Fits::Tcp;
 
-    /// How many usable servers are enough. With fewer `cygnet status` says `DEGRADED`. Healthy servers in another `role` are not
-    /// missed. Where a check without `role` lets only one server pass, write `1`.
+    /// The number of usable servers below which `cygnet status` reports `DEGRADED`.
+    /// Values: 1 up to the number of servers.
+    ///
+    /// Servers that are healthy but do not have the `role` that the check requires are not counted as missing. Set `1` if a check
+    /// without `role` is meant to pass on only one server.
+    ///
+    ///     min_usable = 1
     min_usable = |v| integer(v, 1..=SERVERS_MAX as u32, "number of servers"), default: Some("all servers");
 
-    /// What happens to new clients while every server fails its health check. `"try"`: the servers are tried all the same.
-    /// `"refuse"`: clients are refused. Needs `[service.check]`.
+    /// The action for new clients while all servers fail their health check.
+    /// Values: `"try"` connects them to the servers anyway; `"refuse"` refuses them.
+    ///
+    /// The service must have a health check.
+    ///
+    ///     when_none = "refuse"
+    ///     [service.check]
+    ///     type = "http"
     when_none = word::<WhenNone>, fits: Fits::Passing;
 
-    /// With `role = "primary"` in the check. `"one"`: clients stay with the primary that has served, and a second one raises an alert.
-    /// `"many"`: all primaries get clients. Nodes of Galera always count as many.
+    /// Selects whether one or all of the database servers that report to be the primary get clients.
+    /// Values: `"one"` or `"many"`.
+    ///
+    /// The health check must have `role = "primary"`. With `"one"`, clients stay with the current primary, and a second primary raises an
+    /// alert. With `"many"`, all primaries get clients. Galera nodes are always treated as `"many"`.
+    ///
+    ///     primaries = "many"
+    ///     [service.check]
+    ///     type = "postgresql"
+    ///     role = "primary"
     primaries = word::<Primaries>, fits: Fits::Passing;
 
-    /// A line for each connection, or for each request of a service with `[service.http]`: `"stdout"` (the journal, under
-    /// systemd); `"syslog"`, the syslog daemon of the node; `"syslog:192.0.2.5:514"`, one elsewhere, by UDP; or a file, such as
-    /// `"/var/log/cygnet/web.log"`, which may be rotated. `"off"`: no lines, where `[defaults.service]` says otherwise. See
-    /// docs/logging.md.
+    /// The destination of the access log, which has one line for each connection or, with `[service.http]`, for each request.
+    /// Values: `"stdout"`, `"syslog"`, `"syslog:ADDRESS:PORT"`, the absolute path of a file, or `"off"`.
+    ///
+    /// Under systemd, `"stdout"` goes to the journal. `"syslog"` is the node's syslog daemon, and `"syslog:192.0.2.5:514"` a remote one,
+    /// over UDP. A file can be rotated. `"off"` overrides a log that is set in `[defaults.service]`. A service with `direct_return` cannot
+    /// have a log. See docs/logging.md.
+    ///
+    ///     log = "/var/log/cygnet/web.log"
     log = log, fits: Fits::Passing, common: true;
 
-    /// How these lines look: `"json"`; `"haproxy"`, as HAProxy's `tcplog`, or as its `httplog` with `[service.http]`;
-    /// `"combined"`, as those of web servers, only with `[service.http]`.
+    /// The format of the lines in the access log.
+    /// Values: `"json"`, `"haproxy"` or `"combined"`.
+    ///
+    /// `"haproxy"` is HAProxy's `tcplog` format, or its `httplog` format with `[service.http]`. `"combined"` is the combined log format of
+    /// web servers, and needs `[service.http]`.
+    ///
+    ///     log = "syslog"
+    ///     log_format = "haproxy"
     log_format = word::<LogFormat>, fits: Fits::Passing, common: true;
 
-    /// What the servers are asked, to know whether they are well.
+    /// Checks the health of the service's servers at regular intervals (docs/health-checks.md).
+    ///
+    /// Every node, including a standby, checks every server, including the emergency and abuse servers. Checks use the same source address
+    /// as client connections. A node sends no new connections to a server that it finds down, as long as another server passes. Existing
+    /// connections continue unless `on_down` closes them.
+    ///
+    /// Until its first check has finished, a server gets clients, unless the check has a `role`. That first check alone decides whether
+    /// the server is up or down.
+    ///
+    /// The nodes share their results: `cygnet server list` and `cygnet status` show, for example, `down from here, up from lb2`. The
+    /// virtual address moves if its holder finds all servers of a service down, and the other node does not.
+    ///
+    /// A node runs at most 256 checks at a time; further checks wait. A check that fails for a local reason, such as a lack of file
+    /// descriptors or ports, does not count.
+    ///
+    /// Without this table, each node still probes the servers of a TCP service every 2 s. Only the server's kernel sees the probe, so the
+    /// application logs nothing. A server that misses two probes in a row is shown as `down` and counts in the verdict of `cygnet status`,
+    /// but still gets clients if no other server is left. A node that reaches no server hands its addresses to a node that does.
+    ///
+    ///     [service.check]
+    ///     type = "http"
+    ///     path = "/health"
+    ///     expect = "200-299"
     check, table: Some("[service.check]"), show: |service| table(service.check.as_ref());
 
-    /// Direct server return: frames are passed on, and servers answer clients themselves.
+    /// Turns on direct server return in user space: Cygnet passes Ethernet frames to the servers, which respond directly to the clients.
+    /// Applies to: TCP and UDP services over IPv4 and Ethernet.
+    ///
+    /// Only the MAC addresses of a frame are changed. The service address is on no interface of the nodes. Each server has that address,
+    /// but must not announce it by ARP. The table needs either `vip` or `interface`, and the service has no `listen`.
+    ///
+    /// docs/dsr.md describes the servers' setup, and how a server is selected. `direct_return` is the alternative in the kernel.
+    ///
+    ///     [service.dsr]
+    ///     address = "192.0.2.80"
+    ///     port = 80
+    ///     vip = "www"
     dsr, table: Some("[service.dsr]"), show: |service| table(service.dsr.as_ref());
 
-    /// HTTP/1 is understood, and headers are added. Clients get a status (503) where no server takes them.
+    /// Makes the service parse HTTP/1, so that it can add headers, refuse malformed requests and log each request (docs/http.md).
+    ///
+    /// Clients get status 503 if no server is available.
+    ///
+    ///     [service.http]
+    ///     forwarded = "replace"
     http, table: Some("[service.http]"), show: |service| table(service.http.as_ref()), fits: Fits::Tcp;
 
-    /// TLS from clients ends here.
+    /// Terminates the clients' TLS connections (docs/tls.md).
+    ///
+    /// Certificates and keys are PEM files that must exist on each node, unless the cluster stores them (`certificate = "cluster:NAME"`).
+    /// A node that cannot read them refuses the configuration. Changed files are reloaded without dropping connections.
+    ///
+    ///     [service.tls]
+    ///     certificate = "/etc/cygnet/shop.crt"
+    ///     key = "/etc/cygnet/shop.key"
     tls, table: Some("[service.tls]"), show: |service| table(service.tls.as_ref()), fits: Fits::Tcp;
 
-    /// TLS passes through to other services, by name. Without a server of its own, a client that asks for any other name gets
-    /// the TLS alert `unrecognized_name`, and one that speaks no TLS a reset.
+    /// Passes TLS connections to other services by their server name (SNI), without decrypting them.
+    ///
+    /// A service can have at most 256 routes, and the first match wins. Clients that match no route go to the service's own servers. If it
+    /// has none, they get the TLS alert `unrecognized_name`, or a reset if they do not speak TLS.
+    ///
+    ///     [[service.route]]
+    ///     names = ["mail.example.org", "*.mail.example.org"]
+    ///     service = "mail"
     route, table: Some("[[service.route]]"), show: |service| table(service.routes.first()), fits: Fits::Tcp;
 
-    /// Its servers.
-    server, table: Some("[[service.server]]"), show: |service| table(service.servers.first()), default: Some("required");
+    /// Defines a backend server of the service.
+    ///
+    /// A service has 1 to 1024 servers. It needs none if it has `dummy`, a `redirect` or routes.
+    ///
+    ///     [[service.server]]
+    ///     name = "s1"
+    ///     address = "10.1.0.11:8080"
+    server, table: Some("[[service.server]]"), show: |service| table(service.servers.first());
 
-    /// A server for when no other can serve. Nobody is remembered with it.
+    /// Defines a server of last resort, which gets clients only when no regular server can take them.
+    ///
+    /// The table takes the keys `address`, `max`, `check_port`, `proxy_protocol`, `tls` and `name` (default `"emergency"`) of
+    /// `[[service.server]]`. Clients never become sticky to this server.
+    ///
+    ///     [service.emergency]
+    ///     address = "10.1.0.13:80"
     emergency, table: Some("[service.emergency]"), show: |service| table(service.emergency.as_ref()), fits: Fits::Passing;
 
-    /// A server for those whom `clients` denies, and who come more often than `client_rate` allows.
+    /// Defines a server for the clients that `clients` denies or that exceed `client_rate`, which would otherwise be refused.
+    ///
+    /// The table takes the keys `address`, `max`, `check_port`, `proxy_protocol`, `tls` and `name` (default `"abuse"`) of
+    /// `[[service.server]]`.
+    ///
+    ///     client_rate = "100/10s"
+    ///     [service.abuse]
+    ///     address = "unix:/run/tarpit.sock"
     abuse, table: Some("[service.abuse]"), show: |service| table(service.abuse.as_ref()), fits: Fits::Proxied;
 };
 
 pub(crate) const ROUTE: &[Key<Route>] = keys! {
-    /// 1 to 256 names.
-    names, show: |route| route.names.show(), default: Some("required");
+    /// The TLS server names (SNI) that this route matches.
+    /// Values: a list of 1 to 256 host names; a leading `*.` matches exactly one label.
+    ///
+    ///     names = ["mail.example.org", "*.mail.example.org"]
+    names, show: |route| route.names.show(), default: Some("none; required");
 
-    /// The service that gets them.
-    service, show: |route| route.service.show(), default: Some("required");
+    /// The service that receives the connections that match this route.
+    /// Values: the name of another TCP service that has no routes of its own.
+    ///
+    ///     service = "mail"
+    service, show: |route| route.service.show(), default: Some("none; required");
 };
 
 pub(crate) const ACL: &[Key<Acl>] = keys! {
-    /// Its name.
-    name, default: Some("required");
+    /// The name by which services and servers refer to the access list.
+    /// Values: a name.
+    ///
+    ///     name = "office"
+    name, default: Some("none; required");
 
-    /// 1 to 4096 entries: `permit` or `deny`, and an address, a network as `10.0.0.0/8` or with any mask as `10.0.0.0
-    /// 255.0.0.255`, or `country` and its two letters.
-    entries, default: Some("required");
+    /// The rules of the access list, which are matched against the client address in order.
+    /// Values: a list of 1 to 4096 entries, each `permit` or `deny` followed by an address, a network or a country.
+    ///
+    /// Write a network as `10.0.0.0/8`, or with any IPv4 mask as `10.0.0.0 255.0.0.255`. Write a country as `country` and its two-letter
+    /// code; this needs `countries` in the node file.
+    ///
+    /// The first matching entry decides. If none matches, the client gets the opposite of the last entry: a list that ends with `permit`
+    /// denies all other clients. Clients of a Unix socket are always permitted.
+    ///
+    ///     entries = ["deny 198.51.100.66", "permit 198.51.100.0/24", "permit 2001:db8::/32"]
+    entries, default: Some("none; required");
 };
 
 fn transport(service: &mut Service, value: &DeValue<'_>) -> Result<(), Fault> {

@@ -13,61 +13,124 @@ use crate::secure::WORDS_BYTES_MAX;
 use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
-    /// The certificate, best with its whole chain, for clients that ask for no name that `names` has. Or `"cluster:NAME"`:
-    /// the one that the nodes keep under this name, with its key and its chain (`cygnet certificate add`, docs/tls.md).
+    /// The certificate that the service presents to clients, preferably with its full chain.
+    /// Values: the absolute path of a PEM file, or `"cluster:NAME"`.
+    ///
+    /// `"cluster:NAME"` refers to a certificate that the cluster stores together with its key and chain (`cygnet certificate add`). With
+    /// `names`, this is the default certificate for clients whose server name is not in that directory.
+    ///
+    ///     certificate = "cluster:shop"
     certificate = certificate, required: Some("\"/etc/cygnet/web.crt\"");
 
-    /// Its key.
-    key = file, default: Some("in `certificate`");
+    /// The private key of the certificate.
+    /// Values: the absolute path of a PEM file.
+    ///
+    ///     key = "/etc/cygnet/shop.key"
+    key = file, default: Some("the key in the `certificate` file");
 
-    /// More certificates of the chain.
+    /// Intermediate certificates that are not in the `certificate` file.
+    /// Values: the absolute path of a PEM file.
+    ///
+    ///     chain = "/etc/cygnet/shop-chain.crt"
     chain = file;
 
-    /// A directory with `NAME.crt` and `NAME.key` per server name, and if wanted `NAME.ca` (authorities of client
-    /// certificates; it counts where the service has some, too) and `NAME.ocsp`.
+    /// A directory of further certificates, from which one is selected by the server name (SNI) that the client sends.
+    /// Values: the absolute path of a directory.
+    ///
+    /// For each server name, the directory has `NAME.crt` and `NAME.key`, and optionally `NAME.ocsp` and `NAME.ca`. `NAME.ca` has the CA
+    /// certificates for verifying clients of that name; it is used only if the service itself verifies client certificates.
+    ///
+    ///     names = "/etc/cygnet/sites"
     names = file;
 
-    /// The OCSP response to hand out (DER), read again when it changes.
+    /// The OCSP response that is stapled to the certificate.
+    /// Values: the absolute path of a DER file.
+    ///
+    /// Cygnet reloads the file when it changes, but does not fetch responses itself.
+    ///
+    ///     ocsp = "/etc/cygnet/shop.ocsp"
     ocsp = file;
 
-    /// Authorities of client certificates (one file). With it, a certificate is asked for.
+    /// Requests a certificate from each client, and verifies it against the CA certificates in this file.
+    /// Values: the absolute path of a PEM file.
+    ///
+    ///     client_authorities = "/etc/cygnet/client-ca.crt"
     client_authorities = file;
 
-    /// The same as a directory with hashed names.
+    /// Requests a certificate from each client, and verifies it against the CA certificates in this directory.
+    /// Values: the absolute path of a directory that was prepared with `openssl rehash`.
+    ///
+    ///     client_authorities_directory = "/etc/cygnet/client-ca"
     client_authorities_directory = file;
 
-    /// A client without a certificate that passes is refused.
+    /// Refuses clients that do not present a valid client certificate.
+    /// Values: `true` or `false`.
+    ///
+    /// Without this key, a client may connect without a certificate. An invalid certificate is always refused.
+    ///
+    ///     client_authorities = "/etc/cygnet/client-ca.crt"
+    ///     client_required = true
     client_required = boolean;
 
-    /// The oldest version: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
+    /// The minimum TLS version that clients may use.
+    /// Values: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
+    ///
+    ///     oldest = "1.3"
     oldest = word::<TlsVersion>;
 
-    /// The newest version.
-    newest = word::<TlsVersion>, default: Some("the library's");
+    /// The maximum TLS version that clients may use.
+    /// Values: `"1.0"`, `"1.1"`, `"1.2"` or `"1.3"`.
+    ///
+    ///     newest = "1.2"
+    newest = word::<TlsVersion>, default: Some("the newest version that the TLS library supports");
 
-    /// The ciphers of TLS 1.2 and older, in OpenSSL's words.
-    ciphers = ciphers, default: Some("AEAD with forward secrecy");
+    /// The cipher suites that are allowed for TLS 1.2 and older.
+    /// Values: a cipher list in OpenSSL's syntax.
+    ///
+    ///     ciphers = "ECDHE+AESGCM:ECDHE+CHACHA20"
+    ciphers = ciphers, default: Some("AEAD ciphers with forward secrecy");
 
-    /// Our order of ciphers counts, not the client's.
+    /// Selects the cipher suite by Cygnet's order of preference instead of the client's.
+    /// Values: `true` or `false`.
+    ///
+    ///     prefer_own_order = false
     prefer_own_order = boolean;
 
-    /// Names of protocols above TLS, the most wanted first, at most 16 protocols. `"h2"` is not offered where there is a
-    /// `[service.http]`, which reads HTTP/1.1. A client that asks for HTTP/1.0 alone goes on without ALPN where `"http/1.1"`
-    /// is offered.
+    /// The application protocols that the service offers by ALPN, in order of preference.
+    /// Values: a list of at most 16 protocol names.
+    ///
+    /// A service with `[service.http]` never offers `"h2"`, because it parses HTTP/1 only. If `"http/1.1"` is offered, a client that
+    /// requests only HTTP/1.0 continues without ALPN.
+    ///
+    ///     alpn = ["h2", "http/1.1"]
     alpn, show: |tls| tls.alpn.show();
 };
 
 pub(crate) const TOWARDS_SERVER: &[Key<TlsConnect>] = keys! {
-    /// The name that the server's certificate must have, and that is asked for.
-    name = host, default: Some("the address");
+    /// The name that Cygnet sends to the server (SNI), and that the server's certificate must match.
+    /// Values: a host name or an address.
+    ///
+    ///     name = "shop.internal"
+    name = host, default: Some("the server's host name or address");
 
-    /// Who may have signed it.
-    authorities = file, default: Some("the system's");
+    /// The CA certificates against which the server's certificate is verified.
+    /// Values: the absolute path of a PEM file.
+    ///
+    ///     authorities = "/etc/cygnet/internal-ca.crt"
+    authorities = file, default: Some("the system's CA certificates");
 
-    /// Any certificate is taken: the server may be anybody.
+    /// Turns off the verification of the server's certificate.
+    /// Values: `true` or `false`.
+    ///
+    /// Any host can then impersonate the server. The key cannot be combined with `authorities`.
+    ///
+    ///     insecure = true
     insecure = boolean;
 
-    /// A certificate to show, with its key in the same file.
+    /// The client certificate that Cygnet presents to the server.
+    /// Values: the absolute path of a PEM file that has both the certificate and its private key.
+    ///
+    ///     certificate = "/etc/cygnet/client.pem"
     certificate = file;
 };
 

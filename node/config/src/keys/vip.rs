@@ -17,100 +17,234 @@ use crate::values::{boolean, duration, integer, name, server};
 use crate::vip::{DRAIN_DEADLINE_MAX, PREEMPT_DELAY_MAX};
 
 pub(crate) const VIP: &[Key<Vip>] = keys! {
-    /// Its name.
+    /// The name of the virtual address, used in commands, events and the node file.
+    /// Values: a name.
+    ///
+    ///     name = "www"
     name = name, required: Some("\"www\""), told: Told::Never, restarts: true;
 
-    /// The address, without a prefix length: it is held as /32, or /128. Not the own address of a node.
+    /// The virtual IP address, which moves between the nodes.
+    /// Values: an IPv4 or IPv6 address without a prefix length; not a node's own address.
+    ///
+    /// The holder adds it to its interface as /32 or /128.
+    ///
+    ///     address = "192.0.2.100"
     address,
         show: |vip| if let [one] = &vip.addresses[..] { one.show() } else { None },
-        required: Some("\"192.0.2.100\""), told: Told::Never, restarts: true;
+        required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
+        told: Told::Never, restarts: true;
 
-    /// Instead of `address`: 1 to 255 addresses (IPv6: as many as an advertisement carries, 90 with an MTU of 1500) that are
-    /// held by one node together, in the order in which they are advertised; of one family, but with `carp` also of both. All
-    /// speakers should have the same list (docs/other-speakers.md). keepalived's IPv6 groups begin with a link-local address.
+    /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
+    /// Values: a list of 1 to 255 addresses of one family; CARP allows both families.
+    ///
+    /// The addresses are advertised in this order, and all routers in the election should have the same list (docs/other-speakers.md).
+    /// In keepalived, an IPv6 list begins with a link-local address. An IPv6 list must fit into one advertisement: 90 addresses with an
+    /// MTU of 1500.
+    ///
+    /// VRRP needs a separate `[[vip]]` for each family. With CARP, one vhid can have both, as on OpenBSD and FreeBSD:
+    ///
+    /// - The signature covers all addresses, and advertisements are sent over both families. The interface therefore needs an IPv4
+    ///   address and a link-local IPv6 address.
+    /// - Cygnet considers the holder alive while it receives advertisements over either family. OpenBSD and FreeBSD take over as soon as
+    ///   one family is silent.
+    /// - At equal priority, the node with the lower IPv4 address wins.
+    /// - ucarp supports only a single IPv4 address.
+    ///
+    ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
         show: |vip| if vip.addresses.len() > 1 { vip.addresses.show() } else { None },
         told: Told::Never, restarts: true;
 
-    /// `"vrrp3"`, `"vrrp2"` or `"carp"`.
+    /// The protocol that elects the holder of the address.
+    /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
+    ///
+    /// A node that can serve fewer services than another node hands its addresses over (see `cygnet events`). With CARP it also raises
+    /// its advskew above the other node's, which FreeBSD (`net.inet.carp.demotion`) and ucarp compare. And it advertises a demotion
+    /// counter of 1, which OpenBSD compares first. A demoted holder is thus replaced even without preemption.
+    ///
+    ///     protocol = "vrrp3"
     protocol = word::<Protocol>, required: Some("\"vrrp3\""), told: Told::Always, restarts: true;
 
-    /// VRID or vhid, 1 to 255; unique within its protocol and family.
+    /// The virtual router ID (VRRP) or the vhid (CARP).
+    /// Values: 1 to 255, unique for each protocol and address family.
+    ///
+    ///     id = 51
     id = |v| integer(v, 1..=255, "identifier (VRID or vhid)"), required: Some("51"), told: Told::Always, restarts: true;
 
-    /// `"hold"`: Cygnet takes part in the election and moves the address. `"watch"`: another daemon does, and Cygnet never
-    /// touches the address, on whatever interface of the node it is; connections outlive its moves (docs/moves.md).
+    /// Selects whether Cygnet or another daemon, such as keepalived, moves the address.
+    /// Values: `"hold"` or `"watch"`.
+    ///
+    /// - `"hold"`: Cygnet takes part in the election, and adds and removes the address.
+    /// - `"watch"`: Cygnet only follows the election. It never changes the address, on any interface of the node. Connections still
+    ///   survive when the other daemon moves it (docs/moves.md).
+    ///
+    ///     mode = "hold"
     mode = word::<Mode>, required: Some("\"hold\""), told: Told::Always, restarts: true;
 
-    /// Between advertisements: `vrrp3` 10 ms to 40.95 s in steps of 10 ms; `vrrp2` 1 s to 255 s and `carp` 1 s to 254 s in
-    /// whole seconds.
+    /// The time between two advertisements of the holder.
+    /// Values: 10 ms to 40.95 s in steps of 10 ms (`vrrp3`); whole seconds from 1 s to 255 s (`vrrp2`) or to 254 s (`carp`).
+    ///
+    /// When you change the interval of a running address:
+    ///
+    /// - `vrrp3` advertises a longer interval at the old rate first, until no router can have missed it.
+    /// - `vrrp2` discards advertisements that have another interval. Routers outside the cluster must be changed within three intervals.
+    /// - `carp` restarts the election, because the interval is part of a host's rank.
+    ///
+    ///     interval = "200ms"
     interval, show: |vip| vip.interval.show(), told: Told::Always;
 
-    /// Whether a node takes the address from a living one of lower priority. Not after it had to give it up because its
-    /// advertisements could not be sent: `cygnet switchover` moves it back, or a restart.
+    /// Lets a node take the address from a working holder that has a lower priority.
+    /// Values: `true` or `false`.
+    ///
+    /// A node does not preempt after it gave up the address because it could not send advertisements. Move the address back with
+    /// `cygnet switchover`, or restart the node.
+    ///
+    ///     preempt = false
     preempt = boolean, told: Told::Always;
 
-    /// For so long a living node of lower priority is heard, and no better one, before the address is taken from it; at most
-    /// 1000 s. It begins anew when this node was away. A node of the cluster hands it over then; it has up to 6 s for that.
+    /// How long a node waits before it takes the address from a holder that has a lower priority.
+    /// Values: 0 s to 1000 s.
+    /// Applies to: addresses with `preempt = true`.
+    ///
+    /// The delay runs while the node receives advertisements from that holder and from no router with a higher priority. It starts
+    /// again after this node was offline. A holder in the same cluster then has up to 6 s to hand the address over.
+    ///
+    ///     preempt_delay = "30s"
     preempt_delay = |v| duration(v, Duration::ZERO..=PREEMPT_DELAY_MAX);
 
-    /// For so long connections may go on through a node from which the address was moved; 1 s to 30 days. Without it, until
-    /// they end. Counts for those that go on already, too.
+    /// How long existing connections may continue through the previous holder after the address has moved.
+    /// Values: 1 s to 30 days.
+    ///
+    /// `at_deadline` sets what happens then. A change also affects connections that are already draining.
+    ///
+    ///     drain_deadline = "1h"
     drain_deadline,
         read: Some(|vip, v| {
             put(&mut vip.patience.deadline, v, |v| duration(v, Duration::from_secs(1)..=DRAIN_DEADLINE_MAX))
         }),
-        show: |vip| vip.patience.deadline.show();
+        show: |vip| vip.patience.deadline.show(), default: Some("none; connections continue until they end");
 
-    /// What happens to them then: `"close"` resets them, `"keep"` tells of them once and lets them go on.
+    /// The action for connections that still use the previous holder when `drain_deadline` expires.
+    /// Values: `"close"` resets them; `"keep"` reports them once and lets them continue.
+    ///
+    ///     drain_deadline = "1h"
+    ///     at_deadline = "keep"
     at_deadline,
         read: Some(|vip, v| put(&mut vip.patience.at_deadline, v, word::<AtDeadline>)),
         show: |vip| vip.patience.deadline.and(vip.patience.at_deadline.show()),
         default: Some("`\"close\"`"), told: Told::Given;
 
-    /// `carp`: at most 19 bytes, needed to hold; `vrrp2`: at most 8 bytes, sent in plain text as keepalived does.
+    /// The shared password that authenticates CARP or VRRPv2 advertisements.
+    /// Values: at most 19 bytes (`carp`), or at most 8 bytes (`vrrp2`).
+    /// Applies to: `protocol = "carp"` and `protocol = "vrrp2"`.
+    ///
+    /// CARP requires a password in `mode = "hold"`. VRRPv2 sends it in plain text, as keepalived does.
+    ///
+    /// Advertisements with another password are discarded. After a change, routers outside the cluster must get the new password within
+    /// three intervals.
+    ///
+    ///     protocol = "carp"
+    ///     password = "secret"
     password, show: |vip| vip.password.show(), told: Told::Always, mask: Some(Mask::Whole);
 
-    /// How advertisements are signed. Without it nothing is signed, and what is signed counts like the rest. Not together with
-    /// `password`.
+    /// Signs advertisements with a shared key, compatibly with `auth_hmac` of keepalived 2.4.
+    /// Applies to: VRRP addresses without `password`.
+    ///
+    /// Without this table, Cygnet signs nothing, and accepts signed advertisements like unsigned ones. docs/signed.md covers clocks,
+    /// key rotation and other VRRP implementations.
+    ///
+    ///     [vip.auth]
+    ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
     auth, table: Some("[vip.auth]"), show: |vip| table(vip.auth.as_ref());
 
-    /// `vrrp3` over IPv4: what the checksum of our advertisements covers, `"pseudo-header"` (keepalived) or `"message"` (RFC
-    /// 9568 section 5.2.8). Without it, as the speaker that was heard last has it, at first `"pseudo-header"`. Both are
-    /// understood.
-    checksum = word::<ChecksumForm>, default: Some("as heard");
+    /// Selects whether the checksum of outgoing advertisements includes the IPv4 pseudo-header.
+    /// Values: `"pseudo-header"` (as keepalived) or `"message"` (without it, as in RFC 9568 section 5.2.8).
+    /// Applies to: `protocol = "vrrp3"` over IPv4.
+    ///
+    /// Cygnet always accepts both forms in the advertisements that it receives.
+    ///
+    ///     checksum = "message"
+    checksum = word::<ChecksumForm>, default: Some(r#"the form of the last advertisement received; initially `"pseudo-header"`"#);
 
-    /// Unicast instead of multicast, for networks that carry none: 1 to 16 addresses of the speakers, of the family (or
-    /// families) of the virtual address (keepalived's `unicast_peer`). Advertisements go to each, and only theirs are heard;
-    /// what others send is named (`not-a-peer`). The list can be the same on all nodes: an address of this node in it is not
-    /// sent to, it is where our advertisements come from (`unicast_src_ip`). Without one among them they come from where
-    /// multicast would come from, or towards global IPv6 addresses from the global one that the interface has had for
-    /// longest; with several, name this node's here. CARP too (FreeBSD 14's `peer`); ucarp knows multicast only.
-    peers, show: |vip| vip.peers.show();
+    /// Sends advertisements by unicast to these routers, for networks without multicast.
+    /// Values: a list of 1 to 16 addresses, of the same family as the virtual address.
+    ///
+    /// This corresponds to keepalived's `unicast_peer`, and for CARP to `peer` of FreeBSD 14. ucarp supports only multicast.
+    /// Advertisements from other senders are ignored, and reported as `not-a-peer`.
+    ///
+    /// All nodes can use the same list. A node that finds its own address in the list uses it as the source address (keepalived's
+    /// `unicast_src_ip`). Otherwise it uses the same source as for multicast or, towards global IPv6 peers, the oldest global address of
+    /// the interface. If the interface has several, put the right one into the list.
+    ///
+    ///     peers = ["192.0.2.1", "192.0.2.2"]
+    peers, show: |vip| vip.peers.show(), default: Some("none; advertisements are sent by multicast");
 
-    /// With `peers`: what comes from a peer with a lower TTL or hop limit is discarded (`peer-ttl`). We send 255, so `255`
-    /// demands that no router lies between, `254` that at most one does. keepalived does not check either unless told;
-    /// multicast needs 255 always.
+    /// The lowest TTL or hop limit that is accepted in a unicast advertisement.
+    /// Values: 1 to 255.
+    /// Applies to: addresses with `peers`.
+    ///
+    /// Cygnet sends with TTL 255, so `255` allows no router between the peers, and `254` allows one. Advertisements with a lower TTL are
+    /// discarded, and reported as `peer-ttl`. By default the TTL is not checked, as in keepalived. Multicast always requires 255.
+    ///
+    ///     peers = ["192.0.2.1", "192.0.2.2"]
+    ///     min_ttl = 255
     min_ttl = |v| integer(v, MIN_TTL..=u8::MAX, "TTL");
 
-    /// A name: all `[[vip]]` of this group have one role on a node, as in keepalived's `vrrp_sync_group`. See below.
+    /// Makes all virtual addresses with the same group name fail over together, like keepalived's `vrrp_sync_group`.
+    /// Values: a name.
+    /// Applies to: addresses with `mode = "hold"`.
+    ///
+    /// A group needs at least two members. They must have the same `preempt` and `preempt_delay`, and on each node the same priority, at
+    /// most 254. Their interfaces, protocols, families and intervals may differ; a takeover waits for the longest interval.
+    ///
+    /// - A node that loses one member releases all of them at once, and `cygnet why` names that member. The cause can be a link that is
+    ///   down, a router with a higher priority, or an address that cannot be added.
+    /// - A node takes the group over only if it would take over every member. It advertises none before all addresses are on their
+    ///   interfaces. A node that cannot hold one member therefore holds none, and does not disturb the other nodes.
+    /// - `switchover`, `node drain` and a clean stop move the whole group.
+    /// - All other routers that use these IDs must have the same group. If another router holds just one member, no node takes the
+    ///   rest, and an event reports this.
+    ///
+    ///     sync_group = "edge"
     sync_group = name;
 
-    /// Hosts see the MAC of the virtual router (`00:00:5e:00:01:ID`, IPv6 `00:00:5e:00:02:ID`; RFC 9568 section 7.3),
-    /// whichever node holds the address, on a macvlan that the holder makes: keepalived's `use_vmac`. Not with addresses of
-    /// both families. `docs/virtual-mac.md` says where it helps, and where it does harm.
+    /// Gives the address a virtual MAC address that moves with it, like keepalived's `use_vmac`.
+    /// Values: `true` or `false`.
+    /// Applies to: addresses of one family with `mode = "hold"`.
+    ///
+    /// The holder creates a macvlan interface with the MAC `00:00:5e:00:01:ID`, or `00:00:5e:00:02:ID` for IPv6 (RFC 9568 section 7.3).
+    /// docs/virtual-mac.md explains where this helps, and where it does harm.
+    ///
+    ///     virtual_mac = true
     virtual_mac = boolean, restarts: true;
 
-    /// A health check of a program on the nodes themselves, such as a name server that answers on this address: a node where it
-    /// fails gives its addresses to one where it passes. See below.
+    /// Checks a program that runs on the nodes themselves, such as a name server, and moves the address to a node where it works.
+    ///
+    /// Besides the two keys of this section, the table takes all keys of `[service.check]` except `on_down`.
+    ///
+    /// A node on which the check fails is treated like a node that cannot serve a service. It hands its addresses to a node that can
+    /// serve more, and gets none back while that node is available. If the check fails on all nodes, the address stays where it is.
+    /// `cygnet status` names the failing program, and `cygnet switchover` refuses to move addresses to such a node.
+    ///
+    ///     [vip.check]
+    ///     type = "dns"
+    ///     transport = "udp"
+    ///     address = "127.0.0.1:53"
     check, table: Some("[vip.check]"), show: |vip| table(vip.check.as_ref());
 };
 
 pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
-    /// Where the program listens on each node: `"127.0.0.1:53"`, `"[::1]:53"` or `"unix:/PATH"`.
+    /// The local address on which the checked program listens on each node.
+    /// Values: a loopback address with a port, or a Unix socket as `"unix:/PATH"`.
+    ///
+    ///     address = "127.0.0.1:53"
     address = own_address, required: Some("\"127.0.0.1:53\""), told: Told::Always;
 
-    /// `"udp"`: it is asked over datagrams.
+    /// The transport protocol over which the local program is checked.
+    /// Values: `"tcp"` or `"udp"`.
+    ///
+    ///     type = "dns"
+    ///     transport = "udp"
     transport = word::<Transport>;
 };
 
@@ -130,33 +264,76 @@ fn own_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
 }
 
 pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
-    /// 1 to 8 keys that are accepted, the same on all speakers.
-    keys, default: Some("required");
+    /// Lists the signing keys that this node accepts, 1 to 8 keys.
+    ///
+    /// All routers in the election need the same keys. Each key has an `id`, and either `file` or `key`.
+    ///
+    ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
+    keys, default: Some("none; required");
 
-    /// The `id` of the key that signs what this node sends.
-    send, default: Some("the only key");
+    /// The ID of the key with which outgoing advertisements are signed.
+    /// Values: the `id` of one of the `keys`.
+    ///
+    ///     send = 2
+    ///     keys = [
+    ///         { id = 1, file = "/etc/cygnet/vrrp-1.key" },
+    ///         { id = 2, file = "/etc/cygnet/vrrp-2.key" },
+    ///     ]
+    send, default: Some("the only key; required if there are several");
 
-    /// `"enforce"`: what is not signed as it should be is discarded. `"permissive"`: it counts, and is named. `"receive-only"`:
-    /// the same, and this node does not sign; for a time beside speakers that do not know trailers.
+    /// Selects how advertisements without a valid signature are treated.
+    /// Values: `"enforce"`, `"permissive"` or `"receive-only"`.
+    ///
+    /// - `"enforce"`: they are discarded.
+    /// - `"permissive"`: they are accepted and reported.
+    /// - `"receive-only"`: they are accepted and reported, and this node does not sign its own. Use this during a migration, while some
+    ///   routers discard signed advertisements.
+    ///
+    ///     mode = "permissive"
     mode, default: Some("`\"enforce\"`");
 
-    /// `"time"`: an advertisement counts within `time_window` of its making, and after the last one of its sender; the nodes need
-    /// NTP. `"monotonic"`: the order alone counts.
+    /// Selects how replayed advertisements are detected.
+    /// Values: `"time"` or `"monotonic"`.
+    ///
+    /// - `"time"`: the timestamp of an advertisement must be within `time_window` of this node's clock, and later than the previous one
+    ///   from the same sender. The nodes need NTP.
+    /// - `"monotonic"`: the timestamp only has to be later than the previous one from the same sender.
+    ///
+    ///     anti_replay = "monotonic"
     anti_replay, default: Some("`\"time\"`");
 
-    /// 1 s to 300 s; unless it is given, at least 5 s. Two nodes whose clocks differ by more do not hear each other.
-    time_window, default: Some("three intervals");
+    /// The maximum difference between the timestamp of a signed advertisement and this node's clock.
+    /// Values: whole seconds from 1 s to 300 s.
+    /// Applies to: `anti_replay = "time"`.
+    ///
+    /// Two routers whose clocks differ by more than this discard each other's advertisements (docs/signed.md).
+    ///
+    ///     time_window = "10s"
+    time_window, default: Some("three times `interval`, at least 5 s");
 };
 
 pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
-    /// Its identifier, 1 to 255; it is seen on the wire.
-    id, default: Some("required");
+    /// The ID of the signing key, which is sent unencrypted in each advertisement.
+    /// Values: 1 to 255.
+    ///
+    ///     keys = [{ id = 7, file = "/etc/cygnet/vrrp-7.key" }]
+    id, default: Some("none; required");
 
-    /// The file with the secret, on each node, not readable by everybody: 32 to 64 bytes of text, or `hex:` and their digits. It
-    /// is read when the configuration is applied.
+    /// The file that holds the secret of the signing key.
+    /// Values: an absolute path.
+    ///
+    /// The file contains 32 to 64 bytes, as text or as `hex:` followed by hexadecimal digits. It must exist on each node, and must not be
+    /// world-readable. The node reads it when a configuration is applied.
+    ///
+    ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
     file;
 
-    /// The secret itself instead, written in the same way.
+    /// The secret of the signing key, written into the cluster file as an alternative to `file`.
+    /// Values: 32 to 64 bytes, as text or as `hex:` followed by hexadecimal digits.
+    ///
+    /// The secret is then also in the replicated log and in backups.
+    ///
+    ///     keys = [{ id = 1, key = "replace-this-with-32-random-bytes" }]
     key, mask: Some(Mask::SigningKey);
 };
 

@@ -5,7 +5,7 @@ mod forward;
 mod good;
 mod hooks;
 mod keys;
-mod page;
+mod manual;
 mod pair;
 mod properties;
 mod wrong_cluster;

@@ -1,0 +1,216 @@
+//! Generates the key reference of cygnet-config(5) from the tables in [`crate::keys`].
+//!
+//! The page is written by hand, except for the text between a `<!-- keys: NAME -->` line and the next `<!-- end -->` line.
+
+use std::path::PathBuf;
+
+use super::check::usual_check;
+use super::direct::nowhere;
+use super::keys::{
+    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, DNS, DSR, Fits, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE, NODE_VIP,
+    OF_MANY, REMOTE, ROLES, ROUTE, SERVER, SERVICE, STORAGE, TLS, TOWARDS_SERVER, VIP, usual_node, usual_vip,
+};
+use super::model::{
+    Check, CheckKind, Dns, Hook, Http, LocalCheck, Service, Talk, TlsConnect, TlsListen, Transport, Way,
+};
+use super::server::unnamed;
+
+pub(crate) const BEGIN: &str = "<!-- keys: ";
+pub(crate) const END: &str = "<!-- end -->";
+
+/// Returns the manual page with its generated parts brought up to date.
+///
+/// # Errors
+/// A marker names an unknown table, or has no end marker.
+pub fn manual(page: &str) -> Result<String, String> {
+    let tables = tables();
+    let (mut output, mut rest) = (String::new(), page);
+    while let Some((before, marked)) = rest.split_once(BEGIN) {
+        let (name, after) = marked.split_once(" -->").ok_or("a marker is not closed")?;
+        let generated = generate(name, &tables).ok_or_else(|| format!("unknown table \"{name}\""))?;
+        output += &format!("{before}{BEGIN}{name} -->\n\n{generated}\n\n{END}");
+        rest = after.split_once(END).ok_or_else(|| format!("\"{name}\" has no {END}"))?.1;
+    }
+    Ok(output + rest)
+}
+
+/// The generated text for one marker.
+fn generate(name: &str, tables: &[Table]) -> Option<String> {
+    match name {
+        "defaults" => return Some(inheritable_keys()),
+        "kernel" => return Some(kernel_keys()),
+        _ => {}
+    }
+    let table = tables.iter().find(|table| table.path == name)?;
+    // A key that opens a table with a section of its own is documented at the top of that section.
+    let intro = tables.iter().flat_map(|table| &table.entries).find(|entry| entry.path == name);
+    let has_section = |entry: &&Entry| tables.iter().any(|table| table.path == entry.path);
+    let entries = table.entries.iter().filter(|entry| !has_section(entry));
+    let entries = entries.map(|entry| format!("### `{}`\n\n{}", entry.path, entry.markdown()));
+    Some(intro.map(Entry::markdown).into_iter().chain(entries).collect::<Vec<_>>().join("\n\n"))
+}
+
+/// The manual entries of one TOML table.
+pub(crate) struct Table {
+    /// The dotted name, as in `service.check`; `node` for the top level of the node file.
+    pub(crate) path: &'static str,
+    pub(crate) entries: Vec<Entry>,
+}
+
+/// All tables of both files.
+pub(crate) fn tables() -> Vec<Table> {
+    let node = usual_node();
+    let check = usual_check(&Check::new(CheckKind::Tcp(Talk::default())), (Transport::Tcp, Way::Proxy));
+    vec![
+        Table::new("", NODE, Some(&node)),
+        Table::new("[cluster]", CLUSTER, None),
+        Table::new("[[cluster.member]]", MEMBER, None),
+        Table::new("[vip.NAME]", NODE_VIP, None),
+        Table::new("[roles]", ROLES, None),
+        Table::new("[remote]", REMOTE, None),
+        Table::new("[storage]", STORAGE, Some(&node.storage)),
+        Table::new("[[vip]]", VIP, Some(&usual_vip())),
+        Table::new("[vip.auth]", AUTH, None),
+        Table::new("[[vip.auth.keys]]", AUTH_KEY, None),
+        Table::new("[vip.check]", LOCAL_CHECK, Some(&LocalCheck::new(check.clone()))),
+        Table::new("[[service]]", SERVICE, Some(&Service::new(""))),
+        Table::new("[[service.server]]", SERVER, Some(&unnamed())),
+        Table::new("[service.server.tls]", TOWARDS_SERVER, Some(&TlsConnect::default())),
+        Table::new("[service.check]", CHECK, Some(&check)),
+        Table::new("[service.tls]", TLS, Some(&TlsListen::new(PathBuf::new()))),
+        Table::new("[[service.route]]", ROUTE, None),
+        Table::new("[service.http]", HTTP, Some(&Http::default())),
+        Table::new("[service.dsr]", DSR, Some(&nowhere())),
+        Table::new("[[acl]]", ACL, None),
+        Table::new("[dns]", DNS, Some(&Dns::default())),
+        Table::new("[[hook]]", HOOK, Some(&Hook::new(""))),
+    ]
+}
+
+impl Table {
+    /// `header` is the table's header line, empty for the top level of the node file. `defaults` is a model with the default values.
+    fn new<M>(header: &'static str, keys: &[Key<M>], defaults: Option<&M>) -> Self {
+        let path = if header.is_empty() { "node" } else { dotted(header) };
+        Self { path, entries: keys.iter().map(|key| Entry::new(header, key, defaults)).collect() }
+    }
+}
+
+fn dotted(header: &str) -> &str {
+    header.trim_matches(['[', ']'])
+}
+
+/// The manual entry of one key.
+pub(crate) struct Entry {
+    /// The dotted name, as in `service.check.rise`.
+    pub(crate) path: String,
+    pub(crate) summary: String,
+    /// The labelled lines below the summary: values, default and context.
+    pub(crate) facts: Vec<(&'static str, String)>,
+    details: String,
+    pub(crate) example: String,
+}
+
+impl Entry {
+    fn new<M>(header: &str, key: &Key<M>, defaults: Option<&M>) -> Self {
+        let lines = key.doc.lines().map(|line| line.strip_prefix(' ').unwrap_or(line));
+        let (example, text): (Vec<&str>, Vec<&str>) = lines.partition(|line| line.starts_with("    "));
+        let text = text.join("\n");
+        let (head, details) = text.split_once("\n\n").unwrap_or((&text, ""));
+        let head = head.trim_end().replace('\n', " ");
+        let (head, applies_to) = split_label(&head, " Applies to: ");
+        let (summary, values) = split_label(head, " Values: ");
+        let is_service_key = matches!(header, "[[service]]" | "[[service.server]]");
+        let applies_to = applies_to.or(is_service_key.then(|| services(key.fits)));
+        let facts = [
+            ("Values", values.map(str::to_owned)),
+            ("Default", values.map(|_| default(key, defaults))),
+            ("Table", values.map(|_| headers(header, key))),
+            ("Applies to", applies_to.map(str::to_owned)),
+        ];
+        let path = format!("{}.{}", dotted(header), key.name);
+        Self {
+            path: key.table.map_or(path.trim_start_matches('.'), dotted).to_owned(),
+            summary: summary.to_owned(),
+            facts: facts.into_iter().filter_map(|(label, text)| Some((label, text?))).collect(),
+            details: format!("{}{}", details.trim(), if key.restarts { RESTARTS } else { "" }),
+            example: example.iter().map(|line| &line[4..]).collect::<Vec<_>>().join("\n"),
+        }
+    }
+
+    fn markdown(&self) -> String {
+        let mut facts: Vec<String> =
+            self.facts.iter().map(|(label, text)| format!("- **{label}:** {text}")).collect();
+        let mut block = String::new();
+        if self.example.contains('\n') {
+            block = format!("Example:\n\n```toml\n{}\n```", self.example);
+        } else {
+            facts.push(format!("- **Example:** `{}`", self.example));
+        }
+        let parts = [self.summary.as_str(), &facts.join("\n"), self.details.trim(), &block];
+        parts.iter().filter(|part| !part.is_empty()).copied().collect::<Vec<_>>().join("\n\n")
+    }
+}
+
+const RESTARTS: &str = "\n\nChanging this key restarts the election.";
+
+/// Splits a text into the part before a label and the sentence after it, without its full stop.
+fn split_label<'t>(text: &'t str, label: &str) -> (&'t str, Option<&'t str>) {
+    text.split_once(label).map_or((text, None), |(before, after)| (before, Some(after.trim_end_matches('.'))))
+}
+
+fn default<M>(key: &Key<M>, defaults: Option<&M>) -> String {
+    match (key.default, defaults.and_then(key.show)) {
+        (Some(text), _) => text.to_owned(),
+        (None, _) if key.required.is_some() => "none; required".to_owned(),
+        (None, Some(value)) => format!("`{value}`"),
+        (None, None) => "none".to_owned(),
+    }
+}
+
+/// The tables in which a key can be set.
+fn headers<M>(header: &str, key: &Key<M>) -> String {
+    let mut headers = vec![header];
+    match header {
+        "" => return "the top level of the node file".to_owned(),
+        "[[service.server]]" if !OF_MANY.contains(&key.name) => {
+            headers.extend(["[service.emergency]", "[service.abuse]"]);
+        }
+        "[service.check]" if key.name != "on_down" => headers.push("[vip.check]"),
+        _ => {}
+    }
+    let defaults = format!("[defaults.{}]", dotted(header).trim_start_matches("service."));
+    headers.extend(key.common.then_some(defaults.as_str()));
+    code_list(headers)
+}
+
+fn services(scope: Fits) -> &'static str {
+    match scope {
+        Fits::All => "all services",
+        Fits::Passing => "proxied TCP and UDP services, and kernel forwarding",
+        Fits::Proxied => "proxied TCP and UDP services",
+        Fits::Tcp => "proxied TCP services",
+    }
+}
+
+fn code_list<'n>(names: impl IntoIterator<Item = &'n str>) -> String {
+    names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Lists the keys that `[defaults]` can have.
+fn inheritable_keys() -> String {
+    fn item<M>(table: &str, keys: &[Key<M>]) -> String {
+        let names = keys.iter().filter(|key| key.common).map(|key| key.name);
+        format!("- `[defaults.{table}]` takes {}.", code_list(names))
+    }
+    [item("service", SERVICE), item("server", SERVER), item("check", CHECK)].join("\n")
+}
+
+/// Lists the keys that a service with kernel forwarding can have.
+fn kernel_keys() -> String {
+    fn item<M>(header: &str, keys: &[Key<M>]) -> String {
+        let applies = |key: &&Key<M>| key.fits.suits(Transport::Tcp, Way::Kernel) && key.name != "dsr";
+        let names = keys.iter().filter(applies).map(|key| key.table.unwrap_or(key.name));
+        format!("- In `{header}`: {}.", code_list(names))
+    }
+    [item("[[service]]", SERVICE), item("[[service.server]]", SERVER)].join("\n")
+}
