@@ -18,7 +18,7 @@ use super::values::{self, PATH_BYTES_MAX};
 pub(super) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
 
 /// How to get a key.
-const ADVICE: &str = "`openssl rand -hex 32` makes one, to be written after `hex:`";
+const ADVICE: &str = "`openssl rand -hex 32` generates a key; write it after `hex:`";
 
 /// Longest file of a key in bytes: the longest key in digits, what stands before them, and the end of the line.
 pub const KEY_FILE_BYTES_MAX: usize = HEX.len() + 2 * KEY_BYTES_MAX + 2;
@@ -39,7 +39,7 @@ pub(super) fn auth(
         .map(|it| it.unwrap_or(true));
     let window = section.given(report, "time_window", window);
     if by_time == Some(false) && section.has("time_window") {
-        let what = "without clocks there is no window";
+        let what = "monotonic replay protection has no time window";
         section.fault(report, "time_window", Fault::new(what, "remove it, or write anti_replay = \"time\""));
     }
     let keys = keys(section, report);
@@ -59,8 +59,8 @@ fn window(value: &DeValue<'_>) -> Result<u16, Fault> {
     match u16::try_from(window.as_secs()) {
         Ok(s) if window == seconds(s) => Ok(s),
         _ => Err(Fault::new(
-            format!("{} are not whole seconds", humantime::format_duration(window)),
-            "stamps are compared in whole seconds",
+            format!("{} is not a whole number of seconds", humantime::format_duration(window)),
+            "round it; timestamps are compared in whole seconds",
         )),
     }
 }
@@ -79,8 +79,8 @@ fn keys(section: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<VipKey>> {
     for table in tables {
         let Some(key) = key(&table, report) else { continue };
         if keys.iter().any(|other| other.id == key.id) {
-            let what = format!("there are two keys {}", key.id);
-            table.fault(report, "id", Fault::new(what, "give each its own, 1 to 255"));
+            let what = format!("two keys have the id {}", key.id);
+            table.fault(report, "id", Fault::new(what, "give each key its own id, 1 to 255"));
         }
         keys.push(key);
     }
@@ -101,7 +101,7 @@ fn key(section: &Section<'_>, report: &mut Report<'_>) -> Option<VipKey> {
         }
         (both, _) => {
             let what =
-                if both { "`file` and `key` are both there" } else { "neither `file` nor `key` is there" };
+                if both { "both `file` and `key` are set" } else { "neither `file` nor `key` is set" };
             section.fault_here(report, Fault::new(what, "write one of them"));
             None
         }
@@ -120,7 +120,7 @@ fn key_of(id: u8, text: &str) -> Result<Key, String> {
     let bytes = match digits {
         None => text.as_bytes().to_vec(),
         Some(digits) => {
-            unhex(digits).ok_or("what stands after `hex:` is not made of pairs of hexadecimal digits")?
+            unhex(digits).ok_or("the text after `hex:` is not made of pairs of hexadecimal digits")?
         }
     };
     Key::new(id, &bytes).map_err(|error| match error {
@@ -140,13 +140,13 @@ fn sends(section: &Section<'_>, report: &mut Report<'_>, keys: &[VipKey], send: 
         // Something is wrong with the keys, and was said.
         (_, []) => None,
         (Some(id), _) => {
-            let remedy = "name one of `keys`; on all nodes it must be among them before it signs";
+            let remedy = "write the id of one of the `keys`; all nodes must have a key before it is used for signing";
             section.fault(report, "send", Fault::new(format!("there is no key {id}"), remedy));
             None
         }
         (None, _) => {
-            let remedy = "add `send = 1`, the identifier of one of them";
-            section.fault(report, "send", Fault::new("of several keys one signs", remedy));
+            let remedy = "add `send = 1`, with the id of one of them";
+            section.fault(report, "send", Fault::new("there are several keys, and none is selected for signing", remedy));
             None
         }
     }

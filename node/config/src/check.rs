@@ -89,12 +89,12 @@ fn settings(
         CheckKind::Http(http) => {
             http.tls |= section.has("tls");
             if http.method == HttpMethod::Head && http.contains.is_some() {
-                let what = "the answer to HEAD has no body";
+                let what = "the response to HEAD has no body";
                 section.fault(report, "contains", Fault::new(what, "remove it, or write method = \"GET\""));
             }
         }
         CheckKind::Tcp(_) | CheckKind::Udp(_) if section.has("tls") => {
-            let what = format!("a check of type \"{}\" speaks no TLS", check.kind.word());
+            let what = format!("a check of type \"{}\" does not use TLS", check.kind.word());
             section.fault(report, "tls", Fault::new(what, "write type = \"tls\" or type = \"https\""));
         }
         _ => {}
@@ -107,12 +107,12 @@ fn settings(
         check.fast_interval = check.fast_interval.filter(|fast| *fast <= check.interval);
     }
     if is_whole && check.timeout > check.interval {
-        let what = "a check may take longer than the time to the next one";
+        let what = "the timeout is longer than the interval between checks";
         section.fault(report, "timeout", Fault::new(what, "write no more than `interval`"));
     }
     if is_whole && check.fast_interval.is_some_and(|fast| fast > check.interval) {
-        let what = "it is slower than `interval`";
-        section.fault(report, "fast_interval", Fault::new(what, "write less, or remove it"));
+        let what = "the fast interval is longer than `interval`";
+        section.fault(report, "fast_interval", Fault::new(what, "write a shorter one, or remove it"));
     }
     is_whole.then_some(check)
 }
@@ -123,20 +123,20 @@ fn senseless(asked: &Asked, section: &Section<'_>) -> Option<(&'static str, Faul
     let idle = |key, what: &str| Some((key, Fault::new(format!("{word} {what}"), "remove it")));
     match asked {
         Asked { protocol: ServerProtocol::MySql, user: None, .. } => {
-            let what = "a server of MySQL locks out whoever comes and never logs in";
+            let what = "MySQL blocks hosts that keep connecting without logging in";
             let remedy = "add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'";
             Some(("user", Fault::new(what, remedy)))
         }
         Asked { user: Some(_), protocol, .. } if !protocol.has_users() => {
-            idle("user", "is asked without a user")
+            idle("user", "checks do not log in")
         }
         Asked { role, protocol, .. } if *role != Role::Any && !protocol.has_roles() => {
-            idle("role", "tells of no roles")
+            idle("role", "checks cannot detect a role")
         }
         Asked { query: Some(_), protocol, .. } if *protocol != ServerProtocol::Dns => {
-            idle("query", "is asked for no names")
+            idle("query", "checks take no query")
         }
-        Asked { datagrams, .. } if section.has("tls") && *datagrams => idle("tls", "is checked without TLS"),
+        Asked { datagrams, .. } if section.has("tls") && *datagrams => idle("tls", "checks over UDP cannot use TLS"),
         _ => None,
     }
 }
@@ -146,8 +146,8 @@ fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
     let (user, alone) = match &check.kind {
         CheckKind::Http(http) => (http.user.is_some(), (false, false)),
         CheckKind::Known(Asked { protocol: ServerProtocol::Radius, .. }) => {
-            let what = "a server of RADIUS answers only those who know its secret";
-            let remedy = "add password = \"/etc/cygnet/radius.secret\", the file with it";
+            let what = "a RADIUS server responds only to clients that know its shared secret";
+            let remedy = "add password = \"/etc/cygnet/radius.secret\", a file that contains it";
             return check.password.is_none().then(|| ("password", Fault::new(what, remedy)));
         }
         // Databases know accounts without a password; PostgreSQL has a usual user, and Redis one without a name.
@@ -156,18 +156,18 @@ fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
             (user.is_some(), (database, database || *protocol == ServerProtocol::Redis))
         }
         kind => {
-            let what = format!("a check of type \"{}\" logs in nowhere", kind.word());
+            let what = format!("a check of type \"{}\" does not log in", kind.word());
             return check.password.as_ref().map(|_| ("password", Fault::new(what, "remove it")));
         }
     };
     let (user_alone, password_alone) = alone;
     match (user, check.password.is_some()) {
         (true, false) if !user_alone => {
-            let remedy = "add password = \"/etc/cygnet/check.password\", the file with it";
-            Some(("user", Fault::new("nobody logs in without a password here", remedy)))
+            let remedy = "add password = \"/etc/cygnet/check.password\", a file that contains it";
+            Some(("user", Fault::new("this check needs a password to log in", remedy)))
         }
         (false, true) if !password_alone => {
-            Some(("password", Fault::new("nobody says whose it is", "add user = \"...\"")))
+            Some(("password", Fault::new("the password has no user", "add user = \"...\"")))
         }
         _ => None,
     }
@@ -184,7 +184,7 @@ pub(super) fn usual_check(check: &Check, (transport, way): (Transport, Way)) -> 
 }
 
 fn unsent() -> Fault {
-    let what = "nobody answers a datagram that was never sent";
+    let what = "a UDP check needs data to send";
     Fault::new(what, "add send = \"...\", or write type = \"tcp\"")
 }
 
@@ -195,7 +195,7 @@ pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, re
     };
     let fault = match &check.kind {
         CheckKind::Udp(_) if service.transport == Transport::Tcp => {
-            Some(Fault::new("the service carries no datagrams", "write type = \"tcp\" or type = \"http\""))
+            Some(Fault::new("a UDP check does not suit a TCP service", "write type = \"tcp\" or type = \"http\""))
         }
         CheckKind::Udp(talk) if talk.send.is_empty() => Some(unsent()),
         _ => None,

@@ -66,7 +66,7 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
     let config = document(text, &mut report).and_then(|document| {
         if is_a_nodes(document.get_ref()) {
             let fault =
-                Fault::new("this is a node's file, which stays on its node", "name the cluster's file");
+                Fault::new("this is a node file, not a cluster file", "pass the cluster file");
             report.add(&(0..0), "", fault);
             return None;
         }

@@ -73,11 +73,11 @@ impl Named {
                 Some(Fault::new("the service routes to itself", "name another service, or remove the route"))
             }
             Some(kind) if kind.routes => {
-                let what = format!("service {name} has routes itself, and could lead round in a circle");
-                Some(Fault::new(what, "route to the last service at once"))
+                let what = format!("service {name} has routes itself, which could cause a loop");
+                Some(Fault::new(what, "route directly to the final service"))
             }
             Some(kind) if kind.transport == Transport::Udp => {
-                Some(Fault::new(format!("service {name} carries datagrams"), "route to a TCP service"))
+                Some(Fault::new(format!("service {name} is a UDP service"), "route to a TCP service"))
             }
             Some(_) => None,
         }
@@ -119,7 +119,7 @@ pub(super) fn check(
     let name = word(section, "name").unwrap_or_default();
     if section.list("listen").is_empty() && !section.has("dsr") && !named.routed.contains(&name) {
         let remedy = "add `listen = [\"192.0.2.100:80\"]`";
-        section.fault(report, "listen", Fault::new("the service listens nowhere", remedy));
+        section.fault(report, "listen", Fault::new("the service has no listening address", remedy));
     }
     for key in ["clients", "accept_proxy"] {
         if let Some(fault) = word(section, key).and_then(|list| named.acl(&list)) {
@@ -154,7 +154,7 @@ fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &[Lis
         };
         if let Some(own) = listeners.iter().find(|own| own.address == address) {
             let what = format!(
-                "{address} is where service {} listens: connections would go round in a circle",
+                "{address} is where service {} listens: connections would loop",
                 own.service
             );
             server.fault(report, "address", Fault::new(what, "write the address of the server itself"));
@@ -173,18 +173,18 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
     refuse_missing_clients(section, service, report);
     if service.abuse.is_some() && service.clients.is_none() && service.client_rate.is_none() {
         let remedy = "name an access list with `clients`, or set a `client_rate`, or remove the server";
-        section.fault(report, "abuse", Fault::new("no client is ever denied", remedy));
+        section.fault(report, "abuse", Fault::new("the service denies no clients, so this server would get none", remedy));
     }
     if service.transparent {
         let unix = Endpoint::is_unix;
         let fault = if service.source.is_some() {
             Some(Fault::new(
-                "connections cannot start from two addresses",
+                "`transparent` and `source` both set the source address",
                 "remove `transparent` or `source`",
             ))
         } else if service.listen.iter().any(unix) || all_servers(service).any(|server| unix(&server.address))
         {
-            let what = "a Unix socket has no address that could be passed on";
+            let what = "transparent proxying does not work with Unix sockets";
             Some(Fault::new(what, "remove it, or give the socket a service of its own"))
         } else {
             None
@@ -194,7 +194,7 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
         }
     }
     if service.direct_return && service.way() == Way::Proxy {
-        let what = "answers come back to whoever has connected to the server, and that is this program";
+        let what = "servers cannot respond directly to the clients of a proxied service";
         section.fault(report, "direct_return", Fault::new(what, "write forward = \"kernel\", or remove it"));
     }
     if let Some(source) = service.source {
@@ -217,11 +217,11 @@ fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Re
     if let Some(wanted) =
         service.min_usable.filter(|wanted| usize::try_from(*wanted).is_ok_and(|n| n > servers))
     {
-        let what = format!("{wanted} usable servers are wanted of {servers}");
+        let what = format!("{wanted} usable servers are required, but the service has only {servers}");
         section.fault(report, "min_usable", Fault::new(what, "write no more than there are, or remove it"));
     }
     if section.has("when_none") && service.check.is_none() {
-        let what = "nobody checks the servers, so none of them ever fails a check";
+        let what = "the service has no health check, so this has no effect";
         section.fault(report, "when_none", Fault::new(what, "add [service.check], or remove it"));
     }
     if section.has("primaries") && service.role() != crate::model::Role::Primary {
@@ -234,7 +234,7 @@ fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Re
     }
     let redirects = service.http.as_ref().is_some_and(|http| http.redirect.is_some());
     if redirects && all_servers(service).next().is_some() {
-        let what = "every request is redirected, so its servers would never be asked";
+        let what = "every request is redirected, so the servers would get no requests";
         section.fault(
             report,
             "server",
@@ -250,11 +250,11 @@ fn refuse_missing_clients(section: &Section<'_>, service: &Service, report: &mut
     }
     let remedy = "remove one of the two";
     if service.idlers > 0 {
-        let what = "these connections have no client of whom `proxy_protocol` could tell";
+        let what = "idle connections have no client address for `proxy_protocol` to send";
         section.fault(report, "idlers", Fault::new(what, remedy));
     }
     if service.dummy {
-        let what = "no server is asked, and `proxy_protocol` has nobody to tell of clients";
+        let what = "a dummy service connects to no server, so `proxy_protocol` has no effect";
         section.fault(report, "dummy", Fault::new(what, remedy));
     }
 }
@@ -267,7 +267,7 @@ fn refuse_unix_sockets(section: &Section<'_>, service: &Service, report: &mut Re
         ("server", all_servers(service).any(|server| unix(&server.address))),
     ];
     for (key, _) in places.iter().filter(|(_, is_unix)| *is_unix) {
-        let what = "Unix sockets carry no datagrams here";
+        let what = "UDP services do not support Unix sockets";
         section.fault(report, key, Fault::new(what, "remove it, or write transport = \"tcp\""));
     }
 }

@@ -17,11 +17,11 @@ pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<O
     let is_whole = keys::read(DSR, &section, report, &mut direct);
     if section.has("vip") == section.has("interface") {
         let what = if section.has("vip") {
-            "the vip has an interface already"
+            "`vip` and `interface` are both set"
         } else {
-            "nothing says which node answers for the address"
+            "neither `vip` nor `interface` is set"
         };
-        let remedy = "write vip = \"www\" for the holder of that virtual address, or, on a node alone, \
+        let remedy = "write vip = \"www\" for the holder of that virtual address, or, on a standalone node, \
                       interface = \"eth0\"";
         section.fault(report, "interface", Fault::new(what, remedy));
         return None;
@@ -47,7 +47,7 @@ pub(super) fn refuse_contradictions(
     let mut quiet = Report::new("", "");
     let is_hash = matches!(service.algorithm, Algorithm::SourceHash { .. });
     if section.has("algorithm") && !is_hash {
-        let what = "servers are chosen by the client's address, so that both nodes choose the same one";
+        let what = "direct server return hashes the client's address, so that all nodes select the same server";
         let remedy = "write \"source-hash\" or \"source-port-hash\", or remove it";
         section.fault(report, "algorithm", Fault::new(what, remedy));
     }
@@ -81,22 +81,22 @@ pub(super) fn refuse_contradictions(
 /// Why frames of this service cannot come to a server.
 fn unreachable(direct: &Direct, server: &Endpoint) -> Option<Fault> {
     if server.named().is_some() {
-        let what = "direct server return finds servers by their addresses, not by names";
+        let what = "direct server return does not support host names";
         return Some(Fault::new(what, "write the server's IPv4 address and port"));
     }
     let Some(address) = server.inet() else {
-        return Some(Fault::new("a Unix socket takes no frames", "write the server's IPv4 address and port"));
+        return Some(Fault::new("direct server return does not support Unix sockets", "write the server's IPv4 address and port"));
     };
     if address.is_ipv6() {
-        return Some(Fault::new("direct server return goes by ARP, to IPv4 addresses", "write that one"));
+        return Some(Fault::new("direct server return needs ARP, and so an IPv4 address", "write the server's IPv4 address and port"));
     }
     if address.ip() == IpAddr::V4(direct.address) {
         let what = "that is the service's address, which every server has";
         return Some(Fault::new(what, "write the server's own address, by which ARP finds it"));
     }
     let port = direct.port.filter(|port| *port != address.port())?;
-    let what = format!("frames go on as they are, to port {port}, not to {}", address.port());
-    Some(Fault::new(what, format!("write port {port}; `check_port` is for another one of health checks")))
+    let what = format!("frames are forwarded unchanged, so they arrive at port {port}, not at {}", address.port());
+    Some(Fault::new(what, format!("write port {port}; to check another port, use `check_port`")))
 }
 
 /// An address can be had in one way only: what only shows when all of the file is known.
@@ -109,7 +109,7 @@ pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>]
         let mut name = |section: &Section<'_>| section.given(&mut quiet, "name", values::name).flatten();
         let own = sections.iter().find(|section| name(section).as_ref() == Some(&service.name));
         if let Some(inner) = own.and_then(|own| own.table(&mut quiet, "dsr")) {
-            let remedy = "direct server return wants an address that is on no interface of a balancer";
+            let remedy = "direct server return needs an address that is on no interface of a balancer";
             inner.fault(report, "address", Fault::new(what, remedy));
         }
     }

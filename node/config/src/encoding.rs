@@ -9,7 +9,7 @@ pub fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
         let (pairs, rest) = bytes[2..].as_chunks::<2>();
         let units = pairs.iter().map(|pair| word(*pair));
         let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.ok().filter(|_| rest.is_empty()).ok_or("it begins as UTF-16 text and is none")
+        text.ok().filter(|_| rest.is_empty()).ok_or("it has a UTF-16 byte-order mark, but is not valid UTF-16")
     };
     match bytes.as_slice() {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
@@ -45,8 +45,8 @@ mod tests {
     #[test]
     fn bytes_that_are_no_text_are_refused() {
         assert_eq!(text_of(b"f\xfcr".to_vec()), Err("it is not UTF-8 text"));
-        assert_eq!(text_of(b"\xff\xfe\x00".to_vec()), Err("it begins as UTF-16 text and is none"));
-        assert_eq!(text_of(b"\xff\xfe\x00\xd8".to_vec()), Err("it begins as UTF-16 text and is none"));
+        assert_eq!(text_of(b"\xff\xfe\x00".to_vec()), Err("it has a UTF-16 byte-order mark, but is not valid UTF-16"));
+        assert_eq!(text_of(b"\xff\xfe\x00\xd8".to_vec()), Err("it has a UTF-16 byte-order mark, but is not valid UTF-16"));
         assert_eq!(text_of(Vec::new()), Ok(String::new()));
     }
 }

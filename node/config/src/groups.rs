@@ -29,7 +29,7 @@ pub(super) fn refuse_unlike(sections: &[Section<'_>], read: &[Option<Vip>], repo
             section.fault(report, KEY, Fault::new(format!("group {group} has no other member"), remedy));
         }
         if vip.mode == Mode::Watch {
-            let what = format!("{} is moved by another daemon, which knows nothing of the group", vip.name);
+            let what = format!("{} is moved by another daemon, which does not know the group", vip.name);
             section.fault(report, KEY, Fault::new(what, "remove it, or write mode = \"hold\""));
         }
         let Some(first) = members().next() else { continue };
@@ -38,7 +38,7 @@ pub(super) fn refuse_unlike(sections: &[Section<'_>], read: &[Option<Vip>], repo
             ("preempt_delay", vip.preempt_delay != first.preempt_delay),
         ] {
             if differs {
-                let what = format!("{} and {} of group {group} differ in it", first.name, vip.name);
+                let what = format!("{} and {} of group {group} have different values", first.name, vip.name);
                 let fault = Fault::new(
                     what,
                     format!("write the same `{key}` in all of its [[vip]]: they move together"),
@@ -62,11 +62,11 @@ pub(super) fn differing_priorities(node: &NodeConfig, cluster: &ClusterConfig) -
         let key = || format!("vip[{}].priority", vip.name);
         if own == PRIORITY_OWNER {
             let what =
-                format!("the owner of {} would take it at once, whatever its group {group} does", vip.name);
+                format!("the owner of {} (priority 255) would take it at once, regardless of its group {group}", vip.name);
             problems.push(Problem::new(NODE_FILE, key(), what, "write 1 to 254"));
         } else if own != of_first {
             let what = format!(
-                "{first} has priority {of_first} here, {} has {own}, and both are of group {group}",
+                "{first} has priority {of_first} here, {} has {own}, and both are in group {group}",
                 vip.name
             );
             problems.push(Problem::new(

@@ -31,22 +31,22 @@ pub(super) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut T
     let tls = secure::towards_server(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {
         (false, false) => {
-            let remedy = "add command = [\"/etc/cygnet/tell.sh\"], or url = \"https://...\"";
-            Some(("command", Fault::new("nothing is done for its events", remedy)))
+            let remedy = "add command = [\"/etc/cygnet/notify.sh\"], or url = \"https://...\"";
+            Some(("command", Fault::new("the hook has neither `command` nor `url`", remedy)))
         }
         (true, true) => {
-            Some(("url", Fault::new("there is a command as well", "give each a [[hook]] of its own")))
+            Some(("url", Fault::new("`command` and `url` are both set", "give each a [[hook]] of its own")))
         }
         (true, false) => ["header", "secret", "tls"].into_iter().find(|key| section.has(key)).map(|key| {
             (key, Fault::new("a command sends no request", "remove it; the command reads its secrets itself"))
         }),
         (false, true) if section.has("header") && !section.has("secret") => {
-            let remedy = "add secret = \"/etc/cygnet/chat.secret\", the file with its value";
+            let remedy = "add secret = \"/etc/cygnet/chat.secret\", a file that contains its value";
             Some(("header", Fault::new("the header has no value", remedy)))
         }
         (false, true) => {
             let is_plain = hook.url.as_ref().is_some_and(|url| !url.starts_with("https:"));
-            let fault = || Fault::new("the URL speaks no TLS", "write it with https://, or remove this");
+            let fault = || Fault::new("the URL does not use TLS", "write it with https://, or remove this");
             (is_plain && section.has("tls")).then(|| ("tls", fault()))
         }
     };

@@ -28,7 +28,7 @@ fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> 
     let ascii = idna::domain_to_ascii(host).unwrap_or_default();
     let name = ascii.strip_suffix('.').unwrap_or(&ascii).to_owned();
     host_text(&name, &name).map_err(|_| {
-        Fault::new(format!("{shown} is not a host name"), "write it as DNS has it: \"db1.example.org:5432\"")
+        Fault::new(format!("{shown} is not a host name"), "write a DNS name such as \"db1.example.org:5432\"")
     })?;
     let is_service = name.starts_with('_');
     let port = match port {
@@ -38,7 +38,7 @@ fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> 
             return Err(Fault::new(format!("{shown} has no port"), remedy));
         }
         Some(_) if is_service => {
-            let what = format!("{shown} is the name of SRV records, which say the port");
+            let what = format!("{shown} is an SRV name, whose records provide the port");
             return Err(Fault::new(what, format!("write \"{host}\"")));
         }
         Some(port) => match port.parse() {
@@ -51,7 +51,7 @@ fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> 
     };
     let labels = || name.split('.').take_while(|label| label.starts_with('_')).count();
     if is_service && (labels() != 2 || name.split('.').count() < 3) {
-        let what = format!("{shown} is neither a host name nor that of SRV records");
+        let what = format!("{shown} is neither a host name nor an SRV name");
         return Err(Fault::new(what, "write \"_SERVICE._tcp.example.org\", or a host name with its port"));
     }
     Ok(HostName { name, port })
@@ -121,7 +121,7 @@ pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Repo
             number.is_some_and(|number| !number.is_empty() && number.chars().all(|c| c.is_ascii_digit()))
         };
         for (section, other) in servers.iter().filter(|(_, other)| is_theirs(&other.name)) {
-            let what = format!("the addresses of server {} are called like this", several.name);
+            let what = format!("this name is reserved for the numbered addresses of server {}", several.name);
             section.fault(
                 report,
                 "name",

@@ -239,14 +239,14 @@ pub(crate) fn refuse_unfit<M>(
     for key in keys.iter().filter(|key| section.has(key.name)) {
         let is_set = (key.show)(model) != (key.show)(usual);
         if key.fits == Fits::Tcp && service.transport == Transport::Udp && is_set {
-            let what = "datagrams have no such thing";
+            let what = "not supported for UDP services";
             section.fault(report, key.name, Fault::new(what, "remove it, or write transport = \"tcp\""));
             continue;
         }
         match service.way() {
             way if key.fits.suits(Transport::Tcp, way) => {}
             Way::Direct => {
-                let what = "with direct server return this node has frames, not connections";
+                let what = "not supported with direct server return, which forwards frames and sees no connections";
                 section.fault(report, key.name, Fault::new(what, "remove it, or remove [service.dsr]"));
             }
             Way::Kernel if is_set => section.fault(report, key.name, forward::unfit(key.name)),

@@ -20,12 +20,12 @@ pub(super) fn acl(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Ta
     let elements = section.list("entries");
     if elements.is_empty() {
         let remedy =
-            "add entries = [\"permit 10.0.0.0/8\"]; who is on no entry is treated unlike the last one";
+            "add entries = [\"permit 10.0.0.0/8\"]; clients that match no entry get the opposite of the last entry";
         section.fault(report, "entries", Fault::new("the list is empty", remedy));
     }
     if elements.len() > ACL_ENTRIES_MAX {
         let what = format!("{} entries, and {ACL_ENTRIES_MAX} is the limit", elements.len());
-        section.fault(report, "entries", Fault::new(what, "join neighbouring networks"));
+        section.fault(report, "entries", Fault::new(what, "merge adjacent networks"));
     }
     let entries = section.each(report, "entries", ACL_ENTRIES_MAX, |value| match value.as_str() {
         Some(line) => entry(line),
@@ -93,7 +93,7 @@ fn masked(address: Ipv4Addr, mask: Ipv4Addr, line: &str) -> Result<AclMatch, Fau
 }
 
 fn stray_bits(line: &str, meant: &impl fmt::Display) -> Fault {
-    let what = format!("\"{}\" has bits outside its mask, and would fit nobody", shortened(line));
+    let what = format!("\"{}\" has bits set outside its mask, and would match no client", shortened(line));
     Fault::new(what, format!("write {meant}"))
 }
 

@@ -70,11 +70,11 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
     };
     if config.insecure && config.remote.is_some() {
         let what =
-            "the links of this cluster are not encrypted, so it has no authority that signs certificates";
+            "a cluster with `insecure` has no certificate authority to issue client certificates";
         root.fault(
             report,
             "remote",
-            Fault::new(what, "remove it, or remove `insecure` and begin the cluster anew"),
+            Fault::new(what, "remove it, or remove `insecure` and create the cluster again"),
         );
     }
     if report.is_clean() && !config.members.iter().any(|member| member.name == config.name) {
@@ -87,14 +87,14 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
 
 pub(super) fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
     values::integer(value, 1..=254, "priority").map_err(|fault| {
-        Fault::new(fault.what, "write 1 to 254; higher is preferred (0 and 255 have a meaning of their own)")
+        Fault::new(fault.what, "write 1 to 254; higher is preferred (VRRP reserves 0 and 255)")
     })
 }
 
 /// The same for one virtual address, which may be this node's own (RFC 9568 section 6.1).
 pub(super) fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
     values::integer(value, 1..=255, "priority").map_err(|fault| {
-        let remedy = "write 1 to 254, higher is preferred; or 255 where the address is this node's own";
+        let remedy = "write 1 to 254, higher is preferred; or 255 if this node owns the address";
         Fault::new(fault.what, remedy)
     })
 }
@@ -125,7 +125,7 @@ fn sources<'v, 'd: 'v>(
             let what = format!("more than {SOURCES_MAX} addresses are given");
             return Err(Fault::new(
                 what,
-                "each allows some 28,000 connections to a server: fewer are enough",
+                "list fewer; each allows about 28,000 connections to a server",
             ));
         }
     }
@@ -152,7 +152,7 @@ fn per_vip(root: &Section<'_>, report: &mut Report<'_>) -> BTreeMap<String, Node
             section.fault_here(report, fault);
         }
         if section.has("priority") && section.has("advskew") {
-            let what = "`priority` is there as well, and says the same the other way round";
+            let what = "`priority` is set too, and both control the same ranking";
             section.fault(report, "advskew", Fault::new(what, "remove one of the two"));
         }
         let mut vip = NodeVip::default();
@@ -195,7 +195,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>, own: &str) -> Cluster {
     if (given || witness) && (insecure || !sections.is_empty()) {
         let key = if given { "address" } else { "witness" };
         let fault = Fault::new(
-            "not beside `insecure` or a list of members",
+            "cannot be combined with `insecure` or a list of members",
             "keep it, and remove `insecure` and the list: nodes then join by a token; or write it in the list only",
         );
         section.fault(report, key, fault);
@@ -235,7 +235,7 @@ fn addresses(value: &DeValue<'_>) -> Result<(SocketAddr, Vec<SocketAddr>), Fault
         all.push(address);
     }
     if all.len() > ADDRESSES_MAX {
-        let what = format!("{} of them, and {ADDRESSES_MAX} is the limit", all.len());
+        let what = format!("{} entries, and {ADDRESSES_MAX} is the limit", all.len());
         return Err(Fault::new(what, "write one address for each link between the nodes"));
     }
     let (first, more) = all.split_first().ok_or_else(|| {
@@ -245,7 +245,7 @@ fn addresses(value: &DeValue<'_>) -> Result<(SocketAddr, Vec<SocketAddr>), Fault
 }
 
 fn not_beside_an_address() -> Fault {
-    Fault::new("a list of members beside `address`", "remove the list: nodes join by `cygnet cluster join`")
+    Fault::new("a list of members cannot be combined with `address`", "remove the list: nodes join by `cygnet cluster join`")
 }
 
 /// For those whose file comes from before links were encrypted.

@@ -81,7 +81,7 @@ fn virtual_sources(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
 
 fn moves((address, vip): (&IpAddr, &String)) -> String {
     format!(
-        "\"{address}\" is virtual (vip {vip}): it moves away with the address and breaks every backend session"
+        "\"{address}\" is virtual (vip {vip}): a failover would break every connection to the servers"
     )
 }
 
@@ -91,7 +91,7 @@ fn virtual_members(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
     for (member, address) in all {
         if let Some(vip) = virtual_addresses.get(&address.ip()) {
             let what = format!(
-                "{address} is virtual (vip {}): the nodes would lose each other when it moves",
+                "{address} is virtual (vip {}): the nodes would lose contact when it moves",
                 vip.name
             );
             let key = format!("cluster.member[{}].address", member.name);
@@ -141,7 +141,7 @@ fn virtual_service_sources(
         let address = service.source?;
         let name = &virtual_addresses.get(&address)?.name;
         let remedy =
-            "write an address that every node has and keeps, or remove it: the nodes' own `source` counts";
+            "write an address that every node has and keeps, or remove it to use each node's own `source`";
         Some(Problem::new(
             CLUSTER_FILE,
             format!("service[{}].source", service.name),
@@ -159,7 +159,7 @@ fn missing_countries(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Probl
     if node.countries.is_some() || is_witness(node) {
         return None;
     }
-    let what = format!("access list {} names countries, and this node has no database of them", list.name);
+    let what = format!("access list {} has country entries, but this node has no country database", list.name);
     let remedy = "add `countries = \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"` to the node file";
     Some(Problem::new(NODE_FILE, "countries", what, remedy))
 }
@@ -193,7 +193,7 @@ fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
         let Some(exception) = node.per_vip.get(&vip.name) else { continue };
         let is_carp = vip.protocol == Protocol::Carp;
         if exception.advskew.is_some() && !is_carp {
-            let what = format!("{} is elected by VRRP, which has no advskew", vip.name);
+            let what = format!("{} uses VRRP, which has no advskew", vip.name);
             let key = format!("vip[{}].advskew", vip.name);
             problems.push(Problem::new(
                 NODE_FILE,
@@ -203,7 +203,7 @@ fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
             ));
         }
         if exception.priority == Some(PRIORITY_OWNER) && is_carp {
-            let what = format!("{} is elected by CARP, which knows no owner", vip.name);
+            let what = format!("{} uses CARP, which has no address owner", vip.name);
             let key = format!("vip[{}].priority", vip.name);
             problems.push(Problem::new(NODE_FILE, key, what, "write 1 to 254, or `advskew = 0`"));
         }
@@ -251,7 +251,7 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
 
 fn missing_key(vip: &Vip, id: u8, what: String) -> Problem {
     let key = format!("vip[{}].auth.keys[{id}].file", vip.name);
-    let remedy = "each node needs the same key in this file, readable by the user of Cygnet alone";
+    let remedy = "each node needs the same key in this file, readable only by the user that runs Cygnet";
     Problem::new(CLUSTER_FILE, key, what, remedy)
 }
 

@@ -12,7 +12,7 @@ pub(super) fn of(key: &str, known: &[&str]) -> Option<&'static str> {
         ("[service.tls]", names(TLS)),
         ("[[vip]]", names(VIP)),
         ("[[hook]]", names(HOOK)),
-        ("the node's file", names(NODE)),
+        ("the node file", names(NODE)),
     ];
     // An emergency server is no server of the list, and has no use for all that those have.
     let is_part = |keys: &[&str]| known.iter().all(|known| keys.contains(known));

@@ -28,7 +28,7 @@ pub(super) fn remote(root: &Section<'_>, report: &mut Report<'_>) -> Option<Opti
     let roles = lists(&section, report, certificate);
     if !section.has("operators") && !section.has("readers") {
         let remedy = "add operators = [\"anna\"], and make the certificate with `cygnet access create anna`";
-        section.fault(report, "operators", Fault::new("nobody may use it", remedy));
+        section.fault(report, "operators", Fault::new("the remote API has no operators or readers", remedy));
     }
     Some(Some(Remote { listen: listen?, roles }))
 }
@@ -72,7 +72,7 @@ fn whom(value: &DeValue<'_>) -> Result<Whom, Fault> {
         && name.len() <= ACCOUNT_BYTES_MAX
         && name.bytes().all(|byte| byte.is_ascii_graphic());
     if !fits || name.contains(['@', '*', ':', '/']) {
-        return Err(Fault::new(format!("\"{}\" is no user or group", shortened(text)), remedy));
+        return Err(Fault::new(format!("\"{}\" is not a valid user or group name", shortened(text)), remedy));
     }
     Ok(if is_group { Whom::Group(name.to_owned()) } else { Whom::User(name.to_owned()) })
 }

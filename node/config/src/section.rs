@@ -80,7 +80,7 @@ impl<'d> Section<'d> {
                     "put it into the file of `certificate`".to_owned()
                 }
                 (Some(meant), _) => format!("did you mean `{meant}`?"),
-                (None, Some(place)) => format!("it belongs into {place}"),
+                (None, Some(place)) => format!("it belongs in {place}"),
                 (None, None) => format!("known here: {}", known.join(", ")),
             };
             report.add(&key.span(), self.key(&shortened(key.get_ref())), Fault::new("unknown key", remedy));
@@ -184,7 +184,7 @@ impl<'d> Section<'d> {
             return Vec::new();
         };
         if elements.len() > max {
-            let what = format!("{} of them, and {max} is the limit", elements.len());
+            let what = format!("{} entries, and {max} is the limit", elements.len());
             report.add(&value.span(), self.key(key), Fault::new(what, "split them over several clusters"));
         }
         let mut sections = Vec::new();
@@ -262,7 +262,7 @@ impl Taken {
                 Ok(())
             }
             Entry::Occupied(taken) => {
-                let what = format!("{value} is taken by the {} above", section_kind(taken.get()));
+                let what = format!("{value} is already used by the {} above", section_kind(taken.get()));
                 Err(Fault::new(what, format!("give each its own {key}")))
             }
         }

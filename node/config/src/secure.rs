@@ -20,11 +20,11 @@ pub(super) fn http(service: &Section<'_>, report: &mut Report<'_>) -> Option<Opt
     let mut http = Http::default();
     let is_whole = keys::read(HTTP, &section, report, &mut http);
     if http.redirect.is_some() && service.has("tls") {
-        let what = "clients of this service speak TLS already, and would be led round in a circle";
+        let what = "this service already uses TLS, so the redirect would loop";
         section.fault(report, "redirect", Fault::new(what, "remove it, or [service.tls]"));
     }
     if http.hsts.is_some() && !service.has("tls") {
-        let what = "clients believe this header only when it comes over TLS";
+        let what = "clients ignore this header unless it comes over TLS";
         section.fault(report, "hsts", Fault::new(what, "add [service.tls], or remove it"));
     }
     is_whole.then_some(Some(http))
@@ -46,18 +46,18 @@ pub(super) fn tls(service: &Section<'_>, report: &mut Report<'_>) -> Option<Opti
 fn refuse_contradictions(section: &Section<'_>, report: &mut Report<'_>, tls: &TlsListen) {
     if let Certificate::Cluster(name) = &tls.certificate {
         for key in ["key", "chain"].into_iter().filter(|key| section.has(key)) {
-            let what = format!("the cluster keeps certificate {name} with its key and its chain");
+            let what = format!("the cluster stores certificate {name} with its key and its chain");
             section.fault(report, key, Fault::new(what, "remove it, or name a file in `certificate`"));
         }
     }
     let no_authorities = tls.client_authorities.is_none() && tls.client_authorities_directory.is_none();
     if tls.client_required && no_authorities && tls.names.is_none() {
-        let what = "no authority of client certificates is named, so no client could pass";
+        let what = "there is no CA to verify client certificates, so every client would be refused";
         let remedy = "add client_authorities = \"/etc/cygnet/clients.crt\"";
         section.fault(report, "client_required", Fault::new(what, remedy));
     }
     if tls.newest.is_some_and(|newest| newest < tls.oldest) {
-        let what = "the newest protocol is older than the oldest";
+        let what = "`newest` is an older TLS version than `oldest`";
         section.fault(report, "newest", Fault::new(what, "write \"1.3\", or remove it"));
     }
 }
@@ -66,11 +66,11 @@ fn alpn(section: &Section<'_>, report: &mut Report<'_>) -> Vec<String> {
     let count = section.list("alpn").len();
     if count > ALPN_MAX {
         let what = format!("{count} protocols, and {ALPN_MAX} is the limit");
-        section.fault(report, "alpn", Fault::new(what, "offer what the servers speak"));
+        section.fault(report, "alpn", Fault::new(what, "list only the protocols that the servers support"));
     }
     section.each(report, "alpn", ALPN_MAX, |value| match value.as_str() {
         Some(name) if (1..=ALPN_BYTES_MAX).contains(&name.len()) => Ok(name.to_owned()),
-        _ => Err(Fault::new("not the name of a protocol", "write alpn = [\"h2\", \"http/1.1\"]")),
+        _ => Err(Fault::new("not a valid protocol name", "write alpn = [\"h2\", \"http/1.1\"]")),
     })
 }
 
@@ -80,7 +80,7 @@ pub(super) fn towards_server(server: &Section<'_>, report: &mut Report<'_>) -> O
     let mut tls = TlsConnect::default();
     let is_whole = keys::read(TOWARDS_SERVER, &section, report, &mut tls);
     if tls.insecure && tls.authorities.is_some() {
-        let what = "authorities are named, and any certificate is taken";
+        let what = "`insecure` turns verification off, so `authorities` would be ignored";
         section.fault(report, "insecure", Fault::new(what, "remove one of the two"));
     }
     is_whole.then_some(Some(tls))

@@ -48,8 +48,8 @@ fn server(
     hosts::complete(section, report, &mut server);
     keys::refuse_unfit(SERVER, section, report, (&server, &unnamed()), service);
     if is_whole && server.hard > 0 && (server.max == 0 || server.hard <= server.max) {
-        let what = format!("{} is no more than the limit for all ({})", server.hard, server.max);
-        let remedy = "it is the limit for remembered clients: write more than `max`, or remove it";
+        let what = format!("{} is not higher than `max` ({})", server.hard, server.max);
+        let remedy = "write a higher limit for sticky clients, or remove it";
         section.fault(report, "hard", Fault::new(what, remedy));
         return None;
     }

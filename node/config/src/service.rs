@@ -43,7 +43,7 @@ pub(super) fn service(
     service.routes = routes(section, report);
     if service.log_format == LogFormat::Combined && !section.has("http") {
         if section.has("log_format") {
-            let what = "this format is for requests, and without [service.http] there are none";
+            let what = "this format logs HTTP requests, and needs [service.http]";
             section.fault(
                 report,
                 "log_format",
@@ -53,7 +53,7 @@ pub(super) fn service(
         service.log_format = LogFormat::default();
     }
     if service.direct_return && service.log.take().is_some() && section.has("log") {
-        let what = "with `direct_return` the kernel remembers no connections";
+        let what = "with `direct_return` the kernel tracks no connections that could be logged";
         section.fault(
             report,
             "log",

@@ -53,9 +53,9 @@ pub(super) fn foreign(text: &str) -> Option<(Range<usize>, Fault)> {
     let yaml = || (first.starts_with("---") || first.ends_with(':')).then_some("YAML");
     let what = match known.or_else(yaml) {
         Some(kind) => format!("this is {kind}, not TOML"),
-        None => format!("this is no TOML: \"{}\" is neither a [table] nor `key = value`", shortened(first)),
+        None => format!("this is not TOML: \"{}\" is neither a [table] nor `key = value`", shortened(first)),
     };
-    Some((at..at + first.len(), Fault::new(what, "name the cluster's or the node's file")))
+    Some((at..at + first.len(), Fault::new(what, "pass the cluster file or the node file")))
 }
 
 /// The key of `key = value`.
@@ -81,7 +81,7 @@ pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<us
     }
     if let Some((at, char)) = found(INVISIBLE) {
         let what = format!("there is an invisible character (U+{:04X})", u32::from(char));
-        return (at, Fault::new(what, "delete it, and write a blank"));
+        return (at, Fault::new(what, "replace it with a space"));
     }
     if message.contains("duplicate key") {
         return (at.clone(), twice(line));
@@ -89,24 +89,24 @@ pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<us
     if let Some((key, value)) = unquoted(line) {
         let at = begin + line.find(value).unwrap_or(0);
         let value = shortened(value);
-        let what = format!("the text {value} stands without quotes");
+        let what = format!("the text {value} needs quotes");
         return (at..at + 1, Fault::new(what, format!("write {key} = \"{value}\"")));
     }
     let what = format!("not valid TOML: {}", message.replace('\n', " "));
-    (at.clone(), Fault::new(what, "strings stand in double quotes, tables in [brackets]"))
+    (at.clone(), Fault::new(what, "put strings in double quotes, and table names in [brackets]"))
 }
 
 fn twice(line: &str) -> Fault {
     let head = line.trim().strip_prefix('[').and_then(|rest| rest.split(']').next()).map(str::trim);
     match head.filter(|head| LISTS.contains(head)) {
         Some(head) => {
-            Fault::new(format!("[{head}] stands here a second time"), format!("write each as [[{head}]]"))
+            Fault::new(format!("[{head}] is defined twice"), format!("write each as [[{head}]]"))
         }
         None => {
             let what = match (head, key_of(line)) {
-                (Some(head), _) => format!("[{}] stands here a second time", shortened(head)),
-                (None, Some(key)) => format!("`{}` stands here a second time", shortened(key)),
-                (None, None) => "a key stands here a second time".to_owned(),
+                (Some(head), _) => format!("[{}] is defined twice", shortened(head)),
+                (None, Some(key)) => format!("`{}` is defined twice", shortened(key)),
+                (None, None) => "a key is defined twice".to_owned(),
             };
             Fault::new(what, "remove one of the two")
         }
@@ -141,21 +141,21 @@ mod tests {
             ),
             (
                 "[[vip]]\nname =\u{a0}\"www\"",
-                "c:2:7: there is an invisible character (U+00A0); delete it, and write a blank",
+                "c:2:7: there is an invisible character (U+00A0); replace it with a space",
             ),
             (
                 "[[vip]]\naddress = 192.0.2.100",
-                "c:2:11: the text 192.0.2.100 stands without quotes; write address = \"192.0.2.100\"",
+                "c:2:11: the text 192.0.2.100 needs quotes; write address = \"192.0.2.100\"",
             ),
             (
                 "[[vip]]\nprotocol = vrrp3 # new",
-                "c:2:12: the text vrrp3 stands without quotes; write protocol = \"vrrp3\"",
+                "c:2:12: the text vrrp3 needs quotes; write protocol = \"vrrp3\"",
             ),
             (
                 "[[service]]\n[service.server]\n[service.server]",
-                "c:3:10: [service.server] stands here a second time; write each as [[service.server]]",
+                "c:3:10: [service.server] is defined twice; write each as [[service.server]]",
             ),
-            ("[[vip]]\nid = 1\nid = 2", "c:3:1: `id` stands here a second time; remove one of the two"),
+            ("[[vip]]\nid = 1\nid = 2", "c:3:1: `id` is defined twice; remove one of the two"),
         ];
         for (text, message) in wrong {
             assert_eq!(told(text), [message], "{text}");
@@ -171,7 +171,7 @@ mod tests {
             ),
             (
                 "! x\nvrrp_instance www {\n  state MASTER\n}\n",
-                "c:1:1: this is no TOML: \"! x\" is neither a [table] nor `key = value`",
+                "c:1:1: this is not TOML: \"! x\" is neither a [table] nor `key = value`",
             ),
             (
                 "# mine\nvrrp_instance www {\n  state MASTER\n}\n",
@@ -185,7 +185,7 @@ mod tests {
             ("{\"vip\": []}", "c:1:1: this is JSON, not TOML"),
         ];
         for (text, message) in files {
-            assert_eq!(told(text), [format!("{message}; name the cluster's or the node's file")], "{text}");
+            assert_eq!(told(text), [format!("{message}; pass the cluster file or the node file")], "{text}");
         }
     }
 }

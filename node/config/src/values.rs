@@ -95,7 +95,7 @@ pub(super) fn path(value: &DeValue<'_>, bytes_max: usize) -> Checked<PathBuf> {
 
 fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
     if !path.starts_with('/') || path.contains('\0') {
-        let remedy = "write it from `/` on: the working directory of a daemon is nobody's guess";
+        let remedy = "begin it with `/`: a daemon has no meaningful working directory";
         return Err(Fault::new(format!("{} is not an absolute path", quoted(path)), remedy));
     }
     if path.len() > bytes_max {
@@ -118,7 +118,7 @@ pub(super) fn log(value: &DeValue<'_>) -> Checked<Option<LogTo>> {
             None => {
                 let remedy =
                     "write \"stdout\", \"syslog\", \"syslog:192.0.2.5:514\", the path of a file, or \"off\"";
-                return Err(Fault::new(format!("{} is no place for a log", quoted(given)), remedy));
+                return Err(Fault::new(format!("{} is not a log destination", quoted(given)), remedy));
             }
         },
     }))
@@ -161,7 +161,7 @@ fn without_zeros(given: &str) -> Option<Ipv4Addr> {
 fn unicast(address: IpAddr, given: &str) -> Checked<()> {
     let kind = match address {
         IpAddr::V4(Ipv4Addr::BROADCAST) => "the broadcast address",
-        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => "an IPv4 address in IPv6 clothes",
+        IpAddr::V6(v6) if v6.to_ipv4_mapped().is_some() => "an IPv4-mapped IPv6 address",
         _ if address.is_unspecified() => "the unspecified address",
         _ if address.is_multicast() => "a multicast address",
         _ => return Ok(()),
@@ -230,7 +230,7 @@ pub(super) fn host_text(name: &str, given: &str) -> Checked<()> {
     if given.len() <= HOST_BYTES_MAX && name.split('.').all(allowed) {
         return Ok(());
     }
-    let remedy = "write \"www.example.org\", names beyond ASCII in their xn-- form";
+    let remedy = "write \"www.example.org\", with non-ASCII names in their xn-- form";
     let star = if name == given { "" } else { ", and `*.` only at the front" };
     Err(Fault::new(format!("{} is not a host name", quoted(given)), format!("{remedy}{star}")))
 }
@@ -267,15 +267,15 @@ fn bad_socket(given: &str) -> Fault {
         return Fault::new(format!("{shown} has leading zeros"), remedy);
     }
     if given.contains('%') {
-        let what = format!("{shown} names an interface, which each node has its own of");
-        return Fault::new(what, "write an address that is valid beyond one link, such as \"[fd00::11]:80\"");
+        let what = format!("{shown} names an interface, which differs from node to node");
+        return Fault::new(what, "write an address that is not link-local, such as \"[fd00::11]:80\"");
     }
     // `2001:db8::1:80` can be read in two ways.
     if let Some((address, port)) = given.rsplit_once(':')
         && let (Ok(address), Ok(port)) = (address.parse::<Ipv6Addr>(), port.parse::<u16>())
     {
         let remedy = format!("write the address in brackets: \"[{address}]:{port}\"");
-        return Fault::new(format!("{shown} does not say where the address ends"), remedy);
+        return Fault::new(format!("{shown} is ambiguous, because the port could be part of the address"), remedy);
     }
     if let Ok(address) = given.parse::<IpAddr>() {
         let example = SocketAddr::new(address, 80);
@@ -293,7 +293,7 @@ fn bad_socket(given: &str) -> Fault {
         return Fault::new(format!("{shown} has no address"), remedy);
     }
     let remedy = if host.starts_with(|c: char| c.is_ascii_alphabetic()) && !host.contains(':') {
-        "names are not looked up: write the address, such as \"192.0.2.100:80\""
+        "host names are not allowed here: write the address, such as \"192.0.2.100:80\""
     } else {
         "write \"192.0.2.100:80\" or \"[2001:db8::100]:80\""
     };

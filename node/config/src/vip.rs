@@ -106,7 +106,7 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
     let before = report.count();
     if section.has(ONE) {
         let fault =
-            Fault::new("`addresses` is there as well", "write all of them there, and remove this one");
+            Fault::new("`addresses` is set too", "list all addresses there, and remove this key");
         section.fault(report, ONE, fault);
     }
     let given = section.list(MANY);
@@ -121,7 +121,7 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
     let addresses = section.each(report, MANY, ADDRESSES_MAX, |value| {
         let address = values::address(value)?;
         if before_it.contains(&address) {
-            return Err(Fault::new(format!("{address} is there twice"), "write each once"));
+            return Err(Fault::new(format!("{address} is listed twice"), "write each once"));
         }
         beside(address, &before_it, is_carp)?;
         taken.free(section, ONE, &address.to_string())?;
@@ -139,29 +139,29 @@ fn peers(section: &Section<'_>, report: &mut Report<'_>, addresses: &[IpAddr]) -
     if section.has(KEY) && !(1..=PEERS_MAX).contains(&given.len()) {
         let what = format!("{} peers, not 1 to {PEERS_MAX}", given.len());
         let remedy =
-            "write the addresses of the other speakers, or remove it: the multicast group is used then";
+            "write the addresses of the other routers, or remove it to use multicast";
         section.fault(report, KEY, Fault::new(what, remedy));
     }
     let mut before_it: Vec<IpAddr> = Vec::new();
     let peers = section.each(report, KEY, PEERS_MAX, |value| {
         let peer = values::address(value)?;
         if before_it.contains(&peer) {
-            return Err(Fault::new(format!("{peer} is there twice"), "write each once"));
+            return Err(Fault::new(format!("{peer} is listed twice"), "write each once"));
         }
         if addresses.contains(&peer) {
             let what = format!("{peer} is the virtual address itself, which moves");
-            return Err(Fault::new(what, "write the address that the peer keeps"));
+            return Err(Fault::new(what, "write the peer's own address"));
         }
         let has_family = addresses.iter().any(|address| address.is_ipv4() == peer.is_ipv4());
         if let Some(first) = addresses.first().filter(|_| !has_family) {
-            let what = format!("{peer} is not of the family of {first}");
-            return Err(Fault::new(what, "advertisements go over the family of the virtual address"));
+            let what = format!("{peer} is not in the same address family as {first}");
+            return Err(Fault::new(what, "write peers in the family of the virtual address"));
         }
         before_it.push(peer);
         Ok(peer)
     });
     if section.has("min_ttl") && !section.has(KEY) {
-        let what = "advertisements to the multicast group are refused with any TTL but 255";
+        let what = "multicast advertisements must always have TTL 255";
         section.fault(report, "min_ttl", Fault::new(what, "remove it, or write `peers`"));
     }
     (report.count() == before).then_some(peers)
@@ -174,10 +174,10 @@ fn refuse_accept(section: &Section<'_>, report: &mut Report<'_>) -> bool {
         let given = section.given(report, key, values::boolean).flatten();
         let fault = given.map(|value| match value == *refuses {
             true => Fault::new(
-                "a balancer that does not accept what is sent to its virtual address serves nobody",
+                "a node must accept packets to its virtual address in order to serve clients",
                 "remove it; an access list (`clients`) keeps clients off a service",
             ),
-            false => Fault::new("the holder always accepts what is sent to the address", "remove it"),
+            false => Fault::new("the holder always accepts packets to the address", "remove it"),
         });
         if let Some(fault) = fault {
             section.fault(report, key, fault);
@@ -191,7 +191,7 @@ fn beside(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Result<(), Fault
     match before.first() {
         Some(first) if first.is_ipv4() != address.is_ipv4() && !is_carp => {
             let what =
-                format!("{first} and {address} are of two families, and one advertisement carries one");
+                format!("{first} and {address} are in different families, and a VRRP advertisement carries only one");
             Err(Fault::new(what, "give the other family a [[vip]] of its own; it may have the same id"))
         }
         _ => Ok(()),
@@ -209,25 +209,25 @@ fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     let six = vip.addresses.first().is_some_and(IpAddr::is_ipv6);
     if vip.protocol == Protocol::Vrrp2 && six {
         let remedy = "write protocol = \"vrrp3\"";
-        section.fault(report, "protocol", Fault::new("VRRP version 2 knows no IPv6", remedy));
+        section.fault(report, "protocol", Fault::new("VRRP version 2 does not support IPv6", remedy));
     }
     if vip.checksum.is_some() && (vip.protocol != Protocol::Vrrp3 || six) {
         let what = "only VRRP version 3 over IPv4 has two forms of the checksum";
         section.fault(report, "checksum", Fault::new(what, "remove it"));
     }
     if vip.auth.is_some() && vip.protocol == Protocol::Carp {
-        let what = "CARP signs in its own way, and has no such keys";
+        let what = "signing keys are for VRRP only";
         section.fault(report, "auth", Fault::new(what, "remove it; `password` is CARP's key"));
     } else if vip.auth.is_some() && vip.password.is_some() {
-        let remedy = "remove one of them: the keys protect, the password is plain text";
-        section.fault(report, "password", Fault::new("there are keys as well ([vip.auth])", remedy));
+        let remedy = "remove one of them; the keys are safer, because the password is sent in plain text";
+        section.fault(report, "password", Fault::new("[vip.auth] is set too", remedy));
     }
     if vip.mode == Mode::Watch && vip.virtual_mac {
-        let what = "the other daemon moves the address, and makes the virtual MAC if there is one";
+        let what = "the other daemon moves the address, and manages any virtual MAC";
         section.fault(report, "virtual_mac", Fault::new(what, "remove it, or write mode = \"hold\""));
     }
     if vip.mode == Mode::Hold && vip.virtual_mac && families(&vip.addresses).count() > 1 {
-        let what = "a virtual MAC is of one family, and the addresses are of two";
+        let what = "a virtual MAC belongs to one address family, and the addresses are in two";
         section.fault(
             report,
             "virtual_mac",
@@ -236,7 +236,7 @@ fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     }
     if vip.mode == Mode::Hold && vip.protocol == Protocol::Carp && vip.password.is_none() {
         let remedy = "add `password = \"...\"`, the one that the other hosts of the vhid have";
-        section.fault(report, "password", Fault::new("CARP signs its adverts and needs a password", remedy));
+        section.fault(report, "password", Fault::new("CARP signs its advertisements and needs a password", remedy));
     }
 }
 
@@ -255,7 +255,7 @@ fn interval(value: &toml::de::DeValue<'_>, protocol: Option<Protocol>) -> Result
         humantime::format_duration(interval),
         humantime::format_duration(step)
     );
-    Err(Fault::new(what, "the protocol counts in such steps"))
+    Err(Fault::new(what, "round it; the protocol cannot express finer steps"))
 }
 
 fn password(value: &toml::de::DeValue<'_>, protocol: Option<Protocol>) -> Result<String, Fault> {
@@ -269,7 +269,7 @@ fn password(value: &toml::de::DeValue<'_>, protocol: Option<Protocol>) -> Result
     };
     if password.is_empty() || password.len() > most || password.contains('\0') {
         let what = format!("the password has {} bytes, not 1 to {most}", password.len());
-        return Err(Fault::new(what, "use the one that the other speakers use"));
+        return Err(Fault::new(what, "use the same password as the other routers"));
     }
     Ok(password.to_owned())
 }

@@ -400,7 +400,7 @@ fn user(check: &mut Check) -> Result<&mut Option<String>, Fault> {
 /// Where the password is. Whoever writes the password itself must not find it in the message.
 pub(super) fn password(value: &DeValue<'_>) -> Result<PasswordPlace, Fault> {
     let wrong = |_| {
-        let what = "it is neither the path of a file nor the name of a password that the nodes keep";
+        let what = "expected the absolute path of a file, or the name of a password that the cluster stores";
         Fault::new(
             what,
             "write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
@@ -426,7 +426,7 @@ fn talk(check: &mut Check) -> Result<&mut Talk, Fault> {
 
 /// For a key that this type of check has no use for.
 fn foreign(kind: &CheckKind, other: &str) -> Fault {
-    let what = format!("a check of type \"{}\" has no such thing", kind.word());
+    let what = format!("a check of type \"{}\" does not support this key", kind.word());
     Fault::new(what, format!("remove it, or write type = \"{other}\""))
 }
 
@@ -443,7 +443,7 @@ fn expect(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
 
 /// A number, a text with a list, or a list of both.
 fn statuses(value: &DeValue<'_>) -> Result<Statuses, Fault> {
-    let remedy = "write statuses from 200 to 599, such as \"200-399\" or \"200-299,401\"";
+    let remedy = "write status codes from 200 to 599, such as \"200-399\" or \"200-299,401\"";
     let element = |value: &DeValue<'_>| match value {
         DeValue::String(text) => Ok(text.to_string()),
         DeValue::Integer(number) => Ok(number.as_str().to_owned()),
@@ -457,7 +457,7 @@ fn statuses(value: &DeValue<'_>) -> Result<Statuses, Fault> {
         one => element(one)?,
     };
     let wrong =
-        |error| Fault::new(format!("\"{}\" is no list of statuses: {error}", shortened(&text)), remedy);
+        |error| Fault::new(format!("\"{}\" is not a list of status codes: {error}", shortened(&text)), remedy);
     text.parse().map_err(wrong)
 }
 
@@ -483,7 +483,7 @@ fn headers(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
         if own.contains(&name.to_ascii_lowercase().as_str()) {
             return Err(Fault::new(
                 format!("the check sets {name} itself"),
-                "remove it; `host` has a key of its own",
+                "remove it; to set Host, use the key `host`",
             ));
         }
         Ok(line)
@@ -493,11 +493,11 @@ fn headers(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 
 /// The target of a request in origin form (RFC 9112 section 3.2.1).
 fn path(value: &DeValue<'_>) -> Result<String, Fault> {
-    let remedy = "write it from `/` on, such as \"/health\", what is not ASCII as %XX";
+    let remedy = "begin it with `/`, such as \"/health\", and encode non-ASCII characters as %XX";
     let path = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
     let printable = path.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'#');
     if !path.starts_with('/') || !printable || path.len() > CHECK_PATH_MAX {
-        return Err(Fault::new(format!("\"{}\" is not the path of a request", shortened(path)), remedy));
+        return Err(Fault::new(format!("\"{}\" is not a valid URL path", shortened(path)), remedy));
     }
     Ok(path.to_owned())
 }

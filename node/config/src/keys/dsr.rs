@@ -54,8 +54,8 @@ fn ipv4(value: &DeValue<'_>) -> Result<Ipv4Addr, Fault> {
     match address(value)? {
         IpAddr::V4(address) => Ok(address),
         IpAddr::V6(address) => {
-            let what = format!("\"{address}\" is an IPv6 address, and direct server return goes by ARP");
-            Err(Fault::new(what, "write an IPv4 address; IPv6 wants a service with `listen`"))
+            let what = format!("\"{address}\" is an IPv6 address, and direct server return needs ARP");
+            Err(Fault::new(what, "write an IPv4 address; for IPv6, use a service with `listen`"))
         }
     }
 }

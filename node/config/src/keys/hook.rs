@@ -167,13 +167,13 @@ fn about(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 }
 
 fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let remedy = "write command = [\"/etc/cygnet/tell.sh\", \"ARGUMENT\"]";
+    let remedy = "write command = [\"/etc/cygnet/notify.sh\", \"ARGUMENT\"]";
     let argument = |one: &DeValue<'_>| match one.as_str() {
         // An argument may be empty.
         Some(text) if text.len() <= ARGUMENT_BYTES_MAX && !text.contains('\0') => Ok(text.to_owned()),
         Some(text) => {
             let what =
-                format!("\"{}\" is no argument of at most {ARGUMENT_BYTES_MAX} bytes", shortened(text));
+                format!("\"{}\" is not a valid argument of at most {ARGUMENT_BYTES_MAX} bytes", shortened(text));
             Err(Fault::new(what, remedy))
         }
         None => Err(wrong_type("a string", one, remedy)),
@@ -192,29 +192,29 @@ fn arguments(command: &[String]) -> Option<Value> {
 }
 
 fn url(value: &DeValue<'_>) -> Result<String, Fault> {
-    let remedy = "write it as \"https://chat.example.org/hooks/1\", what is not ASCII as %XX";
+    let remedy = "write it as \"https://chat.example.org/hooks/1\", and encode non-ASCII characters as %XX";
     let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
     // The URL may be a secret, and is in no message.
     let wrong = |what: &str| Err(Fault::new(what, remedy));
-    let Ok(url) = text.parse::<http::Uri>() else { return wrong("this is no URL") };
+    let Ok(url) = text.parse::<http::Uri>() else { return wrong("not a valid URL") };
     if text.len() > URL_BYTES_MAX {
         return Err(Fault::new(format!("the URL has more than {URL_BYTES_MAX} bytes"), remedy));
     }
     let has_user = url.authority().is_some_and(|authority| authority.as_str().contains('@'));
     match url.scheme_str() {
         _ if has_user => {
-            wrong("a user and a password do not belong into a URL: `secret` has a place for them")
+            wrong("the URL must not contain a user or password (use `secret` for credentials)")
         }
         Some("http" | "https") if url.host().is_some_and(|host| !host.is_empty()) => Ok(text.to_owned()),
-        _ => wrong("this is no URL of HTTP"),
+        _ => wrong("not an HTTP or HTTPS URL"),
     }
 }
 
 fn header(value: &DeValue<'_>) -> Result<String, Fault> {
-    let remedy = "write its name alone, such as \"X-Api-Key\"";
+    let remedy = "write only the name, such as \"X-Api-Key\"";
     let text = text_of(value, ARGUMENT_BYTES_MAX, "\"X-Api-Key\"")?;
     match text.parse::<http::HeaderName>() {
         Ok(_) => Ok(text),
-        Err(_) => Err(Fault::new(format!("\"{}\" is not the name of a header", shortened(&text)), remedy)),
+        Err(_) => Err(Fault::new(format!("\"{}\" is not a valid header name", shortened(&text)), remedy)),
     }
 }

@@ -57,7 +57,7 @@ fn hsts(value: &DeValue<'_>) -> Result<String, Fault> {
     };
     let printable = value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
     if !printable || value.len() > WORDS_BYTES_MAX || !value.split(';').any(is_age) {
-        let what = format!("\"{}\" does not say for how many seconds", shortened(value));
+        let what = format!("\"{}\" is not a valid header value with `max-age`", shortened(value));
         return Err(Fault::new(what, remedy));
     }
     Ok(value.to_owned())

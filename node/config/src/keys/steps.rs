@@ -29,7 +29,7 @@ fn step(value: &DeValue<'_>) -> Result<Talk, Fault> {
             "send" => &mut step.send,
             "expect" => &mut step.expect,
             other => {
-                return Err(Fault::new(format!("a step has no \"{}\"", shortened(other)), REMEDY));
+                return Err(Fault::new(format!("a step has no key \"{}\"", shortened(other)), REMEDY));
             }
         };
         *place = bytes(value.get_ref())?;

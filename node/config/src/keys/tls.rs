@@ -147,7 +147,7 @@ pub(super) fn certificate(value: &DeValue<'_>) -> Result<Certificate, Fault> {
 }
 
 fn ciphers(value: &DeValue<'_>) -> Result<String, Fault> {
-    let remedy = "write a list in OpenSSL's words, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"";
+    let remedy = "write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"";
     let list = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
     if list.is_empty() || list.len() > WORDS_BYTES_MAX || !list.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Fault::new(format!("\"{}\" is not a list of ciphers", shortened(list)), remedy));

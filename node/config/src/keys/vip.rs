@@ -259,7 +259,7 @@ fn own_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     if is_own {
         return Ok(address);
     }
-    let what = format!("{address} is not the same program on each node, seen from itself");
+    let what = format!("{address} is not a loopback address, so the nodes would not each check their own program");
     Err(Fault::new(what, "have the program listen on 127.0.0.1 too, and write \"127.0.0.1:PORT\""))
 }
 

@@ -383,7 +383,7 @@ impl fmt::Display for Statuses {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StatusesError {
     /// An element is neither a status nor two of them with a hyphen.
-    #[error("it has an element that is no status from 200 to 599, nor a range of them")]
+    #[error("an element is neither a code from 200 to 599 nor a range of codes")]
     NotAStatus,
     /// A range that ends before it begins.
     #[error("{0}-{1} ends before it begins")]

@@ -111,7 +111,7 @@ fn a_wrong_default_is_named_once_and_at_its_place() {
         ("[defaults.service]\nlisten = [\"192.0.2.100:80\"]", &unknown),
         (
             "[defaults]\nkeepalive = true",
-            "c:2:1: defaults.keepalive: unknown key; it belongs into [[service]]",
+            "c:2:1: defaults.keepalive: unknown key; it belongs in [[service]]",
         ),
     ];
     for (defaults, expected) in wrong {

@@ -124,7 +124,7 @@ fn servers_that_answer_clients_themselves_get_their_packets_as_they_are() {
     );
     let logged = told("log = \"stdout\"", "");
     assert!(
-        logged.contains("service[web].log: with `direct_return` the kernel remembers no connections"),
+        logged.contains("service[web].log: with `direct_return` the kernel tracks no connections that could be logged"),
         "{logged}"
     );
     let proxied = with(CLUSTER, "[[service.server]]", "direct_return = true\n[[service.server]]");

@@ -70,7 +70,7 @@ fn the_api_for_other_machines_says_where_and_for_whom_and_needs_encrypted_links(
     assert_eq!(remote.roles, roles);
     for (before, lines, word) in [
         (encrypted, "operators = [\"anna\"]", "remote.listen: missing"),
-        (encrypted, "listen = \"10.0.0.1:7301\"", "nobody may use it"),
+        (encrypted, "listen = \"10.0.0.1:7301\"", "the remote API has no operators or readers"),
         (encrypted, "listen = \"10.0.0.1:7301\"\nreaders = [\"@netops\"]", "has the character '@'"),
         (NODE, whole, "not encrypted"),
     ] {

@@ -27,15 +27,15 @@ fn a_hook_says_when_and_what() {
         ),
         (
             events,
-            ": nothing is done for its events; add command = [\"/etc/cygnet/tell.sh\"], or url = \"https://...\"",
+            ": the hook has neither `command` nor `url`; add command = [\"/etc/cygnet/notify.sh\"], or url = \"https://...\"",
         ),
         (
             "events = [\"active\"]\ncommand = \"/bin/true\"",
-            ".command: expected a list, not a string; write command = [\"/etc/cygnet/tell.sh\", \"ARGUMENT\"]",
+            ".command: expected a list, not a string; write command = [\"/etc/cygnet/notify.sh\", \"ARGUMENT\"]",
         ),
         (
             "events = [\"active\"]\ncommand = [\"tell.sh\"]",
-            ".command: \"tell.sh\" is not an absolute path; write it from `/` on: the working directory of a daemon is nobody's guess",
+            ".command: \"tell.sh\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
         ),
         (
             "events = [\"active\"]\ncommand = [\"/bin/true\"]\nsecret = \"/k\"",
@@ -43,19 +43,19 @@ fn a_hook_says_when_and_what() {
         ),
         (
             "events = [\"active\"]\ncommand = [\"/bin/true\"]\nurl = \"http://a/\"",
-            ".url: there is a command as well; give each a [[hook]] of its own",
+            ".url: `command` and `url` are both set; give each a [[hook]] of its own",
         ),
         (
             "events = [\"active\"]\nurl = \"https://a/\"\nheader = \"X-Key\"",
-            ".header: the header has no value; add secret = \"/etc/cygnet/chat.secret\", the file with its value",
+            ".header: the header has no value; add secret = \"/etc/cygnet/chat.secret\", a file that contains its value",
         ),
         (
             "events = [\"active\"]\nurl = \"https://a/\"\nheader = \"X Key\"\nsecret = \"/k\"",
-            ".header: \"X Key\" is not the name of a header; write its name alone, such as \"X-Api-Key\"",
+            ".header: \"X Key\" is not a valid header name; write only the name, such as \"X-Api-Key\"",
         ),
         (
             "events = [\"active\"]\nurl = \"http://a/\"\n[hook.tls]",
-            ".tls: the URL speaks no TLS; write it with https://, or remove this",
+            ".tls: the URL does not use TLS; write it with https://, or remove this",
         ),
         (
             "events = [\"active\"]\ncommand = [\"/bin/true\"]\ntimeout = \"1h\"",
@@ -67,7 +67,7 @@ fn a_hook_says_when_and_what() {
     }
     let twice =
         format!("{}[[hook]]\nname = \"chat\"\n{events}", hook("events = [\"alert\"]\nurl = \"http://a/\""));
-    assert!(wrong(&twice).contains("chat is taken by the hook chat above"), "{}", wrong(&twice));
+    assert!(wrong(&twice).contains("chat is already used by the hook chat above"), "{}", wrong(&twice));
 }
 
 #[test]
@@ -156,12 +156,12 @@ fn the_check_of_an_address_asks_a_program_of_the_node_itself() {
         ("type = \"tcp\"", ".check.address: missing; add `address = \"127.0.0.1:53\"`"),
         (
             "address = \"192.0.2.100:53\"",
-            ".check.address: 192.0.2.100:53 is not the same program on each node, seen from itself; have the program listen on 127.0.0.1 too, and write \"127.0.0.1:PORT\"",
+            ".check.address: 192.0.2.100:53 is not a loopback address, so the nodes would not each check their own program; have the program listen on 127.0.0.1 too, and write \"127.0.0.1:PORT\"",
         ),
         ("address = \"127.0.0.1:53\"\non_down = \"close\"", ".check.on_down: unknown key"),
         (
             "address = \"127.0.0.1:53\"\ntype = \"udp\"",
-            ".check.send: nobody answers a datagram that was never sent",
+            ".check.send: a UDP check needs data to send",
         ),
     ];
     for (lines, told) in cases {

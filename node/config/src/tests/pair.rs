@@ -36,7 +36,7 @@ fn a_list_with_a_country_needs_a_database_unless_the_node_is_a_witness() {
     let mut node = parse_node(NODE, "n").unwrap();
     assert_eq!(
         printed(&check_pair(&node, &cluster)),
-        "node: countries: access list home names countries, and this node has no database of them; add `countries = \
+        "node: countries: access list home has country entries, but this node has no country database; add `countries = \
          \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"` to the node file"
     );
     node.members
@@ -96,7 +96,7 @@ fn the_members_of_a_group_have_one_priority_on_a_node() {
     assert!(
         problems.starts_with("node: vip[six].priority: www has priority ")
             && problems.ends_with(
-                " here, six has 90, and both are of group edge; give all members of a group the same priority on a node"
+                " here, six has 90, and both are in group edge; give all members of a group the same priority on a node"
             ),
         "{problems}"
     );
@@ -219,16 +219,16 @@ fn a_preference_is_written_as_the_protocol_counts_it() {
     assert_eq!(["advskew = 0", "advskew = 100", "advskew = 254"].map(priority), [254, 154, 0]);
     assert_eq!(
         check(&node("advskew = 10"), CLUSTER),
-        "node: vip[www].advskew: www is elected by VRRP, which has no advskew; write `priority`, 1 to 254; higher is preferred"
+        "node: vip[www].advskew: www uses VRRP, which has no advskew; write `priority`, 1 to 254; higher is preferred"
     );
     assert_eq!(check(&node("priority = 255"), CLUSTER), "");
     assert_eq!(
         check(&node("priority = 255"), &carp),
-        "node: vip[www].priority: www is elected by CARP, which knows no owner; write 1 to 254, or `advskew = 0`"
+        "node: vip[www].priority: www uses CARP, which has no address owner; write 1 to 254, or `advskew = 0`"
     );
     assert_eq!(
         printed(&parse_node(&node("priority = 9\nadvskew = 9"), "n").unwrap_err()).split("advskew: ").nth(1),
-        Some("`priority` is there as well, and says the same the other way round; remove one of the two")
+        Some("`priority` is set too, and both control the same ranking; remove one of the two")
     );
 }
 

@@ -31,17 +31,17 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "192.0.2.100\"\n",
         "::ffff:192.0.2.1\"\n",
-        "c:3:11: vip[www].address: \"::ffff:192.0.2.1\" is an IPv4 address in IPv6 clothes; write the address of one machine",
+        "c:3:11: vip[www].address: \"::ffff:192.0.2.1\" is an IPv4-mapped IPv6 address; write the address of one machine",
     ),
     (
         "192.0.2.100\"\nprotocol = \"vrrp3",
         "2001:db8::1\"\nprotocol = \"vrrp2",
-        "c:4:12: vip[www].protocol: VRRP version 2 knows no IPv6; write protocol = \"vrrp3\"",
+        "c:4:12: vip[www].protocol: VRRP version 2 does not support IPv6; write protocol = \"vrrp3\"",
     ),
     (
         "vrrp3",
         "carp",
-        "c:1:1: vip[www].password: CARP signs its adverts and needs a password; add `password = \"...\"`, the one that the other hosts of the vhid have",
+        "c:1:1: vip[www].password: CARP signs its advertisements and needs a password; add `password = \"...\"`, the one that the other hosts of the vhid have",
     ),
     (
         "mode = \"hold\"",
@@ -51,7 +51,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "vrrp3\"",
         "vrrp2\"\npassword = \"123456789\"",
-        "c:5:12: vip[www].password: the password has 9 bytes, not 1 to 8; use the one that the other speakers use",
+        "c:5:12: vip[www].password: the password has 9 bytes, not 1 to 8; use the same password as the other routers",
     ),
     ("vrrp3", "vrrp", "c:4:12: vip[www].protocol: \"vrrp\" is unknown; did you mean \"vrrp3\"?"),
     (
@@ -82,7 +82,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "mode = \"hold\"",
         "mode = \"hold\"\ninterval = \"15ms\"",
-        "c:7:12: vip[www].interval: 15ms is not a multiple of 10ms; the protocol counts in such steps",
+        "c:7:12: vip[www].interval: 15ms is not a multiple of 10ms; round it; the protocol cannot express finer steps",
     ),
     (
         "mode = \"hold\"",
@@ -132,7 +132,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "listen = [\"192.0.2.100:80\"]",
         "",
-        "c:7:1: service[web].listen: the service listens nowhere; add `listen = [\"192.0.2.100:80\"]`",
+        "c:7:1: service[web].listen: the service has no listening address; add `listen = [\"192.0.2.100:80\"]`",
     ),
     (
         "listen = [\"192.0.2.100:80\"]",
@@ -177,7 +177,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "listen = [\"192.0.2.100:80\"]",
         "listen = [\"2001:db8::1:80\"]",
-        "c:9:11: service[web].listen: \"2001:db8::1:80\" does not say where the address ends; write the address in brackets: \"[2001:db8::1]:80\"",
+        "c:9:11: service[web].listen: \"2001:db8::1:80\" is ambiguous, because the port could be part of the address; write the address in brackets: \"[2001:db8::1]:80\"",
     ),
     (
         "[[service.server]]",
@@ -207,12 +207,12 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "10.1.0.11:8080",
         "192.0.2.100:80",
-        "c:12:11: service[web].server[s1].address: 192.0.2.100:80 is where service web listens: connections would go round in a circle; write the address of the server itself",
+        "c:12:11: service[web].server[s1].address: 192.0.2.100:80 is where service web listens: connections would loop; write the address of the server itself",
     ),
     (
         "id = 51",
         "id = ",
-        "c:5:6: not valid TOML: string values must be quoted, expected literal string; strings stand in double quotes, tables in [brackets]",
+        "c:5:6: not valid TOML: string values must be quoted, expected literal string; put strings in double quotes, and table names in [brackets]",
     ),
 ];
 
@@ -234,19 +234,19 @@ fn what_must_be_unique_is() {
     let vip = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n";
     assert_eq!(
         followed_by(vip),
-        "c:14:8: vip[www].name: www is taken by the vip www above; give each its own name\n\
-         c:15:11: vip[www].address: 192.0.2.100 is taken by the vip www above; give each its own address\n\
-         c:17:6: vip[www].id: vrrp3 51 is taken by the vip www above; give each its own id"
+        "c:14:8: vip[www].name: www is already used by the vip www above; give each its own name\n\
+         c:15:11: vip[www].address: 192.0.2.100 is already used by the vip www above; give each its own address\n\
+         c:17:6: vip[www].id: vrrp3 51 is already used by the vip www above; give each its own id"
     );
     let service = "[[service]]\nname = \"web\"\nlisten = \"192.0.2.100:80\"\n\
                    [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:8080\"\n\
                    [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:8080\"\n";
     assert_eq!(
         followed_by(service),
-        "c:14:8: service[web].name: web is taken by the service web above; give each its own name\n\
+        "c:14:8: service[web].name: web is already used by the service web above; give each its own name\n\
          c:15:10: service[web].listen: this service already listens on 192.0.2.100:80; remove one of the two\n\
-         c:20:8: service[web].server[s1].name: s1 is taken by the server s1 above; give each its own name\n\
-         c:21:11: service[web].server[s1].address: 10.1.0.11:8080 is taken by the server s1 above; give each its own address"
+         c:20:8: service[web].server[s1].name: s1 is already used by the server s1 above; give each its own name\n\
+         c:21:11: service[web].server[s1].address: 10.1.0.11:8080 is already used by the server s1 above; give each its own address"
     );
 }
 
@@ -257,8 +257,8 @@ fn what_does_not_go_into_one_list_of_addresses_is_named_at_its_place() {
     assert_eq!(
         wrong("addresses = [\"192.0.2.100\", \"192.0.2.1000\", \"192.0.2.100\", \"2001:db8::1\"]"),
         "c:3:29: vip[www].addresses: \"192.0.2.1000\" is not an IP address; write an IPv4 or IPv6 address such as \"192.0.2.100\" or \"2001:db8::100\"\n\
-         c:3:45: vip[www].addresses: 192.0.2.100 is there twice; write each once\n\
-         c:3:60: vip[www].addresses: 192.0.2.100 and 2001:db8::1 are of two families, and one advertisement carries one; give the other family a [[vip]] of its own; it may have the same id"
+         c:3:45: vip[www].addresses: 192.0.2.100 is listed twice; write each once\n\
+         c:3:60: vip[www].addresses: 192.0.2.100 and 2001:db8::1 are in different families, and a VRRP advertisement carries only one; give the other family a [[vip]] of its own; it may have the same id"
     );
     assert_eq!(
         wrong("addresses = []"),
@@ -267,12 +267,12 @@ fn what_does_not_go_into_one_list_of_addresses_is_named_at_its_place() {
     let both = format!("{one}\naddresses = [\"192.0.2.101\"]");
     assert_eq!(
         wrong(&both),
-        "c:3:11: vip[www].address: `addresses` is there as well; write all of them there, and remove this one"
+        "c:3:11: vip[www].address: `addresses` is set too; list all addresses there, and remove this key"
     );
     let second = "[[vip]]\nname = \"mail\"\naddresses = [\"192.0.2.101\", \"192.0.2.100\"]\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"\n";
     assert_eq!(
         followed_by(second),
-        "c:15:29: vip[mail].addresses: 192.0.2.100 is taken by the vip www above; give each its own address"
+        "c:15:29: vip[mail].addresses: 192.0.2.100 is already used by the vip www above; give each its own address"
     );
 }
 
@@ -284,12 +284,12 @@ fn one_vhid_of_carp_has_both_families_and_then_it_is_taken_for_both() {
     assert_eq!(parse_cluster(&peers, "c").map(|config| config.vips[0].addresses.len()), Ok(2));
     assert_eq!(
         printed(&parse_cluster(&format!("{both}virtual_mac = true\n"), "c").unwrap_err()),
-        "c:8:15: vip[www].virtual_mac: a virtual MAC is of one family, and the addresses are of two; remove it: the MAC of the interface serves both"
+        "c:8:15: vip[www].virtual_mac: a virtual MAC belongs to one address family, and the addresses are in two; remove it: the MAC of the interface serves both"
     );
     let six = "[[vip]]\nname = \"six\"\naddress = \"2001:db8::101\"\nprotocol = \"carp\"\nid = 51\nmode = \"watch\"\n";
     assert_eq!(
         printed(&parse_cluster(&format!("{both}{six}"), "c").unwrap_err()),
-        "c:12:6: vip[six].id: carp 51 over IPv6 is taken by the vip www above; give each its own id"
+        "c:12:6: vip[six].id: carp 51 over IPv6 is already used by the vip www above; give each its own id"
     );
 }
 
@@ -316,18 +316,18 @@ fn peers_that_cannot_be_are_named_at_their_place() {
     };
     assert_eq!(
         wrong("peers = [\"192.0.2.11\", \"192.0.2.11\", \"192.0.2.100\", \"2001:db8::1\", \"224.0.0.18\"]"),
-        "c:6:24: vip[www].peers: 192.0.2.11 is there twice; write each once\n\
-         c:6:38: vip[www].peers: 192.0.2.100 is the virtual address itself, which moves; write the address that the peer keeps\n\
-         c:6:53: vip[www].peers: 2001:db8::1 is not of the family of 192.0.2.100; advertisements go over the family of the virtual address\n\
+        "c:6:24: vip[www].peers: 192.0.2.11 is listed twice; write each once\n\
+         c:6:38: vip[www].peers: 192.0.2.100 is the virtual address itself, which moves; write the peer's own address\n\
+         c:6:53: vip[www].peers: 2001:db8::1 is not in the same address family as 192.0.2.100; write peers in the family of the virtual address\n\
          c:6:68: vip[www].peers: \"224.0.0.18\" is a multicast address; write the address of one machine"
     );
     assert_eq!(
         wrong("peers = []"),
-        "c:6:9: vip[www].peers: 0 peers, not 1 to 16; write the addresses of the other speakers, or remove it: the multicast group is used then"
+        "c:6:9: vip[www].peers: 0 peers, not 1 to 16; write the addresses of the other routers, or remove it to use multicast"
     );
     assert_eq!(
         wrong("min_ttl = 255"),
-        "c:6:11: vip[www].min_ttl: advertisements to the multicast group are refused with any TTL but 255; remove it, or write `peers`"
+        "c:6:11: vip[www].min_ttl: multicast advertisements must always have TTL 255; remove it, or write `peers`"
     );
     assert_eq!(
         wrong("peers = \"192.0.2.11\"\nmin_ttl = 0"),
@@ -340,13 +340,13 @@ fn a_balancer_accepts_what_is_sent_to_its_address() {
     let wrong = |line: &str| {
         printed(&parse_cluster(&with(CLUSTER, "id = 51", &format!("id = 51\n{line}")), "c").unwrap_err())
     };
-    let refused = "a balancer that does not accept what is sent to its virtual address serves nobody; \
+    let refused = "a node must accept packets to its virtual address in order to serve clients; \
                    remove it; an access list (`clients`) keeps clients off a service";
     assert_eq!(wrong("accept = false"), format!("c:6:10: vip[www].accept: {refused}"));
     assert_eq!(wrong("no_accept = true"), format!("c:6:13: vip[www].no_accept: {refused}"));
     assert_eq!(
         wrong("accept_mode = true"),
-        "c:6:15: vip[www].accept_mode: the holder always accepts what is sent to the address; remove it"
+        "c:6:15: vip[www].accept_mode: the holder always accepts packets to the address; remove it"
     );
 }
 
@@ -381,11 +381,11 @@ fn a_group_has_several_members_that_move_by_the_same_rules() {
          too, or remove it here"
     );
     assert!(wrong(EDGE, &hold.replace("hold", "watch")).contains(
-        "vip[six].sync_group: six is moved by another daemon, which knows nothing of the group; remove it, or write \
+        "vip[six].sync_group: six is moved by another daemon, which does not know the group; remove it, or write \
          mode = \"hold\""
     ));
     assert!(wrong(EDGE, &format!("{hold}\npreempt = false")).contains(
-        "vip[six].preempt: www and six of group edge differ in it; write the same `preempt` in all of its [[vip]]: they \
+        "vip[six].preempt: www and six of group edge have different values; write the same `preempt` in all of its [[vip]]: they \
          move together"
     ));
     assert!(
@@ -470,13 +470,13 @@ fn limits_are_named() {
     let many = "[[vip]]\n".repeat(300);
     let problems = parse_cluster(&many, "c").unwrap_err();
     assert_eq!(problems.len(), PROBLEMS_MAX);
-    assert_eq!(problems[0].what, "300 of them, and 255 is the limit");
+    assert_eq!(problems[0].what, "300 entries, and 255 is the limit");
     let carp = "[[vip]]\nname = \"a\"\naddress = \"192.0.2.1\"\nprotocol = \"carp\"\nid = 1\nmode = \"watch\"\n\
                 password = \"12345678901234567890\"\ninterval = \"1500ms\"\n";
     assert_eq!(
         printed(&parse_cluster(carp, "c").unwrap_err()),
-        "c:7:12: vip[a].password: the password has 20 bytes, not 1 to 19; use the one that the other speakers use\n\
-         c:8:12: vip[a].interval: 1s 500ms is not a multiple of 1s; the protocol counts in such steps"
+        "c:7:12: vip[a].password: the password has 20 bytes, not 1 to 19; use the same password as the other routers\n\
+         c:8:12: vip[a].interval: 1s 500ms is not a multiple of 1s; round it; the protocol cannot express finer steps"
     );
 }
 
@@ -510,24 +510,24 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
     assert!(odd.contains("not made of pairs of hexadecimal digits") && !odd.contains("xyz"), "{odd}");
     assert_eq!(
         wrong(&format!("send = 1\nkeys = [{good}, {good}]")),
-        "c:9:41: vip[www].auth.keys[#2].id: there are two keys 1; give each its own, 1 to 255"
+        "c:9:41: vip[www].auth.keys[#2].id: two keys have the id 1; give each key its own id, 1 to 255"
     );
     assert_eq!(
         wrong("keys = [{ id = 1, file = \"/a\" }, { id = 2, file = \"/b\" }]"),
-        "c:7:1: vip[www].auth.send: of several keys one signs; add `send = 1`, the identifier of one of them"
+        "c:7:1: vip[www].auth.send: there are several keys, and none is selected for signing; add `send = 1`, with the id of one of them"
     );
     assert_eq!(
         wrong(&format!("send = 3\nkeys = [{good}]")),
-        "c:8:8: vip[www].auth.send: there is no key 3; name one of `keys`; on all nodes it must be among them before it signs"
+        "c:8:8: vip[www].auth.send: there is no key 3; write the id of one of the `keys`; all nodes must have a key before it is used for signing"
     );
-    assert!(wrong("keys = [{ id = 1 }]").contains("neither `file` nor `key` is there; write one of them"));
+    assert!(wrong("keys = [{ id = 1 }]").contains("neither `file` nor `key` is set; write one of them"));
     assert!(wrong("keys = [{ id = 0, file = \"/k\" }]").contains("key 0 is out of range"));
     assert!(wrong(&format!("mode = \"on\"\nkeys = [{good}]")).contains("receive-only"));
     assert!(wrong(&format!("time_window = \"301s\"\nkeys = [{good}]")).contains("auth.time_window"));
     assert!(wrong(&format!("time_window = \"1500ms\"\nkeys = [{good}]")).contains("not whole seconds"));
     assert!(
         wrong(&format!("anti_replay = \"monotonic\"\ntime_window = \"5s\"\nkeys = [{good}]"))
-            .contains("without clocks there is no window")
+            .contains("monotonic replay protection has no time window")
     );
     let with_protocol = |protocol: &str| {
         let text = auth(&format!("keys = [{good}]"));
@@ -535,11 +535,11 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
     };
     assert!(
         with_protocol("protocol = \"carp\"\npassword = \"secret\"")
-            .contains("CARP signs in its own way, and has no such keys; remove it; `password` is CARP's key")
+            .contains("signing keys are for VRRP only; remove it; `password` is CARP's key")
     );
     assert!(
         with_protocol("protocol = \"vrrp2\"\npassword = \"secret\"")
-            .contains("there are keys as well ([vip.auth])")
+            .contains("[vip.auth] is set too")
     );
 }
 
@@ -554,7 +554,7 @@ fn a_virtual_mac_is_of_an_address_that_cygnet_holds() {
     );
     let watched = with(CLUSTER, "mode = \"hold\"", "mode = \"watch\"\nvirtual_mac = true");
     let told = printed(&parse_cluster(&watched, "c").unwrap_err());
-    let end = "vip[www].virtual_mac: the other daemon moves the address, and makes the virtual MAC if there is one; \
+    let end = "vip[www].virtual_mac: the other daemon moves the address, and manages any virtual MAC; \
                remove it, or write mode = \"hold\"";
     assert!(told.ends_with(end), "{told}");
 }

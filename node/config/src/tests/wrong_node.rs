@@ -15,7 +15,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"lb1\"",
         "name = \"lb1\"\nroles = { operators = [\"alice\", \"@\", 7], writers = [] }",
-        "n:2:33: roles.operators: \"@\" is no user or group; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:38: roles.operators: expected a string, not an integer; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:42: roles.writers: unknown key; known here: operators, readers",
+        "n:2:33: roles.operators: \"@\" is not a valid user or group name; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:38: roles.operators: expected a string, not an integer; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:42: roles.writers: unknown key; known here: operators, readers",
     ),
     (
         "name = \"lb1\"",
@@ -45,7 +45,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "interface = \"eth0\"",
         "state_dir = \"lib\"",
-        "n:2:13: state_dir: \"lib\" is not an absolute path; write it from `/` on: the working directory of a daemon is nobody's guess",
+        "n:2:13: state_dir: \"lib\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
     ),
     (
         "interface = \"eth0\"",
@@ -65,12 +65,12 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "interface = \"eth0\"",
         "countries = \"GeoLite2.mmdb\"",
-        "n:2:13: countries: \"GeoLite2.mmdb\" is not an absolute path; write it from `/` on: the working directory of a daemon is nobody's guess",
+        "n:2:13: countries: \"GeoLite2.mmdb\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
     ),
     (
         "interface = \"eth0\"",
         "priority = 255",
-        "n:2:12: priority: priority 255 is out of range; write 1 to 254; higher is preferred (0 and 255 have a meaning of their own)",
+        "n:2:12: priority: priority 255 is out of range; write 1 to 254; higher is preferred (VRRP reserves 0 and 255)",
     ),
     (
         "interface = \"eth0\"",
@@ -102,7 +102,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "id = 2",
         "id = 1",
-        "n:11:6: cluster.member[lb2].id: 1 is taken by the member lb1 above; give each its own id",
+        "n:11:6: cluster.member[lb2].id: 1 is already used by the member lb1 above; give each its own id",
     ),
     (
         "id = 2",
@@ -112,12 +112,12 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"lb2\"",
         "name = \"lb1\"",
-        "n:12:8: cluster.member[lb1].name: lb1 is taken by the member lb1 above; give each its own name",
+        "n:12:8: cluster.member[lb1].name: lb1 is already used by the member lb1 above; give each its own name",
     ),
     (
         "10.0.0.2:7300",
         "10.0.0.1:7300",
-        "n:13:11: cluster.member[lb2].address: 10.0.0.1:7300 is taken by the member lb1 above; give each its own address",
+        "n:13:11: cluster.member[lb2].address: 10.0.0.1:7300 is already used by the member lb1 above; give each its own address",
     ),
     (
         "10.0.0.2:7300",
@@ -132,7 +132,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "\"10.0.0.2:7300\"",
         "[\"10.0.0.2:7300\", \"10.0.0.1:7300\"]",
-        "n:13:11: cluster.member[lb2].address: 10.0.0.1:7300 is taken by the member lb1 above; give each its own address",
+        "n:13:11: cluster.member[lb2].address: 10.0.0.1:7300 is already used by the member lb1 above; give each its own address",
     ),
     (
         "\"10.0.0.2:7300\"",
@@ -147,7 +147,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "\"10.0.0.2:7300\"",
         "[\"10.0.0.2:7300\", \"10.1.0.2:7300\", \"10.2.0.2:7300\", \"10.3.0.2:7300\", \"10.4.0.2:7300\"]",
-        "n:13:11: cluster.member[lb2].address: 5 of them, and 4 is the limit; write one address for each link between the nodes",
+        "n:13:11: cluster.member[lb2].address: 5 entries, and 4 is the limit; write one address for each link between the nodes",
     ),
     (
         "10.0.0.2:7300",
@@ -157,7 +157,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "10.0.0.2:7300",
         "lb2.example:7300",
-        "n:13:11: cluster.member[lb2].address: \"lb2.example:7300\" is not an address with a port; names are not looked up: write the address, such as \"192.0.2.100:7300\"",
+        "n:13:11: cluster.member[lb2].address: \"lb2.example:7300\" is not an address with a port; host names are not allowed here: write the address, such as \"192.0.2.100:7300\"",
     ),
 ];
 
@@ -216,5 +216,5 @@ fn too_many_members_are_refused() {
         ));
     }
     let problems = parse_node(&text, "n").unwrap_err();
-    assert!(problems.iter().any(|problem| problem.what == "8 of them, and 7 is the limit"), "{problems:?}");
+    assert!(problems.iter().any(|problem| problem.what == "8 entries, and 7 is the limit"), "{problems:?}");
 }

@@ -45,22 +45,22 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "max = 5\nhard = 5",
-        "c:15:8: service[web].server[s1].hard: 5 is no more than the limit for all (5); it is the limit for remembered clients: write more than `max`, or remove it",
+        "c:15:8: service[web].server[s1].hard: 5 is not higher than `max` (5); write a higher limit for sticky clients, or remove it",
     ),
     (
         "",
         "[service.abuse]\naddress = \"10.1.0.9:80\"",
-        "c:14:1: service[web].abuse: no client is ever denied; name an access list with `clients`, or set a `client_rate`, or remove the server",
+        "c:14:1: service[web].abuse: the service denies no clients, so this server would get none; name an access list with `clients`, or set a `client_rate`, or remove the server",
     ),
     (
         "",
         "[service.emergency]\naddress = \"192.0.2.100:80\"",
-        "c:15:11: service[web].emergency.address: 192.0.2.100:80 is where service web listens: connections would go round in a circle; write the address of the server itself",
+        "c:15:11: service[web].emergency.address: 192.0.2.100:80 is where service web listens: connections would loop; write the address of the server itself",
     ),
     (
         "",
         "[service.emergency]\nname = \"s1\"\naddress = \"10.1.0.9:80\"",
-        "c:15:8: service[web].emergency.name: s1 is taken by the server s1 above; give each its own name",
+        "c:15:8: service[web].emergency.name: s1 is already used by the server s1 above; give each its own name",
     ),
     (
         "",
@@ -85,22 +85,22 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"redis\"\ndatabase = \"shop\"",
-        "c:16:12: service[web].check.database: a check of type \"redis\" has no such thing; remove it, or write type = \"postgresql\"",
+        "c:16:12: service[web].check.database: a check of type \"redis\" does not support this key; remove it, or write type = \"postgresql\"",
     ),
     (
         "",
         "[service.check]\npath = \"/health\"",
-        "c:15:8: service[web].check.path: a check of type \"tcp\" has no such thing; remove it, or write type = \"http\"",
+        "c:15:8: service[web].check.path: a check of type \"tcp\" does not support this key; remove it, or write type = \"http\"",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\nexpect = \"20x\"",
-        "c:16:10: service[web].check.expect: \"20x\" is no list of statuses: it has an element that is no status from 200 to 599, nor a range of them; write statuses from 200 to 599, such as \"200-399\" or \"200-299,401\"",
+        "c:16:10: service[web].check.expect: \"20x\" is not a list of status codes: an element is neither a code from 200 to 599 nor a range of codes; write status codes from 200 to 599, such as \"200-399\" or \"200-299,401\"",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\npath = \"health\"",
-        "c:16:8: service[web].check.path: \"health\" is not the path of a request; write it from `/` on, such as \"/health\", what is not ASCII as %XX",
+        "c:16:8: service[web].check.path: \"health\" is not a valid URL path; begin it with `/`, such as \"/health\", and encode non-ASCII characters as %XX",
     ),
     (
         "",
@@ -110,37 +110,37 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"http\"\nheaders = [\"host: x\"]",
-        "c:16:11: service[web].check.headers: the check sets host itself; remove it; `host` has a key of its own",
+        "c:16:11: service[web].check.headers: the check sets host itself; remove it; to set Host, use the key `host`",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\nmethod = \"HEAD\"\ncontains = \"ok\"",
-        "c:17:12: service[web].check.contains: the answer to HEAD has no body; remove it, or write method = \"GET\"",
+        "c:17:12: service[web].check.contains: the response to HEAD has no body; remove it, or write method = \"GET\"",
     ),
     (
         "",
         "[service.check]\ntype = \"mysql\"",
-        "c:14:1: service[web].check.user: a server of MySQL locks out whoever comes and never logs in; add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'",
+        "c:14:1: service[web].check.user: MySQL blocks hosts that keep connecting without logging in; add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'",
     ),
     (
         "",
         "[service.check]\ntype = \"mysql\"\nuser = \"cygnet\"\npassword = \"s3cret\"",
-        "c:17:12: service[web].check.password: it is neither the path of a file nor the name of a password that the nodes keep; write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
+        "c:17:12: service[web].check.password: expected the absolute path of a file, or the name of a password that the cluster stores; write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\nuser = \"cygnet\"",
-        "c:16:8: service[web].check.user: nobody logs in without a password here; add password = \"/etc/cygnet/check.password\", the file with it",
+        "c:16:8: service[web].check.user: this check needs a password to log in; add password = \"/etc/cygnet/check.password\", a file that contains it",
     ),
     (
         "",
         "[service.check]\ntype = \"ldap\"\npassword = \"/etc/cygnet/ldap\"",
-        "c:16:12: service[web].check.password: nobody says whose it is; add user = \"...\"",
+        "c:16:12: service[web].check.password: the password has no user; add user = \"...\"",
     ),
     (
         "",
         "[service.check]\ntype = \"smtp\"\npassword = \"/etc/cygnet/smtp\"",
-        "c:16:12: service[web].check.password: a check of type \"smtp\" logs in nowhere; remove it",
+        "c:16:12: service[web].check.password: a check of type \"smtp\" does not log in; remove it",
     ),
     (
         "",
@@ -150,17 +150,17 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"radius\"",
-        "c:14:1: service[web].check.password: a server of RADIUS answers only those who know its secret; add password = \"/etc/cygnet/radius.secret\", the file with it",
+        "c:14:1: service[web].check.password: a RADIUS server responds only to clients that know its shared secret; add password = \"/etc/cygnet/radius.secret\", a file that contains it",
     ),
     (
         "",
         "[service.check]\ntype = \"smtp\"\nrole = \"primary\"",
-        "c:16:8: service[web].check.role: smtp tells of no roles; remove it",
+        "c:16:8: service[web].check.role: smtp checks cannot detect a role; remove it",
     ),
     (
         "",
         "[service.check]\nrole = \"primary\"",
-        "c:15:8: service[web].check.role: a check of type \"tcp\" has no such thing; remove it, or write type = \"postgresql\"",
+        "c:15:8: service[web].check.role: a check of type \"tcp\" does not support this key; remove it, or write type = \"postgresql\"",
     ),
     (
         "",
@@ -170,7 +170,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ninterval = \"1s\"\ntimeout = \"2s\"",
-        "c:16:11: service[web].check.timeout: a check may take longer than the time to the next one; write no more than `interval`",
+        "c:16:11: service[web].check.timeout: the timeout is longer than the interval between checks; write no more than `interval`",
     ),
     (
         "",
@@ -180,38 +180,38 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"udp\"\nsend = \"?\"",
-        "c:14:1: service[web].check: the service carries no datagrams; write type = \"tcp\" or type = \"http\"",
+        "c:14:1: service[web].check: a UDP check does not suit a TCP service; write type = \"tcp\" or type = \"http\"",
     ),
     (
         "",
         "[service.check]\n[service.check.tls]",
-        "c:15:1: service[web].check.tls: a check of type \"tcp\" speaks no TLS; write type = \"tls\" or type = \"https\"",
+        "c:15:1: service[web].check.tls: a check of type \"tcp\" does not use TLS; write type = \"tls\" or type = \"https\"",
     ),
     (
         "min_usable = 2",
         "",
-        "c:10:14: service[web].min_usable: 2 usable servers are wanted of 1; write no more than there are, or remove it",
+        "c:10:14: service[web].min_usable: 2 usable servers are required, but the service has only 1; write no more than there are, or remove it",
     ),
     (
         "when_none = \"refuse\"",
         "",
-        "c:10:13: service[web].when_none: nobody checks the servers, so none of them ever fails a check; add [service.check], or remove it",
+        "c:10:13: service[web].when_none: the service has no health check, so this has no effect; add [service.check], or remove it",
     ),
     (
         "",
         "[service.http]\nredirect = \"https\"",
-        "c:11:1: service[web].server: every request is redirected, so its servers would never be asked; remove the servers, or `redirect` in [service.http]",
+        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove the servers, or `redirect` in [service.http]",
     ),
     (
         "",
         "[service.http]\nredirect = \"https\"\n[service.tls]\ncertificate = \"/c\"",
-        "c:11:1: service[web].server: every request is redirected, so its servers would never be asked; remove the servers, or `redirect` in [service.http]\n\
-         c:15:12: service[web].http.redirect: clients of this service speak TLS already, and would be led round in a circle; remove it, or [service.tls]",
+        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove the servers, or `redirect` in [service.http]\n\
+         c:15:12: service[web].http.redirect: this service already uses TLS, so the redirect would loop; remove it, or [service.tls]",
     ),
     (
         "transport = \"udp\"",
         "[service.check]",
-        "c:14:1: service[web].check: nobody answers a datagram that was never sent; add send = \"...\", or write type = \"tcp\"",
+        "c:14:1: service[web].check: a UDP check needs data to send; add send = \"...\", or write type = \"tcp\"",
     ),
     (
         "",
@@ -221,12 +221,12 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "queue = 5",
         "",
-        "c:10:9: service[web].queue: neither the service nor a server has a limit, so nobody ever waits; add `max` to the servers or to the service",
+        "c:10:9: service[web].queue: neither the service nor a server has a connection limit, so the queue is never used; add `max` to the servers or to the service",
     ),
     (
         "sticky_by = \"rdp-user\"",
         "",
-        "c:10:13: service[web].sticky_by: no client is remembered, by whatever name; add `sticky`, such as sticky = \"1h\"",
+        "c:10:13: service[web].sticky_by: this has no effect without `sticky`; add `sticky`, such as sticky = \"1h\"",
     ),
     (
         "accept_proxy = \"nobody\"",
@@ -241,27 +241,27 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "idlers = 2",
         "proxy_protocol = true",
-        "c:10:10: service[web].idlers: these connections have no client of whom `proxy_protocol` could tell; remove one of the two",
+        "c:10:10: service[web].idlers: idle connections have no client address for `proxy_protocol` to send; remove one of the two",
     ),
     (
         "dummy = true",
         "proxy_protocol = true",
-        "c:10:9: service[web].dummy: no server is asked, and `proxy_protocol` has nobody to tell of clients; remove one of the two",
+        "c:10:9: service[web].dummy: a dummy service connects to no server, so `proxy_protocol` has no effect; remove one of the two",
     ),
     (
         "transport = \"udp\"",
         "[service.emergency]\naddress = \"10.1.0.12:53\"\nproxy_protocol = true",
-        "c:16:18: service[web].emergency.proxy_protocol: datagrams have no such thing; remove it, or write transport = \"tcp\"",
+        "c:16:18: service[web].emergency.proxy_protocol: not supported for UDP services; remove it, or write transport = \"tcp\"",
     ),
     (
         "transparent = true\nsource = \"10.0.0.9\"",
         "",
-        "c:10:15: service[web].transparent: connections cannot start from two addresses; remove `transparent` or `source`",
+        "c:10:15: service[web].transparent: `transparent` and `source` both set the source address; remove `transparent` or `source`",
     ),
     (
         "transparent = true",
         "[[service.server]]\nname = \"s2\"\naddress = \"unix:/run/s2\"",
-        "c:10:15: service[web].transparent: a Unix socket has no address that could be passed on; remove it, or give the socket a service of its own",
+        "c:10:15: service[web].transparent: transparent proxying does not work with Unix sockets; remove it, or give the socket a service of its own",
     ),
     (
         "source = \"fd00::9\"",
@@ -271,12 +271,12 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.http]\nhsts = \"max-age=1\"",
-        "c:15:8: service[web].http.hsts: clients believe this header only when it comes over TLS; add [service.tls], or remove it",
+        "c:15:8: service[web].http.hsts: clients ignore this header unless it comes over TLS; add [service.tls], or remove it",
     ),
     (
         "",
         "[service.http]\nhsts = \"max-age=\"\n[service.tls]\ncertificate = \"/c\"",
-        "c:15:8: service[web].http.hsts: \"max-age=\" does not say for how many seconds; write hsts = \"max-age=63072000\"",
+        "c:15:8: service[web].http.hsts: \"max-age=\" is not a valid header value with `max-age`; write hsts = \"max-age=63072000\"",
     ),
     (
         "",
@@ -291,7 +291,7 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"cluster:shop\"\nkey = \"/k\"",
-        "c:16:7: service[web].tls.key: the cluster keeps certificate shop with its key and its chain; remove it, or name a file in `certificate`",
+        "c:16:7: service[web].tls.key: the cluster stores certificate shop with its key and its chain; remove it, or name a file in `certificate`",
     ),
     (
         "",
@@ -306,17 +306,17 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"web.crt\"",
-        "c:15:15: service[web].tls.certificate: \"web.crt\" is not an absolute path; write it from `/` on: the working directory of a daemon is nobody's guess",
+        "c:15:15: service[web].tls.certificate: \"web.crt\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
     ),
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\nclient_required = true",
-        "c:16:19: service[web].tls.client_required: no authority of client certificates is named, so no client could pass; add client_authorities = \"/etc/cygnet/clients.crt\"",
+        "c:16:19: service[web].tls.client_required: there is no CA to verify client certificates, so every client would be refused; add client_authorities = \"/etc/cygnet/clients.crt\"",
     ),
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\noldest = \"1.3\"\nnewest = \"1.2\"",
-        "c:17:10: service[web].tls.newest: the newest protocol is older than the oldest; write \"1.3\", or remove it",
+        "c:17:10: service[web].tls.newest: `newest` is an older TLS version than `oldest`; write \"1.3\", or remove it",
     ),
     (
         "",
@@ -326,27 +326,27 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\nciphers = \"a b\"",
-        "c:16:11: service[web].tls.ciphers: \"a b\" is not a list of ciphers; write a list in OpenSSL's words, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"",
+        "c:16:11: service[web].tls.ciphers: \"a b\" is not a list of ciphers; write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"",
     ),
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\nalpn = [\"h2\", \"\"]",
-        "c:16:15: service[web].tls.alpn: not the name of a protocol; write alpn = [\"h2\", \"http/1.1\"]",
+        "c:16:15: service[web].tls.alpn: not a valid protocol name; write alpn = [\"h2\", \"http/1.1\"]",
     ),
     (
         "",
         "[service.server.tls]\nname = \"-a b\"",
-        "c:15:8: service[web].server[s1].tls.name: \"-a b\" is not a host name; write \"www.example.org\", names beyond ASCII in their xn-- form",
+        "c:15:8: service[web].server[s1].tls.name: \"-a b\" is not a host name; write \"www.example.org\", with non-ASCII names in their xn-- form",
     ),
     (
         "",
         "[service.server.tls]\ninsecure = true\nauthorities = \"/a\"",
-        "c:15:12: service[web].server[s1].tls.insecure: authorities are named, and any certificate is taken; remove one of the two",
+        "c:15:12: service[web].server[s1].tls.insecure: `insecure` turns verification off, so `authorities` would be ignored; remove one of the two",
     ),
     (
         "",
         "[[service.route]]\nnames = [\"*.*.org\"]\nservice = \"web\"",
-        "c:15:10: service[web].route[web].names: \"*.*.org\" is not a host name; write \"www.example.org\", names beyond ASCII in their xn-- form, and `*.` only at the front\n\
+        "c:15:10: service[web].route[web].names: \"*.*.org\" is not a host name; write \"www.example.org\", with non-ASCII names in their xn-- form, and `*.` only at the front\n\
          c:16:11: service[web].route[web].service: the service routes to itself; name another service, or remove the route",
     ),
     (
@@ -358,30 +358,30 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[[service.route]]\nnames = [\"a\"]\nservice = \"b\"\n[[service]]\nname = \"b\"\n[[service.server]]\nname = \"s\"\naddress = \"10.1.1.1:1\"\n[[service.route]]\nnames = [\"b\"]\nservice = \"web\"",
-        "c:16:11: service[web].route[b].service: service b has routes itself, and could lead round in a circle; route to the last service at once\n\
-         c:24:11: service[b].route[web].service: service web has routes itself, and could lead round in a circle; route to the last service at once",
+        "c:16:11: service[web].route[b].service: service b has routes itself, which could cause a loop; route directly to the final service\n\
+         c:24:11: service[b].route[web].service: service web has routes itself, which could cause a loop; route directly to the final service",
     ),
     (
         "transport = \"udp\"\nkeepalive = true\nfast_close = \"up\"",
         "[service.tls]\ncertificate = \"/c\"",
-        "c:11:13: service[web].keepalive: datagrams have no such thing; remove it, or write transport = \"tcp\"\n\
-         c:12:14: service[web].fast_close: datagrams have no such thing; remove it, or write transport = \"tcp\"\n\
-         c:16:1: service[web].tls: datagrams have no such thing; remove it, or write transport = \"tcp\"",
+        "c:11:13: service[web].keepalive: not supported for UDP services; remove it, or write transport = \"tcp\"\n\
+         c:12:14: service[web].fast_close: not supported for UDP services; remove it, or write transport = \"tcp\"\n\
+         c:16:1: service[web].tls: not supported for UDP services; remove it, or write transport = \"tcp\"",
     ),
     (
         "",
         "[[acl]]\nname = \"a\"\nentries = [\"permit 10.0.0.0\", \"allow x\", \"deny 10.0.0.1/8\", \"deny 10.0.0.1 255.0.255.0\", \"deny fd00::1/8\", \"deny country Q\", 5]",
         "c:16:31: acl[a].entries: \"allow x\" is not an entry; write \"permit 10.0.0.0/8\", \"deny 2001:db8::/32\", \"permit 10.0.0.0 255.0.0.255\" or \"deny country XX\"\n\
-         c:16:42: acl[a].entries: \"deny 10.0.0.1/8\" has bits outside its mask, and would fit nobody; write 10.0.0.0/8\n\
-         c:16:61: acl[a].entries: \"deny 10.0.0.1 255.0.255.0\" has bits outside its mask, and would fit nobody; write 10.0.0.0 255.0.255.0\n\
-         c:16:90: acl[a].entries: \"deny fd00::1/8\" has bits outside its mask, and would fit nobody; write fd00::/8\n\
+         c:16:42: acl[a].entries: \"deny 10.0.0.1/8\" has bits set outside its mask, and would match no client; write 10.0.0.0/8\n\
+         c:16:61: acl[a].entries: \"deny 10.0.0.1 255.0.255.0\" has bits set outside its mask, and would match no client; write 10.0.0.0 255.0.255.0\n\
+         c:16:90: acl[a].entries: \"deny fd00::1/8\" has bits set outside its mask, and would match no client; write fd00::/8\n\
          c:16:108: acl[a].entries: \"deny country Q\" is not an entry; write \"permit 10.0.0.0/8\", \"deny 2001:db8::/32\", \"permit 10.0.0.0 255.0.0.255\" or \"deny country XX\"\n\
          c:16:126: acl[a].entries: an entry is not a string; write \"permit 10.0.0.0/8\", \"deny 2001:db8::/32\", \"permit 10.0.0.0 255.0.0.255\" or \"deny country XX\"",
     ),
     (
         "",
         "[[acl]]\nname = \"a\"",
-        "c:14:1: acl[a].entries: the list is empty; add entries = [\"permit 10.0.0.0/8\"]; who is on no entry is treated unlike the last one",
+        "c:14:1: acl[a].entries: the list is empty; add entries = [\"permit 10.0.0.0/8\"]; clients that match no entry get the opposite of the last entry",
     ),
 ];
 
@@ -451,12 +451,12 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"",
         "",
-        "c:3:1: service[dns].dsr.interface: nothing says which node answers for the address; write vip = \"www\" for the holder of that virtual address, or, on a node alone, interface = \"eth0\"",
+        "c:3:1: service[dns].dsr.interface: neither `vip` nor `interface` is set; write vip = \"www\" for the holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
     ),
     (
         "address = \"2001:db8::80\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: \"2001:db8::80\" is an IPv6 address, and direct server return goes by ARP; write an IPv4 address; IPv6 wants a service with `listen`",
+        "c:4:11: service[dns].dsr.address: \"2001:db8::80\" is an IPv6 address, and direct server return needs ARP; write an IPv4 address; for IPv6, use a service with `listen`",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"ww\"",
@@ -466,12 +466,12 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\ninterface = \"eth0\"",
         "",
-        "c:6:13: service[dns].dsr.interface: the vip has an interface already; write vip = \"www\" for the holder of that virtual address, or, on a node alone, interface = \"eth0\"",
+        "c:6:13: service[dns].dsr.interface: `vip` and `interface` are both set; write vip = \"www\" for the holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
     ),
     (
         "address = \"192.0.2.100\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: 192.0.2.100 is put on an interface by vip www; direct server return wants an address that is on no interface of a balancer",
+        "c:4:11: service[dns].dsr.address: 192.0.2.100 is put on an interface by vip www; direct server return needs an address that is on no interface of a balancer",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\ntarpit = \"pit\"",
@@ -481,32 +481,32 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\nport = 54",
         "",
-        "c:9:11: service[dns].server[s1].address: frames go on as they are, to port 54, not to 53; write port 54; `check_port` is for another one of health checks",
+        "c:9:11: service[dns].server[s1].address: frames are forwarded unchanged, so they arrive at port 54, not to 53; write port 54; to check another port, use `check_port`",
     ),
     (
         "address = \"10.1.0.11\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: 10.1.0.11 is a server's own address; direct server return wants an address that is on no interface of a balancer\nc:8:11: service[dns].server[s1].address: that is the service's address, which every server has; write the server's own address, by which ARP finds it",
+        "c:4:11: service[dns].dsr.address: 10.1.0.11 is a server's own address; direct server return needs an address that is on no interface of a balancer\nc:8:11: service[dns].server[s1].address: that is the service's address, which every server has; write the server's own address, by which ARP finds it",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "max = 5",
-        "c:9:7: service[dns].server[s1].max: with direct server return this node has frames, not connections; remove it, or remove [service.dsr]",
+        "c:9:7: service[dns].server[s1].max: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "proxy_protocol = true",
-        "c:9:18: service[dns].server[s1].proxy_protocol: with direct server return this node has frames, not connections; remove it, or remove [service.dsr]",
+        "c:9:18: service[dns].server[s1].proxy_protocol: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "[service.http]",
-        "c:9:1: service[dns].http: with direct server return this node has frames, not connections; remove it, or remove [service.dsr]",
+        "c:9:1: service[dns].http: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "[service.emergency]\naddress = \"10.1.0.12:53\"",
-        "c:9:1: service[dns].emergency: with direct server return this node has frames, not connections; remove it, or remove [service.dsr]",
+        "c:9:1: service[dns].emergency: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
     ),
 ];
 
