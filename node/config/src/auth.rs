@@ -1,4 +1,4 @@
-//! `[vip.auth]`: the keys under which advertisements are signed, in the cluster's file.
+//! Parses `[vip.auth]`, the keys that sign advertisements, and loads their files.
 
 use std::path::Path;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use super::problem::{Fault, Report};
 use super::section::{Section, wrong_type};
 use super::values::{self, PATH_BYTES_MAX};
 
-/// The words for how old advertisements are known, and whether by time.
+/// The values of `anti_replay`, and whether each compares timestamps with the clock.
 pub(super) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
 
-/// How to get a key.
+/// The remedy that says how to generate a key.
 const ADVICE: &str = "`openssl rand -hex 32` generates a key; write it after `hex:`";
 
-/// Longest file of a key in bytes: the longest key in digits, what stands before them, and the end of the line.
+/// Maximum size of a key file in bytes: `hex:`, the digits of the longest key, and a line ending.
 pub const KEY_FILE_BYTES_MAX: usize = HEX.len() + 2 * KEY_BYTES_MAX + 2;
 
-/// `[vip.auth]`, of a virtual router with this interval.
+/// Reads `[vip.auth]`. The advertisement interval determines the default time window.
 pub(super) fn auth(
     vip: &Section<'_>,
     report: &mut Report<'_>,
@@ -114,7 +114,7 @@ fn inline(value: &DeValue<'_>, id: u8) -> Result<Key, Fault> {
     key_of(id, text).map_err(|what| Fault::new(what, ADVICE))
 }
 
-/// The key that a text says: bytes as `hex:` and their digits, else the text itself. Errors never show the text.
+/// Parses a secret: `hex:` followed by digits, or else the text itself. Errors never quote the secret.
 fn key_of(id: u8, text: &str) -> Result<Key, String> {
     let digits = text.strip_prefix(HEX);
     let bytes = match digits {
@@ -124,7 +124,7 @@ fn key_of(id: u8, text: &str) -> Result<Key, String> {
         }
     };
     Key::new(id, &bytes).map_err(|error| match error {
-        // The commonest slip: digits without the word before them.
+        // A common mistake is to omit the `hex:` prefix.
         KeyError::Length(length) if length == 2 * KEY_BYTES_MAX || length == 2 * KEY_BYTES_MIN => {
             format!("{error} (`hex:` may be missing before the digits)")
         }
@@ -132,12 +132,12 @@ fn key_of(id: u8, text: &str) -> Result<Key, String> {
     })
 }
 
-/// Which key signs.
+/// Determines the ID of the signing key.
 fn sends(section: &Section<'_>, report: &mut Report<'_>, keys: &[VipKey], send: Option<u8>) -> Option<u8> {
     match (send, keys) {
         (None, [only]) => Some(only.id),
         (Some(id), _) if keys.iter().any(|key| key.id == id) => Some(id),
-        // Something is wrong with the keys, and was said.
+        // The keys are invalid, which has been reported.
         (_, []) => None,
         (Some(id), _) => {
             let remedy = "write the id of one of the `keys`; all nodes must have a key before it is used for signing";
@@ -152,10 +152,10 @@ fn sends(section: &Section<'_>, report: &mut Report<'_>, keys: &[VipKey], send: 
     }
 }
 
-/// Reads a file of this node; an error says why it cannot.
+/// A callback that reads a file on this node, or returns the reason why it cannot.
 pub type ReadFile<'f> = &'f dyn Fn(&Path) -> Result<String, String>;
 
-/// The keys, those in files read. `Err`: the identifier of a key, and what is wrong with it.
+/// Builds the signing settings, reading the key files. The error has the ID of a key and its problem.
 pub fn settings(auth: &VipAuth, read: ReadFile<'_>) -> Result<AuthSettings, (u8, String)> {
     let key = |key: &VipKey| match &key.source {
         KeySource::Inline(secret) => Ok(secret.clone()),

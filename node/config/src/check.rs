@@ -1,4 +1,4 @@
-//! The health check of a service in the cluster's file.
+//! Parses and validates the health checks `[service.check]` and `[vip.check]`.
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use super::problem::{Fault, Report};
 use super::section::Section;
 use super::{secure, values};
 
-/// Checks more often than this are load, not knowledge.
+/// Minimum check interval. Shorter ones only add load.
 pub const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
-/// Checks less often than this tell nobody anything.
+/// Maximum check interval. Results that are older are useless.
 pub const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
-/// Most checks in a row that `rise` and `fall` ask for.
+/// Maximum value of `rise` and `fall`.
 pub const CHECK_ROW_MAX: u32 = 100;
-/// Longest `send` and `expect` in bytes: both fit into one datagram everywhere.
+/// Maximum length of `send` and `expect` in bytes, so that each fits into one datagram on any network.
 pub const CHECK_BYTES_MAX: usize = 512;
 /// Longest `path` in bytes.
 pub const CHECK_PATH_MAX: usize = 1024;
@@ -43,7 +43,7 @@ pub(super) fn local(
     report: &mut Report<'_>,
     defaults: &Defaults<'_>,
 ) -> Option<Option<LocalCheck>> {
-    /// A virtual address has no connections of its own that could be closed.
+    /// `on_down` does not apply: a virtual address has no connections of its own.
     const IDLE: &str = "on_down";
     let Some(section) = vip.optional_table(report, "check")? else { return Some(None) };
     let known = keys::names(CHECK).into_iter().chain(keys::names(LOCAL_CHECK));
@@ -59,14 +59,14 @@ pub(super) fn local(
     is_whole.then_some(Some(LocalCheck { check: Check { closes: false, ..check }, ..local }))
 }
 
-/// The keys that both have.
+/// Reads the keys that `[service.check]` and `[vip.check]` share.
 fn settings(
     section: &Section<'_>,
     report: &mut Report<'_>,
     (transport, way): (Transport, Way),
     defaults: &Defaults<'_>,
 ) -> Option<Check> {
-    // The other keys go by it.
+    // The type is read first, because the other keys depend on it.
     let kind = section.given(report, "type", |v| values::choice(v, &KINDS))?;
     let usual = if transport == Transport::Udp { "udp" } else { "tcp" };
     let kind = kind.or_else(|| KINDS.iter().find(|(word, _)| *word == usual).map(|(_, kind)| *kind))?;
@@ -85,7 +85,7 @@ fn settings(
         section.fault(report, key, fault);
     }
     match &mut check.kind {
-        // A table for TLS says it, too.
+        // A `tls` table implies HTTPS.
         CheckKind::Http(http) => {
             http.tls |= section.has("tls");
             if http.method == HttpMethod::Head && http.contains.is_some() {
@@ -117,7 +117,7 @@ fn settings(
     is_whole.then_some(check)
 }
 
-/// A key that this protocol has no use for, or one that it needs.
+/// Finds a key that the check's protocol does not support, or a missing one that it needs.
 fn senseless(asked: &Asked, section: &Section<'_>) -> Option<(&'static str, Fault)> {
     let word = asked.protocol.word();
     let idle = |key, what: &str| Some((key, Fault::new(format!("{word} {what}"), "remove it")));
@@ -141,7 +141,7 @@ fn senseless(asked: &Asked, section: &Section<'_>) -> Option<(&'static str, Faul
     }
 }
 
-/// A password without a user, or the other way round, where nobody can log in so.
+/// Finds a password without a user, or a user without a password, if the protocol needs both.
 fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
     let (user, alone) = match &check.kind {
         CheckKind::Http(http) => (http.user.is_some(), (false, false)),
@@ -150,7 +150,7 @@ fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
             let remedy = "add password = \"/etc/cygnet/radius.secret\", a file that contains it";
             return check.password.is_none().then(|| ("password", Fault::new(what, remedy)));
         }
-        // Databases know accounts without a password; PostgreSQL has a usual user, and Redis one without a name.
+        // Database accounts may have no password. PostgreSQL and Redis have a default user.
         CheckKind::Known(Asked { protocol, user, .. }) if protocol.has_users() => {
             let database = protocol.asks_for_tls();
             (user.is_some(), (database, database || *protocol == ServerProtocol::Redis))
@@ -173,7 +173,7 @@ fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
     }
 }
 
-/// The same check with the defaults of the file.
+/// A check of the same type with the default values.
 pub(super) fn usual_check(check: &Check, (transport, way): (Transport, Way)) -> Check {
     let kind = KINDS.iter().find(|(word, _)| *word == check.kind.word()).map(|(_, kind)| kind());
     Check {
@@ -188,7 +188,7 @@ fn unsent() -> Fault {
     Fault::new(what, "add send = \"...\", or write type = \"tcp\"")
 }
 
-/// What only shows beside the servers.
+/// Validates the check against the service's transport and servers.
 pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     let Some(check) = &service.check else {
         return refuse_idle_ports(section, report);
@@ -210,7 +210,7 @@ pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, re
     }
 }
 
-/// A port for checks where nothing is checked.
+/// Reports `check_port` in a service that has no health check.
 fn refuse_idle_ports(section: &Section<'_>, report: &mut Report<'_>) {
     // Faults were reported when the tables were first read.
     let mut quiet = Report::new("", "");

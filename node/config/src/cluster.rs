@@ -1,4 +1,4 @@
-//! The cluster's file as a whole.
+//! Parses the cluster file, and defines its limits and defaults.
 
 use std::time::Duration;
 
@@ -13,45 +13,44 @@ use super::section::{Section, Taken, document};
 use super::vip::vip;
 use super::{TEXT_BYTES_MAX, cross, direct, forward, groups, hook, hosts, lists, service, too_long};
 
-/// Most virtual addresses: as many as there are identifiers of one protocol.
+/// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
 pub const VIPS_MAX: usize = 255;
-/// Most services: each has its listening sockets on each worker.
+/// Maximum number of services. Each has listening sockets on every worker.
 pub const SERVICES_MAX: usize = 256;
-/// Most addresses one service listens on.
+/// Maximum number of listening addresses of one service.
 pub const LISTENS_MAX: usize = 64;
-/// Most servers of one service: choosing may look at all of them.
+/// Maximum number of servers of one service. Selecting a server may scan all of them.
 pub const SERVERS_MAX: usize = 1024;
-/// Servers of one service with direct server return: what one byte of hash can tell apart.
+/// Maximum number of servers with direct server return, which selects by one byte of a hash.
 pub const DIRECT_SERVERS_MAX: usize = 256;
-/// Servers of one service that the kernel forwards: each is compared with all others for each place in their table.
+/// Maximum number of servers with kernel forwarding, which ranks all servers for each bucket of its table.
 pub const KERNEL_SERVERS_MAX: usize = 256;
 /// Largest weight of a server.
 pub const WEIGHT_MAX: u16 = 256;
-/// Most connections at once that a limit can name.
+/// Maximum value of a connection limit.
 pub const CONNECTIONS_MAX: u32 = 1_000_000;
-/// Most access lists.
+/// Maximum number of access lists.
 pub const ACLS_MAX: usize = 256;
-/// Most entries of one access list: each client is compared with them one by one.
+/// Maximum number of entries in an access list. Each client is matched against them in turn.
 pub const ACL_ENTRIES_MAX: usize = 4096;
-/// Most routes of one service.
+/// Maximum number of routes of one service.
 pub const ROUTES_MAX: usize = 256;
-/// Most names of one route.
+/// Maximum number of names in one route.
 pub const ROUTE_NAMES_MAX: usize = 256;
-/// Most connections that are kept open without a client.
+/// Maximum value of `idlers`.
 pub const IDLERS_MAX: u32 = 1000;
-/// How many clients can wait for a server of one service.
+/// Maximum value of `queue`.
 pub const QUEUE_MAX: u32 = 100_000;
 
-/// Time to connect to a server when the file does not say.
+/// Default of `connect_timeout`.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time for which a failed server is left alone when the file does not say.
+/// Default of `blacklist`.
 pub const DEFAULT_BLACKLIST: Duration = Duration::from_secs(30);
-/// Time for which a client may wait for a place when the file does not say.
+/// Default of `queue_timeout`.
 pub const DEFAULT_QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time after which a silent connection is closed when the file does not say: without it, the connections of
-/// clients that vanished would never end.
+/// Default of `idle_timeout` for TCP. Without a timeout, the connections of vanished clients would never end.
 pub const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
-/// The same for UDP, where a client never says that it is done, and each takes a socket meanwhile.
+/// Default of `idle_timeout` for UDP. Clients never close a flow, and each flow holds a socket.
 pub const DEFAULT_UDP_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads a cluster file. `file` is its name in messages.
@@ -78,13 +77,13 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
     }
 }
 
-/// A node's file has none of the tables of a cluster's.
+/// Whether the document has keys of a node file, and none of the arrays of a cluster file.
 fn is_a_nodes(document: &DeTable<'_>) -> bool {
     let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
     kind_of(document) == FileKind::Node && !["vip", "service", "acl", "hook"].iter().any(is_list)
 }
 
-/// What is left after faults is incomplete, and thrown away by the caller.
+/// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
 fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     root.refuse_unknown(report, &["vip", "service", "acl", "defaults", "dns", "hook"]);
     let defaults = Defaults::new(root, report);

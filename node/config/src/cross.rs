@@ -1,5 +1,4 @@
-//! What only shows when all of a cluster's file is known: names that lead nowhere, circles, and settings that exclude
-//! each other.
+//! Validation across the tables of a cluster file: unknown references, loops, and conflicting settings.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +13,7 @@ use super::service::{Listener, transport};
 use super::values;
 use super::{check, direct, load};
 
-/// The names that others may name. Those of faulty objects count too, for their faults are told already.
+/// The names that other tables can refer to. Invalid tables are included, so that their faults cause no follow-up errors.
 pub(super) struct Named {
     acls: Vec<String>,
     vips: Vec<String>,
@@ -23,7 +22,7 @@ pub(super) struct Named {
     routed: Vec<String>,
 }
 
-/// What matters of a service to which another one routes.
+/// The properties that decide whether a service can be the target of a route.
 struct Kind {
     transport: Transport,
     routes: bool,
@@ -31,7 +30,7 @@ struct Kind {
 
 impl Named {
     pub(super) fn new(root: &Section<'_>, services: &[Section<'_>]) -> Self {
-        // Faults were reported when the tables were first read; this pass only looks.
+        // Faults were reported when the tables were first read.
         let mut quiet = Report::new("", "");
         let acls = root.tables(&mut quiet, "acl", "name", ACLS_MAX);
         let vips = root.tables(&mut quiet, "vip", "name", VIPS_MAX);
@@ -107,7 +106,7 @@ pub(super) fn check_lists(defaults: &Defaults<'_>, report: &mut Report<'_>, name
     }
 }
 
-/// Checks one service beside the others. `service` is `None` when it could not be read.
+/// Validates one service against the rest of the file. `service` is `None` if it could not be parsed.
 pub(super) fn check(
     section: &Section<'_>,
     service: Option<&Service>,
@@ -143,7 +142,7 @@ pub(super) fn check(
     }
 }
 
-/// A server that is one of our own listening addresses would send each connection round in a circle.
+/// Reports servers whose address is one of our own listeners, because connections to them would loop.
 fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &[Listener]) {
     let mut quiet = Report::new("", "");
     let spares = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
@@ -209,9 +208,9 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
     }
 }
 
-/// What needs servers, and checks of them.
+/// Reports keys that need more servers, or a kind of health check, that the service lacks.
 fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
-    // Nobody knows how many servers a host name will be.
+    // A host name can expand to any number of servers.
     let is_open = service.servers.iter().any(is_several);
     let servers = if is_open { SERVERS_MAX } else { service.servers.len() };
     if let Some(wanted) =
@@ -243,7 +242,7 @@ fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Re
     }
 }
 
-/// Servers that wait to be told of a client, and connections without one.
+/// Reports `proxy_protocol` combined with features that have no client connection to describe.
 fn refuse_missing_clients(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     if !all_servers(service).any(|server| server.proxy_protocol) {
         return;
@@ -259,7 +258,7 @@ fn refuse_missing_clients(section: &Section<'_>, service: &Service, report: &mut
     }
 }
 
-/// Datagrams are for addresses.
+/// Reports Unix sockets in a UDP service.
 fn refuse_unix_sockets(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     let unix = Endpoint::is_unix;
     let places = [
@@ -272,7 +271,7 @@ fn refuse_unix_sockets(section: &Section<'_>, service: &Service, report: &mut Re
     }
 }
 
-/// The regular servers, and the others.
+/// The regular servers of a service, then its emergency and abuse servers.
 pub fn all_servers(service: &Service) -> impl Iterator<Item = &Server> {
     service.servers.iter().chain(&service.emergency).chain(&service.abuse)
 }

@@ -1,4 +1,4 @@
-//! `[defaults]`: what holds for each service, server and health check that does not say otherwise.
+//! Parses `[defaults]`: the values that services, servers and health checks inherit.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,7 @@ use super::model::{Check, CheckKind, Endpoint, Server, Service, Talk};
 use super::problem::Report;
 use super::section::Section;
 
-/// The tables below `[defaults]`. Their mistakes were reported.
+/// The tables of `[defaults]`. Their faults have been reported.
 #[derive(Default)]
 pub(super) struct Defaults<'d> {
     pub(super) service: Option<Section<'d>>,
@@ -29,7 +29,7 @@ impl<'d> Defaults<'d> {
     }
 }
 
-/// `model` is thrown away: each object reads the values anew, as far as it can have them.
+/// Validates one table by reading it into a scratch `model`. Each object later reads the values that apply to it.
 fn table<'d, M>(
     all: &Section<'d>,
     report: &mut Report<'_>,

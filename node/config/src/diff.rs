@@ -1,4 +1,4 @@
-//! What a change of the cluster's configuration changes, as people read it.
+//! Compares two cluster configurations, for `config diff` and the history.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -26,13 +26,13 @@ use super::server::unnamed;
 pub struct Change {
     /// The object: `vip www`, `service web`, `service web, server s1`.
     pub object: String,
-    /// What happened to it.
+    /// Whether it was added, removed or changed.
     pub kind: ChangeKind,
     /// Its fields: all of them when it was added or removed, else those that differ.
     pub fields: Vec<FieldChange>,
 }
 
-/// What happened to an object.
+/// The kind of change to an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ChangeKind {
@@ -51,7 +51,7 @@ pub struct FieldChange {
     pub field: String,
     /// Its value before; absent when the object is new.
     pub before: Option<String>,
-    /// Its value after; absent when the object is gone.
+    /// Its value after; absent if the object was removed.
     pub after: Option<String>,
 }
 
@@ -225,14 +225,14 @@ fn compare(changes: &mut Vec<Change>, object: String, before: Option<Fields>, af
     }
 }
 
-/// How a value reads that is not set.
+/// The text for an unset value.
 const NONE: &str = "none";
 /// Stands for a secret.
 const SET: &str = "(set)";
 /// Stands for a secret that has changed.
 const ANOTHER: &str = "(another)";
 
-/// A value as people read it: without quotes.
+/// Formats a value for display, without quotes.
 fn plain(value: &Value) -> String {
     match value {
         Value::String(text) if text.contains(char::is_control) => text.escape_debug().to_string(),
@@ -242,7 +242,7 @@ fn plain(value: &Value) -> String {
     }
 }
 
-/// A field of an object, if it is to be told.
+/// A field of an object that is listed in the diff.
 struct Field {
     name: String,
     /// `None`: it is not set.
@@ -258,7 +258,7 @@ impl Field {
 
 type Fields = Vec<Field>;
 
-/// What the keys of a table say. `prefix` stands before their names; `usual` is a model with the defaults.
+/// The fields for the keys of one table, with `prefix` before their names. `default` is a model with the default values.
 fn told<'k, M: 'k>(keys: impl IntoIterator<Item = &'k Key<M>>, prefix: &str, model: &M, usual: &M) -> Fields {
     let rank = |key: &&Key<M>| match key.told {
         Told::First => 0,
@@ -330,7 +330,7 @@ fn acl_fields(acl: &Acl) -> Fields {
 }
 
 fn service_fields(service: &Service) -> Fields {
-    // With direct server return, what is about connections says nothing.
+    // Leave out the keys that do not apply to this kind of service.
     let fits =
         |key: &&Key<Service>| service.way() == Way::Proxy || key.fits.suits(Transport::Tcp, service.way());
     let mut fields = told(SERVICE.iter().filter(fits), "", service, &usual(service.transport));

@@ -1,4 +1,4 @@
-//! `[service.dsr]`: direct server return in the cluster's file.
+//! Parses and validates `[service.dsr]`, direct server return in user space.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -10,7 +10,7 @@ use super::problem::{Fault, Report};
 use super::section::Section;
 use super::values;
 
-/// Reads `[service.dsr]`, if it is there.
+/// Reads `[service.dsr]`, if present.
 pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Direct>> {
     let Some(section) = section.optional_table(report, "dsr")? else { return Some(None) };
     let mut direct = nowhere();
@@ -29,13 +29,13 @@ pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<O
     is_whole.then_some(Some(direct))
 }
 
-/// What has neither address nor place yet.
+/// The default values, without an address or interface.
 pub(super) fn nowhere() -> Direct {
     let place = Place::Interface(String::new());
     Direct { address: Ipv4Addr::UNSPECIFIED, port: None, place, tarpit: None }
 }
 
-/// What does not go with direct server return, and names that lead nowhere.
+/// Reports settings that direct server return does not support, and unknown references.
 pub(super) fn refuse_contradictions(
     section: &Section<'_>,
     service: &Service,
@@ -78,7 +78,7 @@ pub(super) fn refuse_contradictions(
     }
 }
 
-/// Why frames of this service cannot come to a server.
+/// The reason why frames cannot be forwarded to a server, if there is one.
 fn unreachable(direct: &Direct, server: &Endpoint) -> Option<Fault> {
     if server.named().is_some() {
         let what = "direct server return does not support host names";
@@ -99,7 +99,7 @@ fn unreachable(direct: &Direct, server: &Endpoint) -> Option<Fault> {
     Some(Fault::new(what, format!("write port {port}; to check another port, use `check_port`")))
 }
 
-/// An address can be had in one way only: what only shows when all of the file is known.
+/// Reports service addresses that the cluster file also uses for something else.
 pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>], report: &mut Report<'_>) {
     // Faults were reported when the tables were first read.
     let mut quiet = Report::new("", "");
@@ -115,7 +115,7 @@ pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>]
     }
 }
 
-/// Who has the address already: a virtual address, a listener, a service before this one, a server.
+/// Describes another use of the address: as a virtual address, by a listener, by an earlier service, or by a server.
 fn owner(cluster: &ClusterConfig, position: usize, service: &Service, direct: &Direct) -> Option<String> {
     let address = IpAddr::V4(direct.address);
     if let Some(vip) = cluster.vips.iter().find(|vip| vip.addresses.contains(&address)) {
@@ -141,7 +141,7 @@ fn owner(cluster: &ClusterConfig, position: usize, service: &Service, direct: &D
     Some(format!("{server} is a server's own address"))
 }
 
-/// The addresses of the other services' servers; its own were looked at before.
+/// The server addresses of all other services. The service's own have already been checked.
 fn other_servers<'c>(cluster: &'c ClusterConfig, own: &'c Service) -> impl Iterator<Item = IpAddr> + 'c {
     let servers = cluster.services.iter().filter(|service| service.name != own.name).flat_map(all_servers);
     servers.filter_map(|server| server.address.inet()).map(|address| address.ip())

@@ -1,9 +1,9 @@
-//! The text of a file as editors save it: UTF-8, with a byte-order mark or without, or UTF-16 with one.
+//! Decodes a configuration file: UTF-8 with or without a byte-order mark, or UTF-16 with one.
 
 /// Reads the bytes of a file as text, without its byte-order mark.
 ///
 /// # Errors
-/// In a few words, why that is not possible.
+/// A short reason why the bytes are not text.
 pub fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
     let utf16 = |word: fn([u8; 2]) -> u16| {
         let (pairs, rest) = bytes[2..].as_chunks::<2>();

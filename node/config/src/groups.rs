@@ -1,4 +1,4 @@
-//! Virtual addresses of one group: what they must have in common to move as one.
+//! Validates sync groups: virtual addresses that fail over together.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,11 @@ use super::section::Section;
 
 const KEY: &str = "sync_group";
 
-/// Refuses members that differ in what decides when they move, and groups of one. `read` is what came of the sections.
+/// Reports groups with one member, and members with different preemption settings. `read` has the result of parsing each
+/// section.
 pub(super) fn refuse_unlike(sections: &[Section<'_>], read: &[Option<Vip>], report: &mut Report<'_>) {
     if read.iter().any(Option::is_none) {
-        // Told already; what is missing may be the other member.
+        // The fault has been reported, and the invalid table may be the missing member.
         return;
     }
     let all: Vec<(&Section<'_>, &Vip)> =
@@ -49,7 +50,8 @@ pub(super) fn refuse_unlike(sections: &[Section<'_>], read: &[Option<Vip>], repo
     }
 }
 
-/// One priority for all members on a node: the better of two would wait for the other.
+/// Reports members of a group whose priorities differ on this node. With different priorities, each node could wait for the
+/// other.
 pub(super) fn differing_priorities(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let (mut problems, mut firsts) = (Vec::new(), BTreeMap::new());
     if is_witness(node) {

@@ -1,9 +1,9 @@
-//! Bytes as a text, or as `hex:` and their digits.
+//! Converts between bytes and their notation in files: plain text, or `hex:` followed by digits.
 
-/// What is written before bytes that are no text.
+/// The prefix of hexadecimal data.
 pub(crate) const HEX: &str = "hex:";
 
-/// The bytes that digits stand for.
+/// Decodes hexadecimal digits.
 pub(crate) fn unhex(digits: &str) -> Option<Vec<u8>> {
     let value = |digit: &u8| char::from(*digit).to_digit(16).and_then(|value| u8::try_from(value).ok());
     let pairs = digits.as_bytes().chunks(2).map(|pair| match pair {
@@ -13,7 +13,7 @@ pub(crate) fn unhex(digits: &str) -> Option<Vec<u8>> {
     pairs.collect()
 }
 
-/// Bytes as the files have them.
+/// Formats bytes as plain text if they are printable, or else in hexadecimal.
 pub(crate) fn written(bytes: &[u8]) -> String {
     let plain = |byte: &u8| (b' '..=b'~').contains(byte) || matches!(byte, b'\r' | b'\n' | b'\t');
     match std::str::from_utf8(bytes) {

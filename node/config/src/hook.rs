@@ -1,4 +1,4 @@
-//! `[[hook]]` in the cluster's file.
+//! Parses and validates `[[hook]]`.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use super::problem::{Fault, Report};
 use super::section::{Section, Taken};
 use super::secure;
 
-/// Most hooks: each node tells the others how far it is with each.
+/// Maximum number of hooks. Each node reports its progress for every hook to the other nodes.
 pub const HOOKS_MAX: usize = 16;
-/// Most arguments of a command, its program among them.
+/// Maximum number of arguments of a command, including the program.
 pub(crate) const ARGUMENTS_MAX: usize = 64;
 /// Longest argument, in bytes.
 pub(crate) const ARGUMENT_BYTES_MAX: usize = 1024;
 /// Longest URL, in bytes.
 pub(crate) const URL_BYTES_MAX: usize = 2048;
-/// Most things that the events of a hook can be about.
+/// Maximum number of subjects in `about`.
 pub(crate) const ABOUT_MAX: usize = 256;
-/// The longest time for a command or a request.
+/// Maximum value of `timeout`.
 pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
-/// The longest time for which an event is tried again.
+/// Maximum value of `retry_for`.
 pub(crate) const RETRY_FOR_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Reads one hook.

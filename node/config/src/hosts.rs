@@ -1,4 +1,4 @@
-//! Host names of servers, as administrators write them.
+//! Parses and validates the host names of servers, and `[dns]`.
 
 use super::CLUSTER_FILE;
 use super::cross::all_servers;
@@ -10,13 +10,13 @@ use super::resolved::host_names;
 use super::section::Section;
 use super::values::{host_text, quoted};
 
-/// The host name in `given`; `None`: it is none, but perhaps an address.
+/// Parses `given` as a host name. Returns `None` if it does not look like one, because it may be an address.
 pub(super) fn host_name(given: &str) -> Option<Result<HostName, Fault>> {
     let (host, port) = match given.rsplit_once(':') {
         Some((host, port)) => (host, Some(port)),
         None => (given, None),
     };
-    // No top-level domain is a number (RFC 3696 section 2), and what ends with one may be an address with a mistake.
+    // No top-level domain is numeric (RFC 3696 section 2), so text that ends in a number is treated as an address.
     let top = host.strip_suffix('.').unwrap_or(host).rsplit('.').next().unwrap_or_default();
     let is_name = top.chars().any(char::is_alphabetic) && !host.contains([':', '/', '[', ']', '%', '*']);
     is_name.then(|| read(given, host, port))
@@ -24,7 +24,7 @@ pub(super) fn host_name(given: &str) -> Option<Result<HostName, Fault>> {
 
 fn read(given: &str, host: &str, port: Option<&str>) -> Result<HostName, Fault> {
     let shown = quoted(given);
-    // Names beyond ASCII by UTS 46, as browsers do it.
+    // Convert non-ASCII names by UTS 46, as browsers do.
     let ascii = idna::domain_to_ascii(host).unwrap_or_default();
     let name = ascii.strip_suffix('.').unwrap_or(&ascii).to_owned();
     host_text(&name, &name).map_err(|_| {
@@ -74,7 +74,7 @@ pub fn mistyped_addresses(cluster: &ClusterConfig, text: &str, file: &str) -> Ve
     problems.collect()
 }
 
-/// Numbers, and then a label that is no top-level domain: it is a single letter, or it has a digit.
+/// Whether a name has only numbers before its last label, and that label cannot be a top-level domain.
 fn resembles_address(name: &str) -> bool {
     let Some((numbers, last)) = name.rsplit_once('.') else { return false };
     let is_domain =
@@ -91,7 +91,7 @@ pub(super) fn dns(root: &Section<'_>, report: &mut Report<'_>) -> Dns {
     dns
 }
 
-/// Name servers for nothing: a version that knows no host names would not notice them.
+/// Reports `[dns]` in a file without host names. Older nodes would not notice the table there.
 pub(super) fn refuse_idle(cluster: &ClusterConfig, root: &Section<'_>, report: &mut Report<'_>) {
     if root.has("dns") && report.is_clean() && host_names(cluster).is_empty() {
         let fault =
@@ -100,7 +100,7 @@ pub(super) fn refuse_idle(cluster: &ClusterConfig, root: &Section<'_>, report: &
     }
 }
 
-/// What follows from a host name: the certificate of the server has it, unless the file says another one.
+/// Uses the server's host name as its default TLS name, and reports `resolve = "all"` without a host name.
 pub(super) fn complete(section: &Section<'_>, report: &mut Report<'_>, server: &mut Server) {
     match (server.address.named(), &mut server.tls) {
         (Some(host), Some(tls)) if tls.name.is_none() => tls.name = Some(host.certificate_name().to_owned()),
@@ -113,7 +113,7 @@ pub(super) fn complete(section: &Section<'_>, report: &mut Report<'_>, server: &
     }
 }
 
-/// A server can be several: each with a name of its own, which no other server may have.
+/// Reports server names that collide with the numbered names (`NAME-1`, `NAME-2`) of an expanding host name.
 pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Report<'_>) {
     for several in servers.iter().map(|(_, server)| server).filter(|server| is_several(server)) {
         let is_theirs = |name: &str| {
@@ -131,7 +131,7 @@ pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Repo
     }
 }
 
-/// Whether each address of its name is a server.
+/// Whether the entry expands to one server for each address of its host name.
 #[must_use]
 pub fn is_several(server: &Server) -> bool {
     let is_service = || server.address.named().is_some_and(|host| host.port.is_none());

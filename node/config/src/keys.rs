@@ -39,52 +39,52 @@ use super::secrets::Mask;
 use super::section::Section;
 use super::values;
 
-/// Puts a value into a model.
+/// Parses a value and stores it in a model.
 type Read<M> = fn(&mut M, &DeValue<'_>) -> Result<(), Fault>;
 
 /// A key of a table whose model is `M`.
 pub(crate) struct Key<M> {
-    /// As it is written.
+    /// The key as written in the file.
     pub(crate) name: &'static str,
-    /// What the manual page says of it.
+    /// The key's entry in the manual; the `keys!` macro describes the format.
     pub(crate) doc: &'static str,
-    /// How it is read. `None`: the table's own code does, which knows more than this value.
+    /// The parser of the value. `None` if the table's own code parses it, because that depends on other keys.
     pub(crate) read: Option<Read<M>>,
-    /// Its value in a model; `None`: it has none. Of a table: whether it is there.
+    /// Returns the key's value in a model, or `None` if it is unset. A table yields `true` if it is present.
     pub(crate) show: fn(&M) -> Option<Value>,
-    /// The head of the table that the key is; its own keys show what is in it.
+    /// The header line, if the key is a table.
     pub(crate) table: Option<&'static str>,
-    /// A value to write, if the key must be there.
+    /// Marks the key as required, with an example value for the error message.
     pub(crate) required: Option<&'static str>,
-    /// The default in words, where a new model does not have it.
+    /// The default as the manual states it, if a new model does not show it.
     pub(crate) default: Option<&'static str>,
-    /// Which services can have it.
+    /// The kinds of service that support the key.
     pub(crate) fits: Fits,
-    /// How `config diff` tells of it.
+    /// When `config diff` lists the key.
     pub(crate) told: Told,
-    /// The part of its value that may be a secret, and is shown to operators alone.
+    /// The secret part of the value, which only operators may see.
     pub(crate) mask: Option<Mask>,
-    /// Whether `[defaults]` can have it.
+    /// Whether the key can be set in `[defaults]`.
     pub(crate) common: bool,
-    /// Whether a virtual address begins another election when it changes.
+    /// Whether changing the key restarts the election of its virtual address.
     pub(crate) restarts: bool,
 }
 
-/// Which services can have a key.
+/// The kinds of service that support a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fits {
-    /// All.
+    /// Every service.
     All,
-    /// Those that clients reach at addresses of the nodes: not those with direct server return.
+    /// Proxied services and kernel forwarding, but not `[service.dsr]`.
     Passing,
-    /// Those whose traffic passes through this program: not those that the kernel forwards either.
+    /// Proxied TCP and UDP services.
     Proxied,
-    /// Those that carry connections: not datagrams either.
+    /// Proxied TCP services.
     Tcp,
 }
 
 impl Fits {
-    /// Whether a service of this kind can have the key.
+    /// Whether a service of this kind supports the key.
     pub(crate) fn suits(self, transport: Transport, way: Way) -> bool {
         match self {
             Self::All => true,
@@ -95,23 +95,23 @@ impl Fits {
     }
 }
 
-/// When, and in which order, `config diff` tells of a key of an object.
+/// When `config diff` lists a key, and in which position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Told {
-    /// Before the others, unless it has its default.
+    /// Before all other keys, if it differs from its default.
     First,
-    /// Always: without a value it is `none`.
+    /// Always; an unset key is listed as `none`.
     Always,
-    /// If it has a value, the default too.
+    /// If it has a value, even the default.
     Given,
-    /// Unless it has its default.
+    /// If it differs from its default.
     Set,
-    /// Never: it names the object, or is told in another way.
+    /// Never, because it names the object or is listed by other code.
     Never,
 }
 
 impl<M> Key<M> {
-    /// What most keys have in common.
+    /// The settings of a key that declares nothing else.
     pub(crate) const USUAL: Self = Self {
         name: "",
         doc: "",
@@ -165,12 +165,12 @@ fn put<P, T: Into<P>>(
     Ok(())
 }
 
-/// One of the words that there are for a setting.
+/// Parses one of the keywords of an enum.
 fn word<T: Words>(value: &DeValue<'_>) -> Result<T, Fault> {
     values::choice(value, T::WORDS)
 }
 
-/// What a table shows: that it is there.
+/// The `show` value of a table: `true` if it is present.
 fn table<T>(given: Option<&T>) -> Option<Value> {
     given.map(|_| true.into())
 }
@@ -180,8 +180,7 @@ pub(crate) fn names<'k, M: 'k>(keys: impl IntoIterator<Item = &'k Key<M>>) -> Ve
     keys.into_iter().map(|key| key.name).collect()
 }
 
-/// Reads the keys that are there into the model, and refuses those that nobody knows. `false`: one of them is wrong or missing, which
-/// was reported.
+/// Reads a table into a model, and reports unknown keys. Returns `false` if a value is invalid or a required key is missing.
 pub(crate) fn read<M>(
     keys: &[Key<M>],
     section: &Section<'_>,
@@ -192,7 +191,7 @@ pub(crate) fn read<M>(
     read_values(keys, section, report, model)
 }
 
-/// The same for those who know what else may stand there.
+/// Like [`read`], but leaves unknown keys to the caller.
 pub(crate) fn read_values<'k, M: 'k>(
     keys: impl IntoIterator<Item = &'k Key<M>>,
     section: &Section<'_>,
@@ -211,7 +210,7 @@ pub(crate) fn read_values<'k, M: 'k>(
     is_whole
 }
 
-/// Reads what `[defaults]` says into a new model, as far as a service of this kind can have it.
+/// Applies the values of `[defaults]` that a service of this kind supports to a new model.
 pub(crate) fn inherit<M>(
     keys: &[Key<M>],
     defaults: Option<&Section<'_>>,
@@ -228,7 +227,7 @@ pub(crate) fn inherit<M>(
     }
 }
 
-/// Refuses what a service of this kind has no use for. `usual`: a model with the defaults.
+/// Reports the keys that this kind of service does not support. `default` is a model with the default values.
 pub(crate) fn refuse_unfit<M>(
     keys: &[Key<M>],
     section: &Section<'_>,

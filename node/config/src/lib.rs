@@ -1,8 +1,8 @@
-//! Configuration: files in, one checked model out.
+//! Parses and validates the node file and the cluster file into one typed model.
 //!
-//! [`parse_node`] and [`parse_cluster`] read the two files and report everything that is wrong at once;
-//! [`check_pair`] looks at both together; [`vip_settings`] is what the elections get; [`diff`] says what a change
-//! changes, [`removal`] whether it removes suspiciously much; [`to_toml`] writes a model down. Nothing here reads a file, a clock or the network.
+//! [`parse_node`] and [`parse_cluster`] read the two files and report all problems at once. [`check_against_node`] validates
+//! them against each other, and [`vip_settings`] derives the input of the elections. [`diff`] compares two configurations,
+//! [`removal`] detects a change that removes suspiciously much, and [`to_toml`] prints a model. This crate does no I/O.
 
 mod auth;
 mod check;
@@ -76,8 +76,8 @@ pub use values::{
 };
 pub use vip::{ADDRESSES_MAX, DEFAULT_INTERVAL, PASSWORD_BYTES_MAX, PREEMPT_DELAY_MAX, protocol_word};
 
-/// Longest configuration text in bytes. The cluster's text is one entry of the replicated log, kept in memory a few
-/// times over.
+/// Maximum size of a configuration file in bytes. The cluster file is one entry of the replicated log, and is held in memory
+/// several times.
 pub const TEXT_BYTES_MAX: usize = 256 * 1024;
 
 fn too_long(text: &str, file: &str) -> Problem {

@@ -1,4 +1,4 @@
-//! Access lists in the cluster's file, as lines such as `permit 10.0.0.0/8`.
+//! Parses and prints access lists, whose entries look like `permit 10.0.0.0/8`.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -80,7 +80,7 @@ fn network(text: &str, line: &str) -> Result<AclMatch, Fault> {
     }
 }
 
-/// An address with bits that the mask does not let through would fit nobody.
+/// Builds an IPv4 match. Bits outside the mask are an error, because such an entry could match no client.
 fn masked(address: Ipv4Addr, mask: Ipv4Addr, line: &str) -> Result<AclMatch, Fault> {
     let meant = address & mask;
     if meant != address {
@@ -98,7 +98,7 @@ fn stray_bits(line: &str, meant: &impl fmt::Display) -> Fault {
 }
 
 impl fmt::Display for AclEntry {
-    /// As in the file.
+    /// Formats the entry as in the file.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(if self.permit { "permit " } else { "deny " })?;
         match &self.who {

@@ -1,4 +1,4 @@
-//! Finding things in a text that was read before: the line of a key, the kind of a file.
+//! Inspects the text of a file: finds the line of a key, and detects which of the two files it is.
 
 use std::ops::Range;
 
@@ -11,31 +11,31 @@ use super::problem::{Problem, position};
 /// Which of the two files a text is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
-    /// The node's own file.
+    /// The node file.
     Node,
-    /// The cluster's file.
+    /// The cluster file.
     Cluster,
 }
 
-/// Guesses from the keys at the top which file a text is; the cluster's when nothing speaks for the node's.
+/// Detects the kind of a file from its top-level keys. The default is the cluster file.
 #[must_use]
 pub fn file_kind(text: &str) -> FileKind {
     kind_of(DeTable::parse_recoverable(text).0.get_ref())
 }
 
-/// The same of a text that was read.
+/// Like [`file_kind`], for a parsed document.
 pub(super) fn kind_of(document: &DeTable<'_>) -> FileKind {
     let mut node = names(NODE);
     node.retain(|key| *key != "vip");
     let has = |key: &&str| document.get(*key).is_some();
-    // `[vip.NAME]` is the node's; `[vip]` with keys of its own was meant as `[[vip]]`.
+    // `[vip.NAME]` belongs to the node file, but `[vip]` with plain keys is a mistyped `[[vip]]`.
     let vip_table = document.get("vip").and_then(|vip| vip.get_ref().as_table());
     let vip_table = vip_table.is_some_and(|vip| vip.iter().all(|(_, value)| value.get_ref().is_table()));
     if vip_table || node.iter().any(has) { FileKind::Node } else { FileKind::Cluster }
 }
 
-/// Gives a problem without a line its line: if it is about the file called `known_as`, it is looked up in `text` and
-/// called `file` from now on. A key that is not in the text leaves the problem at the nearest table around it.
+/// Adds line and column to a problem of the file `known_as` by finding its key in `text`, and renames the file to `file`. If the
+/// key is absent, the position is that of the nearest enclosing table.
 pub fn locate(problem: &mut Problem, known_as: &str, file: &str, text: &str) {
     if problem.line > 0 || problem.file != known_as {
         return;
@@ -76,7 +76,7 @@ fn element<'v, 'd>(value: &'v Spanned<DeValue<'d>>, label: Option<&str>) -> Opti
     }
 }
 
-/// Splits a path at the dots that stand outside brackets (names may have dots).
+/// Splits a path at the dots outside brackets, because names may contain dots.
 fn steps(path: &str) -> impl Iterator<Item = &str> {
     let mut inside = false;
     path.split(move |c| {

@@ -1,5 +1,5 @@
-//! The checked model: what the rest of the program works with. Made only by the parser, so whatever holds one of
-//! these holds something valid (parse, don't validate).
+//! The validated configuration that the rest of the program works with. The parser creates only valid values, so their users
+//! need not check them again.
 
 mod acl;
 mod check;
@@ -39,7 +39,7 @@ pub use service::{Algorithm, FastClose, PenRules, Primaries, Service, StickyBy, 
 pub use tls::{CLUSTER_CERTIFICATE, Certificate, Route, TlsConnect, TlsListen, TlsVersion};
 pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 
-/// What is the cluster's: one TOML text, replicated through the log, the same on all nodes.
+/// The cluster file: one TOML text that is replicated through the log to all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// The virtual addresses; names, addresses and (protocol, id) are unique.
@@ -50,12 +50,12 @@ pub struct ClusterConfig {
     pub acls: Vec<Acl>,
     /// How the host names of servers are looked up.
     pub dns: Dns,
-    /// Who else is told of events; names are unique.
+    /// The hooks; names are unique.
     pub hooks: Vec<Hook>,
 }
 
 impl ClusterConfig {
-    /// The certificates and the passwords that the nodes keep and this configuration names, each with those that do.
+    /// The cluster-stored certificates and passwords that this configuration refers to, each with the names of its users.
     #[must_use]
     pub fn kept_certificates(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut named: BTreeMap<&str, Vec<&str>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! The node's own file.
+//! Parses and validates the node file.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -15,22 +15,22 @@ use super::section::{Section, Taken, document, wrong_type};
 use super::values;
 use super::{TEXT_BYTES_MAX, roles, too_long};
 
-/// Where the state lives when the file does not say.
+/// Default of `state_dir`.
 pub const DEFAULT_STATE_DIR: &str = "/var/lib/cygnet";
-/// The API's socket when the file does not say.
+/// Default of `api`.
 pub const DEFAULT_API: &str = "/run/cygnet/cygnet.sock";
-/// The priority when the file does not say (RFC 9568 section 5.2.4: the default for a backup).
+/// Default of `priority` (RFC 9568 section 5.2.4).
 pub const DEFAULT_PRIORITY: u8 = 100;
-/// Most data path threads: more than that is a slip, not a machine.
+/// Maximum number of workers. A higher value is most likely a typo.
 pub const WORKERS_MAX: usize = 256;
-/// Most voters: each commit waits for a majority of them.
+/// Maximum number of voters. Each commit waits for a majority of them.
 pub const MEMBERS_MAX: usize = 7;
 
-/// Fewest entries after which the log is cut: below, a busy log would be nothing but snapshots.
+/// Minimum of the entry counts in `[storage]`. With fewer, a busy node would write snapshots all the time.
 pub(super) const LOG_ENTRIES_MIN: u64 = 64;
-/// Most: an entry takes some 200 bytes of memory beside its content.
+/// Maximum of the entry counts. Each entry takes about 200 bytes of memory besides its content.
 pub(super) const LOG_ENTRIES_MAX: u64 = 1_000_000;
-/// Most log, and most of it behind a snapshot, MiB: the log is held in memory as well.
+/// Maximum of the sizes in `[storage]`, in MiB. The log is also held in memory.
 pub(super) const LOG_MIB_MAX: u64 = 256;
 pub(super) const MIB: u64 = 1024 * 1024;
 
@@ -91,7 +91,7 @@ pub(super) fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
     })
 }
 
-/// The same for one virtual address, which may be this node's own (RFC 9568 section 6.1).
+/// Parses the priority for one virtual address, where 255 marks its owner (RFC 9568 section 6.1).
 pub(super) fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
     values::integer(value, 1..=255, "priority").map_err(|fault| {
         let remedy = "write 1 to 254, higher is preferred; or 255 if this node owns the address";
@@ -99,7 +99,7 @@ pub(super) fn priority_or_owner(value: &DeValue<'_>) -> Result<u8, Fault> {
     })
 }
 
-/// `"auto"`, one address, or a list.
+/// Parses `source`: `"auto"`, one address, or a list.
 pub(super) fn source(value: &DeValue<'_>) -> Result<Source, Fault> {
     match value {
         DeValue::String(word) if word == "auto" => Ok(Source::Auto),
@@ -135,10 +135,10 @@ fn sources<'v, 'd: 'v>(
     Ok(addresses)
 }
 
-/// Most addresses from which one node connects to servers.
+/// Maximum number of source addresses of one node.
 const SOURCES_MAX: usize = 16;
 
-/// When the log is cut; each key has a default.
+/// Reads `[storage]`, whose keys are all optional.
 fn storage(root: &Section<'_>, report: &mut Report<'_>) -> Option<LogLimits> {
     let mut limits = LogLimits::default();
     let Some(section) = root.optional_table(report, "storage")? else { return Some(limits) };
@@ -201,7 +201,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>, own: &str) -> Cluster {
         section.fault(report, key, fault);
     }
     if sections.is_empty() && !insecure {
-        // A wrong one has been reported already.
+        // An invalid address has already been reported.
         if !section.has("address") {
             let remedy =
                 "add this node's own address for the other nodes, such as address = \"10.0.0.1:7300\"";
@@ -217,9 +217,9 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>, own: &str) -> Cluster {
     Cluster { name, insecure, members }
 }
 
-/// One address, or one for each link between the nodes: the first one, and the others.
+/// Parses one address, or a list with one for each network link. Returns the first and the rest.
 fn addresses(value: &DeValue<'_>) -> Result<(SocketAddr, Vec<SocketAddr>), Fault> {
-    // The examples in the remedies have the port of the links between nodes.
+    // Show the cluster port instead of port 80 in the remedies.
     let target = |value| {
         values::target(value)
             .map_err(|fault| Fault::new(fault.what, fault.remedy.replace(":80\"", ":7300\"")))
@@ -248,7 +248,7 @@ fn not_beside_an_address() -> Fault {
     Fault::new("a list of members cannot be combined with `address`", "remove the list: nodes join by `cygnet cluster join`")
 }
 
-/// For those whose file comes from before links were encrypted.
+/// The error for a file that was written before the links were encrypted.
 fn encrypted_needs_no_list() -> Fault {
     Fault::new(
         "a list of members is only for links without encryption",
@@ -269,7 +269,7 @@ fn members(section: &Section<'_>, sections: &[Section<'_>], report: &mut Report<
     members
 }
 
-/// One member. `taken` holds the identifiers, names and addresses of earlier ones.
+/// Reads one member. `taken` has the IDs, names and addresses of the earlier members.
 fn member(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Member> {
     section.refuse_unknown(report, &keys::names(MEMBER));
     let id = section.required(report, "id", "1", |v| values::integer(v, 1..=u64::from(u32::MAX), "id"));

@@ -1,4 +1,4 @@
-//! A node file and a cluster file together: what only shows when both are known.
+//! Validates a node file and a cluster file against each other, and derives the settings that depend on both.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -19,8 +19,8 @@ pub const NODE_FILE: &str = "node";
 /// The name of the cluster's file in the problems of [`check_pair`].
 pub const CLUSTER_FILE: &str = "cluster";
 
-/// Checks what a node file and a cluster file say about each other. The problems carry no line, since the models do
-/// not know where they came from; `file` is [`NODE_FILE`] or [`CLUSTER_FILE`]. [`super::locate()`] finds the lines again.
+/// Validates a node file and a cluster file against each other. The problems have no line numbers, because the models have none;
+/// [`super::locate()`] adds them. Their `file` is [`NODE_FILE`] or [`CLUSTER_FILE`].
 #[must_use]
 pub fn check_pair(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = obstacles(node, cluster);
@@ -28,7 +28,7 @@ pub fn check_pair(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     problems
 }
 
-/// For which of them the node cannot run the cluster file.
+/// The problems that prevent the node from running the cluster file.
 fn obstacles(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let virtual_addresses = by_address(cluster);
     let mut problems = Vec::new();
@@ -47,8 +47,7 @@ fn obstacles(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     problems
 }
 
-/// Reads a cluster file and checks it against a node: whether that node could run it. This is what every node is asked
-/// before a change is committed.
+/// Parses a cluster file, and checks that this node can run it. Every node does this before a change is committed.
 ///
 /// # Errors
 /// Every problem found, in the order of the text where it has a line.
@@ -61,7 +60,7 @@ pub fn parse_cluster_for(node: &NodeConfig, text: &str, file: &str) -> Result<Cl
     if problems.is_empty() { Ok(cluster) } else { Err(problems) }
 }
 
-/// Invariant 2: a connection to a server never starts from a virtual address. The problem if the node's file says so.
+/// Returns a problem if the node's `source` is a virtual address. Connections to servers must never start from one.
 #[must_use]
 pub fn virtual_source(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Problem> {
     virtual_sources(node, &by_address(cluster)).into_iter().next()
@@ -101,7 +100,7 @@ fn virtual_members(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
     problems
 }
 
-/// A server on a virtual address would be this node itself, or its peer, reached from the virtual address.
+/// Reports servers at a virtual address, where the balancer would connect to itself or to its peer.
 fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for service in &cluster.services {
@@ -130,7 +129,7 @@ fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr,
     problems
 }
 
-/// The same for the services that name an address themselves.
+/// Reports services whose own `source` is a virtual address.
 fn virtual_service_sources(
     cluster: &ClusterConfig,
     virtual_addresses: &BTreeMap<IpAddr, &Vip>,
@@ -152,8 +151,8 @@ fn virtual_service_sources(
     sourced.collect()
 }
 
-/// Without a database an entry with a country would fit nobody: a list that denies a country would let it in. A witness
-/// lets nobody in.
+/// Reports country entries without a country database: they would match no client, so a denied country would be let in. A
+/// witness has no clients, and needs no database.
 fn missing_countries(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Problem> {
     let list = cluster.acls.iter().find(|acl| acl.names_countries())?;
     if node.countries.is_some() || is_witness(node) {
@@ -164,8 +163,8 @@ fn missing_countries(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Probl
     Some(Problem::new(NODE_FILE, "countries", what, remedy))
 }
 
-/// Sections of the node's file for virtual addresses that the cluster does not have. A mistake, or one that comes or has gone: the
-/// section must be there before its address and after it, or the address would begin or end on another interface.
+/// Reports `[vip.NAME]` tables for virtual addresses that the cluster does not have. They do not block a change: the table must
+/// exist before its address is added and until it is removed, or the address would use the wrong interface meanwhile.
 #[must_use]
 pub fn unused_sections(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let names: Vec<&str> = cluster.vips.iter().map(|vip| vip.name.as_str()).collect();
@@ -186,7 +185,7 @@ pub fn unused_sections(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Proble
     problems
 }
 
-/// What one protocol only knows.
+/// Reports `advskew` with VRRP, and the owner priority with CARP.
 fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = Vec::new();
     for vip in &cluster.vips {
@@ -221,7 +220,7 @@ fn missing_interface(vip: &Vip) -> Problem {
     )
 }
 
-/// A service and the connection between the nodes cannot share a port of this node.
+/// Reports services that listen on the port that this node uses for the other nodes.
 fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let own = node.members.iter().find(|member| member.name == node.name);
     let own: Vec<SocketAddr> = own.iter().flat_map(|own| own.addresses()).collect();
@@ -264,7 +263,7 @@ fn interface(node: &NodeConfig, vip: &Vip) -> Option<String> {
     exception.or_else(|| node.interface.clone())
 }
 
-/// As VRRP counts; an advskew is turned round.
+/// The node's priority on VRRP's scale. An advskew is converted.
 pub(super) fn priority(node: &NodeConfig, vip: &Vip) -> u8 {
     let exception = node.per_vip.get(&vip.name);
     let advskew = exception.and_then(|exception| exception.advskew);
@@ -273,10 +272,10 @@ pub(super) fn priority(node: &NodeConfig, vip: &Vip) -> u8 {
     advskew.or_else(|| exception.and_then(|exception| exception.priority)).unwrap_or(node.priority)
 }
 
-/// The virtual addresses as this node is to treat them. A witness treats none. `read` reads the files of their keys.
+/// The election settings of each virtual address on this node; none on a witness. `read` reads the key files.
 ///
 /// # Errors
-/// Those without an interface, as [`check_pair`] reports them, and those whose keys cannot be had.
+/// A virtual address has no interface, or one of its key files cannot be read.
 pub fn vip_settings(
     node: &NodeConfig,
     cluster: &ClusterConfig,

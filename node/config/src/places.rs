@@ -1,8 +1,8 @@
-//! Where a key belongs, for those who wrote it into another table.
+//! Suggests the right table for a key that was written into the wrong one.
 
 use super::keys::{CHECK, HOOK, HTTP, NODE, SERVER, SERVICE, TLS, VIP, names};
 
-/// The table to which a key belongs, if there is only one. `known`: the keys of the table in which it stands.
+/// The table that has this key, if exactly one does. `known` has the keys of the table in which it was found.
 pub(super) fn of(key: &str, known: &[&str]) -> Option<&'static str> {
     let tables = [
         ("[[service.server]]", names(SERVER)),
@@ -14,7 +14,7 @@ pub(super) fn of(key: &str, known: &[&str]) -> Option<&'static str> {
         ("[[hook]]", names(HOOK)),
         ("the node file", names(NODE)),
     ];
-    // An emergency server is no server of the list, and has no use for all that those have.
+    // The emergency server has a subset of the server keys; do not suggest `[[service.server]]` for the others.
     let is_part = |keys: &[&str]| known.iter().all(|known| keys.contains(known));
     let mut found = tables.iter().filter(|(_, keys)| keys.contains(&key) && !is_part(keys));
     let place = found.next().map(|(place, _)| *place);

@@ -1,4 +1,4 @@
-//! A model as the text of a cluster's file: what is not the default, in the order of the manual page.
+//! Prints a model as a cluster file, leaving out default values.
 
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ use super::model::{
 };
 use super::server::unnamed;
 
-/// The text of a cluster's file that says the same as the model; reading it gives an equal model. Except for what no file
-/// can say: Pen's rules become the round robin of the house, and a weight of 0 is not written.
+/// Prints a cluster file that parses to an equal model. There are two exceptions that no file can express: Pen's selection rules
+/// become round robin, and a weight of 0 is omitted.
 #[must_use]
 pub fn to_toml(config: &ClusterConfig) -> String {
     let mut out = Toml(String::new());
@@ -149,7 +149,7 @@ impl Toml {
         }
     }
 
-    /// The keys that all checks have, below the head of their table.
+    /// Prints the common keys of a check. The caller has printed the table's header.
     fn check(&mut self, check: &Check, usual: &Check, tls_head: &str) {
         self.key("type", quoted(check.kind.word()));
         self.values(CHECK, check, usual);
@@ -177,7 +177,7 @@ impl Toml {
         self.values(keys, model, usual);
     }
 
-    /// Writes the keys whose values are not those of `usual`.
+    /// Prints the keys whose values differ from those in `default`.
     fn values<M>(&mut self, keys: &[Key<M>], model: &M, usual: &M) {
         for key in keys.iter().filter(|key| key.table.is_none()) {
             let Some(value) = (key.show)(model) else { continue };

@@ -1,15 +1,15 @@
-//! What is wrong with a configuration, where, and what helps.
+//! Configuration errors, each with its position, cause and remedy.
 
 use std::fmt;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-/// How many problems of one file are reported. A file with more is not a configuration with mistakes but another
-/// file altogether; the rest would only scroll the first ones away.
+/// Maximum number of problems reported for one file. A file with more is probably not a configuration at all, and the rest would
+/// only scroll the first ones away.
 pub const PROBLEMS_MAX: usize = 100;
 
-/// One thing that is wrong.
+/// One error in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Problem {
     /// The file, as the caller named it.
@@ -20,14 +20,14 @@ pub struct Problem {
     pub column: usize,
     /// The key, as in `service[web].server[s1].weight`; empty when the text cannot be read at all.
     pub key: String,
-    /// What is wrong, with the offending value.
+    /// The cause, with the offending value.
     pub what: String,
-    /// What to write instead.
+    /// The suggested fix.
     pub remedy: String,
 }
 
 impl Problem {
-    /// A problem that belongs to no line yet.
+    /// Creates a problem without a position.
     pub fn new(
         file: &str,
         key: impl Into<String>,
@@ -53,7 +53,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// A problem before it is known where it stands.
+/// The cause and remedy of a problem, without its position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) what: String,
@@ -66,7 +66,7 @@ impl Fault {
     }
 }
 
-/// Gathers the problems of one text and knows its lines.
+/// Collects the problems of one file, and converts byte offsets to lines and columns.
 pub(super) struct Report<'t> {
     file: &'t str,
     text: &'t str,
@@ -78,7 +78,7 @@ impl<'t> Report<'t> {
         Self { file, text, problems: Vec::new() }
     }
 
-    /// Notes a fault at a byte range of the text. Beyond [`PROBLEMS_MAX`] nothing is kept.
+    /// Records a fault at a byte range of the text. Faults beyond [`PROBLEMS_MAX`] are dropped.
     pub(super) fn add(&mut self, at: &Range<usize>, key: impl Into<String>, fault: Fault) {
         if !self.is_full() {
             let (line, column) = position(self.text, at.start);
@@ -88,12 +88,12 @@ impl<'t> Report<'t> {
         }
     }
 
-    /// How many problems there are.
+    /// The number of problems so far.
     pub(super) fn count(&self) -> usize {
         self.problems.len()
     }
 
-    /// Whether further problems would not be kept: looking for their remedies is in vain.
+    /// Whether further problems would be dropped, so that callers can skip computing their remedies.
     pub(super) fn is_full(&self) -> bool {
         self.problems.len() >= PROBLEMS_MAX
     }
@@ -117,9 +117,9 @@ pub(super) fn position(text: &str, byte: usize) -> (usize, usize) {
     (before.matches('\n').count() + 1, before[line_start..].chars().count() + 1)
 }
 
-/// The candidate that was probably meant: a few slips away at most.
+/// The candidate that is closest to `given`, if it is close enough to be a typo.
 pub(super) fn did_you_mean<'c>(given: &str, candidates: &[&'c str]) -> Option<&'c str> {
-    /// Longer words are no slip of the pen, and the comparison costs length times length.
+    /// Longer input is not a typo, and the comparison takes quadratic time.
     const COMPARED_MAX: usize = 40;
     if given.chars().count() > COMPARED_MAX {
         return None;
@@ -133,7 +133,7 @@ pub(super) fn did_you_mean<'c>(given: &str, candidates: &[&'c str]) -> Option<&'
         .map(|(_, candidate)| candidate)
 }
 
-/// Letters to insert, delete, replace or swap with their neighbour to get from one word to the other.
+/// The number of insertions, deletions, substitutions and adjacent transpositions that turn one word into the other.
 pub fn slips(from: &str, to: &str) -> usize {
     let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
     let mut rows: Vec<Vec<usize>> = vec![(0..=to.len()).collect()];

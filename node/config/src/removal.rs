@@ -1,24 +1,24 @@
-//! A bound on what one change may remove: the wrong file, or half of the right one, is not applied by a tired hand.
+//! Limits how much one change may remove, to catch a wrong or truncated file before it is applied.
 
 use std::collections::BTreeSet;
 
 use super::model::{ClusterConfig, Server, Service};
 
-/// One change may remove up to this share of the virtual addresses, of the services, and of the servers, in percent. Half:
-/// the old half of a fleet may go when the new one has come, while a file for another cluster, or one that was cut off, loses more.
+/// The share of the virtual addresses, services or servers that one change may remove, in percent. Half allows retiring the old
+/// servers after the new ones were added. A truncated file, or one for another cluster, removes more.
 pub const REMOVED_PERCENT_MAX: usize = 50;
 
-/// ... and always so many of each: with one or two of a kind, a share says nothing.
+/// The number of objects of each kind that may always be removed. With only one or two, a share means nothing.
 pub const REMOVED_ALWAYS: usize = 1;
 
-/// What a change removes of one kind, when it is too much.
+/// An excessive removal of one kind of object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
     /// The kind, in the plural.
     pub kind: &'static str,
-    /// How many go.
+    /// The number of removed objects.
     pub removed: usize,
-    /// Of how many.
+    /// The number of objects before the change.
     pub of: usize,
 }
 
@@ -28,11 +28,11 @@ impl std::fmt::Display for Removal {
     }
 }
 
-/// What tells the objects of one kind apart.
+/// The identities of all objects of one kind.
 type Marks = BTreeSet<String>;
 
-/// The kinds of which a change removes more than it may without being forced. Virtual addresses and services are known by their names:
-/// one that is renamed is removed. A server is known by its address: it may change its name and its service.
+/// The kinds of object of which a change removes more than is allowed without `--force`. Virtual addresses and services are
+/// identified by name, so a rename counts as a removal. Servers are identified by address, so they may be renamed or moved.
 #[must_use]
 pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> {
     let vips = |config: &ClusterConfig| -> Marks { config.vips.iter().map(|vip| vip.name.clone()).collect() };
@@ -53,7 +53,8 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
     kinds.into_iter().filter_map(|(kind, before, after)| too_much(kind, &before, &after)).collect()
 }
 
-/// The addresses of the servers. One that has a host name now, or had one, is known by its name and its service.
+/// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
+/// instead.
 fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Marks {
     let mark = |service: &Service, server: &Server| {
         let heir = after.services.iter().find(|heir| heir.name == service.name);
@@ -69,7 +70,7 @@ fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Marks {
     marks.collect()
 }
 
-/// Nobody applies an empty file on purpose, but an editor that ran out of disk leaves one.
+/// Whether a file defines nothing, as when an editor ran out of disk space while saving it.
 fn is_empty(config: &ClusterConfig) -> bool {
     config.vips.is_empty() && config.services.is_empty()
 }
@@ -86,7 +87,7 @@ mod tests {
     use crate::model::{Endpoint, HostName};
     use crate::parse_cluster;
 
-    /// So many services with so many servers each, from the first one on.
+    /// A configuration with this many services, each with this many servers.
     fn config(services: usize, servers: usize) -> ClusterConfig {
         let mut text = String::new();
         for service in 0..services {

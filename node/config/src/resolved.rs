@@ -1,5 +1,5 @@
-//! A configuration with the addresses of its host names in it: the one place where they enter. What runs on a node is made from
-//! this, and knows addresses alone.
+//! Substitutes resolved addresses for the host names in a configuration. The data path is built from the result, and sees only
+//! addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -11,10 +11,10 @@ use super::cross::all_servers;
 use super::hosts::is_several;
 use super::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service};
 
-/// What a host name leads to, if that is known.
+/// Looks up the known addresses of a host name.
 pub type PlacesOf<'a> = dyn Fn(&str) -> Option<Places> + 'a;
 
-/// Puts addresses in the place of host names. A server whose name has none is still there, without an address.
+/// Replaces host names by their addresses. A server whose name is unresolved stays in the list, without an address.
 #[must_use]
 pub fn resolved(config: &ClusterConfig, places: &PlacesOf<'_>) -> ClusterConfig {
     let mut config = config.clone();
@@ -44,13 +44,13 @@ fn has_names(service: &Service) -> bool {
     all_servers(service).any(|server| server.address.named().is_some())
 }
 
-/// The name of the server with this number, from 0, among those that one entry of the file stands for.
+/// The name of the server with this zero-based number, among those that one entry of the file expands to.
 #[must_use]
 pub fn numbered_name(entry: &str, number: usize) -> String {
     format!("{entry}-{}", number + 1)
 }
 
-/// The server at the one address that counts for its name.
+/// The server at the currently selected address of its host name.
 fn single(server: &Server, places: &PlacesOf<'_>) -> Option<Server> {
     let host = server.address.named()?;
     let places = places(&host.name)?;
@@ -66,8 +66,8 @@ fn at(server: &Server, host: &HostName, place: &Place) -> Server {
     Server { address, host: Some(host.clone()), target, shares_host: true, ..server.clone() }
 }
 
-/// `is_ranked`: the service's algorithm goes by priorities. Otherwise each later priority of SRV records is a tier of backup servers
-/// (RFC 2782).
+/// Expands one entry of the file into servers. `is_ranked` says that the algorithm uses priorities; otherwise each later SRV
+/// priority becomes a tier of backup servers (RFC 2782).
 fn servers_of(server: Server, is_ranked: bool, places: &PlacesOf<'_>) -> Vec<Server> {
     if !is_several(&server) {
         return vec![single(&server, places).unwrap_or(server)];
@@ -91,7 +91,7 @@ fn servers_of(server: Server, is_ranked: bool, places: &PlacesOf<'_>) -> Vec<Ser
     places.iter().map(one).collect()
 }
 
-/// SRV records have weights up to 65535, which count beside those of the others.
+/// Scales an SRV weight (up to 65535) to the range of server weights, keeping the ratios.
 fn weight(weight: u16, heaviest: u16) -> u16 {
     let scale = u32::from(heaviest.max(WEIGHT_MAX));
     let scaled = u32::from(weight) * u32::from(WEIGHT_MAX) / scale;

@@ -1,4 +1,4 @@
-//! `[roles]` and `[remote]` in the node's file: who may use the API.
+//! Parses `[roles]` and `[remote]`, which control access to the API.
 
 use toml::de::DeValue;
 
@@ -8,19 +8,19 @@ use super::problem::{Fault, Report};
 use super::section::{Section, shortened, wrong_type};
 use super::values;
 
-/// Most names of one role: each request goes through them.
+/// Maximum number of names in one role. Each request scans them.
 const ROLES_MAX: usize = 64;
-/// Longest name of a user or group, bytes (LOGIN_NAME_MAX of Linux, with its closing zero, is 256; useradd(8) allows 32).
+/// Maximum length of a user or group name in bytes. Linux's LOGIN_NAME_MAX is 256, including the terminating zero.
 const ACCOUNT_BYTES_MAX: usize = 255;
 
-/// `[roles]`; absent: the socket's mode decides.
+/// Reads `[roles]`. Without the table, the socket's file mode controls access.
 pub(super) fn roles(root: &Section<'_>, report: &mut Report<'_>) -> Option<Option<ApiRoles>> {
     let Some(section) = root.optional_table(report, "roles")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(ROLES));
     Some(Some(lists(&section, report, whom)))
 }
 
-/// `[remote]`; absent: the API is for this machine alone.
+/// Reads `[remote]`. Without the table, the API is local only.
 pub(super) fn remote(root: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Remote>> {
     let Some(section) = root.optional_table(report, "remote")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(REMOTE));

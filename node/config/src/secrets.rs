@@ -17,9 +17,9 @@ const NOTICE: &str = "# Secrets are hidden in this copy, so it cannot be applied
 /// The secret part of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mask {
-    /// Every text in it.
+    /// Every string in the value.
     Whole,
-    /// The same, of a key for signatures, which has a minimum length.
+    /// Like `Whole`, with a replacement that is long enough for a signing key.
     SigningKey,
     /// A URL, which may be a secret as a whole.
     Url,

@@ -1,4 +1,4 @@
-//! One TOML table, read key by key. Each reader notes what is wrong and goes on, so that one run shows everything.
+//! Reads a TOML table key by key. Each method reports its problems and continues, so that one run finds all of them.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -10,20 +10,21 @@ use toml::de::{DeTable, DeValue};
 use super::problem::{Fault, Report, did_you_mean, position};
 use super::{places, syntax};
 
-/// How many syntax errors are worth showing: the parser recovers, but its later findings are often echoes.
+/// Maximum number of reported syntax errors. The parser recovers, but later errors often follow from the first.
 const SYNTAX_ERRORS_MAX: usize = 10;
 
-/// Each error costs a look at the text up to it, and a text that is no TOML has one a character.
+/// Maximum number of syntax errors that are examined. Locating one scans the text, and a non-TOML file can have one per
+/// character.
 const ERRORS_LOOKED_AT: usize = 20;
 
-/// A table of the document, with its place and its name in messages.
+/// A table of the document, with its position and its path for error messages.
 pub(super) struct Section<'d> {
     table: &'d DeTable<'d>,
     span: Range<usize>,
     path: String,
 }
 
-/// Reads the text as TOML; syntax errors are noted and end the work, since what follows them would be guesswork.
+/// Parses the text as TOML. Returns `None` after reporting syntax errors, because further checks would be guesswork.
 pub(super) fn document<'d>(text: &'d str, report: &mut Report<'_>) -> Option<Spanned<DeTable<'d>>> {
     let (document, errors) = DeTable::parse_recoverable(text);
     if errors.is_empty() {
@@ -33,7 +34,7 @@ pub(super) fn document<'d>(text: &'d str, report: &mut Report<'_>) -> Option<Spa
         report.add(&at, "", fault);
         return None;
     }
-    // The parser goes on behind a mistake, and often finds the same one again.
+    // The parser continues after an error, and often reports the same line again.
     let mut told = Vec::new();
     for error in errors.iter().take(ERRORS_LOOKED_AT) {
         let (at, fault) = syntax::explain(text, &error.span().unwrap_or(0..0), error.message());
@@ -56,13 +57,13 @@ impl<'d> Section<'d> {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }
 
-    /// Notes a fault at the value of `key`, or at the table's head when the key is absent.
+    /// Reports a fault at the value of `key`, or at the table's header if the key is absent.
     pub(super) fn fault(&self, report: &mut Report<'_>, key: &str, fault: Fault) {
         let at = self.table.get(key).map_or_else(|| self.span.clone(), Spanned::span);
         report.add(&at, self.key(key), fault);
     }
 
-    /// Notes a fault of the table as a whole.
+    /// Reports a fault of the table as a whole.
     pub(super) fn fault_here(&self, report: &mut Report<'_>, fault: Fault) {
         report.add(&self.span, self.path.clone(), fault);
     }
@@ -75,7 +76,7 @@ impl<'d> Section<'d> {
             }
             let is_shown = known.contains(&"certificate") && !known.contains(&"key");
             let remedy = match (did_you_mean(key.get_ref(), known), places::of(key.get_ref(), known)) {
-                // A certificate for a server, which has no keys of its own for these.
+                // In `[service.server.tls]`, the key and the chain are part of the certificate file.
                 _ if is_shown && matches!(key.get_ref().as_ref(), "key" | "chain") => {
                     "put it into the file of `certificate`".to_owned()
                 }
@@ -87,7 +88,7 @@ impl<'d> Section<'d> {
         }
     }
 
-    /// Reads a key with `parse`. `None`: it is wrong, which was reported; `Some(None)`: it is not there.
+    /// Reads an optional key with `parse`. Returns `Some(None)` if it is absent, and `None` after reporting an invalid value.
     pub(super) fn given<T>(
         &self,
         report: &mut Report<'_>,
@@ -104,7 +105,7 @@ impl<'d> Section<'d> {
         }
     }
 
-    /// Reads a key that must be there; `example` shows how it looks.
+    /// Reads a required key. The error for a missing key suggests `example` as its value.
     pub(super) fn required<T>(
         &self,
         report: &mut Report<'_>,
@@ -120,7 +121,7 @@ impl<'d> Section<'d> {
         value
     }
 
-    /// The elements of an array, each with its place; a single value counts as an array of one.
+    /// The elements of an array, with their positions. A single value counts as an array of one.
     pub(super) fn list(&self, key: &str) -> Vec<&'d Spanned<DeValue<'d>>> {
         match self.table.get(key) {
             None => Vec::new(),
@@ -131,7 +132,7 @@ impl<'d> Section<'d> {
         }
     }
 
-    /// Reads the first `max` elements of an array. Each fault is noted at its element.
+    /// Reads the first `max` elements of an array, and reports each fault at its element.
     pub(super) fn each<T>(
         &self,
         report: &mut Report<'_>,
@@ -149,7 +150,7 @@ impl<'d> Section<'d> {
         all
     }
 
-    /// Whether the key is there, whatever it says.
+    /// Whether the key is present, valid or not.
     pub(super) fn has(&self, key: &str) -> bool {
         self.table.contains_key(key)
     }
@@ -166,7 +167,7 @@ impl<'d> Section<'d> {
         None
     }
 
-    /// The same of a table that may be missing: `Some(None)` then, `None` for what is no table.
+    /// Like [`Self::table`], but returns `Some(None)` if the key is absent, and `None` if it is not a table.
     pub(super) fn optional_table(&self, report: &mut Report<'_>, key: &str) -> Option<Option<Self>> {
         if self.has(key) { self.table(report, key).map(Some) } else { Some(None) }
     }
@@ -219,12 +220,12 @@ impl<'d> Section<'d> {
     }
 }
 
-/// `service[web].server` -> `service.server`: how the table's head is written.
+/// Converts a path to a table header: `service[web].server` becomes `service.server`.
 fn section_head(path: &str) -> String {
     path.split('.').map(|part| part.split('[').next().unwrap_or(part)).collect::<Vec<_>>().join(".")
 }
 
-/// "expected X, not Y".
+/// The fault "expected X, not Y".
 pub(super) fn wrong_type(expected: &str, got: &DeValue<'_>, remedy: &str) -> Fault {
     let got = match got.type_str() {
         kind @ ("integer" | "array") => format!("an {kind}"),
@@ -233,9 +234,9 @@ pub(super) fn wrong_type(expected: &str, got: &DeValue<'_>, remedy: &str) -> Fau
     Fault::new(format!("expected {expected}, not {got}"), remedy)
 }
 
-/// A foreign text, fit to stand in a message: control characters escaped, cut when long.
+/// Makes untrusted text safe for a message: escapes control characters, and truncates long text.
 pub fn shortened(text: &str) -> String {
-    /// Characters of a foreign text shown in a message.
+    /// Maximum number of characters that a message quotes.
     const SHOWN_MAX: usize = 64;
     let mut shown: String = text.chars().take(SHOWN_MAX).flat_map(char::escape_debug).collect();
     if text.chars().nth(SHOWN_MAX).is_some() {
@@ -244,12 +245,12 @@ pub fn shortened(text: &str) -> String {
     shown
 }
 
-/// What must be unique within a file, and who has it.
+/// The values that must be unique within a file, each with the path of the table that uses it.
 #[derive(Default)]
 pub(super) struct Taken(BTreeMap<(&'static str, String), String>);
 
 impl Taken {
-    /// Notes that the object of `section` has this value of `key`, or tells who has it already.
+    /// Records that `section` uses this value of `key`. Fails if another table already does.
     pub(super) fn free(
         &mut self,
         section: &Section<'_>,
@@ -268,7 +269,7 @@ impl Taken {
         }
     }
 
-    /// Notes that the object of `section` has this value of `key`; a value that an earlier one has is a fault. An empty one is none.
+    /// Like [`Self::try_claim`], but reports the fault. Empty values are ignored.
     pub(super) fn claim(
         &mut self,
         section: &Section<'_>,

@@ -1,4 +1,4 @@
-//! TLS and HTTP of a service, and TLS towards a server, in the cluster's file.
+//! Parses and validates `[service.tls]` and `[service.server.tls]`.
 
 use std::path::PathBuf;
 
@@ -7,11 +7,11 @@ use super::model::{Certificate, Http, TlsConnect, TlsListen};
 use super::problem::{Fault, Report};
 use super::section::Section;
 
-/// Most protocols that ALPN offers.
+/// Maximum number of ALPN protocols.
 pub const ALPN_MAX: usize = 16;
 /// Longest name of an ALPN protocol, in bytes (RFC 7301: its length is one byte).
 pub const ALPN_BYTES_MAX: usize = 255;
-/// Longest list of ciphers, and longest value of HSTS, in bytes.
+/// Maximum length of a cipher list or an HSTS value, in bytes.
 pub const WORDS_BYTES_MAX: usize = 4096;
 
 /// `[service.http]`.

@@ -1,4 +1,4 @@
-//! A server in the cluster's file.
+//! Parses and validates the servers of a service.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use super::problem::{Fault, Report};
 use super::section::{Section, Taken};
 use super::secure;
 
-/// The servers of `[[service.server]]`. `dummy`: the service can do without.
+/// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
 pub(super) fn servers(
     section: &Section<'_>,
     report: &mut Report<'_>,
@@ -56,13 +56,13 @@ fn server(
     is_whole.then_some(server)
 }
 
-/// A server with the defaults of the file, which has neither name nor address yet.
+/// A server with the default values, and no name or address.
 pub(super) fn unnamed() -> Server {
     Server::new("", Endpoint::Unix(PathBuf::new()))
 }
 
-/// `[service.emergency]` or `[service.abuse]`: named after what it is for, unless it says otherwise. It may be one of the
-/// regular servers.
+/// Reads `[service.emergency]` or `[service.abuse]`. The default name is that of the table. The address may be that of a regular
+/// server.
 pub(super) fn spare(
     section: &Section<'_>,
     report: &mut Report<'_>,

@@ -1,4 +1,4 @@
-//! A service in the cluster's file.
+//! Parses `[[service]]`.
 
 use super::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use super::defaults::Defaults;
@@ -9,7 +9,7 @@ use super::section::{Section, Taken};
 use super::server::{servers, spare};
 use super::{check, direct, secure, values};
 
-/// Reads one service. What only shows beside the others is looked at later.
+/// Reads one service. References to other tables are validated later.
 pub(super) fn service(
     section: &Section<'_>,
     report: &mut Report<'_>,
@@ -21,7 +21,7 @@ pub(super) fn service(
     let way = way(section);
     let kind = (transport(section), way);
     keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, kind);
-    // Both nodes must choose the same server without asking each other.
+    // Outside the proxy, all nodes must select the same server without coordination.
     match (way, service.algorithm) {
         (Way::Proxy, _) | (_, Algorithm::SourceHash { .. }) | (Way::Kernel, Algorithm::Priority) => {}
         _ => service.algorithm = Algorithm::SourceHash { with_port: way == Way::Kernel },
@@ -65,14 +65,14 @@ pub(super) fn service(
     dsr.filter(|_| is_whole).map(|_| service)
 }
 
-/// What a service carries, before it is read.
+/// The transport of a service, needed before its other keys are read.
 pub(super) fn transport(section: &Section<'_>) -> Transport {
     // Faults are reported when the table is read.
     let given = section.given(&mut Report::new("", ""), "transport", |v| values::choice(v, Transport::WORDS));
     given.flatten().unwrap_or_default()
 }
 
-/// The way of a service's traffic, before it is read.
+/// The data path of a service, needed before its other keys are read.
 fn way(section: &Section<'_>) -> Way {
     // Faults are reported when the table is read.
     let given = section.given(&mut Report::new("", ""), "forward", |v| values::choice(v, Forward::WORDS));
@@ -91,8 +91,8 @@ pub(super) struct Listener {
 }
 
 impl Listener {
-    /// Whether two sockets cannot listen beside each other: the same port of the same family, and the same address or
-    /// one of them the wildcard. (IPv6 sockets take no IPv4 connections here.)
+    /// Whether two listeners conflict: they have the same port and family, and either the same address or a wildcard. IPv6
+    /// listeners do not accept IPv4 connections.
     fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
         let (Some(own), Some(inet)) = (self.address.inet(), other.inet()) else {
             return self.address == *other;

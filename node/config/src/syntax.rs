@@ -1,5 +1,4 @@
-//! What is wrong with a text that is no TOML, in words that lead to the mistake: the parser names the character at which it gave
-//! up, which is often not the one that was mistyped.
+//! Explains TOML syntax errors. The parser reports the character at which it gave up, which is often not the mistyped one.
 
 use std::ops::Range;
 
@@ -8,17 +7,17 @@ use super::section::shortened;
 
 /// Quotation marks of word processors and web pages, which look like those of TOML.
 const TYPOGRAPHIC: &[char] = &['“', '”', '„', '‟', '‘', '’', '‚', '‛', '«', '»', '″', '′', '＂'];
-/// Characters that look like a blank, or like nothing, and are not one for TOML.
+/// Characters that look like a space, or are invisible, but are not whitespace in TOML.
 const INVISIBLE: &[char] = &[
     '\u{a0}', '\u{ad}', '\u{2002}', '\u{2003}', '\u{2007}', '\u{2009}', '\u{200b}', '\u{200c}', '\u{200d}',
     '\u{202f}', '\u{2060}', '\u{3000}', '\u{feff}',
 ];
-/// Tables of which a file may have several.
+/// Tables that are arrays, and so need double brackets.
 const LISTS: &[&str] = &["vip", "acl", "service", "service.server", "service.route", "cluster.member"];
-/// So many lines are enough to tell another kind of file.
+/// The number of lines that are examined to recognise another file format.
 const LINES_LOOKED_AT: usize = 200;
 
-/// What the beginning of another kind of file looks like, and what it is.
+/// The first characters of other file formats, and their descriptions.
 const KINDS: &[(&str, &str)] = &[
     ("-----BEGIN ", "a certificate or a key in PEM form"),
     ("{", "JSON"),
@@ -35,14 +34,14 @@ const KINDS: &[(&str, &str)] = &[
     ("http ", "a configuration of nginx"),
 ];
 
-/// Says what a whole text is, if it is no TOML at all. To be asked only about a text that did not parse.
+/// Recognises a file that is not TOML at all. Call this only after parsing has failed.
 pub(super) fn foreign(text: &str) -> Option<(Range<usize>, Fault)> {
     let text_begins = text.trim_start_matches('\u{feff}');
     let said = text_begins.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let lines: Vec<&str> = said.take(LINES_LOOKED_AT).collect();
     let first = lines.first()?;
     let like_toml = |line: &&&str| line.starts_with('[') || key_of(line).is_some();
-    // Half a list or half a string stands on lines of its own.
+    // Continuation lines of a list or string say nothing about the format.
     let tells = |line: &&&str| !line.starts_with(['"', '\'', ']', '}', ',']);
     let (good, all) = (lines.iter().filter(like_toml).count(), lines.iter().filter(tells).count());
     if good * 2 > all {
@@ -66,7 +65,7 @@ fn key_of(line: &str) -> Option<&str> {
     (!key.is_empty() && key.chars().all(plain)).then_some(key)
 }
 
-/// Puts an error of the parser at the character that was mistyped, with what to write instead.
+/// Moves a parser error to the mistyped character, and adds a remedy.
 pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<usize>, Fault) {
     let begin = text.get(..at.start).and_then(|before| before.rfind('\n')).map_or(0, |newline| newline + 1);
     let rest = text.get(begin..).unwrap_or_default();
@@ -113,7 +112,7 @@ fn twice(line: &str) -> Fault {
     }
 }
 
-/// Key and value of a line whose value is a text without quotes.
+/// The key and value of a line whose value is an unquoted string.
 fn unquoted(line: &str) -> Option<(&str, &str)> {
     let key = key_of(line)?;
     let value = line.split_once('=')?.1.split('#').next()?.trim();

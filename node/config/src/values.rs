@@ -1,4 +1,4 @@
-//! Single values: what a name, an address, a duration may look like.
+//! Parsers for single values, such as names, addresses and durations.
 
 use std::fmt::Display;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -50,7 +50,7 @@ pub(super) fn name(value: &DeValue<'_>) -> Checked<String> {
     Ok(name.to_owned())
 }
 
-/// Why nothing can have this name, and what helps.
+/// The cause and remedy if a name is invalid.
 pub fn name_problem(name: &str) -> Option<(String, String)> {
     name_text(name).err().map(|Fault { what, remedy }| (what, remedy))
 }
@@ -74,7 +74,7 @@ pub(super) fn name_text(name: &str) -> Checked<()> {
     Ok(())
 }
 
-/// An interface name as Linux takes it.
+/// An interface name that Linux accepts.
 pub(super) fn interface(value: &DeValue<'_>) -> Checked<String> {
     let name = text(value, "\"eth0\"")?;
     let remedy = "`ip link` lists the interfaces";
@@ -105,7 +105,7 @@ fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
     Ok(PathBuf::from(path))
 }
 
-/// Where log lines go; `None`: nowhere.
+/// A log destination, or `None` for `"off"`.
 pub(super) fn log(value: &DeValue<'_>) -> Checked<Option<LogTo>> {
     let given = text(value, "\"/var/log/cygnet/web.log\"")?;
     Ok(Some(match given {
@@ -151,13 +151,13 @@ fn bad_address(given: &str) -> Fault {
     Fault::new(format!("{shown} is not an IP address"), remedy)
 }
 
-/// An IPv4 address that was written with leading zeros, without them. Some programs take such numbers for octal ones.
+/// Parses an IPv4 address that has leading zeros. They are refused, because some programs read them as octal.
 fn without_zeros(given: &str) -> Option<Ipv4Addr> {
     let parts: Vec<u8> = given.split('.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     <[u8; 4]>::try_from(parts).ok().map(Ipv4Addr::from)
 }
 
-/// Refuses addresses that no single machine has.
+/// Refuses addresses that are not unicast.
 fn unicast(address: IpAddr, given: &str) -> Checked<()> {
     let kind = match address {
         IpAddr::V4(Ipv4Addr::BROADCAST) => "the broadcast address",
@@ -169,7 +169,7 @@ fn unicast(address: IpAddr, given: &str) -> Checked<()> {
     Err(Fault::new(format!("{} is {kind}", quoted(given)), "write the address of one machine"))
 }
 
-/// An address with a port, where something can be reached: unicast, port not 0.
+/// An address to connect to: unicast, with a port other than 0.
 pub(super) fn target(value: &DeValue<'_>) -> Checked<SocketAddr> {
     let (target, given) = socket(value)?;
     unicast(target.ip(), &given)?;
@@ -183,12 +183,12 @@ fn unix(value: &DeValue<'_>) -> Option<Checked<Endpoint>> {
     Some(path_text(path, SOCKET_PATH_BYTES_MAX).map(Endpoint::Unix))
 }
 
-/// A place to listen on: as [`listen_inet`], or a Unix socket.
+/// A listening address as in [`listen_inet`], or a Unix socket.
 pub(super) fn listen(value: &DeValue<'_>) -> Checked<Endpoint> {
     unix(value).unwrap_or_else(|| listen_inet(value).map(Endpoint::Inet))
 }
 
-/// A place to listen on for other machines: as [`target`], but the wildcard is welcome.
+/// An IP address and port to listen on: like [`target`], but the wildcard is allowed.
 pub(super) fn listen_inet(value: &DeValue<'_>) -> Checked<SocketAddr> {
     let (listen, given) = socket(value)?;
     if !listen.ip().is_unspecified() {
@@ -197,7 +197,7 @@ pub(super) fn listen_inet(value: &DeValue<'_>) -> Checked<SocketAddr> {
     Ok(listen)
 }
 
-/// Where a server is: as [`target`], a Unix socket, or a host name.
+/// A server address: as in [`target`], a Unix socket, or a host name.
 pub(super) fn server(value: &DeValue<'_>) -> Checked<Endpoint> {
     let name = || value.as_str().and_then(host_name).map(|name| name.map(Endpoint::Named));
     unix(value).or_else(name).unwrap_or_else(|| target(value).map(Endpoint::Inet))
@@ -206,7 +206,7 @@ pub(super) fn server(value: &DeValue<'_>) -> Checked<Endpoint> {
 /// Longest host name in bytes (RFC 1035 section 2.3.4, without the root's dot).
 pub const HOST_BYTES_MAX: usize = 253;
 
-/// A host name, or an address, as it stands in a certificate.
+/// A host name or an address, as in a certificate.
 pub(super) fn host(value: &DeValue<'_>) -> Checked<String> {
     let given = text(value, "\"www.example.org\"")?;
     if given.parse::<IpAddr>().is_err() {
@@ -215,7 +215,7 @@ pub(super) fn host(value: &DeValue<'_>) -> Checked<String> {
     Ok(given.to_owned())
 }
 
-/// A host name, or `*.` and the name below which it may be.
+/// A host name, optionally with a leading `*.`.
 pub(super) fn host_pattern(value: &DeValue<'_>) -> Checked<String> {
     let given = text(value, "\"*.example.org\"")?;
     host_text(given.strip_prefix("*.").unwrap_or(given), given)?;
@@ -300,7 +300,7 @@ fn bad_socket(given: &str) -> Fault {
     Fault::new(format!("{shown} is not an address with a port"), remedy)
 }
 
-/// A number of an IPv4 address, or the port after it, that is beyond its limit.
+/// Finds an octet or port that is too large, and returns it with its limit.
 fn too_large(host: &str, port: &str) -> Option<(u32, u32)> {
     let parts: Vec<u32> = host.split('.').map(|part| part.parse().ok()).collect::<Option<_>>()?;
     let port: u32 = port.parse().ok()?;
@@ -328,7 +328,7 @@ pub(super) fn boolean(value: &DeValue<'_>) -> Checked<bool> {
     value.as_bool().ok_or_else(|| wrong_type("true or false", value, "write true or false, without quotes"))
 }
 
-/// One of a few words.
+/// One of a set of keywords.
 pub(super) fn choice<T: Copy>(value: &DeValue<'_>, choices: &[(&str, T)]) -> Checked<T> {
     let example = format!("\"{}\"", choices[0].0);
     let given = text(value, &example)?;
@@ -343,7 +343,7 @@ pub(super) fn choice<T: Copy>(value: &DeValue<'_>, choices: &[(&str, T)]) -> Che
     Err(Fault::new(format!("{} is unknown", quoted(given)), remedy))
 }
 
-/// The one of `words` that other programs call `given`.
+/// The keyword that corresponds to a term from other programs, such as `postgresql` for `postgres`.
 fn synonym(given: &str, words: &[&str]) -> Option<&'static str> {
     const SYNONYMS: [(&str, &[&str]); 9] = [
         ("mysql", &["mariadb", "galera", "percona"]),
@@ -379,7 +379,7 @@ pub(super) fn duration(value: &DeValue<'_>, range: RangeInclusive<Duration>) -> 
     Ok(duration)
 }
 
-/// Connections and a time, such as `"100/10s"`.
+/// A number of connections and a period, such as `"100/10s"`.
 pub(super) fn client_rate(value: &DeValue<'_>) -> Checked<ClientRate> {
     let (most, low, high) = (ClientRate::CONNECTIONS_MAX, ClientRate::WITHIN_MIN, ClientRate::WITHIN_MAX);
     let given = text(value, "\"100/10s\"")?;

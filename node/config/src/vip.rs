@@ -1,4 +1,4 @@
-//! The virtual addresses of the cluster's file.
+//! Parses and validates `[[vip]]`.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -20,14 +20,13 @@ pub const PASSWORD_BYTES_MAX: usize = 19;
 /// Longest VRRPv2 password in bytes: the authentication field (RFC 2338 section 5.3.10).
 pub(super) const VRRP2_PASSWORD_BYTES_MAX: usize = 8;
 
-/// The longest wait before a worse holder is replaced (keepalived's limit).
+/// Maximum value of `preempt_delay` (keepalived's limit).
 pub const PREEMPT_DELAY_MAX: Duration = Duration::from_secs(1000);
 
-/// Unicast peers of one virtual router: each advertisement goes to every one of them.
+/// Maximum number of unicast peers. Each advertisement is sent to every one of them.
 pub(super) const PEERS_MAX: usize = 16;
 
-/// The longest time that connections may go on through the old holder after a planned move: a month. Without a deadline they do
-/// until they end.
+/// Maximum value of `drain_deadline`.
 pub(super) const DRAIN_DEADLINE_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -36,7 +35,7 @@ const CENTISECOND: Duration = Duration::from_millis(10);
 /// Twelve bits of centiseconds.
 const VRRP3_INTERVAL_MAX: Duration = Duration::from_millis(40_950);
 
-/// Accept_Mode (RFC 9568 section 6.1) and keepalived's words for it, and whether they say that nothing is accepted.
+/// The names for Accept_Mode (RFC 9568 section 6.1) in VRRP and keepalived, each with the value that turns accepting off.
 const ACCEPTS: [(&str, bool); 3] = [("accept", false), ("accept_mode", false), ("no_accept", true)];
 
 /// Reads one virtual address, or several that move together.
@@ -55,7 +54,7 @@ pub(super) fn vip(
     let is_whole = keys::read_values(VIP, section, report, &mut vip);
     taken.claim(section, report, "name", &vip.name);
     let addresses = addresses(section, report, taken);
-    // If it is wrong, that was told.
+    // An invalid protocol has already been reported.
     let protocol =
         section.given(&mut Report::new("", ""), "protocol", |v| values::choice(v, Protocol::WORDS));
     let protocol = protocol.flatten();
@@ -82,7 +81,7 @@ pub(super) fn vip(
     is_whole.then_some(vip)
 }
 
-/// Settings of what does not happen.
+/// Reports keys that have no effect without another key.
 fn refuse_idle(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     if !vip.preempt && section.has("preempt_delay") {
         let fault = Fault::new("this node does not preempt", "remove it, or write preempt = true");
@@ -94,7 +93,7 @@ fn refuse_idle(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     }
 }
 
-/// `address`, or the list `addresses`.
+/// Reads `address`, or the list `addresses`.
 fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Vec<IpAddr>> {
     const ONE: &str = "address";
     const MANY: &str = "addresses";
@@ -115,7 +114,7 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
         let remedy = "write `addresses = [\"192.0.2.100\", \"192.0.2.101\"]`, and more in another [[vip]]";
         section.fault(report, MANY, Fault::new(what, remedy));
     }
-    // Whether it makes sense is told when it is read.
+    // The protocol is validated elsewhere.
     let is_carp = section.list("protocol").first().is_some_and(|it| it.get_ref().as_str() == Some("carp"));
     let mut before_it: Vec<IpAddr> = Vec::new();
     let addresses = section.each(report, MANY, ADDRESSES_MAX, |value| {
@@ -131,7 +130,7 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
     (report.count() == before).then_some(addresses)
 }
 
-/// `peers`: the speakers, this node perhaps among them, so that all nodes can have the same list.
+/// Reads `peers`. The list may include this node, so that all nodes can share it.
 fn peers(section: &Section<'_>, report: &mut Report<'_>, addresses: &[IpAddr]) -> Option<Vec<IpAddr>> {
     const KEY: &str = "peers";
     let before = report.count();
@@ -167,8 +166,8 @@ fn peers(section: &Section<'_>, report: &mut Report<'_>, addresses: &[IpAddr]) -
     (report.count() == before).then_some(peers)
 }
 
-/// Whether Accept_Mode is spoken of. The services listen on the address: a balancer that holds it and does not accept what is
-/// sent there would be a black hole with a good priority.
+/// Reports any Accept_Mode key, and returns whether there was one. The services listen on the address, so a holder that did not
+/// accept packets would drop all traffic.
 fn refuse_accept(section: &Section<'_>, report: &mut Report<'_>) -> bool {
     for (key, refuses) in ACCEPTS.iter().filter(|(key, _)| section.has(key)) {
         let given = section.given(report, key, values::boolean).flatten();
@@ -186,7 +185,8 @@ fn refuse_accept(section: &Section<'_>, report: &mut Report<'_>) -> bool {
     ACCEPTS.iter().any(|(key, _)| section.has(key))
 }
 
-/// What does not go into one advertisement with the addresses before it. Those of CARP carry no addresses, and sign both families.
+/// Refuses an address of another family than the earlier ones. CARP allows both, because its advertisements only sign the
+/// addresses.
 fn beside(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Result<(), Fault> {
     match before.first() {
         Some(first) if first.is_ipv4() != address.is_ipv4() && !is_carp => {
@@ -198,13 +198,13 @@ fn beside(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Result<(), Fault
     }
 }
 
-/// The word for a protocol in files and tables.
+/// The keyword of a protocol, as used in files and in command output.
 #[must_use]
 pub fn protocol_word(protocol: Protocol) -> &'static str {
     protocol.word()
 }
 
-/// What the protocol does not know, and what no election can be held without.
+/// Reports keys that the protocol or mode does not support, and a missing CARP password.
 fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     let six = vip.addresses.first().is_some_and(IpAddr::is_ipv6);
     if vip.protocol == Protocol::Vrrp2 && six {

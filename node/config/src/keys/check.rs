@@ -1,4 +1,4 @@
-//! `[service.check]`.
+//! The keys of `[service.check]`.
 
 use std::net::Ipv6Addr;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
 use crate::values::{choice, duration, host, host_text, integer, text_of};
 
-/// Makes a check of one kind with the defaults.
+/// Creates the default settings of one check type.
 type MakeKind = fn() -> CheckKind;
 
-/// The words for what is asked.
+/// The values of `type`.
 pub(crate) const KINDS: [(&str, MakeKind); 19] = [
     ("tcp", || CheckKind::Tcp(Talk::default())),
     ("tls", || CheckKind::Tls(Talk::default())),
@@ -50,17 +50,17 @@ words! {
     Role: "primary" = Self::Primary, "replica" = Self::Replica;
 }
 
-/// The longest name of a user, and the longest text that a body must have, bytes.
+/// Maximum length of `user` and of `contains`, in bytes.
 const USER_MAX: usize = 255;
 const CONTAINS_MAX: usize = 512;
-/// The longest name of a database, bytes.
+/// Maximum length of a database name, in bytes.
 const DATABASE_MAX: usize = 255;
-/// The longest name of a service of gRPC, bytes.
+/// Maximum length of a gRPC service name, in bytes.
 const SERVICE_MAX: usize = 255;
-/// The most headers of a request, and the longest one, bytes.
+/// Maximum number of request headers, and maximum length of each in bytes.
 const HEADERS_MAX: usize = 16;
 const HEADER_BYTES_MAX: usize = 1024;
-/// The words for what becomes of connections to a server that is down: whether they are closed.
+/// The values of `on_down`, and whether each closes the connections.
 const ON_DOWN: [(&str, bool); 2] = [("keep", false), ("close", true)];
 const METHODS: [(&str, HttpMethod); 3] = [
     (HttpMethod::Get.word(), HttpMethod::Get),
@@ -340,12 +340,12 @@ fn row(value: &DeValue<'_>) -> Result<u32, Fault> {
     integer(value, 1..=CHECK_ROW_MAX, "number of checks")
 }
 
-/// What is asked over HTTP.
+/// The settings of an HTTP check.
 fn request(check: &Check) -> Option<&HttpCheck> {
     if let CheckKind::Http(http) = &check.kind { Some(http) } else { None }
 }
 
-/// What is said otherwise.
+/// The send/expect data of a TCP, TLS or UDP check.
 fn said(check: &Check) -> Option<&Talk> {
     match &check.kind {
         CheckKind::Tcp(talk) | CheckKind::Tls(talk) | CheckKind::Udp(talk) => Some(talk),
@@ -353,12 +353,12 @@ fn said(check: &Check) -> Option<&Talk> {
     }
 }
 
-/// What is asked in the server's own protocol.
+/// The settings of a check that speaks the server's own protocol.
 fn known(check: &Check) -> Option<&Asked> {
     if let CheckKind::Known(asked) = &check.kind { Some(asked) } else { None }
 }
 
-/// The same, to be changed; an error for a check that speaks none.
+/// The mutable settings of a protocol check; an error for any other check type.
 fn asked(check: &mut Check) -> Result<&mut Asked, Fault> {
     match &mut check.kind {
         CheckKind::Known(asked) => Ok(asked),
@@ -388,7 +388,7 @@ fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     }
 }
 
-/// The name of a user, to be changed; an error for a check that logs in nowhere.
+/// The mutable user name; an error for a check type that does not log in.
 fn user(check: &mut Check) -> Result<&mut Option<String>, Fault> {
     match &mut check.kind {
         CheckKind::Http(http) => Ok(&mut http.user),
@@ -397,7 +397,7 @@ fn user(check: &mut Check) -> Result<&mut Option<String>, Fault> {
     }
 }
 
-/// Where the password is. Whoever writes the password itself must not find it in the message.
+/// Parses the location of a password. The error omits the value, in case it is the password itself.
 pub(super) fn password(value: &DeValue<'_>) -> Result<PasswordPlace, Fault> {
     let wrong = |_| {
         let what = "expected the absolute path of a file, or the name of a password that the cluster stores";
@@ -409,7 +409,7 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<PasswordPlace, Fault> {
     certificate(value).map_err(wrong)
 }
 
-/// The request, to be changed; an error for a check that makes none.
+/// The mutable settings of an HTTP check; an error for any other check type.
 fn http(check: &mut Check) -> Result<&mut HttpCheck, Fault> {
     match &mut check.kind {
         CheckKind::Http(http) => Ok(http),
@@ -424,7 +424,7 @@ fn talk(check: &mut Check) -> Result<&mut Talk, Fault> {
     }
 }
 
-/// For a key that this type of check has no use for.
+/// The error for a key that this check type does not support. `other` is a type that does.
 fn foreign(kind: &CheckKind, other: &str) -> Fault {
     let what = format!("a check of type \"{}\" does not support this key", kind.word());
     Fault::new(what, format!("remove it, or write type = \"{other}\""))
@@ -441,7 +441,7 @@ fn expect(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     }
 }
 
-/// A number, a text with a list, or a list of both.
+/// Parses status codes: a number, a comma-separated string, or a list of both.
 fn statuses(value: &DeValue<'_>) -> Result<Statuses, Fault> {
     let remedy = "write status codes from 200 to 599, such as \"200-399\" or \"200-299,401\"";
     let element = |value: &DeValue<'_>| match value {
@@ -461,7 +461,7 @@ fn statuses(value: &DeValue<'_>) -> Result<Statuses, Fault> {
     text.parse().map_err(wrong)
 }
 
-/// Lines of a request (RFC 9110 section 5): a name, a colon, a value.
+/// Parses header lines of the form `Name: value` (RFC 9110 section 5).
 fn headers(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
     let remedy = "write a list such as [\"X-Probe: 1\"]";
     let DeValue::Array(lines) = value else { return Err(wrong_type("a list", value, remedy)) };
@@ -478,7 +478,7 @@ fn headers(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
         {
             return Err(Fault::new(format!("\"{}\" is not a header", shortened(&line)), remedy));
         }
-        // These say where the request ends and whom it is for.
+        // The check sets these headers itself.
         let own = ["host", "connection", "content-length", "transfer-encoding", "user-agent", "accept"];
         if own.contains(&name.to_ascii_lowercase().as_str()) {
             return Err(Fault::new(
@@ -524,7 +524,7 @@ fn authority(value: &DeValue<'_>) -> Result<String, Fault> {
     host(value)
 }
 
-/// A text, or bytes as `hex:` and their digits.
+/// Parses a string, or `hex:` followed by hexadecimal digits.
 pub(super) fn bytes(value: &DeValue<'_>) -> Result<Vec<u8>, Fault> {
     let remedy = "write a text such as \"PING\\r\\n\", or bytes as \"hex:0a1b\"";
     let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;

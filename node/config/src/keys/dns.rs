@@ -1,4 +1,4 @@
-//! `[dns]`.
+//! The keys of `[dns]`.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -13,7 +13,7 @@ use crate::values::{address, duration, target};
 
 /// The port of name servers.
 const PORT: u16 = 53;
-/// Most name servers, as in resolv.conf(5).
+/// Maximum number of name servers, as in resolv.conf(5).
 pub(crate) const NAMESERVERS_MAX: usize = 3;
 
 words! {

@@ -1,4 +1,4 @@
-//! `[service.dsr]`.
+//! The keys of `[service.dsr]`.
 
 use std::net::{IpAddr, Ipv4Addr};
 

@@ -1,4 +1,4 @@
-//! `[[hook]]`.
+//! The keys of `[[hook]]`.
 
 use std::time::Duration;
 
@@ -185,7 +185,7 @@ fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
     Ok(command)
 }
 
-/// An argument may be empty, and is written all the same.
+/// Prints a command. Unlike `Show`, this keeps empty arguments.
 fn arguments(command: &[String]) -> Option<Value> {
     let all: Vec<Value> = command.iter().map(|argument| argument.as_str().into()).collect();
     (!all.is_empty()).then_some(Value::Array(all))
@@ -194,7 +194,7 @@ fn arguments(command: &[String]) -> Option<Value> {
 fn url(value: &DeValue<'_>) -> Result<String, Fault> {
     let remedy = "write it as \"https://chat.example.org/hooks/1\", and encode non-ASCII characters as %XX";
     let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
-    // The URL may be a secret, and is in no message.
+    // The URL may be a secret, so no message quotes it.
     let wrong = |what: &str| Err(Fault::new(what, remedy));
     let Ok(url) = text.parse::<http::Uri>() else { return wrong("not a valid URL") };
     if text.len() > URL_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! `[service.http]`.
+//! The keys of `[service.http]`.
 
 use toml::de::DeValue;
 
@@ -47,7 +47,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     redirect = word::<Redirect>;
 };
 
-/// RFC 6797 section 6.1: directives, `max-age` among them.
+/// Parses an HSTS value: a list of directives that must include `max-age` (RFC 6797 section 6.1).
 fn hsts(value: &DeValue<'_>) -> Result<String, Fault> {
     let remedy = "write hsts = \"max-age=63072000\"";
     let value = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;

@@ -1,4 +1,4 @@
-//! The node's own file.
+//! The keys of the node file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -327,7 +327,7 @@ fn mib(value: &DeValue<'_>) -> Result<u64, Fault> {
     integer(value, 1..=LOG_MIB_MAX, "number of MiB")
 }
 
-/// A node with the defaults of the file, which has no name yet.
+/// A node with the default values and no name.
 pub(crate) fn usual_node() -> NodeConfig {
     NodeConfig {
         name: String::new(),

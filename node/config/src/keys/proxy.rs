@@ -1,4 +1,4 @@
-//! The values of `proxy_protocol`: whether a server is told who its client is, and how.
+//! The `proxy_protocol` key, which is either a boolean or a version.
 
 use toml::Value;
 use toml::de::DeValue;

@@ -1,4 +1,4 @@
-//! `[[service.server]]`, `[service.emergency]` and `[service.abuse]`.
+//! The keys of `[[service.server]]`, `[service.emergency]` and `[service.abuse]`.
 
 use toml::de::DeValue;
 
@@ -124,7 +124,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     tls, table: Some("[service.server.tls]"), show: |server| table(server.tls.as_ref()), fits: Fits::Tcp;
 };
 
-/// Keys that mean a choice between servers, which there is none of where one stands alone.
+/// Keys that control the selection among several servers, and so do not apply to the emergency and abuse servers.
 pub(crate) const OF_MANY: [&str; 6] = ["resolve", "weight", "priority", "backup", "hard", "acl"];
 
 fn weight(value: &DeValue<'_>) -> Result<u16, Fault> {

@@ -1,4 +1,4 @@
-//! `[[service]]`, its routes, and access lists.
+//! The keys of `[[service]]`, `[[service.route]]` and `[[acl]]`.
 
 use std::time::Duration;
 
@@ -477,14 +477,14 @@ pub(crate) const ACL: &[Key<Acl>] = keys! {
 
 fn transport(service: &mut Service, value: &DeValue<'_>) -> Result<(), Fault> {
     service.transport = word(value)?;
-    // `[defaults]` may have said another one, for connections.
+    // An `idle_timeout` from `[defaults]` is meant for TCP.
     if service.transport == Transport::Udp {
         service.idle_timeout = usual(service.transport).idle_timeout;
     }
     Ok(())
 }
 
-/// A service of this transport with the defaults of the file.
+/// A service with the default values for this transport.
 pub(crate) fn usual(transport: Transport) -> Service {
     let idle_timeout = match transport {
         Transport::Tcp => DEFAULT_IDLE_TIMEOUT,

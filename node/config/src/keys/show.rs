@@ -1,4 +1,4 @@
-//! Values of the model as the files have them.
+//! Converts model values back to TOML values.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -8,27 +8,27 @@ use toml::Value;
 
 use crate::model::{Certificate, ClientRate, Endpoint, LogTo};
 
-/// How `sticky` is written when clients are never forgotten.
+/// The value of `sticky` for entries that never expire.
 pub(crate) const FOREVER: &str = "forever";
 
-/// What can be written as the value of a key.
+/// A type that can be printed as the value of a key.
 pub(crate) trait Show {
-    /// The value; `None`: the key is left away.
+    /// The TOML value, or `None` if the key is omitted.
     fn show(&self) -> Option<Value>;
 }
 
-/// A setting that has a word for each of its values.
+/// An enum whose variants are written as keywords.
 pub(crate) trait Words: Copy + PartialEq + 'static {
-    /// The words; the first one is the example in messages.
+    /// The keywords and their variants. Error messages use the first as their example.
     const WORDS: &'static [(&'static str, Self)];
 
-    /// The word for a value; empty for what no file can say.
+    /// The keyword of a variant; empty if no file can express it.
     fn word(self) -> &'static str {
         Self::WORDS.iter().find(|(_, meaning)| *meaning == self).map_or("", |(word, _)| word)
     }
 }
 
-/// The words for settings: `words! { TYPE: "word" = VALUE, ...; }`.
+/// Implements [`Words`]: `words! { TYPE: "keyword" = VARIANT, ...; }`.
 macro_rules! words {
     ($($type:ty: $($word:literal = $value:expr),+;)+) => {
         $(impl $crate::keys::Words for $type {

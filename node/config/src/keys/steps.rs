@@ -1,4 +1,4 @@
-//! `steps` of `[service.check]`: a conversation of several steps.
+//! The `steps` key of `[service.check]`: a sequence of send/expect exchanges.
 
 use toml::Value;
 use toml::de::DeValue;
@@ -9,7 +9,7 @@ use crate::model::Talk;
 use crate::problem::Fault;
 use crate::section::{shortened, wrong_type};
 
-/// The most steps: a login and a goodbye have five.
+/// Maximum number of steps. A typical login and logout take five.
 const STEPS_MAX: usize = 16;
 const REMEDY: &str = "write a list such as [{ send = \"QUIT\\r\\n\", expect = \"221\" }]";
 

@@ -1,4 +1,4 @@
-//! `[service.tls]`, and TLS towards servers.
+//! The keys of `[service.tls]` and `[service.server.tls]`.
 
 use std::path::PathBuf;
 
@@ -138,7 +138,7 @@ fn file(value: &DeValue<'_>) -> Result<PathBuf, Fault> {
     path(value, PATH_BYTES_MAX)
 }
 
-/// A file, or the name of a certificate that the nodes keep.
+/// Parses a path, or `cluster:NAME` for a certificate that the cluster stores.
 pub(super) fn certificate(value: &DeValue<'_>) -> Result<Certificate, Fault> {
     let Some(name) = value.as_str().and_then(|text| text.strip_prefix(CLUSTER_CERTIFICATE)) else {
         return file(value).map(Certificate::File);

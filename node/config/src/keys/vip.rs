@@ -1,4 +1,4 @@
-//! `[[vip]]`.
+//! The keys of `[[vip]]`, `[vip.auth]` and `[vip.check]`.
 
 use std::time::Duration;
 
@@ -248,7 +248,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     transport = word::<Transport>;
 };
 
-/// The virtual address would not do: it is on one node alone, and there the others would ask.
+/// Parses a loopback address or a Unix socket. With any other address, all nodes would check the same program.
 fn own_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let address = server(value)?;
     let is_own = match &address {
@@ -337,7 +337,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
     key, mask: Some(Mask::SigningKey);
 };
 
-/// A virtual address with the defaults of the file, which has no address yet.
+/// A virtual address with the default values and no addresses.
 pub(crate) fn usual_vip() -> Vip {
     Vip {
         name: String::new(),

@@ -2,7 +2,8 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-/// An access list. The first entry that fits decides; none: the opposite of the last entry; an empty list permits.
+/// An access list. The first matching entry decides. Without a match, the result is the opposite of the last entry. An empty
+/// list permits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acl {
     /// Its name.
@@ -12,7 +13,7 @@ pub struct Acl {
 }
 
 impl Acl {
-    /// Whether it can only be used with a country database.
+    /// Whether the list has country entries, and so needs a country database.
     #[must_use]
     pub fn names_countries(&self) -> bool {
         self.entries.iter().any(|entry| matches!(entry.who, AclMatch::Country(_)))
@@ -22,16 +23,17 @@ impl Acl {
 /// One entry of an access list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AclEntry {
-    /// Permits, or denies.
+    /// Whether matching clients are permitted or denied.
     pub permit: bool,
-    /// Whom.
+    /// The clients that the entry matches.
     pub who: AclMatch,
 }
 
-/// Whom an entry is about.
+/// The clients that an entry matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AclMatch {
-    /// Clients whose address, cut by the mask, is `address` (bits of `address` outside the mask fit nobody, as in Pen).
+    /// Clients whose masked address equals `address`. As in Pen, bits of `address` outside the mask make the entry match no
+    /// client.
     V4 {
         /// The address.
         address: Ipv4Addr,
@@ -45,6 +47,6 @@ pub enum AclMatch {
         /// 0..=128.
         prefix: u8,
     },
-    /// Clients of a country, two capital letters, as the node's country database has it.
+    /// Clients that the node's country database assigns to this upper-case, two-letter code.
     Country([u8; 2]),
 }

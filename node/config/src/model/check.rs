@@ -1,4 +1,4 @@
-//! What a service wants to know of its servers: its health check.
+//! Health checks.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,52 +6,53 @@ use std::time::Duration;
 
 use super::{Certificate, TlsConnect, Transport, Way};
 
-/// Between two checks of a server when the file does not say.
+/// Default of `interval`.
 pub const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a check may take when the file does not say; the interval, if that is shorter. A lost SYN is sent again after
-/// a second: a check that was that unlucky counts as failed, and [`DEFAULT_FALL`] forgives it.
+/// Default of `timeout`, unless the interval is shorter. A lost SYN is retransmitted after a second, so it fails one check;
+/// [`DEFAULT_FALL`] tolerates that.
 pub const DEFAULT_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
-/// So many checks in a row must pass before a server that is down is up again, when the file does not say.
+/// Default of `rise`.
 pub const DEFAULT_RISE: u32 = 2;
-/// So many checks in a row must fail before a server that is up is down, when the file does not say.
+/// Default of `fall`.
 pub const DEFAULT_FALL: u32 = 3;
-/// Most ranges of one list of statuses: there are not more classes that anybody tells apart.
+/// Maximum number of ranges in a list of status codes.
 pub const STATUS_RANGES_MAX: usize = 32;
-/// The statuses of final answers (RFC 9110 section 15).
+/// The status codes of final responses (RFC 9110 section 15).
 const STATUSES: (u16, u16) = (200, 599);
 
-/// Where a password is: in a file of each node, or the nodes keep it together. A certificate with its key has the same two places.
+/// The location of a password: a file on each node, or a secret that the cluster stores. Certificates have the same two
+/// locations.
 pub type PasswordPlace = Certificate;
 
-/// A health check: what each node asks each server of the service, and how often.
+/// A health check, which each node runs against each server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
-    /// What is asked.
+    /// The check type and its settings.
     pub kind: CheckKind,
-    /// From the start of one check to that of the next.
+    /// The time between the starts of two checks.
     pub interval: Duration,
-    /// The same while a server goes up or down; `None`: as `interval`.
+    /// The interval while a server is about to go up or down; `None` uses `interval`.
     pub fast_interval: Option<Duration>,
-    /// The same on a standby that agrees with the active node; `None`: [`Check::interval_on_standby`] has the default.
+    /// The interval on a standby that agrees with the active node; see [`Check::interval_on_standby`] for the default.
     pub standby_interval: Option<Duration>,
-    /// A check that has not ended by then has failed.
+    /// The time after which an unfinished check fails.
     pub timeout: Duration,
     /// Checks in a row that must pass before a server that is down is up, at least 1.
     pub rise: u32,
     /// Checks in a row that must fail before a server that is up is down, at least 1.
     pub fall: u32,
-    /// Whether connections to a server that is down end while another can serve.
+    /// Whether connections to a server that is down are closed (`on_down = "close"`).
     pub closes: bool,
-    /// What is said after the first exchange, in TCP and TLS. Each `expect` may stand anywhere in the answer.
+    /// Further exchanges of a TCP or TLS check. Each `expect` may match anywhere in the response.
     pub steps: Vec<Talk>,
-    /// With which password the check logs in; `None`: with none.
+    /// The location of the login password, if there is one.
     pub password: Option<PasswordPlace>,
-    /// TLS of the check alone; `None`: that of the server's connections.
+    /// TLS settings for the check alone; `None` uses those of the server.
     pub tls: Option<TlsConnect>,
 }
 
 impl Check {
-    /// A check of this kind with the defaults of the file.
+    /// A check of this type with the default values.
     #[must_use]
     pub fn new(kind: CheckKind) -> Self {
         Self {
@@ -78,41 +79,41 @@ impl Check {
         }
     }
 
-    /// How often a standby confirms what the active node finds.
+    /// The interval at which a standby confirms the results of the active node.
     #[must_use]
     pub fn interval_on_standby(&self) -> Duration {
         self.standby_interval.map_or(self.interval * 3, |given| given.max(self.interval))
     }
 
-    /// [`Check::closes`] when the file does not say. Datagrams that never cease would go to a server that is down for ever: nobody
-    /// begins such a flow anew. The kernel does not notice a server that is gone, so its clients would wait for long.
+    /// The default of [`Check::closes`]. A busy UDP flow never ends, so it would stay with a dead server for ever. With kernel
+    /// forwarding, the clients of a dead server would wait for a long timeout.
     #[must_use]
     pub fn closes_usually(transport: Transport, way: Way) -> bool {
         transport == Transport::Udp || way == Way::Kernel
     }
 }
 
-/// What is asked of a server.
+/// The type of a health check, with its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckKind {
-    /// It accepts a connection, and says what is expected.
+    /// A TCP connection, with an optional send/expect exchange.
     Tcp(Talk),
-    /// The same after a TLS handshake.
+    /// A TLS handshake, with an optional send/expect exchange.
     Tls(Talk),
-    /// It answers an HTTP/1.1 request, over TLS if its connections or the check have it.
+    /// An HTTP/1.1 request, over TLS if the server or the check has TLS settings.
     Http(HttpCheck),
-    /// It answers a datagram.
+    /// A datagram that must get a response.
     Udp(Talk),
-    /// It is asked in its own protocol.
+    /// A request in the server's own protocol.
     Known(Asked),
-    /// It is asked for its health over gRPC, or for that of the service of this name.
+    /// A gRPC health request for the named service, or for the whole server.
     Grpc(Option<String>),
     /// Patroni's REST API reports the state and the role of its PostgreSQL.
     Patroni(PatroniCheck),
 }
 
 impl CheckKind {
-    /// The word of the file for it.
+    /// The keyword in the cluster file.
     #[must_use]
     pub fn word(&self) -> &'static str {
         match self {
@@ -128,7 +129,7 @@ impl CheckKind {
     }
 }
 
-/// A protocol that checks speak.
+/// An application protocol that health checks support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerProtocol {
     /// MySQL and MariaDB, Galera too.
@@ -139,26 +140,26 @@ pub enum ServerProtocol {
     Redis,
     /// LDAP.
     Ldap,
-    /// Mail servers that take mail.
+    /// SMTP.
     Smtp,
-    /// Mail servers that have mailboxes.
+    /// IMAP.
     Imap,
-    /// The same in the older protocol.
+    /// POP3.
     Pop3,
-    /// Name servers.
+    /// DNS.
     Dns,
-    /// Telephony.
+    /// SIP.
     Sip,
-    /// Message brokers of small devices.
+    /// MQTT.
     Mqtt,
-    /// RabbitMQ and other brokers of AMQP.
+    /// AMQP, as in RabbitMQ.
     Amqp,
-    /// Servers that let people into networks.
+    /// RADIUS.
     Radius,
 }
 
 impl ServerProtocol {
-    /// All of them.
+    /// All protocols.
     pub const ALL: [Self; 12] = [
         Self::MySql,
         Self::PostgreSql,
@@ -174,7 +175,7 @@ impl ServerProtocol {
         Self::Radius,
     ];
 
-    /// The word of the file for it.
+    /// The keyword in the cluster file.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -193,55 +194,55 @@ impl ServerProtocol {
         }
     }
 
-    /// Whether checks can log in as somebody.
+    /// Whether a check can log in with a user name.
     #[must_use]
     pub fn has_users(self) -> bool {
         matches!(self, Self::MySql | Self::PostgreSql | Self::Redis | Self::Ldap)
     }
 
-    /// Whether TLS begins within the protocol, when the client asks for it.
+    /// Whether the client negotiates TLS within the protocol, as with STARTTLS.
     #[must_use]
     pub fn asks_for_tls(self) -> bool {
         matches!(self, Self::MySql | Self::PostgreSql)
     }
 
-    /// Whether servers tell which of them is the primary.
+    /// Whether servers report a replication role.
     #[must_use]
     pub fn has_roles(self) -> bool {
         matches!(self, Self::MySql | Self::PostgreSql | Self::Redis)
     }
 
-    /// Whether it is also spoken in datagrams.
+    /// Whether the protocol also runs over UDP.
     #[must_use]
     pub fn has_datagrams(self) -> bool {
         matches!(self, Self::Dns | Self::Sip | Self::Radius)
     }
 }
 
-/// The part that a server must have among the servers of a database.
+/// The replication role that a database server must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
     /// Any.
     #[default]
     Any,
-    /// The one that can be written to.
+    /// The server that accepts writes.
     Primary,
-    /// One that follows the primary.
+    /// A server that replicates from the primary.
     Replica,
 }
 
-/// What a server is asked in its own protocol.
+/// The settings of a check that speaks the server's own protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
     /// The protocol.
     pub protocol: ServerProtocol,
-    /// In datagrams, as the clients of the service.
+    /// Whether the check uses UDP, like the clients of the service.
     pub datagrams: bool,
-    /// Who logs in; `None`: the protocol's usual one, or nobody.
+    /// The login user; `None` uses the protocol's default user, or does not log in.
     pub user: Option<String>,
-    /// The role that it must have.
+    /// The role that the server must report.
     pub role: Role,
-    /// DNS: the name that it must know; `None`: any answer will do.
+    /// DNS: the name that must resolve; with `None`, any response passes.
     pub query: Option<String>,
     /// PostgreSQL: the database of the login; `None`: `postgres`.
     pub database: Option<String>,
@@ -250,7 +251,7 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// The protocol's shortest question.
+    /// The simplest check of this protocol.
     #[must_use]
     pub const fn new(protocol: ServerProtocol) -> Self {
         Self {
@@ -265,12 +266,12 @@ impl Asked {
     }
 }
 
-/// What is sent, and how the answer must begin.
+/// The data that a check sends, and the bytes with which the response must begin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Talk {
-    /// Empty: nothing is sent.
+    /// The data to send; may be empty.
     pub send: Vec<u8>,
-    /// Empty: nothing is waited for (of a datagram: any answer will do).
+    /// The expected bytes. If empty, a TCP check reads nothing, and a UDP check accepts any response.
     pub expect: Vec<u8>,
 }
 
@@ -311,10 +312,10 @@ impl HttpMethod {
     }
 }
 
-/// An HTTP request, and the status that is wanted.
+/// The request of an HTTP check, and the response that passes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HttpCheck {
-    /// Over TLS in any case, also where connections pass through as they are.
+    /// Whether to use TLS even if the server has no TLS settings, as with TLS passthrough.
     pub tls: bool,
     /// The method of the request.
     pub method: HttpMethod,
@@ -324,9 +325,9 @@ pub struct HttpCheck {
     pub host: Option<String>,
     /// More headers, each as `Name: value`.
     pub headers: Vec<String>,
-    /// Who asks, with the password of the check; `None`: anybody.
+    /// The user for basic authentication, with the check's password.
     pub user: Option<String>,
-    /// The statuses of a server that is well.
+    /// The status codes that pass.
     pub expect: Statuses,
     /// A text that the body must have; `None`: any body.
     pub contains: Option<String>,
@@ -352,14 +353,14 @@ impl Default for HttpCheck {
 pub struct Statuses(Vec<(u16, u16)>);
 
 impl Default for Statuses {
-    /// What is neither the client's fault nor the server's.
+    /// All codes that are neither client errors nor server errors.
     fn default() -> Self {
         Self(vec![(200, 399)])
     }
 }
 
 impl Statuses {
-    /// Whether this one is in the set.
+    /// Whether a status code is in the set.
     #[must_use]
     pub fn has(&self, status: u16) -> bool {
         self.0.iter().any(|(first, last)| (*first..=*last).contains(&status))
@@ -379,7 +380,7 @@ impl fmt::Display for Statuses {
     }
 }
 
-/// Why a text is no set of statuses.
+/// The reason why a string is not a list of status codes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StatusesError {
     /// An element is neither a status nor two of them with a hyphen.
@@ -396,7 +397,7 @@ pub enum StatusesError {
 impl FromStr for Statuses {
     type Err = StatusesError;
 
-    /// Reads `200`, `200-399`, `200-299,304`; blanks around elements are taken. What overlaps or adjoins becomes one.
+    /// Parses `200`, `200-399` or `200-299,304`, allowing spaces around elements. Overlapping and adjacent ranges are merged.
     fn from_str(text: &str) -> Result<Self, StatusesError> {
         let mut ranges = Vec::new();
         for element in text.split(',') {

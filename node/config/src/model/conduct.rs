@@ -1,27 +1,27 @@
-//! Where a service behaves otherwise than services of the configuration file do.
+//! Deviations from normal service behaviour, for compatibility with Pen.
 
-/// Switches that no file has. The defaults are how services of a file behave.
+/// Behaviour switches that no configuration key sets. The defaults are the behaviour of services from a cluster file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conduct {
     /// A listener on `::` takes IPv4 clients too.
     pub dual_stack: bool,
-    /// The kernel asks silent clients whether they are still there, also without `keepalive`.
+    /// Enables TCP keepalive towards clients even without `keepalive`.
     pub probes_clients: bool,
-    /// Connections to servers start from an address of the kernel's choice when the configured one cannot be had.
+    /// Lets the kernel choose the source address if the configured one cannot be bound.
     pub any_source: bool,
-    /// A connection counts at its server from the completed connect until both sides have ended, not from the attempt until the
-    /// server has ended.
+    /// Counts a connection for its server from the completed connect until both sides have closed. Normally it counts from the
+    /// attempt until the server has closed.
     pub counts_to_the_end: bool,
-    /// A blacklisting lasts its whole time: no success ends it, and only a failed connect begins one, no datagram.
+    /// A blacklisting always lasts its full time, and only a failed TCP connect starts one.
     pub fixed_blacklist: bool,
-    /// A client is remembered with the server that it was sent to, whatever came of it and whichever that was.
+    /// Makes a client sticky to any server that it was sent to, even if the connection failed.
     pub remembers_attempts: bool,
     /// Servers are numbered slots: a slot keeps its counters when it gets another address.
     pub numbered_servers: bool,
 }
 
 impl Conduct {
-    /// That of Pen.
+    /// Pen's behaviour.
     pub const PEN: Self = Self {
         dual_stack: true,
         probes_clients: true,

@@ -1,27 +1,27 @@
-//! Direct server return, as configured.
+//! The settings of `[service.dsr]`.
 
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// Requests go to the servers as whole frames, answers come to the clients without this node (docs/dsr.md).
+/// Direct server return: request frames are forwarded to the servers, which respond directly to the clients (docs/dsr.md).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Direct {
-    /// The address that clients ask; on no interface of a balancer, and on every server where ARP does not show it.
+    /// The service address. Every server has it without announcing it by ARP, and no node has it on an interface.
     pub address: Ipv4Addr,
-    /// Its port; `None`: all of them.
+    /// The service port; `None` for all ports.
     pub port: Option<u16>,
-    /// Who answers for the address in ARP, and where.
+    /// The node and interface that reply to ARP requests for the address.
     pub place: Place,
-    /// The access list of the addresses that belong to nobody, and keep busy whoever knocks there.
+    /// The access list of unused addresses on which a tarpit runs.
     pub tarpit: Option<String>,
 }
 
-/// Which node serves, on which interface.
+/// Selects the node and interface that serve a DSR address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The holder of this virtual address, on that one's interface.
+    /// The holder of this virtual address, on the interface of that address.
     Vip(String),
-    /// This node, on this interface; for a node that has no other beside it.
+    /// A standalone node, on this interface.
     Interface(String),
 }
 

@@ -1,30 +1,30 @@
-//! Who leads the clients of a service to its servers.
+//! The data paths over which a service's traffic can reach its servers.
 
 use super::Service;
 
-/// Who forwards a service whose clients reach it at an address of the nodes.
+/// The value of the `forward` key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Forward {
-    /// This program, connection by connection.
+    /// Cygnet proxies each connection.
     #[default]
     Proxy,
-    /// The kernel, packet by packet (docs/forward.md).
+    /// The kernel forwards the packets (docs/forward.md).
     Kernel,
 }
 
-/// The way of a service's traffic.
+/// The data path of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Way {
-    /// Through this program.
+    /// Cygnet's proxy.
     Proxy,
-    /// Through the kernels of the nodes.
+    /// Kernel forwarding.
     Kernel,
-    /// To the servers as frames, and from them straight to the clients.
+    /// Direct server return in user space (`[service.dsr]`).
     Direct,
 }
 
 impl Service {
-    /// The way of its traffic.
+    /// The data path of this service.
     #[must_use]
     pub fn way(&self) -> Way {
         match self.forward {

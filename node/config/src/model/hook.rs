@@ -1,4 +1,4 @@
-//! Hooks: who else is told of events.
+//! Hooks: commands and webhooks that are triggered by events.
 
 use std::time::Duration;
 
@@ -7,12 +7,12 @@ use cygnet_ha::events::{ConditionKind, Event, Severity};
 use super::{PasswordPlace, TlsConnect};
 use crate::keys::Words;
 
-/// How long a command or a request may take when the file does not say.
+/// Default of `timeout`.
 pub const DEFAULT_HOOK_TIMEOUT: Duration = Duration::from_secs(30);
-/// For how long an event is tried again when the file does not say.
+/// Default of `retry_for`.
 pub const DEFAULT_RETRY_FOR: Duration = Duration::from_secs(3600);
 
-/// What the events that a hook itself causes are about begins with this, as their kind does. They trigger no hooks.
+/// The prefix of the kind and the subject of events about hooks. Such events trigger no hooks.
 pub const HOOK: &str = "hook";
 
 /// A command that is run, or a URL that is called, for some events.
@@ -20,9 +20,9 @@ pub const HOOK: &str = "hook";
 pub struct Hook {
     /// Its name.
     pub name: String,
-    /// For which events; at least one.
+    /// The events that trigger the hook; at least one.
     pub events: Vec<Occasion>,
-    /// What they have to be about, as `cygnet events` shows it; empty: anything.
+    /// The subjects that the hook is restricted to, as `cygnet events` shows them; empty for all.
     pub about: Vec<String>,
     /// The program by its absolute path, and its arguments; empty if there is a URL.
     pub command: Vec<String>,
@@ -30,36 +30,36 @@ pub struct Hook {
     pub url: Option<String>,
     /// The header that has the secret. Default `Authorization`.
     pub header: String,
-    /// Where the value of that header is; `None`: the header is not sent.
+    /// The location of that header's value; with `None`, the header is not sent.
     pub secret: Option<PasswordPlace>,
     /// TLS towards the URL; `None`: the defaults.
     pub tls: Option<TlsConnect>,
-    /// A command or a request that takes longer has failed.
+    /// The time after which a run fails.
     pub timeout: Duration,
-    /// An event for which it fails is tried again for so long.
+    /// How long a failing run is retried, from the time of the event.
     pub retry_for: Duration,
-    /// Events that are outdated by a newer one about the same are left out.
+    /// Whether an event is skipped if a newer one about the same subject is queued.
     pub latest_only: bool,
-    /// Each node runs it for its own events, and no node runs it for another.
+    /// Whether each node runs the hook only for its own events.
     pub local: bool,
 }
 
-/// What a hook can be for: events of one kind, or all that matter so much.
+/// A kind or severity of event that triggers a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occasion {
-    /// A node holds a virtual address from now on.
+    /// A node has become the holder of a virtual address.
     Active,
-    /// It stands by.
+    /// A node has become a standby for a virtual address.
     Standby,
-    /// It cannot hold the address.
+    /// A node cannot hold a virtual address.
     Down,
-    /// The health checks of a node find a server down.
+    /// A node's health checks have marked a server down.
     ServerDown,
-    /// They find it up again.
+    /// A node's health checks have marked a server up.
     ServerUp,
     /// Two nodes claim the same virtual address.
     SecondHolder,
-    /// An address moves to and fro.
+    /// An address keeps moving between nodes.
     Flapping,
     /// An operator has changed something.
     Command,
@@ -72,7 +72,7 @@ pub enum Occasion {
 }
 
 impl Occasion {
-    /// As the file has it.
+    /// The keyword in the cluster file.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.word()
@@ -80,7 +80,7 @@ impl Occasion {
 }
 
 impl Hook {
-    /// A hook with the defaults of the file, which does nothing yet.
+    /// A hook with the default values, and no events or action.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self {
@@ -99,14 +99,14 @@ impl Hook {
         }
     }
 
-    /// Whether its last run about this subject must be that of the node which holds the address.
+    /// Whether the hook's last run for this subject must be on the node that holds the address.
     #[must_use]
     pub fn follows_holder(&self, subject: &str) -> bool {
         let is_about = self.about.is_empty() || self.about.iter().any(|about| about == subject);
         self.latest_only && self.events.contains(&Occasion::Active) && is_about
     }
 
-    /// Whether it is for this event. What hooks cause themselves is for none: they would go on for ever.
+    /// Whether an event triggers this hook. Events that hooks cause never do, because that would loop.
     #[must_use]
     pub fn wants(&self, event: &Event) -> bool {
         let is_about = self.about.is_empty() || self.about.contains(&event.subject);

@@ -1,4 +1,4 @@
-//! A host name in the place of an address.
+//! Host names of servers, and the settings for resolving them.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -7,14 +7,14 @@ use std::time::Duration;
 /// A host name that a server has instead of an address.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct HostName {
-    /// As DNS has it: ASCII, small letters, no dot at the end.
+    /// The name in lower-case ASCII, without a trailing dot.
     pub name: String,
-    /// The port; `None`: the name is that of SRV records, which say it.
+    /// The port; `None` for an SRV name, whose records provide it.
     pub port: Option<u16>,
 }
 
 impl HostName {
-    /// The name that the certificate of such a server has: of SRV records, the domain that they are for (RFC 6125).
+    /// The name that the server's certificate must match. For an SRV name, this is its domain (RFC 6125).
     #[must_use]
     pub fn certificate_name(&self) -> &str {
         let is_label = |label: &str| label.starts_with('_');
@@ -52,7 +52,7 @@ pub struct Dns {
 impl Dns {
     /// The shortest time between two look-ups of a name, whatever its time to live.
     pub const TTL_MIN: Duration = Duration::from_secs(5);
-    /// The longest. Resolvers cache a response as long as they may, so this costs them little.
+    /// The longest time between two lookups. Resolvers cache responses, so frequent queries cost them little.
     pub const TTL_MAX: Duration = Duration::from_secs(300);
 }
 
@@ -68,7 +68,7 @@ pub enum AddressFamily {
     /// IPv4, unless the name has no such address or only its IPv6 addresses have a route.
     #[default]
     PreferIpv4,
-    /// The reverse.
+    /// IPv6, unless the name has no such address or only its IPv4 addresses have a route.
     PreferIpv6,
     /// IPv4 only.
     Ipv4,
@@ -76,12 +76,12 @@ pub enum AddressFamily {
     Ipv6,
 }
 
-/// How many servers the addresses of a host name are.
+/// Whether a host name yields one server or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Resolve {
-    /// One, at one of them.
+    /// One server, at one of the addresses.
     #[default]
     First,
-    /// One at each.
+    /// One server for each address.
     All,
 }

@@ -1,15 +1,15 @@
-//! What is done to the requests and answers of a service that speaks HTTP.
+//! The settings of `[service.http]`.
 
-/// What is done to HTTP heads.
+/// The header processing of an HTTP service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Http {
     /// Whether, and how, `X-Forwarded-For` and `X-Forwarded-Proto` are set.
     pub forwarded: Forwarded,
-    /// `Strict-Transport-Security` in answers over TLS: its value.
+    /// The value of `Strict-Transport-Security` in responses over TLS.
     pub hsts: Option<String>,
-    /// As Pen does it: what is not understood goes on as it is, instead of being refused.
+    /// Whether malformed input passes unchanged, as in Pen, instead of being refused.
     pub lenient: bool,
-    /// Every request is answered with a redirect, and no server is asked.
+    /// Redirects every request, without contacting a server.
     pub redirect: Option<Redirect>,
 }
 
@@ -20,16 +20,16 @@ pub enum Redirect {
     Https,
 }
 
-/// What happens to `X-Forwarded-For` and `X-Forwarded-Proto` of a request.
+/// The treatment of a request's `X-Forwarded-For` and `X-Forwarded-Proto` headers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Forwarded {
-    /// Nothing.
+    /// The headers pass unchanged.
     #[default]
     Keep,
-    /// Those of the client are removed, ours are set: nobody can forge them.
+    /// The client's headers are replaced, so they cannot be forged.
     Replace,
-    /// Our address is added to the list of a client that is known to be a proxy.
+    /// The client's address is appended to its list, for clients that are trusted proxies.
     Append,
-    /// Set where there is none, as Pen does it.
+    /// Each header is set if it is missing, as in Pen.
     IfAbsent,
 }

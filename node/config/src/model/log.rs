@@ -1,24 +1,24 @@
-//! Where the lines of a service's connections and requests go, and how they look.
+//! The destination and format of a service's access log.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Where lines go.
+/// The destination of an access log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum LogTo {
     /// Standard output, which systemd passes to the journal.
     Stdout,
     /// The syslog daemon of the node.
     Syslog,
-    /// A syslog daemon elsewhere, by UDP.
+    /// A remote syslog daemon, over UDP.
     Network(SocketAddr),
     /// A file of the node.
     File(PathBuf),
 }
 
 impl fmt::Display for LogTo {
-    /// As it is written in the file.
+    /// Formats the destination as in the cluster file.
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Stdout => out.write_str("stdout"),
@@ -29,13 +29,13 @@ impl fmt::Display for LogTo {
     }
 }
 
-/// How a line looks.
+/// The format of an access log line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// An object of JSON with everything that is known.
+    /// A JSON object with all known fields.
     #[default]
     Json,
-    /// That of HAProxy: its `httplog` for services that speak HTTP, its `tcplog` for others.
+    /// HAProxy's `httplog` format for HTTP services, and its `tcplog` format for others.
     Haproxy,
     /// The combined format of web servers. Only for services that speak HTTP.
     Combined,

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use cygnet_ha::consensus::LogLimits;
 
-/// What is this node's own: one TOML file per node, never replicated.
+/// The node file: one TOML file for each node, never replicated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeConfig {
     /// This node's name; one of the members.
@@ -17,7 +17,7 @@ pub struct NodeConfig {
     pub api: PathBuf,
     /// Data path threads. Default: the number of CPUs.
     pub workers: usize,
-    /// Where connections to servers start from.
+    /// The source address of connections to servers.
     pub source: Source,
     /// The interface of the virtual addresses, unless `per_vip` says otherwise.
     pub interface: Option<String>,
@@ -29,53 +29,53 @@ pub struct NodeConfig {
     pub cluster: String,
     /// The country database (MaxMind's format) for access lists that name countries.
     pub countries: Option<PathBuf>,
-    /// Who may use the API; `None`: whoever may open its socket, for everything.
+    /// The roles on the API socket; with `None`, any user who can open it is an operator.
     pub roles: Option<ApiRoles>,
-    /// The API for other machines; `None`: there is none.
+    /// The remote API, if it is enabled.
     pub remote: Option<Remote>,
-    /// Where collectors of metrics are answered, over plain HTTP; `None`: nowhere but on the API's socket.
+    /// The plain HTTP address for metrics; with `None`, they are served only on the API socket.
     pub metrics: Option<SocketAddr>,
-    /// When the log is cut, and what stays of it.
+    /// The limits for log compaction.
     pub storage: LogLimits,
-    /// The links between the nodes are plain, and the first members are those of the file.
+    /// Whether the links between the nodes are unencrypted, and the file lists the initial members.
     pub insecure: bool,
-    /// With `insecure` the first voters, this node among them. Otherwise this node alone, until its state directory says
-    /// which cluster it has joined. Identifiers and names are unique.
+    /// With `insecure`, the initial voters, including this node. Otherwise only this node; the state directory records the
+    /// cluster that it has joined. IDs and names are unique.
     pub members: Vec<Member>,
 }
 
-/// Who may use the API, by name.
+/// The users of the API, by role.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiRoles {
-    /// Those who may change something.
+    /// Users with full access.
     pub operators: Vec<Whom>,
-    /// Those who may look.
+    /// Users with read-only access.
     pub readers: Vec<Whom>,
 }
 
-/// The API for those who are elsewhere.
+/// The remote API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remote {
-    /// Where it listens.
+    /// The listening address.
     pub listen: SocketAddr,
-    /// Whose certificates open it, and for what.
+    /// The roles of client certificates.
     pub roles: ApiRoles,
 }
 
-/// Users of this machine, or elsewhere.
+/// A user, group or certificate to which a role is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Whom {
-    /// Whoever has a certificate of this name (`[remote]`).
+    /// The holder of a client certificate with this name (`[remote]`).
     Certificate(String),
-    /// One, by name.
+    /// A local user.
     User(String),
-    /// The members of a group.
+    /// The members of a local group.
     Group(String),
-    /// All.
+    /// Every user, or every client certificate.
     Everybody,
 }
 
-/// What differs on this node for one virtual address.
+/// This node's overrides for one virtual address.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeVip {
     /// The interface.
@@ -89,28 +89,28 @@ pub struct NodeVip {
 /// One node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Raft identifier, 1.. ; never reused for another machine.
+    /// The Raft ID, from 1; never reused for another machine.
     pub id: u64,
     /// Its name.
     pub name: String,
-    /// Where it listens for the other nodes; not a virtual address.
+    /// The address on which it listens for the other nodes; never a virtual address.
     pub address: SocketAddr,
-    /// Where it listens too, over other links between the nodes.
+    /// Its addresses on further network links.
     pub more: Vec<SocketAddr>,
     /// A third voter without traffic.
     pub witness: bool,
-    /// It votes; else it only gets the log.
+    /// Whether it votes. A non-voter only receives the log.
     pub voter: bool,
 }
 
 impl Member {
-    /// All its addresses, the first one first.
+    /// All addresses of the member, in order of preference.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())
     }
 }
 
-/// Where upstream connections start from (invariant 2: never from a virtual address).
+/// The source address of connections to servers; never a virtual address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// The node's own address on the route to the server, virtual ones excluded.

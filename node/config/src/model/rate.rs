@@ -1,23 +1,23 @@
-//! How many connections one client may make.
+//! The connection rate limit for each client.
 
 use std::fmt;
 use std::time::Duration;
 
-/// So many connections within any such time.
+/// A maximum number of connections within a sliding period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientRate {
-    /// Connections, 1 to [`ClientRate::CONNECTIONS_MAX`].
+    /// The number of connections, 1 to [`ClientRate::CONNECTIONS_MAX`].
     pub connections: u16,
-    /// Within this time, [`ClientRate::WITHIN_MIN`] to [`ClientRate::WITHIN_MAX`].
+    /// The period, [`ClientRate::WITHIN_MIN`] to [`ClientRate::WITHIN_MAX`].
     pub within: Duration,
 }
 
 impl ClientRate {
-    /// Whoever lets one client make more than this needs no limit.
+    /// The highest limit. A higher one would not restrain any client.
     pub const CONNECTIONS_MAX: u16 = 10_000;
-    /// Nodes tell each other their counts twice in this time.
+    /// The shortest period. The nodes exchange their counts twice in this time.
     pub const WITHIN_MIN: Duration = Duration::from_secs(1);
-    /// What a client did longer ago is no rate.
+    /// The longest period.
     pub const WITHIN_MAX: Duration = Duration::from_secs(3600);
 }
 

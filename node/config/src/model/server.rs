@@ -1,4 +1,4 @@
-//! A server of a service, and where it is.
+//! Servers and their addresses.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use super::{HostName, Resolve, TlsConnect};
 
-/// A place to listen on or to connect to.
+/// An address to listen on or to connect to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Endpoint {
     /// An address and a port.
@@ -33,7 +33,7 @@ impl Endpoint {
         matches!(self, Self::Unix(_))
     }
 
-    /// The host name, if there is one in the place of an address.
+    /// The host name, if the endpoint is an unresolved name.
     #[must_use]
     pub fn named(&self) -> Option<&HostName> {
         match self {
@@ -72,32 +72,32 @@ pub struct Server {
     pub target: Option<String>,
     /// Whether `host` stands for several machines, so that another address is another machine.
     pub shares_host: bool,
-    /// How many servers the addresses of its host name are.
+    /// Whether the host name yields one server or several.
     pub resolve: Resolve,
-    /// Share of connections, 1..=256 (0 only with Pen's rules: none). Default 1.
+    /// The relative share of connections, 1 to 256. Only Pen's rules allow 0.
     pub weight: u16,
-    /// The lower the earlier, with [`super::Algorithm::Priority`].
+    /// The rank with [`super::Algorithm::Priority`]; the lowest is used first.
     pub priority: i32,
     /// 0 for a regular server. A backup has a higher tier, and gets clients only while no server of a lower one is available.
     pub tier: u32,
-    /// Connections at once over all workers; 0 = no limit.
+    /// The maximum number of concurrent connections over all workers; 0 for no limit.
     pub max: u32,
-    /// The limit for clients whose remembered server this is, if it is larger than `max`.
+    /// The connection limit for sticky clients, if it is higher than `max`.
     pub hard: u32,
     /// The access list that clients of this server must pass.
     pub acl: Option<String>,
-    /// The port that the health check asks, instead of the one for connections.
+    /// The port for health checks, if it differs from the port for clients.
     pub check_port: Option<u16>,
-    /// The server is told who its client is, by a header of the PROXY protocol.
+    /// Whether connections begin with a PROXY protocol header.
     pub proxy_protocol: bool,
-    /// That header is of version 1, a line of text.
+    /// Whether that header has version 1 (text) instead of version 2.
     pub proxy_v1: bool,
-    /// The server speaks TLS.
+    /// The settings for TLS to the server.
     pub tls: Option<TlsConnect>,
 }
 
 impl Server {
-    /// A server with the defaults of the file.
+    /// A server with the default values.
     pub fn new(name: impl Into<String>, address: impl Into<Endpoint>) -> Self {
         Self {
             name: name.into(),

@@ -1,4 +1,4 @@
-//! A service, and how its clients are led to servers.
+//! Services and their load-balancing settings.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use crate::cluster::{
     DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
 };
 
-/// What a service carries.
+/// The transport protocol of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Transport {
     /// Connections.
@@ -25,90 +25,88 @@ pub enum Transport {
 pub struct Service {
     /// Its name.
     pub name: String,
-    /// Connections or datagrams.
+    /// TCP or UDP.
     pub transport: Transport,
     /// Where clients connect: virtual addresses or own ones.
     pub listen: Vec<Endpoint>,
-    /// Who leads clients to the servers.
+    /// Whether the proxy or the kernel forwards the traffic.
     pub forward: Forward,
-    /// How a server is chosen for a client without a remembered one.
+    /// The algorithm for clients that have no sticky server.
     pub algorithm: Algorithm,
-    /// How long a client's server is remembered after its last connection; `None`: not at all. [`Duration::MAX`]: as
-    /// long as there is room.
+    /// How long a client stays sticky after its last connection. [`Duration::MAX`] keeps it until the table is full.
     pub sticky: Option<Duration>,
-    /// By what a client is remembered.
+    /// The identity by which clients are sticky.
     pub sticky_by: StickyBy,
-    /// A client whose server fails is closed, not sent to another one.
+    /// Whether a client is closed when its server fails, instead of being sent to another one.
     pub stubborn: bool,
-    /// Serves when no other server can.
+    /// The server of last resort.
     pub emergency: Option<Server>,
-    /// Gets the clients that `clients` denies or `client_rate` holds off, instead of a refusal.
+    /// The server for clients that `clients` denies or that exceed `client_rate`.
     pub abuse: Option<Server>,
     /// The access list that clients must pass.
     pub clients: Option<String>,
-    /// The access list of the balancers in front, which say by a header of the PROXY protocol who their client is.
+    /// The access list of the balancers in front, which send a PROXY protocol header.
     pub accept_proxy: Option<String>,
-    /// How many connections one client may make; `None`: as many as it likes.
+    /// The connection rate limit for each client.
     pub client_rate: Option<ClientRate>,
-    /// A server that does not accept within this time is passed over. Default 3 s.
+    /// The time after which a connect fails, and the next server is tried.
     pub connect_timeout: Duration,
     /// How long a client that has no other server retries those that refuse it. Default 2 s.
     pub connect_retry: Duration,
-    /// How long a server that failed is left alone. Default 30 s.
+    /// How long a server is avoided after a failed connect.
     pub blacklist: Duration,
-    /// Connections at once through one node; 0: no limit.
+    /// The maximum number of concurrent connections on one node; 0 for no limit.
     pub max: u32,
-    /// So many clients may wait where its servers are full; 0: they are refused at once.
+    /// The number of clients that may wait while the servers are full.
     pub queue: u32,
-    /// For so long they may. Default 10 s.
+    /// The maximum time in the queue.
     pub queue_timeout: Duration,
-    /// For so long a server that returns gets less than its share of new connections; `None`: it gets all at once.
+    /// The time over which a returning server ramps up to its full share.
     pub slow_start: Option<Duration>,
-    /// A connection without a byte either way for so long is closed; `None`: never.
+    /// The time without data after which a connection is closed; `None` for never.
     pub idle_timeout: Option<Duration>,
-    /// Whose end of stream ends the connection at once.
+    /// The side whose end of stream closes the whole connection.
     pub fast_close: FastClose,
     /// `SO_KEEPALIVE` towards clients and servers.
     pub keepalive: bool,
-    /// Connections to servers start from the client's own address.
+    /// Whether connections to servers use the client's address as their source.
     pub transparent: bool,
-    /// Servers have the service's address too, and answer clients themselves; only where the kernel forwards.
+    /// Whether servers respond directly to clients. Only with kernel forwarding.
     pub direct_return: bool,
-    /// Where connections to servers start from, instead of the node's `source`.
+    /// The source address of connections to servers, instead of the node's `source`.
     pub source: Option<IpAddr>,
-    /// No server is asked: every client gets the same small page, to try a balancer without servers.
+    /// Whether every client gets a fixed page instead of a server.
     pub dummy: bool,
-    /// Connections to the servers that are kept open without a client, in turn; 0: none.
+    /// The number of idle connections that are kept open to the servers.
     pub idlers: u32,
-    /// What its servers are asked, to know whether they are well; `None`: nothing.
+    /// The health check.
     pub check: Option<Check>,
-    /// How many usable servers are enough; `None`: all of them. With fewer the service has lost its redundancy.
+    /// The number of usable servers below which the service is degraded; `None` for all.
     pub min_usable: Option<u32>,
-    /// What happens to clients while no server passes its check.
+    /// The action for clients while no server passes its check.
     pub when_none: WhenNone,
-    /// How many servers may get clients while the check wants the primary.
+    /// Whether one or all primaries get clients.
     pub primaries: Primaries,
-    /// Frames are passed on to the servers, which answer clients themselves; then there are no connections here.
+    /// Direct server return in user space. Such a service has no connections.
     pub dsr: Option<Direct>,
-    /// Where a line for each connection or request goes; `None`: there are none.
+    /// The destination of the access log.
     pub log: Option<LogTo>,
-    /// How these lines look.
+    /// The format of the access log.
     pub log_format: LogFormat,
-    /// HTTP headers are read and added.
+    /// The HTTP processing.
     pub http: Option<Http>,
-    /// Clients speak TLS, and this service ends it.
+    /// The TLS termination.
     pub tls: Option<TlsListen>,
-    /// TLS passed through: other services by the name that the client asks for. The first that fits counts; clients
-    /// that no route fits stay with this service.
+    /// TLS passthrough to other services, by server name. The first match wins; other clients stay with this service.
     pub routes: Vec<Route>,
     /// Its servers; names are unique within the service.
     pub servers: Vec<Server>,
-    /// What no file can say of it.
+    /// Compatibility switches that no configuration key sets.
     pub conduct: Conduct,
 }
 
 impl Service {
-    /// A TCP service with the defaults of the file, without listeners and servers.
+    /// A TCP service with the default values, and no listeners or servers.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self {
@@ -155,20 +153,20 @@ impl Service {
         }
     }
 
-    /// The role that its check wants servers to have.
+    /// The role that the health check requires.
     #[must_use]
     pub fn role(&self) -> super::Role {
         self.check.as_ref().map_or(super::Role::Any, Check::role)
     }
 
-    /// Whether a wrong server does harm, so that one which has restarted must pass a check before it gets clients.
+    /// Whether a restarted server must pass a check before it gets clients, because the wrong server would do harm.
     #[must_use]
     pub fn needs_passed_check(&self) -> bool {
         self.check.is_some() && (self.when_none == WhenNone::Refuse || self.role() == super::Role::Primary)
     }
 }
 
-/// The way of choosing a server.
+/// A load-balancing algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
     /// In turn.
@@ -177,26 +175,26 @@ pub enum Algorithm {
     LeastConnections,
     /// The lowest `priority` that can serve.
     Priority,
-    /// By the client's address: the same server as long as the set of servers stands.
+    /// A hash of the client's address, which is stable while the set of servers is.
     SourceHash {
-        /// With the client's port.
+        /// Whether the hash includes the client's port.
         with_port: bool,
     },
-    /// Pen's order, to the letter. Not in files: for the front end that takes Pen's options.
+    /// Pen's exact selection rules. Only the Pen front end sets this.
     Pen(PenRules),
 }
 
-/// What tells clients apart that are remembered with their server.
+/// The identity by which clients are sticky.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum StickyBy {
-    /// Their address.
+    /// The client's IP address.
     #[default]
     Address,
     /// The client identifier of MQTT.
     MqttClient,
     /// The user in the cookie of RDP (`mstshash`).
     RdpUser,
-    /// The server name for which they ask in TLS.
+    /// The TLS server name (SNI).
     TlsName,
 }
 
@@ -213,27 +211,27 @@ pub struct PenRules {
     pub round_robin: bool,
 }
 
-/// Whose end of stream closes both sides, as soon as nothing waits to be written.
+/// The side whose end of stream closes both directions, once all pending data is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FastClose {
-    /// Nobody's: an end is passed on, and the other direction goes on.
+    /// Neither: the end of stream is passed on, and the other direction stays open.
     #[default]
     Off,
-    /// The server's.
+    /// The server.
     Up,
-    /// The client's.
+    /// The client.
     Down,
-    /// Either's.
+    /// Either side.
     Both,
 }
 
-/// What happens to clients of a service whose servers are all down by their health checks.
+/// The action for clients while all servers fail their health check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhenNone {
-    /// The servers are tried all the same: the checks may be wrong.
+    /// The servers are tried anyway, because the check may be wrong.
     #[default]
     Try,
-    /// Clients are refused. For services in which a wrong server does harm, such as the primary of a database.
+    /// Clients are refused, because the wrong server would do harm, as with a database primary.
     Refuse,
 }
 

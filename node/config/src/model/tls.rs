@@ -1,18 +1,18 @@
-//! TLS from clients, towards servers, and passed through by name.
+//! TLS termination, TLS to servers, and TLS passthrough.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// Where the certificate of a service is.
+/// The location of a service's certificate.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Certificate {
-    /// In a file (PEM), which is each node's own.
+    /// A PEM file on each node.
     File(PathBuf),
-    /// The nodes keep it together, with its chain and its key, under this name.
+    /// Stored in the cluster under this name, with its chain and key.
     Cluster(String),
 }
 
-/// What stands before the name of a certificate that the nodes keep.
+/// The prefix of the name of a cluster-stored certificate.
 pub const CLUSTER_CERTIFICATE: &str = "cluster:";
 
 impl From<PathBuf> for Certificate {
@@ -21,7 +21,7 @@ impl From<PathBuf> for Certificate {
     }
 }
 
-/// As the cluster's file has it.
+/// Formats the location as in the cluster file.
 impl fmt::Display for Certificate {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -31,34 +31,34 @@ impl fmt::Display for Certificate {
     }
 }
 
-/// How clients' TLS is ended. Files are each node's own.
+/// The settings for TLS termination. The files must exist on each node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsListen {
-    /// The certificate for clients that ask for no name that `names` has, with its chain.
+    /// The default certificate, for clients whose server name is not in `names`.
     pub certificate: Certificate,
-    /// Its key (PEM); `None`: where the certificate is.
+    /// The private key (PEM); `None` if it is in the certificate file.
     pub key: Option<PathBuf>,
     /// More certificates of the chain (PEM).
     pub chain: Option<PathBuf>,
     /// A directory with `NAME.crt`, `NAME.key`, `NAME.ca`, `NAME.ocsp` per server name.
     pub names: Option<PathBuf>,
-    /// The OCSP response to hand out (DER).
+    /// The OCSP response to staple (DER).
     pub ocsp: Option<PathBuf>,
-    /// Authorities of client certificates (PEM file); with it a certificate is asked for.
+    /// The CA certificates for verifying clients (PEM). If set, clients are asked for a certificate.
     pub client_authorities: Option<PathBuf>,
-    /// The same as a directory of hashed names.
+    /// Such CA certificates as a directory of hashed names.
     pub client_authorities_directory: Option<PathBuf>,
-    /// A client without a certificate that passes is refused.
+    /// Whether clients without a valid certificate are refused.
     pub client_required: bool,
-    /// The oldest protocol.
+    /// The minimum TLS version.
     pub oldest: TlsVersion,
-    /// The newest protocol; `None`: the library's.
+    /// The maximum TLS version; `None` for the library's newest.
     pub newest: Option<TlsVersion>,
-    /// The cipher list for TLS 1.2 and older, in OpenSSL's words; `None`: AEAD with forward secrecy only.
+    /// The OpenSSL cipher list for TLS 1.2 and older; `None` allows only AEAD with forward secrecy.
     pub ciphers: Option<String>,
-    /// Our order of ciphers counts.
+    /// Whether our order of ciphers takes precedence over the client's.
     pub prefer_own_order: bool,
-    /// Protocols above TLS (ALPN) that are offered, most wanted first; empty: none are negotiated.
+    /// The ALPN protocols, in order of preference; if empty, none is negotiated.
     pub alpn: Vec<String>,
 }
 
@@ -97,24 +97,24 @@ pub enum TlsVersion {
     Tls13,
 }
 
-/// TLS towards a server.
+/// The settings for TLS to a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct TlsConnect {
-    /// The name that the certificate must have, and that is asked for; `None`: the server's address.
+    /// The name that is sent as SNI and verified; `None` uses the server's address.
     pub name: Option<String>,
-    /// Authorities (PEM file); `None`: those of the system.
+    /// The CA certificates (PEM); `None` uses the system's.
     pub authorities: Option<PathBuf>,
-    /// Takes any certificate. Only when the operator says so.
+    /// Whether certificate verification is turned off.
     pub insecure: bool,
-    /// A certificate to show, with its key (PEM).
+    /// The client certificate, with its key (PEM).
     pub certificate: Option<PathBuf>,
 }
 
-/// Where TLS connections for a name go.
+/// A route for TLS passthrough.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// Names; `*.example.org` stands for every name one label below.
+    /// The server names; `*.` matches exactly one label.
     pub names: Vec<String>,
-    /// The service; it may have no listener of its own.
+    /// The target service, which needs no listener of its own.
     pub service: String,
 }

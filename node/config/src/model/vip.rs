@@ -19,35 +19,35 @@ pub struct Vip {
     pub name: String,
     /// The addresses, in the order in which they are advertised; at least one, and of one family but with CARP.
     pub addresses: Vec<IpAddr>,
-    /// Who decides.
+    /// The election protocol.
     pub protocol: Protocol,
     /// VRID or vhid.
     pub id: u8,
-    /// Hold or watch.
+    /// Whether Cygnet moves the address, or only follows another daemon.
     pub mode: Mode,
     /// Advertisement interval. Default 1 s.
     pub interval: Duration,
-    /// Default true.
+    /// Whether a node takes the address from a holder with a lower priority.
     pub preempt: bool,
-    /// For so long a holder of lower priority is left alone. Default 0.
+    /// The delay before a node preempts.
     pub preempt_delay: Duration,
-    /// How long connections may go on through a node from which the address was moved. Default: until they end.
+    /// How long connections may continue through the previous holder after a move.
     pub patience: Patience,
-    /// CARP: needed to hold. VRRPv2: at most eight bytes. VRRPv3 has none.
+    /// The password: required to hold with CARP, optional with VRRPv2.
     pub password: Option<String>,
     /// VRRP: how advertisements are signed; `None`: not at all.
     pub auth: Option<VipAuth>,
-    /// VRRPv3 over IPv4: what the checksum covers; `None`: as the speaker that was heard last.
+    /// VRRPv3 over IPv4: the form of the checksum; `None` follows the last advertisement received.
     pub checksum: Option<ChecksumForm>,
-    /// The unicast peers, of the family of the addresses; nobody: the multicast group.
+    /// The unicast peers; if empty, advertisements are sent by multicast.
     pub peers: Vec<IpAddr>,
-    /// The least TTL of what comes from a peer. Default 1.
+    /// The minimum TTL of a peer's advertisements.
     pub min_ttl: u8,
-    /// The group whose members one node holds together.
+    /// The group of virtual addresses that fail over together.
     pub sync_group: Option<String>,
-    /// Whether hosts see the MAC of the virtual router, and not that of the node that holds it. Default false.
+    /// Whether the address has a virtual MAC that moves with it.
     pub virtual_mac: bool,
-    /// A program on the node itself without which the node should not hold the address.
+    /// The check of a local program that the holder needs.
     pub check: Option<LocalCheck>,
 }
 
@@ -56,14 +56,14 @@ pub struct Vip {
 pub struct LocalCheck {
     /// Where the program listens: on the loopback interface, or a Unix socket.
     pub address: Endpoint,
-    /// Whether it speaks over datagrams.
+    /// The transport protocol of the check.
     pub transport: Transport,
-    /// What it is asked, and how often.
+    /// The check type and its timing.
     pub check: Check,
 }
 
 impl LocalCheck {
-    /// This check, of a program that listens nowhere yet.
+    /// A local check without an address.
     #[must_use]
     pub fn new(check: Check) -> Self {
         Self { address: Endpoint::Unix(PathBuf::new()), transport: Transport::Tcp, check }
@@ -73,17 +73,17 @@ impl LocalCheck {
 /// How the advertisements of a virtual router are signed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VipAuth {
-    /// What counts that is not signed as it should be. Default: nothing.
+    /// The treatment of advertisements without a valid signature.
     pub mode: AuthMode,
-    /// How old ones are known. Default: by time, with a window of three intervals, 5 s at least.
+    /// The replay protection.
     pub freshness: Freshness,
-    /// The keys that are accepted, 1..=8, with identifiers of their own.
+    /// The accepted keys: 1 to 8, with unique IDs.
     pub keys: Vec<VipKey>,
-    /// The one that signs.
+    /// The ID of the signing key.
     pub send: u8,
 }
 
-/// A key, and where its secret is.
+/// A signing key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VipKey {
     /// Its identifier, 1..=255.
@@ -92,11 +92,11 @@ pub struct VipKey {
     pub source: KeySource,
 }
 
-/// Where the secret of a key is.
+/// The location of a key's secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
     /// In a file of each node.
     File(PathBuf),
-    /// Here, and so in the log.
+    /// In the cluster file, and so in the replicated log.
     Inline(Key),
 }

@@ -1,4 +1,4 @@
-//! Good files, wrong files with the exact words, pairs, differences, and arbitrary text.
+//! Tests with valid files, invalid files and their exact errors, both files together, diffs, and arbitrary text.
 
 mod defaults;
 mod forward;
