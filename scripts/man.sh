@@ -8,16 +8,16 @@ BINARY=${CYGNET_BIN:-$TARGET/release/cygnet}
 mkdir -p "$TARGET/man"
 "$BINARY" man "$TARGET/man"
 
-# Tables are too wide for a terminal: a row becomes a term with its default, and what it means. Headings go up a level.
+# Tables are too wide for a terminal: each row becomes a term and its definition. Headings go up a level.
 lists() {
     awk -F ' *[|] *' '
         /^# / { next }
         /^##/ { print substr($0, 2); next }
         !/^[|]/ { row = 0; print; next }
         ++row < 3 { next }
-        NF > 4 { term = $2 " (" ($3 ~ /^(required|none)$/ ? $3 : "default: " $3) ")" }
-        NF == 4 { term = $2 }
-        { print ""; print term; print ": " $(NF - 1) }' "$1"
+        { print ""; print $2; print ": " $3 }' "$1"
 }
+# Hyphenation is off, because it would split the names of keys.
 lists "$ROOT/docs/man/cygnet-config.5.md" |
-    lowdown -s -tman -m title=cygnet-config -m section=5 >"$TARGET/man/cygnet-config.5"
+    lowdown -s -tman -m title=cygnet-config -m section=5 |
+    sed '/^\.TH /a .nh\n.ad l' >"$TARGET/man/cygnet-config.5"

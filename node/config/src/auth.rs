@@ -18,7 +18,7 @@ use super::values::{self, PATH_BYTES_MAX};
 pub(super) const ANTI_REPLAY: [(&str, bool); 2] = [("time", true), ("monotonic", false)];
 
 /// The remedy that says how to generate a key.
-const ADVICE: &str = "`openssl rand -hex 32` generates a key; write it after `hex:`";
+const KEY_REMEDY: &str = "`openssl rand -hex 32` generates a key; write it after `hex:`";
 
 /// Maximum size of a key file in bytes: `hex:`, the digits of the longest key, and a line ending.
 pub const KEY_FILE_BYTES_MAX: usize = HEX.len() + 2 * KEY_BYTES_MAX + 2;
@@ -44,7 +44,7 @@ pub(super) fn auth(
     }
     let keys = keys(section, report);
     let send = section.given(report, "send", |v| values::integer(v, 1..=255, "key"));
-    let send = sends(section, report, keys.as_deref().unwrap_or_default(), send?);
+    let send = signing_key(section, report, keys.as_deref().unwrap_or_default(), send?);
     let freshness = match (by_time?, window?) {
         (false, _) => Freshness::Monotonic,
         (true, Some(window_s)) => Freshness::Time { window_s },
@@ -71,7 +71,7 @@ fn keys(section: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<VipKey>> {
     let tables = section.tables(report, KEYS, "id", KEYS_MAX);
     if tables.is_empty() && report.count() == before {
         let remedy = format!(
-            "write `keys = [{{ id = 1, file = \"/etc/cygnet/vrrp.key\" }}]`, the same on all nodes; {ADVICE}"
+            "write `keys = [{{ id = 1, file = \"/etc/cygnet/vrrp.key\" }}]`, the same on all nodes; {KEY_REMEDY}"
         );
         section.fault(report, KEYS, Fault::new("there is no key", remedy));
     }
@@ -100,8 +100,7 @@ fn key(section: &Section<'_>, report: &mut Report<'_>) -> Option<VipKey> {
             key.map(KeySource::Inline)
         }
         (both, _) => {
-            let what =
-                if both { "both `file` and `key` are set" } else { "neither `file` nor `key` is set" };
+            let what = if both { "both `file` and `key` are set" } else { "neither `file` nor `key` is set" };
             section.fault_here(report, Fault::new(what, "write one of them"));
             None
         }
@@ -111,7 +110,7 @@ fn key(section: &Section<'_>, report: &mut Report<'_>) -> Option<VipKey> {
 
 fn inline(value: &DeValue<'_>, id: u8) -> Result<Key, Fault> {
     let text = value.as_str().ok_or_else(|| wrong_type("a string", value, "write it in quotes"))?;
-    key_of(id, text).map_err(|what| Fault::new(what, ADVICE))
+    key_of(id, text).map_err(|what| Fault::new(what, KEY_REMEDY))
 }
 
 /// Parses a secret: `hex:` followed by digits, or else the text itself. Errors never quote the secret.
@@ -133,20 +132,30 @@ fn key_of(id: u8, text: &str) -> Result<Key, String> {
 }
 
 /// Determines the ID of the signing key.
-fn sends(section: &Section<'_>, report: &mut Report<'_>, keys: &[VipKey], send: Option<u8>) -> Option<u8> {
+fn signing_key(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    keys: &[VipKey],
+    send: Option<u8>,
+) -> Option<u8> {
     match (send, keys) {
         (None, [only]) => Some(only.id),
         (Some(id), _) if keys.iter().any(|key| key.id == id) => Some(id),
         // The keys are invalid, which has been reported.
         (_, []) => None,
         (Some(id), _) => {
-            let remedy = "write the id of one of the `keys`; all nodes must have a key before it is used for signing";
+            let remedy =
+                "write the id of one of the `keys`; all nodes must have a key before it is used for signing";
             section.fault(report, "send", Fault::new(format!("there is no key {id}"), remedy));
             None
         }
         (None, _) => {
             let remedy = "add `send = 1`, with the id of one of them";
-            section.fault(report, "send", Fault::new("there are several keys, and none is selected for signing", remedy));
+            section.fault(
+                report,
+                "send",
+                Fault::new("there are several keys, and none is selected for signing", remedy),
+            );
             None
         }
     }

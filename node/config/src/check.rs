@@ -3,23 +3,23 @@
 use std::time::Duration;
 
 use super::cluster::SERVERS_MAX;
-use super::cross::all_servers;
 use super::defaults::Defaults;
 use super::keys::{self, CHECK, KINDS, LOCAL_CHECK};
 use super::model::{
-    Asked, Check, CheckKind, DEFAULT_CHECK_TIMEOUT, HttpMethod, LocalCheck, Role, ServerProtocol, Service,
-    Talk, Transport, Way,
+    Check, CheckKind, DEFAULT_CHECK_TIMEOUT, DataPath, HttpMethod, LocalCheck, ProtocolCheck, Role,
+    SendExpect, ServerProtocol, Service, Transport,
 };
 use super::problem::{Fault, Report};
 use super::section::Section;
-use super::{secure, values};
+use super::validate::all_servers;
+use super::{tls, values};
 
 /// Minimum check interval. Shorter ones only add load.
 pub const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Maximum check interval. Results that are older are useless.
 pub const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// Maximum value of `rise` and `fall`.
-pub const CHECK_ROW_MAX: u32 = 100;
+pub const RISE_FALL_MAX: u32 = 100;
 /// Maximum length of `send` and `expect` in bytes, so that each fits into one datagram on any network.
 pub const CHECK_BYTES_MAX: usize = 512;
 /// Longest `path` in bytes.
@@ -29,12 +29,12 @@ pub const CHECK_PATH_MAX: usize = 1024;
 pub(super) fn check(
     service: &Section<'_>,
     report: &mut Report<'_>,
-    (transport, way): (Transport, Way),
+    (transport, data_path): (Transport, DataPath),
     defaults: &Defaults<'_>,
 ) -> Option<Option<Check>> {
     let Some(section) = service.optional_table(report, "check")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(CHECK));
-    settings(&section, report, (transport, way), defaults).map(Some)
+    settings(&section, report, (transport, data_path), defaults).map(Some)
 }
 
 /// `[vip.check]`.
@@ -44,43 +44,43 @@ pub(super) fn local(
     defaults: &Defaults<'_>,
 ) -> Option<Option<LocalCheck>> {
     /// `on_down` does not apply: a virtual address has no connections of its own.
-    const IDLE: &str = "on_down";
+    const EXCLUDED_KEY: &str = "on_down";
     let Some(section) = vip.optional_table(report, "check")? else { return Some(None) };
     let known = keys::names(CHECK).into_iter().chain(keys::names(LOCAL_CHECK));
-    section.refuse_unknown(report, &known.filter(|key| *key != IDLE).collect::<Vec<_>>());
-    let mut local = LocalCheck::new(Check::new(CheckKind::Tcp(Talk::default())));
-    let is_whole = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
-    let check = settings(&section, report, (local.transport, Way::Proxy), defaults)?;
-    if let CheckKind::Udp(talk) = &check.kind
-        && talk.send.is_empty()
+    section.refuse_unknown(report, &known.filter(|key| *key != EXCLUDED_KEY).collect::<Vec<_>>());
+    let mut local = LocalCheck::new(Check::new(CheckKind::Tcp(SendExpect::default())));
+    let is_valid = keys::read_values(LOCAL_CHECK, &section, report, &mut local);
+    let check = settings(&section, report, (local.transport, DataPath::Proxy), defaults)?;
+    if let CheckKind::Udp(exchange) = &check.kind
+        && exchange.send.is_empty()
     {
-        section.fault(report, "send", unsent());
+        section.fault(report, "send", missing_send());
     }
-    is_whole.then_some(Some(LocalCheck { check: Check { closes: false, ..check }, ..local }))
+    is_valid.then_some(Some(LocalCheck { check: Check { closes: false, ..check }, ..local }))
 }
 
 /// Reads the keys that `[service.check]` and `[vip.check]` share.
 fn settings(
     section: &Section<'_>,
     report: &mut Report<'_>,
-    (transport, way): (Transport, Way),
+    (transport, data_path): (Transport, DataPath),
     defaults: &Defaults<'_>,
 ) -> Option<Check> {
     // The type is read first, because the other keys depend on it.
     let kind = section.given(report, "type", |v| values::choice(v, &KINDS))?;
-    let usual = if transport == Transport::Udp { "udp" } else { "tcp" };
-    let kind = kind.or_else(|| KINDS.iter().find(|(word, _)| *word == usual).map(|(_, kind)| *kind))?;
-    let mut check = Check { closes: Check::closes_usually(transport, way), ..Check::new(kind()) };
-    keys::inherit(CHECK, defaults.check.as_ref(), &mut check, (transport, Way::Proxy));
-    let is_whole = keys::read_values(CHECK, section, report, &mut check);
+    let default = if transport == Transport::Udp { "udp" } else { "tcp" };
+    let kind = kind.or_else(|| KINDS.iter().find(|(word, _)| *word == default).map(|(_, kind)| *kind))?;
+    let mut check = Check { closes: Check::closes_by_default(transport, data_path), ..Check::new(kind()) };
+    keys::inherit(CHECK, defaults.check.as_ref(), &mut check, (transport, DataPath::Proxy));
+    let is_valid = keys::read_values(CHECK, section, report, &mut check);
     let refused = match &mut check.kind {
-        CheckKind::Known(asked) => {
-            asked.datagrams = transport == Transport::Udp && asked.protocol.has_datagrams();
-            senseless(asked, section)
+        CheckKind::Protocol(protocol_check) => {
+            protocol_check.datagrams = transport == Transport::Udp && protocol_check.protocol.supports_udp();
+            unsupported_key(protocol_check, section)
         }
         _ => None,
     };
-    let refused = refused.or_else(|| half_a_login(&check));
+    let refused = refused.or_else(|| incomplete_login(&check));
     if let Some((key, fault)) = refused {
         section.fault(report, key, fault);
     }
@@ -99,60 +99,62 @@ fn settings(
         }
         _ => {}
     }
-    check.tls = secure::towards_server(section, report)?;
+    check.tls = tls::server_tls(section, report)?;
     if !section.has("timeout") {
         check.timeout = check.timeout.min(check.interval);
     }
     if !section.has("fast_interval") {
         check.fast_interval = check.fast_interval.filter(|fast| *fast <= check.interval);
     }
-    if is_whole && check.timeout > check.interval {
+    if is_valid && check.timeout > check.interval {
         let what = "the timeout is longer than the interval between checks";
         section.fault(report, "timeout", Fault::new(what, "write no more than `interval`"));
     }
-    if is_whole && check.fast_interval.is_some_and(|fast| fast > check.interval) {
+    if is_valid && check.fast_interval.is_some_and(|fast| fast > check.interval) {
         let what = "the fast interval is longer than `interval`";
         section.fault(report, "fast_interval", Fault::new(what, "write a shorter one, or remove it"));
     }
-    is_whole.then_some(check)
+    is_valid.then_some(check)
 }
 
 /// Finds a key that the check's protocol does not support, or a missing one that it needs.
-fn senseless(asked: &Asked, section: &Section<'_>) -> Option<(&'static str, Fault)> {
-    let word = asked.protocol.word();
-    let idle = |key, what: &str| Some((key, Fault::new(format!("{word} {what}"), "remove it")));
-    match asked {
-        Asked { protocol: ServerProtocol::MySql, user: None, .. } => {
+fn unsupported_key(protocol_check: &ProtocolCheck, section: &Section<'_>) -> Option<(&'static str, Fault)> {
+    let word = protocol_check.protocol.word();
+    let unsupported = |key, what: &str| Some((key, Fault::new(format!("{word} {what}"), "remove it")));
+    match protocol_check {
+        ProtocolCheck { protocol: ServerProtocol::MySql, user: None, .. } => {
             let what = "MySQL blocks hosts that keep connecting without logging in";
             let remedy = "add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'";
             Some(("user", Fault::new(what, remedy)))
         }
-        Asked { user: Some(_), protocol, .. } if !protocol.has_users() => {
-            idle("user", "checks do not log in")
+        ProtocolCheck { user: Some(_), protocol, .. } if !protocol.has_users() => {
+            unsupported("user", "checks do not log in")
         }
-        Asked { role, protocol, .. } if *role != Role::Any && !protocol.has_roles() => {
-            idle("role", "checks cannot detect a role")
+        ProtocolCheck { role, protocol, .. } if *role != Role::Any && !protocol.has_roles() => {
+            unsupported("role", "checks cannot detect a role")
         }
-        Asked { query: Some(_), protocol, .. } if *protocol != ServerProtocol::Dns => {
-            idle("query", "checks take no query")
+        ProtocolCheck { query: Some(_), protocol, .. } if *protocol != ServerProtocol::Dns => {
+            unsupported("query", "checks take no query")
         }
-        Asked { datagrams, .. } if section.has("tls") && *datagrams => idle("tls", "checks over UDP cannot use TLS"),
+        ProtocolCheck { datagrams, .. } if section.has("tls") && *datagrams => {
+            unsupported("tls", "checks over UDP cannot use TLS")
+        }
         _ => None,
     }
 }
 
 /// Finds a password without a user, or a user without a password, if the protocol needs both.
-fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
+fn incomplete_login(check: &Check) -> Option<(&'static str, Fault)> {
     let (user, alone) = match &check.kind {
         CheckKind::Http(http) => (http.user.is_some(), (false, false)),
-        CheckKind::Known(Asked { protocol: ServerProtocol::Radius, .. }) => {
+        CheckKind::Protocol(ProtocolCheck { protocol: ServerProtocol::Radius, .. }) => {
             let what = "a RADIUS server responds only to clients that know its shared secret";
             let remedy = "add password = \"/etc/cygnet/radius.secret\", a file that contains it";
             return check.password.is_none().then(|| ("password", Fault::new(what, remedy)));
         }
         // Database accounts may have no password. PostgreSQL and Redis have a default user.
-        CheckKind::Known(Asked { protocol, user, .. }) if protocol.has_users() => {
-            let database = protocol.asks_for_tls();
+        CheckKind::Protocol(ProtocolCheck { protocol, user, .. }) if protocol.has_users() => {
+            let database = protocol.negotiates_tls();
             (user.is_some(), (database, database || *protocol == ServerProtocol::Redis))
         }
         kind => {
@@ -174,16 +176,16 @@ fn half_a_login(check: &Check) -> Option<(&'static str, Fault)> {
 }
 
 /// A check of the same type with the default values.
-pub(super) fn usual_check(check: &Check, (transport, way): (Transport, Way)) -> Check {
+pub(super) fn default_check(check: &Check, (transport, data_path): (Transport, DataPath)) -> Check {
     let kind = KINDS.iter().find(|(word, _)| *word == check.kind.word()).map(|(_, kind)| kind());
     Check {
         timeout: DEFAULT_CHECK_TIMEOUT.min(check.interval),
-        closes: Check::closes_usually(transport, way),
+        closes: Check::closes_by_default(transport, data_path),
         ..Check::new(kind.unwrap_or_else(|| check.kind.clone()))
     }
 }
 
-fn unsent() -> Fault {
+fn missing_send() -> Fault {
     let what = "a UDP check needs data to send";
     Fault::new(what, "add send = \"...\", or write type = \"tcp\"")
 }
@@ -191,13 +193,14 @@ fn unsent() -> Fault {
 /// Validates the check against the service's transport and servers.
 pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     let Some(check) = &service.check else {
-        return refuse_idle_ports(section, report);
+        return refuse_unused_check_ports(section, report);
     };
     let fault = match &check.kind {
-        CheckKind::Udp(_) if service.transport == Transport::Tcp => {
-            Some(Fault::new("a UDP check does not suit a TCP service", "write type = \"tcp\" or type = \"http\""))
-        }
-        CheckKind::Udp(talk) if talk.send.is_empty() => Some(unsent()),
+        CheckKind::Udp(_) if service.transport == Transport::Tcp => Some(Fault::new(
+            "a UDP check does not suit a TCP service",
+            "write type = \"tcp\" or type = \"http\"",
+        )),
+        CheckKind::Udp(exchange) if exchange.send.is_empty() => Some(missing_send()),
         _ => None,
     };
     if let Some(fault) = fault {
@@ -211,12 +214,13 @@ pub(super) fn refuse_contradictions(section: &Section<'_>, service: &Service, re
 }
 
 /// Reports `check_port` in a service that has no health check.
-fn refuse_idle_ports(section: &Section<'_>, report: &mut Report<'_>) {
+fn refuse_unused_check_ports(section: &Section<'_>, report: &mut Report<'_>) {
     // Faults were reported when the tables were first read.
     let mut quiet = Report::new("", "");
-    let spares = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
+    let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
-    for server in servers.into_iter().chain(spares.into_iter().flatten()).filter(|one| one.has("check_port"))
+    for server in
+        servers.into_iter().chain(special_servers.into_iter().flatten()).filter(|one| one.has("check_port"))
     {
         let fault = Fault::new("the service has no health check", "add [service.check], or remove it");
         server.fault(report, "check_port", fault);

@@ -9,9 +9,9 @@ use super::hook::HOOKS_MAX;
 use super::locate::{FileKind, kind_of};
 use super::model::ClusterConfig;
 use super::problem::{Fault, Problem, Report};
-use super::section::{Section, Taken, document};
+use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
-use super::{TEXT_BYTES_MAX, cross, direct, forward, groups, hook, hosts, lists, service, too_long};
+use super::{TEXT_BYTES_MAX, acl, dsr, forward, hook, hostname, service, sync_group, too_long, validate};
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
 pub const VIPS_MAX: usize = 255;
@@ -63,9 +63,8 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
     }
     let mut report = Report::new(text, file);
     let config = document(text, &mut report).and_then(|document| {
-        if is_a_nodes(document.get_ref()) {
-            let fault =
-                Fault::new("this is a node file, not a cluster file", "pass the cluster file");
+        if is_node_file(document.get_ref()) {
+            let fault = Fault::new("this is a node file, not a cluster file", "pass the cluster file");
             report.add(&(0..0), "", fault);
             return None;
         }
@@ -78,7 +77,7 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
 }
 
 /// Whether the document has keys of a node file, and none of the arrays of a cluster file.
-fn is_a_nodes(document: &DeTable<'_>) -> bool {
+fn is_node_file(document: &DeTable<'_>) -> bool {
     let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
     kind_of(document) == FileKind::Node && !["vip", "service", "acl", "hook"].iter().any(is_list)
 }
@@ -87,35 +86,35 @@ fn is_a_nodes(document: &DeTable<'_>) -> bool {
 fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
     root.refuse_unknown(report, &["vip", "service", "acl", "defaults", "dns", "hook"]);
     let defaults = Defaults::new(root, report);
-    let mut taken = Taken::default();
+    let mut taken = UniqueValues::default();
     let vips = root.tables(report, "vip", "name", VIPS_MAX);
     let read: Vec<_> = vips.iter().map(|section| vip(section, report, &mut taken, &defaults)).collect();
-    groups::refuse_unlike(&vips, &read, report);
+    sync_group::refuse_mismatches(&vips, &read, report);
     let knows_vips = read.iter().all(Option::is_some);
     let vips = read.into_iter().flatten().collect();
-    let mut taken = Taken::default();
+    let mut taken = UniqueValues::default();
     let acls = root.tables(report, "acl", "name", ACLS_MAX);
-    let acls = acls.iter().filter_map(|section| lists::acl(section, report, &mut taken)).collect();
-    let mut taken = Taken::default();
+    let acls = acls.iter().filter_map(|section| acl::acl(section, report, &mut taken)).collect();
+    let mut taken = UniqueValues::default();
     let mut listeners = Vec::new();
     let sections = root.tables(report, "service", "name", SERVICES_MAX);
     let services: Vec<_> = sections
         .iter()
         .map(|section| service::service(section, report, &mut taken, &mut listeners, &defaults))
         .collect();
-    let named = cross::Named::new(root, &sections);
-    cross::check_lists(&defaults, report, &named);
+    let named = validate::References::new(root, &sections);
+    validate::check_default_acls(&defaults, report, &named);
     for (section, service) in sections.iter().zip(&services) {
-        cross::check(section, service.as_ref(), report, &named, &listeners);
+        validate::check(section, service.as_ref(), report, &named, &listeners);
     }
-    let mut taken = Taken::default();
+    let mut taken = UniqueValues::default();
     let hooks = root.tables(report, "hook", "name", HOOKS_MAX);
     let hooks = hooks.iter().filter_map(|section| hook::hook(section, report, &mut taken)).collect();
-    let dns = hosts::dns(root, report);
+    let dns = hostname::dns(root, report);
     let cluster =
         ClusterConfig { vips, services: services.into_iter().flatten().collect(), acls, dns, hooks };
-    hosts::refuse_idle(&cluster, root, report);
-    direct::refuse_conflicts(&cluster, &sections, report);
+    hostname::refuse_unused(&cluster, root, report);
+    dsr::refuse_conflicts(&cluster, &sections, report);
     forward::refuse_contradictions(&cluster, &sections, knows_vips, report);
     cluster
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use super::keys::{self, CHECK, Key, SERVER, SERVICE};
-use super::model::{Check, CheckKind, Endpoint, Server, Service, Talk};
+use super::model::{Check, CheckKind, Endpoint, SendExpect, Server, Service};
 use super::problem::Report;
 use super::section::Section;
 
@@ -19,7 +19,7 @@ impl<'d> Defaults<'d> {
     pub(super) fn new(root: &Section<'d>, report: &mut Report<'_>) -> Self {
         let Some(all) = root.table(report, "defaults") else { return Self::default() };
         all.refuse_unknown(report, &["service", "server", "check"]);
-        let check = Check::new(CheckKind::Tcp(Talk::default()));
+        let check = Check::new(CheckKind::Tcp(SendExpect::default()));
         let server = Server::new("", Endpoint::Unix(PathBuf::new()));
         Self {
             service: table(&all, report, "service", SERVICE, Service::new("")),
@@ -38,7 +38,7 @@ fn table<'d, M>(
     mut model: M,
 ) -> Option<Section<'d>> {
     let section = all.table(report, name)?;
-    let keys = || keys.iter().filter(|key| key.common);
+    let keys = || keys.iter().filter(|key| key.inheritable);
     section.refuse_unknown(report, &keys::names(keys()));
     keys::read_values(keys(), &section, report, &mut model);
     Some(section)

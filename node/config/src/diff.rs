@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 
 use toml::Value;
 
-use super::check::usual_check;
-use super::direct::nowhere;
+use super::check::default_check;
+use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, SERVER, SERVICE, TLS, TOWARDS_SERVER, Told, VIP, Words,
-    usual, usual_vip,
+    CHECK, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, SERVER, SERVER_TLS, SERVICE, TLS, VIP, Words,
+    default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route, Server, Service,
-    TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey, Way,
+    Acl, Check, ClusterConfig, DataPath, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route, Server,
+    Service, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::secrets::Mask;
-use super::server::unnamed;
+use super::server::default_server;
 
 /// One object that differs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -116,15 +116,15 @@ pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
     objects(&mut changes, "vip", (&before.vips, &after.vips), |vip| &vip.name, vip_fields);
     objects(&mut changes, "acl", (&before.acls, &after.acls), |acl| &acl.name, acl_fields);
     let dns = |config: &ClusterConfig| {
-        (config.dns != Dns::default()).then(|| told(DNS, "", &config.dns, &Dns::default()))
+        (config.dns != Dns::default()).then(|| table_fields(DNS, "", &config.dns, &Dns::default()))
     };
     if before.dns != after.dns {
         compare(&mut changes, "dns".to_owned(), dns(before), dns(after));
     }
     objects(&mut changes, "hook", (&before.hooks, &after.hooks), |hook| &hook.name, hook_fields);
     for service in &before.services {
-        let heir = after.services.iter().find(|heir| heir.name == service.name);
-        service_changes(&mut changes, &service.name, Some(service), heir);
+        let successor = after.services.iter().find(|successor| successor.name == service.name);
+        service_changes(&mut changes, &service.name, Some(service), successor);
     }
     for service in &after.services {
         if !before.services.iter().any(|old| old.name == service.name) {
@@ -142,8 +142,8 @@ fn service_changes(changes: &mut Vec<Change>, name: &str, before: Option<&Servic
     for key in ["emergency", "abuse"] {
         let fields = |service: Option<&Service>| {
             let service = service?;
-            let spare = if key == "abuse" { &service.abuse } else { &service.emergency };
-            spare.as_ref().map(server_fields)
+            let special_server = if key == "abuse" { &service.abuse } else { &service.emergency };
+            special_server.as_ref().map(server_fields)
         };
         let (old, new) = (fields(before), fields(after));
         if old.is_some() || new.is_some() {
@@ -153,8 +153,8 @@ fn service_changes(changes: &mut Vec<Change>, name: &str, before: Option<&Servic
     let (before, after) = (servers(before), servers(after));
     objects(changes, &format!("{prefix}, server"), (&before, &after), |server| &server.name, server_fields);
     let order = |of: &[Server], other: &[Server]| -> Vec<String> {
-        let common = of.iter().filter(|server| other.iter().any(|twin| twin.name == server.name));
-        common.map(|server| server.name.clone()).collect()
+        let inheritable = of.iter().filter(|server| other.iter().any(|twin| twin.name == server.name));
+        inheritable.map(|server| server.name.clone()).collect()
     };
     let (old, new) = (order(&before, &after), order(&after, &before));
     if old != new {
@@ -179,8 +179,8 @@ fn objects<T>(
     fields: impl Fn(&T) -> Fields,
 ) {
     for old in before {
-        let heir = after.iter().find(|heir| name(heir) == name(old));
-        compare(changes, format!("{kind} {}", name(old)), Some(fields(old)), heir.map(&fields));
+        let successor = after.iter().find(|successor| name(successor) == name(old));
+        compare(changes, format!("{kind} {}", name(old)), Some(fields(old)), successor.map(&fields));
     }
     for new in after {
         if !before.iter().any(|old| name(old) == name(new)) {
@@ -259,23 +259,28 @@ impl Field {
 type Fields = Vec<Field>;
 
 /// The fields for the keys of one table, with `prefix` before their names. `default` is a model with the default values.
-fn told<'k, M: 'k>(keys: impl IntoIterator<Item = &'k Key<M>>, prefix: &str, model: &M, usual: &M) -> Fields {
-    let rank = |key: &&Key<M>| match key.told {
-        Told::First => 0,
-        Told::Always => 1,
+fn table_fields<'k, M: 'k>(
+    keys: impl IntoIterator<Item = &'k Key<M>>,
+    prefix: &str,
+    model: &M,
+    default: &M,
+) -> Fields {
+    let rank = |key: &&Key<M>| match key.in_diff {
+        InDiff::First => 0,
+        InDiff::Always => 1,
         _ => 2,
     };
     let mut keys: Vec<&Key<M>> =
-        keys.into_iter().filter(|key| key.table.is_none() && key.told != Told::Never).collect();
+        keys.into_iter().filter(|key| key.table.is_none() && key.in_diff != InDiff::Never).collect();
     keys.sort_by_key(rank);
     let field = |key: &Key<M>| {
         let value = (key.show)(model);
-        let is_told = match key.told {
-            Told::Always => true,
-            Told::Given => value.is_some(),
-            _ => value != (key.show)(usual),
+        let is_listed = match key.in_diff {
+            InDiff::Always => true,
+            InDiff::IfPresent => value.is_some(),
+            _ => value != (key.show)(default),
         };
-        is_told.then(|| Field { name: format!("{prefix}{}", key.name), value, mask: key.mask })
+        is_listed.then(|| Field { name: format!("{prefix}{}", key.name), value, mask: key.mask })
     };
     keys.into_iter().filter_map(field).collect()
 }
@@ -285,19 +290,19 @@ fn vip_fields(vip: &Vip) -> Fields {
     let mut fields = vec![Field::new("address", addresses.join(" "))];
     let auth = VIP.iter().position(|key| key.name == "auth").unwrap_or(VIP.len());
     let (before, after) = VIP.split_at(auth);
-    fields.extend(told(before, "", vip, &usual_vip()));
+    fields.extend(table_fields(before, "", vip, &default_vip()));
     fields.extend(vip.auth.iter().flat_map(auth_fields));
-    fields.extend(told(after, "", vip, &usual_vip()));
+    fields.extend(table_fields(after, "", vip, &default_vip()));
     if let Some(local) = &vip.check {
-        fields.extend(check_fields(&local.check, (Transport::Tcp, Way::Proxy)));
-        fields.extend(told(LOCAL_CHECK, "check.", local, &LocalCheck::new(local.check.clone())));
+        fields.extend(check_fields(&local.check, (Transport::Tcp, DataPath::Proxy)));
+        fields.extend(table_fields(LOCAL_CHECK, "check.", local, &LocalCheck::new(local.check.clone())));
     }
     fields
 }
 
 fn hook_fields(hook: &Hook) -> Fields {
-    let mut fields = told(HOOK, "", hook, &Hook::new(""));
-    fields.extend(towards_server("", hook.tls.as_ref()));
+    let mut fields = table_fields(HOOK, "", hook, &Hook::new(""));
+    fields.extend(server_tls("", hook.tls.as_ref()));
     fields
 }
 
@@ -331,9 +336,11 @@ fn acl_fields(acl: &Acl) -> Fields {
 
 fn service_fields(service: &Service) -> Fields {
     // Leave out the keys that do not apply to this kind of service.
-    let fits =
-        |key: &&Key<Service>| service.way() == Way::Proxy || key.fits.suits(Transport::Tcp, service.way());
-    let mut fields = told(SERVICE.iter().filter(fits), "", service, &usual(service.transport));
+    let applies = |key: &&Key<Service>| {
+        service.data_path() == DataPath::Proxy || key.scope.includes(Transport::Tcp, service.data_path())
+    };
+    let mut fields =
+        table_fields(SERVICE.iter().filter(applies), "", service, &default_service(service.transport));
     if let Some(direct) = &service.dsr {
         let at = usize::from(service.transport == Transport::Udp);
         fields.splice(at..at, direct_fields(direct));
@@ -341,13 +348,13 @@ fn service_fields(service: &Service) -> Fields {
     service
         .check
         .iter()
-        .for_each(|check| fields.extend(check_fields(check, (service.transport, service.way()))));
+        .for_each(|check| fields.extend(check_fields(check, (service.transport, service.data_path()))));
     if let Some(http) = &service.http {
         fields.push(Field::new("http", "on"));
-        fields.extend(told(HTTP, "http.", http, &Http::default()));
+        fields.extend(table_fields(HTTP, "http.", http, &Http::default()));
     }
     if let Some(tls) = &service.tls {
-        fields.extend(told(TLS, "tls.", tls, &TlsListen::new(PathBuf::new())));
+        fields.extend(table_fields(TLS, "tls.", tls, &TlsListen::new(PathBuf::new())));
     }
     let route = |route: &Route| format!("{} to {}", route.names.join(" "), route.service);
     if !service.routes.is_empty() {
@@ -358,26 +365,26 @@ fn service_fields(service: &Service) -> Fields {
 
 fn direct_fields(direct: &Direct) -> Fields {
     let mut fields = vec![Field::new("dsr", direct.to_string())];
-    fields.extend(told(DSR, "dsr.", direct, &nowhere()));
+    fields.extend(table_fields(DSR, "dsr.", direct, &default_dsr()));
     fields
 }
 
-fn check_fields(check: &Check, kind: (Transport, Way)) -> Fields {
+fn check_fields(check: &Check, kind: (Transport, DataPath)) -> Fields {
     let mut fields = vec![Field::new("check", check.kind.word())];
-    fields.extend(told(CHECK, "check.", check, &usual_check(check, kind)));
-    fields.extend(towards_server("check.", check.tls.as_ref()));
+    fields.extend(table_fields(CHECK, "check.", check, &default_check(check, kind)));
+    fields.extend(server_tls("check.", check.tls.as_ref()));
     fields
 }
 
 fn server_fields(server: &Server) -> Fields {
-    let mut fields = told(SERVER, "", server, &unnamed());
-    fields.extend(towards_server("", server.tls.as_ref()));
+    let mut fields = table_fields(SERVER, "", server, &default_server());
+    fields.extend(server_tls("", server.tls.as_ref()));
     fields
 }
 
-fn towards_server(prefix: &str, tls: Option<&TlsConnect>) -> Fields {
+fn server_tls(prefix: &str, tls: Option<&TlsConnect>) -> Fields {
     let Some(tls) = tls else { return Vec::new() };
     let mut fields = vec![Field::new(format!("{prefix}tls"), "on")];
-    fields.extend(told(TOWARDS_SERVER, &format!("{prefix}tls."), tls, &TlsConnect::default()));
+    fields.extend(table_fields(SERVER_TLS, &format!("{prefix}tls."), tls, &TlsConnect::default()));
     fields
 }

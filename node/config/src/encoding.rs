@@ -9,7 +9,9 @@ pub fn text_of(bytes: Vec<u8>) -> Result<String, &'static str> {
         let (pairs, rest) = bytes[2..].as_chunks::<2>();
         let units = pairs.iter().map(|pair| word(*pair));
         let text: Result<String, _> = char::decode_utf16(units).collect();
-        text.ok().filter(|_| rest.is_empty()).ok_or("it has a UTF-16 byte-order mark, but is not valid UTF-16")
+        text.ok()
+            .filter(|_| rest.is_empty())
+            .ok_or("it has a UTF-16 byte-order mark, but is not valid UTF-16")
     };
     match bytes.as_slice() {
         [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
@@ -45,8 +47,14 @@ mod tests {
     #[test]
     fn bytes_that_are_no_text_are_refused() {
         assert_eq!(text_of(b"f\xfcr".to_vec()), Err("it is not UTF-8 text"));
-        assert_eq!(text_of(b"\xff\xfe\x00".to_vec()), Err("it has a UTF-16 byte-order mark, but is not valid UTF-16"));
-        assert_eq!(text_of(b"\xff\xfe\x00\xd8".to_vec()), Err("it has a UTF-16 byte-order mark, but is not valid UTF-16"));
+        assert_eq!(
+            text_of(b"\xff\xfe\x00".to_vec()),
+            Err("it has a UTF-16 byte-order mark, but is not valid UTF-16")
+        );
+        assert_eq!(
+            text_of(b"\xff\xfe\x00\xd8".to_vec()),
+            Err("it has a UTF-16 byte-order mark, but is not valid UTF-16")
+        );
         assert_eq!(text_of(Vec::new()), Ok(String::new()));
     }
 }

@@ -6,13 +6,14 @@ use std::net::IpAddr;
 use cygnet_ha::vip::Mode;
 
 use super::cluster::{KERNEL_SERVERS_MAX, parse_cluster};
-use super::cross::all_servers;
 use super::model::{
-    AclEntry, AclMatch, Algorithm, ClusterConfig, Endpoint, Forward, Server, Service, Transport, Vip, Way,
+    AclEntry, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Forward, Server, Service, Transport,
+    Vip,
 };
 use super::print::to_toml;
 use super::problem::{Fault, Report};
 use super::section::Section;
+use super::validate::all_servers;
 use super::values;
 
 /// Why a service that the kernel forwards cannot have this key, and what helps.
@@ -56,7 +57,7 @@ pub(super) fn refuse_contradictions(
 ) {
     // Faults were reported when the tables were first read.
     let mut quiet = Report::new("", "");
-    for service in cluster.services.iter().filter(|service| service.way() == Way::Kernel) {
+    for service in cluster.services.iter().filter(|service| service.data_path() == DataPath::Kernel) {
         let mut name = |section: &Section<'_>| section.given(&mut quiet, "name", values::name).flatten();
         let Some(section) = sections.iter().find(|section| name(section).as_ref() == Some(&service.name))
         else {
@@ -173,7 +174,7 @@ fn unfit_source(cluster: &ClusterConfig, service: &Service) -> Option<Fault> {
             service.listen.iter().filter_map(|at| Some(at.inet()?.ip())).collect::<Vec<_>>()
         };
         let own = ips(service);
-        other.way() == Way::Kernel && ips(other).iter().any(|ip| own.contains(ip))
+        other.data_path() == DataPath::Kernel && ips(other).iter().any(|ip| own.contains(ip))
     };
     let mut others = cluster.services.iter().filter(at_same_address);
     if let Some(other) = others.find(|other| other.source != service.source) {
@@ -241,8 +242,9 @@ pub(super) fn is_released_early(cluster: &ClusterConfig, vip: &Vip) -> bool {
         addresses.any(|address| address.is_unspecified() || vip.addresses.contains(&address))
     };
     let services = || cluster.services.iter().filter(listens);
-    services().any(|service| service.way() == Way::Kernel)
-        && !services().any(|service| service.way() == Way::Proxy && service.transport == Transport::Udp)
+    services().any(|service| service.data_path() == DataPath::Kernel)
+        && !services()
+            .any(|service| service.data_path() == DataPath::Proxy && service.transport == Transport::Udp)
 }
 
 /// The services that this program forwards, and the kernel could without another change.
@@ -257,7 +259,7 @@ pub fn could_forward(cluster: &ClusterConfig) -> Vec<&str> {
             acls: lists.cloned().collect(),
             ..ClusterConfig::default()
         };
-        service.way() == Way::Proxy && parse_cluster(&to_toml(&alone), "").is_ok()
+        service.data_path() == DataPath::Proxy && parse_cluster(&to_toml(&alone), "").is_ok()
     };
     cluster.services.iter().filter(could).map(|service| service.name.as_str()).collect()
 }

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::keys::{self, HOOK};
 use super::model::Hook;
 use super::problem::{Fault, Report};
-use super::section::{Section, Taken};
-use super::secure;
+use super::section::{Section, UniqueValues};
+use super::tls;
 
 /// Maximum number of hooks. Each node reports its progress for every hook to the other nodes.
 pub const HOOKS_MAX: usize = 16;
@@ -24,11 +24,11 @@ pub(crate) const TIMEOUT_MAX: Duration = Duration::from_secs(600);
 pub(crate) const RETRY_FOR_MAX: Duration = Duration::from_secs(24 * 3600);
 
 /// Reads one hook.
-pub(super) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Hook> {
+pub(super) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut UniqueValues) -> Option<Hook> {
     let mut hook = Hook::new("");
-    let is_whole = keys::read(HOOK, section, report, &mut hook);
+    let is_valid = keys::read(HOOK, section, report, &mut hook);
     taken.claim(section, report, "name", &hook.name);
-    let tls = secure::towards_server(section, report)?;
+    let tls = tls::server_tls(section, report)?;
     let fault = match (section.has("command"), section.has("url")) {
         (false, false) => {
             let remedy = "add command = [\"/etc/cygnet/notify.sh\"], or url = \"https://...\"";
@@ -53,5 +53,5 @@ pub(super) fn hook(section: &Section<'_>, report: &mut Report<'_>, taken: &mut T
     if let Some((key, fault)) = fault {
         section.fault(report, key, fault);
     }
-    is_whole.then_some(Hook { tls, ..hook })
+    is_valid.then_some(Hook { tls, ..hook })
 }

@@ -9,7 +9,7 @@ mod dsr;
 mod hook;
 mod http;
 mod node;
-mod proxy;
+mod proxy_protocol;
 mod server;
 mod service;
 mod show;
@@ -25,15 +25,15 @@ pub(crate) use dns::DNS;
 pub(crate) use dsr::DSR;
 pub(crate) use hook::HOOK;
 pub(crate) use http::HTTP;
-pub(crate) use node::{CLUSTER, MEMBER, NODE, NODE_VIP, REMOTE, ROLES, STORAGE, usual_node};
-pub(crate) use server::{OF_MANY, SERVER};
-pub(crate) use service::{ACL, ROUTE, SERVICE, usual};
+pub(crate) use node::{CLUSTER, MEMBER, NODE, NODE_VIP, REMOTE, ROLES, STORAGE, default_node};
+pub(crate) use server::{POOL_ONLY, SERVER};
+pub(crate) use service::{ACL, ROUTE, SERVICE, default_service};
 pub(crate) use show::{Show, Words};
-pub(crate) use tls::{TLS, TOWARDS_SERVER};
-pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, usual_vip};
+pub(crate) use tls::{SERVER_TLS, TLS};
+pub(crate) use vip::{AUTH, AUTH_KEY, LOCAL_CHECK, VIP, default_vip};
 
 use super::forward;
-use super::model::{Service, Transport, Way};
+use super::model::{DataPath, Service, Transport};
 use super::problem::{Fault, Report};
 use super::secrets::Mask;
 use super::section::Section;
@@ -59,60 +59,60 @@ pub(crate) struct Key<M> {
     /// The default as the manual states it, if a new model does not show it.
     pub(crate) default: Option<&'static str>,
     /// The kinds of service that support the key.
-    pub(crate) fits: Fits,
+    pub(crate) scope: Scope,
     /// When `config diff` lists the key.
-    pub(crate) told: Told,
+    pub(crate) in_diff: InDiff,
     /// The secret part of the value, which only operators may see.
     pub(crate) mask: Option<Mask>,
     /// Whether the key can be set in `[defaults]`.
-    pub(crate) common: bool,
+    pub(crate) inheritable: bool,
     /// Whether changing the key restarts the election of its virtual address.
     pub(crate) restarts: bool,
 }
 
 /// The kinds of service that support a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fits {
+pub(crate) enum Scope {
     /// Every service.
     All,
     /// Proxied services and kernel forwarding, but not `[service.dsr]`.
-    Passing,
+    NotDsr,
     /// Proxied TCP and UDP services.
     Proxied,
     /// Proxied TCP services.
-    Tcp,
+    ProxiedTcp,
 }
 
-impl Fits {
+impl Scope {
     /// Whether a service of this kind supports the key.
-    pub(crate) fn suits(self, transport: Transport, way: Way) -> bool {
+    pub(crate) fn includes(self, transport: Transport, data_path: DataPath) -> bool {
         match self {
             Self::All => true,
-            Self::Passing => way != Way::Direct,
-            Self::Proxied => way == Way::Proxy,
-            Self::Tcp => way == Way::Proxy && transport == Transport::Tcp,
+            Self::NotDsr => data_path != DataPath::Direct,
+            Self::Proxied => data_path == DataPath::Proxy,
+            Self::ProxiedTcp => data_path == DataPath::Proxy && transport == Transport::Tcp,
         }
     }
 }
 
 /// When `config diff` lists a key, and in which position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum InDiff {
     /// Before all other keys, if it differs from its default.
     First,
     /// Always; an unset key is listed as `none`.
     Always,
     /// If it has a value, even the default.
-    Given,
+    IfPresent,
     /// If it differs from its default.
-    Set,
+    IfNotDefault,
     /// Never, because it names the object or is listed by other code.
     Never,
 }
 
 impl<M> Key<M> {
     /// The settings of a key that declares nothing else.
-    pub(crate) const USUAL: Self = Self {
+    pub(crate) const BASE: Self = Self {
         name: "",
         doc: "",
         read: None,
@@ -120,10 +120,10 @@ impl<M> Key<M> {
         table: None,
         required: None,
         default: None,
-        fits: Fits::All,
-        told: Told::Set,
+        scope: Scope::All,
+        in_diff: InDiff::IfNotDefault,
         mask: None,
-        common: false,
+        inheritable: false,
         restarts: false,
     };
 }
@@ -150,18 +150,18 @@ macro_rules! keys {
                 show: |model| $crate::keys::Show::show(&model.$name),
             )?
             $($what: $value,)*
-            ..$crate::keys::Key::USUAL
+            ..$crate::keys::Key::BASE
         }),+]
     };
 }
 use keys;
 
 fn put<P, T: Into<P>>(
-    place: &mut P,
+    field: &mut P,
     value: &DeValue<'_>,
     read: impl FnOnce(&DeValue<'_>) -> Result<T, Fault>,
 ) -> Result<(), Fault> {
-    *place = read(value)?.into();
+    *field = read(value)?.into();
     Ok(())
 }
 
@@ -198,16 +198,16 @@ pub(crate) fn read_values<'k, M: 'k>(
     report: &mut Report<'_>,
     model: &mut M,
 ) -> bool {
-    let mut is_whole = true;
+    let mut is_valid = true;
     for key in keys {
         let Some(read) = key.read else { continue };
         let given = |value: &DeValue<'_>| read(model, value);
-        is_whole &= match key.required {
+        is_valid &= match key.required {
             Some(example) => section.required(report, key.name, example, given).is_some(),
             None => section.given(report, key.name, given).is_some(),
         };
     }
-    is_whole
+    is_valid
 }
 
 /// Applies the values of `[defaults]` that a service of this kind supports to a new model.
@@ -215,12 +215,12 @@ pub(crate) fn inherit<M>(
     keys: &[Key<M>],
     defaults: Option<&Section<'_>>,
     model: &mut M,
-    (transport, way): (Transport, Way),
+    (transport, data_path): (Transport, DataPath),
 ) {
     // Faults were reported when the table was first read.
     let mut quiet = Report::new("", "");
-    let fits = |key: &&Key<M>| key.fits.suits(transport, way);
-    for key in keys.iter().filter(|key| key.common).filter(fits) {
+    let applies = |key: &&Key<M>| key.scope.includes(transport, data_path);
+    for key in keys.iter().filter(|key| key.inheritable).filter(applies) {
         if let (Some(read), Some(section)) = (key.read, defaults) {
             section.given(&mut quiet, key.name, |value| read(model, value));
         }
@@ -232,23 +232,24 @@ pub(crate) fn refuse_unfit<M>(
     keys: &[Key<M>],
     section: &Section<'_>,
     report: &mut Report<'_>,
-    (model, usual): (&M, &M),
+    (model, default): (&M, &M),
     service: &Service,
 ) {
     for key in keys.iter().filter(|key| section.has(key.name)) {
-        let is_set = (key.show)(model) != (key.show)(usual);
-        if key.fits == Fits::Tcp && service.transport == Transport::Udp && is_set {
+        let is_set = (key.show)(model) != (key.show)(default);
+        if key.scope == Scope::ProxiedTcp && service.transport == Transport::Udp && is_set {
             let what = "not supported for UDP services";
             section.fault(report, key.name, Fault::new(what, "remove it, or write transport = \"tcp\""));
             continue;
         }
-        match service.way() {
-            way if key.fits.suits(Transport::Tcp, way) => {}
-            Way::Direct => {
-                let what = "not supported with direct server return, which forwards frames and sees no connections";
+        match service.data_path() {
+            data_path if key.scope.includes(Transport::Tcp, data_path) => {}
+            DataPath::Direct => {
+                let what =
+                    "not supported with direct server return, which forwards frames and sees no connections";
                 section.fault(report, key.name, Fault::new(what, "remove it, or remove [service.dsr]"));
             }
-            Way::Kernel if is_set => section.fault(report, key.name, forward::unfit(key.name)),
+            DataPath::Kernel if is_set => section.fault(report, key.name, forward::unfit(key.name)),
             _ => {}
         }
     }

@@ -4,28 +4,25 @@
 //! them against each other, and [`vip_settings`] derives the input of the elections. [`diff`] compares two configurations,
 //! [`removal`] detects a change that removes suspiciously much, and [`to_toml`] prints a model. This crate does no I/O.
 
+mod acl;
 mod auth;
 mod check;
 mod cluster;
-mod cross;
+mod combined;
 mod defaults;
 pub mod diff;
-mod direct;
+mod dsr;
 mod encoding;
 mod forward;
-mod groups;
 mod hex;
 mod hook;
-mod hosts;
+mod hostname;
 mod keys;
-mod lists;
-mod load;
 mod locate;
 mod manual;
+mod misplaced;
 pub mod model;
 mod node;
-mod pair;
-mod places;
 mod print;
 mod problem;
 pub mod removal;
@@ -33,10 +30,12 @@ mod resolved;
 mod roles;
 mod secrets;
 mod section;
-mod secure;
 mod server;
 mod service;
+mod sync_group;
 mod syntax;
+mod tls;
+mod validate;
 mod values;
 mod vip;
 
@@ -45,31 +44,32 @@ mod tests;
 
 pub use auth::settings as auth_settings;
 pub use auth::{KEY_FILE_BYTES_MAX, ReadFile};
-pub use check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, CHECK_ROW_MAX};
+pub use check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 pub use cluster::{
     ACL_ENTRIES_MAX, ACLS_MAX, CONNECTIONS_MAX, DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT,
     DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, DIRECT_SERVERS_MAX, IDLERS_MAX,
     KERNEL_SERVERS_MAX, LISTENS_MAX, QUEUE_MAX, ROUTE_NAMES_MAX, ROUTES_MAX, SERVERS_MAX, SERVICES_MAX,
     VIPS_MAX, WEIGHT_MAX, parse_cluster,
 };
-pub use cross::all_servers;
+pub use combined::{
+    CLUSTER_FILE, NODE_FILE, check_against_node, parse_cluster_for, unused_sections, vip_settings,
+    virtual_source,
+};
 pub use encoding::text_of;
 pub use forward::could_forward;
 pub use hook::HOOKS_MAX;
-pub use hosts::{is_several, mistyped_addresses};
+pub use hostname::{expands_to_many, mistyped_addresses};
 pub use locate::{FileKind, file_kind, locate};
 pub use manual::manual;
 pub use node::{DEFAULT_API, DEFAULT_PRIORITY, DEFAULT_STATE_DIR, MEMBERS_MAX, WORKERS_MAX, parse_node};
-pub use pair::{
-    CLUSTER_FILE, NODE_FILE, check_pair, parse_cluster_for, unused_sections, vip_settings, virtual_source,
-};
 pub use print::to_toml;
-pub use problem::slips;
+pub use problem::edit_distance;
 pub use problem::{PROBLEMS_MAX, Problem};
-pub use resolved::{PlacesOf, host_names, numbered_name, resolved};
+pub use resolved::{AddressLookup, host_names, numbered_name, resolved};
 pub use secrets::{lacks_secrets, without_secrets};
 pub use section::shortened;
-pub use secure::{ALPN_BYTES_MAX, ALPN_MAX, WORDS_BYTES_MAX};
+pub use tls::{ALPN_BYTES_MAX, ALPN_MAX, LIST_BYTES_MAX};
+pub use validate::all_servers;
 pub use values::name_problem;
 pub use values::{
     HOST_BYTES_MAX, INTERFACE_BYTES_MAX, NAME_BYTES_MAX, PATH_BYTES_MAX, SOCKET_PATH_BYTES_MAX,

@@ -4,16 +4,18 @@
 
 use std::path::PathBuf;
 
-use super::check::usual_check;
-use super::direct::nowhere;
+use super::check::default_check;
+use super::dsr::default_dsr;
 use super::keys::{
-    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, DNS, DSR, Fits, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE, NODE_VIP,
-    OF_MANY, REMOTE, ROLES, ROUTE, SERVER, SERVICE, STORAGE, TLS, TOWARDS_SERVER, VIP, usual_node, usual_vip,
+    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE, NODE_VIP,
+    POOL_ONLY, REMOTE, ROLES, ROUTE, SERVER, SERVER_TLS, SERVICE, STORAGE, Scope, TLS, VIP, default_node,
+    default_vip,
 };
 use super::model::{
-    Check, CheckKind, Dns, Hook, Http, LocalCheck, Service, Talk, TlsConnect, TlsListen, Transport, Way,
+    Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, SendExpect, Service, TlsConnect, TlsListen,
+    Transport,
 };
-use super::server::unnamed;
+use super::server::default_server;
 
 pub(crate) const BEGIN: &str = "<!-- keys: ";
 pub(crate) const END: &str = "<!-- end -->";
@@ -59,8 +61,9 @@ pub(crate) struct Table {
 
 /// All tables of both files.
 pub(crate) fn tables() -> Vec<Table> {
-    let node = usual_node();
-    let check = usual_check(&Check::new(CheckKind::Tcp(Talk::default())), (Transport::Tcp, Way::Proxy));
+    let node = default_node();
+    let check =
+        default_check(&Check::new(CheckKind::Tcp(SendExpect::default())), (Transport::Tcp, DataPath::Proxy));
     vec![
         Table::new("", NODE, Some(&node)),
         Table::new("[cluster]", CLUSTER, None),
@@ -69,18 +72,18 @@ pub(crate) fn tables() -> Vec<Table> {
         Table::new("[roles]", ROLES, None),
         Table::new("[remote]", REMOTE, None),
         Table::new("[storage]", STORAGE, Some(&node.storage)),
-        Table::new("[[vip]]", VIP, Some(&usual_vip())),
+        Table::new("[[vip]]", VIP, Some(&default_vip())),
         Table::new("[vip.auth]", AUTH, None),
         Table::new("[[vip.auth.keys]]", AUTH_KEY, None),
         Table::new("[vip.check]", LOCAL_CHECK, Some(&LocalCheck::new(check.clone()))),
         Table::new("[[service]]", SERVICE, Some(&Service::new(""))),
-        Table::new("[[service.server]]", SERVER, Some(&unnamed())),
-        Table::new("[service.server.tls]", TOWARDS_SERVER, Some(&TlsConnect::default())),
+        Table::new("[[service.server]]", SERVER, Some(&default_server())),
+        Table::new("[service.server.tls]", SERVER_TLS, Some(&TlsConnect::default())),
         Table::new("[service.check]", CHECK, Some(&check)),
         Table::new("[service.tls]", TLS, Some(&TlsListen::new(PathBuf::new()))),
         Table::new("[[service.route]]", ROUTE, None),
         Table::new("[service.http]", HTTP, Some(&Http::default())),
-        Table::new("[service.dsr]", DSR, Some(&nowhere())),
+        Table::new("[service.dsr]", DSR, Some(&default_dsr())),
         Table::new("[[acl]]", ACL, None),
         Table::new("[dns]", DNS, Some(&Dns::default())),
         Table::new("[[hook]]", HOOK, Some(&Hook::new(""))),
@@ -120,7 +123,7 @@ impl Entry {
         let (head, applies_to) = split_label(&head, " Applies to: ");
         let (summary, values) = split_label(head, " Values: ");
         let is_service_key = matches!(header, "[[service]]" | "[[service.server]]");
-        let applies_to = applies_to.or(is_service_key.then(|| services(key.fits)));
+        let applies_to = applies_to.or(is_service_key.then(|| services(key.scope)));
         let facts = [
             ("Values", values.map(str::to_owned)),
             ("Default", values.map(|_| default(key, defaults))),
@@ -146,7 +149,9 @@ impl Entry {
         } else {
             facts.push(format!("- **Example:** `{}`", self.example));
         }
-        let parts = [self.summary.as_str(), &facts.join("\n"), self.details.trim(), &block];
+        // Markdown would join two adjacent lists.
+        let separator = if self.details.starts_with("- ") { "In detail:" } else { "" };
+        let parts = [self.summary.as_str(), &facts.join("\n"), separator, self.details.trim(), &block];
         parts.iter().filter(|part| !part.is_empty()).copied().collect::<Vec<_>>().join("\n\n")
     }
 }
@@ -172,23 +177,23 @@ fn headers<M>(header: &str, key: &Key<M>) -> String {
     let mut headers = vec![header];
     match header {
         "" => return "the top level of the node file".to_owned(),
-        "[[service.server]]" if !OF_MANY.contains(&key.name) => {
+        "[[service.server]]" if !POOL_ONLY.contains(&key.name) => {
             headers.extend(["[service.emergency]", "[service.abuse]"]);
         }
         "[service.check]" if key.name != "on_down" => headers.push("[vip.check]"),
         _ => {}
     }
     let defaults = format!("[defaults.{}]", dotted(header).trim_start_matches("service."));
-    headers.extend(key.common.then_some(defaults.as_str()));
+    headers.extend(key.inheritable.then_some(defaults.as_str()));
     code_list(headers)
 }
 
-fn services(scope: Fits) -> &'static str {
+fn services(scope: Scope) -> &'static str {
     match scope {
-        Fits::All => "all services",
-        Fits::Passing => "proxied TCP and UDP services, and kernel forwarding",
-        Fits::Proxied => "proxied TCP and UDP services",
-        Fits::Tcp => "proxied TCP services",
+        Scope::All => "all services",
+        Scope::NotDsr => "proxied TCP and UDP services, and kernel forwarding",
+        Scope::Proxied => "proxied TCP and UDP services",
+        Scope::ProxiedTcp => "proxied TCP services",
     }
 }
 
@@ -199,7 +204,7 @@ fn code_list<'n>(names: impl IntoIterator<Item = &'n str>) -> String {
 /// Lists the keys that `[defaults]` can have.
 fn inheritable_keys() -> String {
     fn item<M>(table: &str, keys: &[Key<M>]) -> String {
-        let names = keys.iter().filter(|key| key.common).map(|key| key.name);
+        let names = keys.iter().filter(|key| key.inheritable).map(|key| key.name);
         format!("- `[defaults.{table}]` takes {}.", code_list(names))
     }
     [item("service", SERVICE), item("server", SERVER), item("check", CHECK)].join("\n")
@@ -208,7 +213,8 @@ fn inheritable_keys() -> String {
 /// Lists the keys that a service with kernel forwarding can have.
 fn kernel_keys() -> String {
     fn item<M>(header: &str, keys: &[Key<M>]) -> String {
-        let applies = |key: &&Key<M>| key.fits.suits(Transport::Tcp, Way::Kernel) && key.name != "dsr";
+        let applies =
+            |key: &&Key<M>| key.scope.includes(Transport::Tcp, DataPath::Kernel) && key.name != "dsr";
         let names = keys.iter().filter(applies).map(|key| key.table.unwrap_or(key.name));
         format!("- In `{header}`: {}.", code_list(names))
     }

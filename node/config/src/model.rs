@@ -3,14 +3,14 @@
 
 mod acl;
 mod check;
-mod conduct;
-mod direct;
+mod dsr;
 mod forward;
 mod hook;
-mod host;
+mod hostname;
 mod http;
 mod log;
 mod node;
+mod quirks;
 mod rate;
 mod server;
 mod service;
@@ -21,18 +21,18 @@ use std::collections::BTreeMap;
 
 pub use acl::{Acl, AclEntry, AclMatch};
 pub use check::{
-    Asked, Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE,
-    HttpCheck, HttpMethod, PasswordPlace, PatroniCheck, Role, STATUS_RANGES_MAX, ServerProtocol, Statuses,
-    StatusesError, Talk,
+    Check, CheckKind, DEFAULT_CHECK_INTERVAL, DEFAULT_CHECK_TIMEOUT, DEFAULT_FALL, DEFAULT_RISE, HttpCheck,
+    HttpMethod, PatroniCheck, ProtocolCheck, Role, STATUS_RANGES_MAX, SecretSource, SendExpect,
+    ServerProtocol, Statuses, StatusesError,
 };
-pub use conduct::Conduct;
-pub use direct::{Direct, Place};
-pub use forward::{Forward, Way};
-pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, Occasion};
-pub use host::{AddressFamily, Dns, HostName, Resolve};
+pub use dsr::{Direct, DsrBinding};
+pub use forward::{DataPath, Forward};
+pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, Trigger};
+pub use hostname::{AddressFamily, Dns, HostName, Resolve};
 pub use http::{Forwarded, Http, Redirect};
 pub use log::{LogFormat, LogTo};
-pub use node::{ApiRoles, Member, NodeConfig, NodeVip, Remote, Source, Whom};
+pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
+pub use quirks::Quirks;
 pub use rate::ClientRate;
 pub use server::{Endpoint, Server};
 pub use service::{Algorithm, FastClose, PenRules, Primaries, Service, StickyBy, Transport, WhenNone};
@@ -57,7 +57,7 @@ pub struct ClusterConfig {
 impl ClusterConfig {
     /// The cluster-stored certificates and passwords that this configuration refers to, each with the names of its users.
     #[must_use]
-    pub fn kept_certificates(&self) -> BTreeMap<&str, Vec<&str>> {
+    pub fn stored_secrets(&self) -> BTreeMap<&str, Vec<&str>> {
         let mut named: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for service in &self.services {
             if let Some(Certificate::Cluster(name)) = service.tls.as_ref().map(|tls| &tls.certificate) {

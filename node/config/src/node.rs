@@ -8,10 +8,10 @@ use cygnet_ha::state::members::ADDRESSES_MAX;
 use toml::Spanned;
 use toml::de::DeValue;
 
-use super::keys::{self, CLUSTER, MEMBER, NODE, NODE_VIP, STORAGE, usual_node};
+use super::keys::{self, CLUSTER, MEMBER, NODE, NODE_VIP, STORAGE, default_node};
 use super::model::{Member, NodeConfig, NodeVip, Source};
 use super::problem::{Fault, Problem, Report};
-use super::section::{Section, Taken, document, wrong_type};
+use super::section::{Section, UniqueValues, document, wrong_type};
 use super::values;
 use super::{TEXT_BYTES_MAX, roles, too_long};
 
@@ -52,8 +52,8 @@ pub fn parse_node(text: &str, file: &str) -> Result<NodeConfig, Vec<Problem>> {
 }
 
 fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
-    let mut config = usual_node();
-    let is_whole = keys::read(NODE, root, report, &mut config);
+    let mut config = default_node();
+    let is_valid = keys::read(NODE, root, report, &mut config);
     let (roles, remote) = (roles::roles(root, report), roles::remote(root, report));
     let storage = storage(root, report);
     let per_vip = per_vip(root, report);
@@ -69,8 +69,7 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
         ..config
     };
     if config.insecure && config.remote.is_some() {
-        let what =
-            "a cluster with `insecure` has no certificate authority to issue client certificates";
+        let what = "a cluster with `insecure` has no certificate authority to issue client certificates";
         root.fault(
             report,
             "remote",
@@ -82,7 +81,7 @@ fn node(root: &Section<'_>, report: &mut Report<'_>) -> Option<NodeConfig> {
         let remedy = format!("the members are {}: use one of these names, or add a member", names.join(", "));
         root.fault(report, "name", Fault::new(format!("\"{}\" is not a member", config.name), remedy));
     }
-    is_whole.then_some(config)
+    is_valid.then_some(config)
 }
 
 pub(super) fn priority(value: &DeValue<'_>) -> Result<u8, Fault> {
@@ -123,10 +122,7 @@ fn sources<'v, 'd: 'v>(
         addresses.push(address);
         if addresses.len() > SOURCES_MAX {
             let what = format!("more than {SOURCES_MAX} addresses are given");
-            return Err(Fault::new(
-                what,
-                "list fewer; each allows about 28,000 connections to a server",
-            ));
+            return Err(Fault::new(what, "list fewer; each allows about 28,000 connections to a server"));
         }
     }
     if addresses.is_empty() {
@@ -186,7 +182,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>, own: &str) -> Cluster {
     let given = address.is_some();
     if let (Some(address), false) = (address, insecure) {
         if !sections.is_empty() {
-            section.fault(report, "member", not_beside_an_address());
+            section.fault(report, "member", members_with_address());
         }
         let (address, more) = address;
         let own = Member { id: 1, name: own.to_owned(), address, more, witness, voter: true };
@@ -211,7 +207,7 @@ fn cluster(root: &Section<'_>, report: &mut Report<'_>, own: &str) -> Cluster {
         let fault = Fault::new("no members", "add each node as [[cluster.member]], this one too");
         section.fault(report, "member", fault);
     } else if !insecure {
-        section.fault(report, "member", encrypted_needs_no_list());
+        section.fault(report, "member", members_without_insecure());
     }
     let members = members(&section, &sections, report);
     Cluster { name, insecure, members }
@@ -244,12 +240,15 @@ fn addresses(value: &DeValue<'_>) -> Result<(SocketAddr, Vec<SocketAddr>), Fault
     Ok((*first, more.to_vec()))
 }
 
-fn not_beside_an_address() -> Fault {
-    Fault::new("a list of members cannot be combined with `address`", "remove the list: nodes join by `cygnet cluster join`")
+fn members_with_address() -> Fault {
+    Fault::new(
+        "a list of members cannot be combined with `address`",
+        "remove the list: nodes join by `cygnet cluster join`",
+    )
 }
 
 /// The error for a file that was written before the links were encrypted.
-fn encrypted_needs_no_list() -> Fault {
+fn members_without_insecure() -> Fault {
     Fault::new(
         "a list of members is only for links without encryption",
         "write this node's own `address` in [cluster] instead, and use `cygnet cluster init` on the first node and \
@@ -258,7 +257,7 @@ fn encrypted_needs_no_list() -> Fault {
 }
 
 fn members(section: &Section<'_>, sections: &[Section<'_>], report: &mut Report<'_>) -> Vec<Member> {
-    let mut taken = Taken::default();
+    let mut taken = UniqueValues::default();
     let members: Vec<Member> =
         sections.iter().filter_map(|section| member(section, report, &mut taken)).collect();
     if !members.is_empty() && members.len() == sections.len() && members.iter().all(|member| member.witness) {
@@ -270,7 +269,7 @@ fn members(section: &Section<'_>, sections: &[Section<'_>], report: &mut Report<
 }
 
 /// Reads one member. `taken` has the IDs, names and addresses of the earlier members.
-fn member(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Member> {
+fn member(section: &Section<'_>, report: &mut Report<'_>, taken: &mut UniqueValues) -> Option<Member> {
     section.refuse_unknown(report, &keys::names(MEMBER));
     let id = section.required(report, "id", "1", |v| values::integer(v, 1..=u64::from(u32::MAX), "id"));
     let name = section.required(report, "name", "\"lb1\"", values::name);

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
 
-use super::check::usual_check;
-use super::direct::nowhere;
+use super::check::default_check;
+use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, SERVER, SERVICE, TLS, TOWARDS_SERVER, VIP, Words,
-    usual, usual_vip,
+    CHECK, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, SERVER, SERVER_TLS, SERVICE, TLS, VIP, Words,
+    default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, Dns, Hook, Http, KeySource, LocalCheck, Route, Server, Service, TlsConnect,
-    TlsListen, Transport, Vip, VipAuth, VipKey, Way,
+    Acl, Check, ClusterConfig, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Route, Server, Service,
+    TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
-use super::server::unnamed;
+use super::server::default_server;
 
 /// Prints a cluster file that parses to an equal model. There are two exceptions that no file can express: Pen's selection rules
 /// become round robin, and a weight of 0 is omitted.
@@ -66,7 +66,7 @@ impl Toml {
     }
 
     fn vip(&mut self, vip: &Vip) {
-        self.keys("[[vip]]", VIP, vip, &usual_vip());
+        self.keys("[[vip]]", VIP, vip, &default_vip());
         if let Some(auth) = &vip.auth {
             self.auth(auth, vip.interval);
         }
@@ -74,7 +74,7 @@ impl Toml {
             self.keys("[vip.check]", LOCAL_CHECK, local, &LocalCheck::new(local.check.clone()));
             self.check(
                 &local.check,
-                &usual_check(&local.check, (Transport::Tcp, Way::Proxy)),
+                &default_check(&local.check, (Transport::Tcp, DataPath::Proxy)),
                 "[vip.check.tls]",
             );
         }
@@ -87,7 +87,7 @@ impl Toml {
         }
         match auth.freshness {
             Freshness::Monotonic => self.key("anti_replay", quoted("monotonic")),
-            usual if usual == Freshness::usual(interval) => {}
+            default if default == Freshness::usual(interval) => {}
             Freshness::Time { window_s } => {
                 self.key("time_window", time(Duration::from_secs(window_s.into())));
             }
@@ -116,14 +116,14 @@ impl Toml {
     }
 
     fn service(&mut self, service: &Service) {
-        self.keys("[[service]]", SERVICE, service, &usual(service.transport));
+        self.keys("[[service]]", SERVICE, service, &default_service(service.transport));
         if let Some(check) = &service.check {
             self.head("[service.check]");
-            let usual = usual_check(check, (service.transport, service.way()));
-            self.check(check, &usual, "[service.check.tls]");
+            let default = default_check(check, (service.transport, service.data_path()));
+            self.check(check, &default, "[service.check.tls]");
         }
         if let Some(direct) = &service.dsr {
-            self.keys("[service.dsr]", DSR, direct, &nowhere());
+            self.keys("[service.dsr]", DSR, direct, &default_dsr());
         }
         if let Some(http) = &service.http {
             self.keys("[service.http]", HTTP, http, &Http::default());
@@ -142,46 +142,46 @@ impl Toml {
         for server in &service.servers {
             self.server("[[service.server]]", "[service.server.tls]", server);
         }
-        for (key, spare) in [("emergency", &service.emergency), ("abuse", &service.abuse)] {
-            if let Some(server) = spare {
+        for (key, special_server) in [("emergency", &service.emergency), ("abuse", &service.abuse)] {
+            if let Some(server) = special_server {
                 self.server(&format!("[service.{key}]"), &format!("[service.{key}.tls]"), server);
             }
         }
     }
 
     /// Prints the common keys of a check. The caller has printed the table's header.
-    fn check(&mut self, check: &Check, usual: &Check, tls_head: &str) {
+    fn check(&mut self, check: &Check, default: &Check, tls_head: &str) {
         self.key("type", quoted(check.kind.word()));
-        self.values(CHECK, check, usual);
-        self.towards_server(tls_head, check.tls.as_ref());
+        self.values(CHECK, check, default);
+        self.server_tls(tls_head, check.tls.as_ref());
     }
 
     fn hook(&mut self, hook: &Hook) {
         self.keys("[[hook]]", HOOK, hook, &Hook::new(""));
-        self.towards_server("[hook.tls]", hook.tls.as_ref());
+        self.server_tls("[hook.tls]", hook.tls.as_ref());
     }
 
     fn server(&mut self, head: &str, tls_head: &str, server: &Server) {
-        self.keys(head, SERVER, server, &unnamed());
-        self.towards_server(tls_head, server.tls.as_ref());
+        self.keys(head, SERVER, server, &default_server());
+        self.server_tls(tls_head, server.tls.as_ref());
     }
 
-    fn towards_server(&mut self, head: &str, tls: Option<&TlsConnect>) {
+    fn server_tls(&mut self, head: &str, tls: Option<&TlsConnect>) {
         if let Some(tls) = tls {
-            self.keys(head, TOWARDS_SERVER, tls, &TlsConnect::default());
+            self.keys(head, SERVER_TLS, tls, &TlsConnect::default());
         }
     }
 
-    fn keys<M>(&mut self, head: &str, keys: &[Key<M>], model: &M, usual: &M) {
+    fn keys<M>(&mut self, head: &str, keys: &[Key<M>], model: &M, default: &M) {
         self.head(head);
-        self.values(keys, model, usual);
+        self.values(keys, model, default);
     }
 
     /// Prints the keys whose values differ from those in `default`.
-    fn values<M>(&mut self, keys: &[Key<M>], model: &M, usual: &M) {
+    fn values<M>(&mut self, keys: &[Key<M>], model: &M, default: &M) {
         for key in keys.iter().filter(|key| key.table.is_none()) {
             let Some(value) = (key.show)(model) else { continue };
-            let is_usual = (key.show)(usual).as_ref() == Some(&value)
+            let is_usual = (key.show)(default).as_ref() == Some(&value)
                 || key.default.is_some_and(|default| default == format!("`{value}`"));
             if !is_usual || key.required.is_some() {
                 self.key(key.name, value);

@@ -127,14 +127,14 @@ pub(super) fn did_you_mean<'c>(given: &str, candidates: &[&'c str]) -> Option<&'
     let given = given.to_lowercase().replace('_', "-");
     candidates
         .iter()
-        .map(|candidate| (slips(&given, &candidate.replace('_', "-")), *candidate))
-        .filter(|(slips, candidate)| *slips <= (candidate.len() / 3).max(1))
-        .min_by_key(|(slips, _)| *slips)
+        .map(|candidate| (edit_distance(&given, &candidate.replace('_', "-")), *candidate))
+        .filter(|(edit_distance, candidate)| *edit_distance <= (candidate.len() / 3).max(1))
+        .min_by_key(|(edit_distance, _)| *edit_distance)
         .map(|(_, candidate)| candidate)
 }
 
 /// The number of insertions, deletions, substitutions and adjacent transpositions that turn one word into the other.
-pub fn slips(from: &str, to: &str) -> usize {
+pub fn edit_distance(from: &str, to: &str) -> usize {
     let (from, to): (Vec<char>, Vec<char>) = (from.chars().collect(), to.chars().collect());
     let mut rows: Vec<Vec<usize>> = vec![(0..=to.len()).collect()];
     for (i, a) in from.iter().enumerate() {

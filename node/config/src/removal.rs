@@ -29,14 +29,15 @@ impl std::fmt::Display for Removal {
 }
 
 /// The identities of all objects of one kind.
-type Marks = BTreeSet<String>;
+type Identities = BTreeSet<String>;
 
 /// The kinds of object of which a change removes more than is allowed without `--force`. Virtual addresses and services are
 /// identified by name, so a rename counts as a removal. Servers are identified by address, so they may be renamed or moved.
 #[must_use]
 pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> {
-    let vips = |config: &ClusterConfig| -> Marks { config.vips.iter().map(|vip| vip.name.clone()).collect() };
-    let services = |config: &ClusterConfig| -> Marks {
+    let vips =
+        |config: &ClusterConfig| -> Identities { config.vips.iter().map(|vip| vip.name.clone()).collect() };
+    let services = |config: &ClusterConfig| -> Identities {
         config.services.iter().map(|service| service.name.clone()).collect()
     };
     let kinds = [
@@ -55,19 +56,20 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
 
 /// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
 /// instead.
-fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Marks {
-    let mark = |service: &Service, server: &Server| {
-        let heir = after.services.iter().find(|heir| heir.name == service.name);
-        let heir = heir.and_then(|heir| heir.servers.iter().find(|heir| heir.name == server.name));
+fn servers(config: &ClusterConfig, after: &ClusterConfig) -> Identities {
+    let identity = |service: &Service, server: &Server| {
+        let successor = after.services.iter().find(|successor| successor.name == service.name);
+        let successor = successor
+            .and_then(|successor| successor.servers.iter().find(|successor| successor.name == server.name));
         let is_named = |server: &Server| server.address.named().is_some();
-        let heir = heir.filter(|heir| is_named(heir) || is_named(server));
-        heir.unwrap_or(server).address.to_string()
+        let successor = successor.filter(|successor| is_named(successor) || is_named(server));
+        successor.unwrap_or(server).address.to_string()
     };
-    let marks = config
+    let identities = config
         .services
         .iter()
-        .flat_map(|service| service.servers.iter().map(move |server| mark(service, server)));
-    marks.collect()
+        .flat_map(|service| service.servers.iter().map(move |server| identity(service, server)));
+    identities.collect()
 }
 
 /// Whether a file defines nothing, as when an editor ran out of disk space while saving it.
@@ -75,7 +77,7 @@ fn is_empty(config: &ClusterConfig) -> bool {
     config.vips.is_empty() && config.services.is_empty()
 }
 
-fn too_much(kind: &'static str, before: &Marks, after: &Marks) -> Option<Removal> {
+fn too_much(kind: &'static str, before: &Identities, after: &Identities) -> Option<Removal> {
     let (removed, of) = (before.difference(after).count(), before.len());
     let much = removed > REMOVED_ALWAYS && removed * 100 > of * REMOVED_PERCENT_MAX;
     much.then_some(Removal { kind, removed, of })
@@ -103,28 +105,28 @@ mod tests {
         parse_cluster(&text, "c.toml").unwrap()
     }
 
-    fn told(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
+    fn messages(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
         excessive(before, after).iter().map(ToString::to_string).collect()
     }
 
     #[test]
     fn up_to_half_of_a_kind_may_go_and_one_always() {
-        assert!(told(&config(4, 4), &config(2, 4)).is_empty());
-        assert!(told(&config(1, 4), &config(1, 2)).is_empty());
-        assert!(told(&config(2, 1), &config(1, 1)).is_empty(), "the only one was meant");
-        assert!(told(&config(2, 1), &config(9, 9)).is_empty(), "what comes is no matter");
+        assert!(messages(&config(4, 4), &config(2, 4)).is_empty());
+        assert!(messages(&config(1, 4), &config(1, 2)).is_empty());
+        assert!(messages(&config(2, 1), &config(1, 1)).is_empty(), "the only one was meant");
+        assert!(messages(&config(2, 1), &config(9, 9)).is_empty(), "what comes is no matter");
     }
 
     #[test]
     fn more_is_told_in_numbers_for_each_kind() {
-        assert_eq!(told(&config(4, 2), &config(1, 2)), ["3 of 4 services", "6 of 8 servers"]);
-        assert_eq!(told(&config(1, 3), &config(1, 1)), ["2 of 3 servers"]);
+        assert_eq!(messages(&config(4, 2), &config(1, 2)), ["3 of 4 services", "6 of 8 servers"]);
+        assert_eq!(messages(&config(1, 3), &config(1, 1)), ["2 of 3 servers"]);
     }
 
     #[test]
     fn an_empty_file_removes_everything_and_must_be_forced() {
-        assert_eq!(told(&config(1, 1), &ClusterConfig::default()), ["1 of 1 services", "1 of 1 servers"]);
-        assert!(told(&ClusterConfig::default(), &ClusterConfig::default()).is_empty());
+        assert_eq!(messages(&config(1, 1), &ClusterConfig::default()), ["1 of 1 services", "1 of 1 servers"]);
+        assert!(messages(&ClusterConfig::default(), &ClusterConfig::default()).is_empty());
     }
 
     #[test]
@@ -133,9 +135,9 @@ mod tests {
         for (server, name) in names.services[0].servers.iter_mut().zip(["a", "b", "c", "d"]) {
             server.address = Endpoint::Named(HostName { name: name.to_owned(), port: Some(80) });
         }
-        assert!(told(&addresses, &names).is_empty() && told(&names, &addresses).is_empty());
+        assert!(messages(&addresses, &names).is_empty() && messages(&names, &addresses).is_empty());
         names.services[0].servers.truncate(1);
-        assert_eq!(told(&addresses, &names), ["3 of 4 servers"]);
+        assert_eq!(messages(&addresses, &names), ["3 of 4 servers"]);
     }
 
     #[test]
@@ -143,6 +145,6 @@ mod tests {
         let mut after = config(1, 3);
         after.services[0].name = "other".to_owned();
         after.services[0].servers.iter_mut().for_each(|server| server.name.push('x'));
-        assert!(told(&config(1, 3), &after).is_empty());
+        assert!(messages(&config(1, 3), &after).is_empty());
     }
 }

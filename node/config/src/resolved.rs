@@ -7,16 +7,16 @@ use std::net::SocketAddr;
 use cygnet_ha::state::{Place, Places};
 
 use super::cluster::{SERVERS_MAX, WEIGHT_MAX};
-use super::cross::all_servers;
-use super::hosts::is_several;
+use super::hostname::expands_to_many;
 use super::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service};
+use super::validate::all_servers;
 
 /// Looks up the known addresses of a host name.
-pub type PlacesOf<'a> = dyn Fn(&str) -> Option<Places> + 'a;
+pub type AddressLookup<'a> = dyn Fn(&str) -> Option<Places> + 'a;
 
 /// Replaces host names by their addresses. A server whose name is unresolved stays in the list, without an address.
 #[must_use]
-pub fn resolved(config: &ClusterConfig, places: &PlacesOf<'_>) -> ClusterConfig {
+pub fn resolved(config: &ClusterConfig, places: &AddressLookup<'_>) -> ClusterConfig {
     let mut config = config.clone();
     for service in config.services.iter_mut().filter(|service| has_names(service)) {
         let is_ranked = service.algorithm == Algorithm::Priority;
@@ -24,9 +24,9 @@ pub fn resolved(config: &ClusterConfig, places: &PlacesOf<'_>) -> ClusterConfig 
         service.servers =
             servers.into_iter().flat_map(|server| servers_of(server, is_ranked, places)).collect();
         service.servers.truncate(SERVERS_MAX);
-        for spare in service.emergency.iter_mut().chain(&mut service.abuse) {
-            if let Some(found) = single(spare, places) {
-                *spare = found;
+        for special_server in service.emergency.iter_mut().chain(&mut service.abuse) {
+            if let Some(found) = single(special_server, places) {
+                *special_server = found;
             }
         }
     }
@@ -51,7 +51,7 @@ pub fn numbered_name(entry: &str, number: usize) -> String {
 }
 
 /// The server at the currently selected address of its host name.
-fn single(server: &Server, places: &PlacesOf<'_>) -> Option<Server> {
+fn single(server: &Server, places: &AddressLookup<'_>) -> Option<Server> {
     let host = server.address.named()?;
     let places = places(&host.name)?;
     let shares_host = places.numbered.len() > 1;
@@ -68,8 +68,8 @@ fn at(server: &Server, host: &HostName, place: &Place) -> Server {
 
 /// Expands one entry of the file into servers. `is_ranked` says that the algorithm uses priorities; otherwise each later SRV
 /// priority becomes a tier of backup servers (RFC 2782).
-fn servers_of(server: Server, is_ranked: bool, places: &PlacesOf<'_>) -> Vec<Server> {
-    if !is_several(&server) {
+fn servers_of(server: Server, is_ranked: bool, places: &AddressLookup<'_>) -> Vec<Server> {
+    if !expands_to_many(&server) {
         return vec![single(&server, places).unwrap_or(server)];
     }
     let Some((host, places)) = server.address.named().and_then(|host| Some((host, places(&host.name)?)))

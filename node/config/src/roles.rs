@@ -3,7 +3,7 @@
 use toml::de::DeValue;
 
 use super::keys::{self, REMOTE, ROLES};
-use super::model::{ApiRoles, Remote, Whom};
+use super::model::{ApiRoles, Grantee, Remote};
 use super::problem::{Fault, Report};
 use super::section::{Section, shortened, wrong_type};
 use super::values;
@@ -17,7 +17,7 @@ const ACCOUNT_BYTES_MAX: usize = 255;
 pub(super) fn roles(root: &Section<'_>, report: &mut Report<'_>) -> Option<Option<ApiRoles>> {
     let Some(section) = root.optional_table(report, "roles")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(ROLES));
-    Some(Some(lists(&section, report, whom)))
+    Some(Some(lists(&section, report, grantee)))
 }
 
 /// Reads `[remote]`. Without the table, the API is local only.
@@ -36,7 +36,7 @@ pub(super) fn remote(root: &Section<'_>, report: &mut Report<'_>) -> Option<Opti
 fn lists(
     section: &Section<'_>,
     report: &mut Report<'_>,
-    whom: fn(&DeValue<'_>) -> Result<Whom, Fault>,
+    grantee: fn(&DeValue<'_>) -> Result<Grantee, Fault>,
 ) -> ApiRoles {
     let mut list = |key: &str| {
         let count = section.list(key).len();
@@ -44,21 +44,21 @@ fn lists(
             let what = format!("{count} names, and {ROLES_MAX} is the limit");
             section.fault(report, key, Fault::new(what, "name a group"));
         }
-        section.each(report, key, ROLES_MAX, whom)
+        section.each(report, key, ROLES_MAX, grantee)
     };
     ApiRoles { operators: list("operators"), readers: list("readers") }
 }
 
 /// The name of a certificate, or `*`.
-fn certificate(value: &DeValue<'_>) -> Result<Whom, Fault> {
+fn certificate(value: &DeValue<'_>) -> Result<Grantee, Fault> {
     if value.as_str() == Some("*") {
-        return Ok(Whom::Everybody);
+        return Ok(Grantee::Everybody);
     }
-    values::name(value).map(Whom::Certificate)
+    values::name(value).map(Grantee::Certificate)
 }
 
 /// `alice`, `@group`, or `*`.
-fn whom(value: &DeValue<'_>) -> Result<Whom, Fault> {
+fn grantee(value: &DeValue<'_>) -> Result<Grantee, Fault> {
     let remedy = "write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine";
     let text = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
     let (name, is_group) = match text.strip_prefix('@') {
@@ -66,13 +66,13 @@ fn whom(value: &DeValue<'_>) -> Result<Whom, Fault> {
         None => (text, false),
     };
     if name == "*" && !is_group {
-        return Ok(Whom::Everybody);
+        return Ok(Grantee::Everybody);
     }
-    let fits = !name.is_empty()
+    let is_valid = !name.is_empty()
         && name.len() <= ACCOUNT_BYTES_MAX
         && name.bytes().all(|byte| byte.is_ascii_graphic());
-    if !fits || name.contains(['@', '*', ':', '/']) {
+    if !is_valid || name.contains(['@', '*', ':', '/']) {
         return Err(Fault::new(format!("\"{}\" is not a valid user or group name", shortened(text)), remedy));
     }
-    Ok(if is_group { Whom::Group(name.to_owned()) } else { Whom::User(name.to_owned()) })
+    Ok(if is_group { Grantee::Group(name.to_owned()) } else { Grantee::User(name.to_owned()) })
 }

@@ -8,14 +8,14 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::problem::{Fault, Report, did_you_mean, position};
-use super::{places, syntax};
+use super::{misplaced, syntax};
 
 /// Maximum number of reported syntax errors. The parser recovers, but later errors often follow from the first.
 const SYNTAX_ERRORS_MAX: usize = 10;
 
 /// Maximum number of syntax errors that are examined. Locating one scans the text, and a non-TOML file can have one per
 /// character.
-const ERRORS_LOOKED_AT: usize = 20;
+const ERRORS_EXAMINED_MAX: usize = 20;
 
 /// A table of the document, with its position and its path for error messages.
 pub(super) struct Section<'d> {
@@ -30,17 +30,17 @@ pub(super) fn document<'d>(text: &'d str, report: &mut Report<'_>) -> Option<Spa
     if errors.is_empty() {
         return Some(document);
     }
-    if let Some((at, fault)) = syntax::foreign(text) {
+    if let Some((at, fault)) = syntax::other_format(text) {
         report.add(&at, "", fault);
         return None;
     }
     // The parser continues after an error, and often reports the same line again.
-    let mut told = Vec::new();
-    for error in errors.iter().take(ERRORS_LOOKED_AT) {
+    let mut reported_lines = Vec::new();
+    for error in errors.iter().take(ERRORS_EXAMINED_MAX) {
         let (at, fault) = syntax::explain(text, &error.span().unwrap_or(0..0), error.message());
         let line = position(text, at.start).0;
-        if !told.contains(&line) && told.len() < SYNTAX_ERRORS_MAX {
-            told.push(line);
+        if !reported_lines.contains(&line) && reported_lines.len() < SYNTAX_ERRORS_MAX {
+            reported_lines.push(line);
             report.add(&at, "", fault);
         }
     }
@@ -74,16 +74,17 @@ impl<'d> Section<'d> {
             if known.contains(&key.get_ref().as_ref()) || report.is_full() {
                 continue;
             }
-            let is_shown = known.contains(&"certificate") && !known.contains(&"key");
-            let remedy = match (did_you_mean(key.get_ref(), known), places::of(key.get_ref(), known)) {
-                // In `[service.server.tls]`, the key and the chain are part of the certificate file.
-                _ if is_shown && matches!(key.get_ref().as_ref(), "key" | "chain") => {
-                    "put it into the file of `certificate`".to_owned()
-                }
-                (Some(meant), _) => format!("did you mean `{meant}`?"),
-                (None, Some(place)) => format!("it belongs in {place}"),
-                (None, None) => format!("known here: {}", known.join(", ")),
-            };
+            let is_server_tls = known.contains(&"certificate") && !known.contains(&"key");
+            let remedy =
+                match (did_you_mean(key.get_ref(), known), misplaced::right_table(key.get_ref(), known)) {
+                    // In `[service.server.tls]`, the key and the chain are part of the certificate file.
+                    _ if is_server_tls && matches!(key.get_ref().as_ref(), "key" | "chain") => {
+                        "put it into the file of `certificate`".to_owned()
+                    }
+                    (Some(meant), _) => format!("did you mean `{meant}`?"),
+                    (None, Some(place)) => format!("it belongs in {place}"),
+                    (None, None) => format!("known here: {}", known.join(", ")),
+                };
             report.add(&key.span(), self.key(&shortened(key.get_ref())), Fault::new("unknown key", remedy));
         }
     }
@@ -247,19 +248,19 @@ pub fn shortened(text: &str) -> String {
 
 /// The values that must be unique within a file, each with the path of the table that uses it.
 #[derive(Default)]
-pub(super) struct Taken(BTreeMap<(&'static str, String), String>);
+pub(super) struct UniqueValues(BTreeMap<(&'static str, String), String>);
 
-impl Taken {
+impl UniqueValues {
     /// Records that `section` uses this value of `key`. Fails if another table already does.
-    pub(super) fn free(
+    pub(super) fn try_claim(
         &mut self,
         section: &Section<'_>,
         key: &'static str,
         value: &str,
     ) -> Result<(), Fault> {
         match self.0.entry((key, value.to_owned())) {
-            Entry::Vacant(free) => {
-                free.insert(section.path.clone());
+            Entry::Vacant(try_claim) => {
+                try_claim.insert(section.path.clone());
                 Ok(())
             }
             Entry::Occupied(taken) => {
@@ -277,7 +278,7 @@ impl Taken {
         key: &'static str,
         value: &str,
     ) {
-        let fault = if value.is_empty() { None } else { self.free(section, key, value).err() };
+        let fault = if value.is_empty() { None } else { self.try_claim(section, key, value).err() };
         fault.into_iter().for_each(|fault| section.fault(report, key, fault));
     }
 }

@@ -2,44 +2,46 @@
 
 use super::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use super::defaults::Defaults;
-use super::keys::{self, ROUTE, SERVICE, Words};
-use super::model::{Algorithm, Endpoint, Forward, LogFormat, Route, Service, Transport, Way};
+use super::keys::{self, HTTP, ROUTE, SERVICE, Words};
+use super::model::{Algorithm, DataPath, Endpoint, Forward, Http, LogFormat, Route, Service, Transport};
 use super::problem::{Fault, Report};
-use super::section::{Section, Taken};
-use super::server::{servers, spare};
-use super::{check, direct, secure, values};
+use super::section::{Section, UniqueValues};
+use super::server::{servers, special_server};
+use super::{check, dsr, tls, values};
 
 /// Reads one service. References to other tables are validated later.
 pub(super) fn service(
     section: &Section<'_>,
     report: &mut Report<'_>,
-    taken: &mut Taken,
+    taken: &mut UniqueValues,
     listeners: &mut Vec<Listener>,
     defaults: &Defaults<'_>,
 ) -> Option<Service> {
     let mut service = Service::new("");
-    let way = way(section);
-    let kind = (transport(section), way);
+    let data_path = data_path(section);
+    let kind = (transport(section), data_path);
     keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, kind);
     // Outside the proxy, all nodes must select the same server without coordination.
-    match (way, service.algorithm) {
-        (Way::Proxy, _) | (_, Algorithm::SourceHash { .. }) | (Way::Kernel, Algorithm::Priority) => {}
-        _ => service.algorithm = Algorithm::SourceHash { with_port: way == Way::Kernel },
+    match (data_path, service.algorithm) {
+        (DataPath::Proxy, _)
+        | (_, Algorithm::SourceHash { .. })
+        | (DataPath::Kernel, Algorithm::Priority) => {}
+        _ => service.algorithm = Algorithm::SourceHash { with_port: data_path == DataPath::Kernel },
     }
-    let is_whole = keys::read(SERVICE, section, report, &mut service);
+    let is_valid = keys::read(SERVICE, section, report, &mut service);
     taken.claim(section, report, "name", &service.name);
     service.listen = listens(section, report, &service, listeners);
-    let http = secure::http(section, report);
+    let http = http(section, report);
     let redirects = http.iter().flatten().any(|http| http.redirect.is_some());
-    let needs_none = service.dummy || redirects || section.has("route");
-    let dsr = direct::direct(section, report);
+    let servers_optional = service.dummy || redirects || section.has("route");
+    let dsr = dsr::direct(section, report);
     service.dsr = dsr.clone().flatten();
-    let mut names = Taken::default();
-    service.servers = servers(section, report, &mut names, (&service, defaults), needs_none);
-    let emergency = spare(section, report, "emergency", &mut names, &service);
-    let abuse = spare(section, report, "abuse", &mut names, &service);
+    let mut names = UniqueValues::default();
+    service.servers = servers(section, report, &mut names, (&service, defaults), servers_optional);
+    let emergency = special_server(section, report, "emergency", &mut names, &service);
+    let abuse = special_server(section, report, "abuse", &mut names, &service);
     let check = check::check(section, report, kind, defaults);
-    let tls = secure::tls(section, report);
+    let tls = tls::tls(section, report);
     service.routes = routes(section, report);
     if service.log_format == LogFormat::Combined && !section.has("http") {
         if section.has("log_format") {
@@ -62,7 +64,23 @@ pub(super) fn service(
     }
     let service =
         Service { emergency: emergency?, abuse: abuse?, check: check?, http: http?, tls: tls?, ..service };
-    dsr.filter(|_| is_whole).map(|_| service)
+    dsr.filter(|_| is_valid).map(|_| service)
+}
+
+/// Reads `[service.http]`.
+fn http(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Http>> {
+    let Some(section) = service.optional_table(report, "http")? else { return Some(None) };
+    let mut http = Http::default();
+    let is_valid = keys::read(HTTP, &section, report, &mut http);
+    if http.redirect.is_some() && service.has("tls") {
+        let what = "this service already uses TLS, so the redirect would loop";
+        section.fault(report, "redirect", Fault::new(what, "remove it, or [service.tls]"));
+    }
+    if http.hsts.is_some() && !service.has("tls") {
+        let what = "clients ignore this header unless it comes over TLS";
+        section.fault(report, "hsts", Fault::new(what, "add [service.tls], or remove it"));
+    }
+    is_valid.then_some(Some(http))
 }
 
 /// The transport of a service, needed before its other keys are read.
@@ -73,13 +91,13 @@ pub(super) fn transport(section: &Section<'_>) -> Transport {
 }
 
 /// The data path of a service, needed before its other keys are read.
-fn way(section: &Section<'_>) -> Way {
+fn data_path(section: &Section<'_>) -> DataPath {
     // Faults are reported when the table is read.
     let given = section.given(&mut Report::new("", ""), "forward", |v| values::choice(v, Forward::WORDS));
     match given.flatten().unwrap_or_default() {
-        _ if section.has("dsr") => Way::Direct,
-        Forward::Kernel => Way::Kernel,
-        Forward::Proxy => Way::Proxy,
+        _ if section.has("dsr") => DataPath::Direct,
+        Forward::Kernel => DataPath::Kernel,
+        Forward::Proxy => DataPath::Proxy,
     }
 }
 

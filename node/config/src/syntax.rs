@@ -15,7 +15,7 @@ const INVISIBLE: &[char] = &[
 /// Tables that are arrays, and so need double brackets.
 const LISTS: &[&str] = &["vip", "acl", "service", "service.server", "service.route", "cluster.member"];
 /// The number of lines that are examined to recognise another file format.
-const LINES_LOOKED_AT: usize = 200;
+const LINES_EXAMINED_MAX: usize = 200;
 
 /// The first characters of other file formats, and their descriptions.
 const KINDS: &[(&str, &str)] = &[
@@ -35,15 +35,16 @@ const KINDS: &[(&str, &str)] = &[
 ];
 
 /// Recognises a file that is not TOML at all. Call this only after parsing has failed.
-pub(super) fn foreign(text: &str) -> Option<(Range<usize>, Fault)> {
+pub(super) fn other_format(text: &str) -> Option<(Range<usize>, Fault)> {
     let text_begins = text.trim_start_matches('\u{feff}');
-    let said = text_begins.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let lines: Vec<&str> = said.take(LINES_LOOKED_AT).collect();
+    let content =
+        text_begins.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines: Vec<&str> = content.take(LINES_EXAMINED_MAX).collect();
     let first = lines.first()?;
     let like_toml = |line: &&&str| line.starts_with('[') || key_of(line).is_some();
     // Continuation lines of a list or string say nothing about the format.
-    let tells = |line: &&&str| !line.starts_with(['"', '\'', ']', '}', ',']);
-    let (good, all) = (lines.iter().filter(like_toml).count(), lines.iter().filter(tells).count());
+    let is_significant = |line: &&&str| !line.starts_with(['"', '\'', ']', '}', ',']);
+    let (good, all) = (lines.iter().filter(like_toml).count(), lines.iter().filter(is_significant).count());
     if good * 2 > all {
         return None;
     }
@@ -83,7 +84,7 @@ pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<us
         return (at, Fault::new(what, "replace it with a space"));
     }
     if message.contains("duplicate key") {
-        return (at.clone(), twice(line));
+        return (at.clone(), duplicate(line));
     }
     if let Some((key, value)) = unquoted(line) {
         let at = begin + line.find(value).unwrap_or(0);
@@ -95,12 +96,10 @@ pub(super) fn explain(text: &str, at: &Range<usize>, message: &str) -> (Range<us
     (at.clone(), Fault::new(what, "put strings in double quotes, and table names in [brackets]"))
 }
 
-fn twice(line: &str) -> Fault {
+fn duplicate(line: &str) -> Fault {
     let head = line.trim().strip_prefix('[').and_then(|rest| rest.split(']').next()).map(str::trim);
     match head.filter(|head| LISTS.contains(head)) {
-        Some(head) => {
-            Fault::new(format!("[{head}] is defined twice"), format!("write each as [[{head}]]"))
-        }
+        Some(head) => Fault::new(format!("[{head}] is defined twice"), format!("write each as [[{head}]]")),
         None => {
             let what = match (head, key_of(line)) {
                 (Some(head), _) => format!("[{}] is defined twice", shortened(head)),
@@ -127,7 +126,7 @@ fn unquoted(line: &str) -> Option<(&str, &str)> {
 mod tests {
     use super::super::parse_cluster;
 
-    fn told(text: &str) -> Vec<String> {
+    fn messages(text: &str) -> Vec<String> {
         parse_cluster(text, "c").expect_err("it is wrong").iter().map(ToString::to_string).collect()
     }
 
@@ -157,7 +156,7 @@ mod tests {
             ("[[vip]]\nid = 1\nid = 2", "c:3:1: `id` is defined twice; remove one of the two"),
         ];
         for (text, message) in wrong {
-            assert_eq!(told(text), [message], "{text}");
+            assert_eq!(messages(text), [message], "{text}");
         }
     }
 
@@ -184,7 +183,11 @@ mod tests {
             ("{\"vip\": []}", "c:1:1: this is JSON, not TOML"),
         ];
         for (text, message) in files {
-            assert_eq!(told(text), [format!("{message}; pass the cluster file or the node file")], "{text}");
+            assert_eq!(
+                messages(text),
+                [format!("{message}; pass the cluster file or the node file")],
+                "{text}"
+            );
         }
     }
 }

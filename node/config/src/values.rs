@@ -9,7 +9,7 @@ use std::time::Duration;
 use ipnet::IpNet;
 use toml::de::DeValue;
 
-use super::hosts::host_name;
+use super::hostname::host_name;
 use super::model::{ClientRate, Endpoint, LogTo};
 use super::problem::{Fault, did_you_mean};
 use super::section::{shortened, wrong_type};
@@ -275,7 +275,10 @@ fn bad_socket(given: &str) -> Fault {
         && let (Ok(address), Ok(port)) = (address.parse::<Ipv6Addr>(), port.parse::<u16>())
     {
         let remedy = format!("write the address in brackets: \"[{address}]:{port}\"");
-        return Fault::new(format!("{shown} is ambiguous, because the port could be part of the address"), remedy);
+        return Fault::new(
+            format!("{shown} is ambiguous, because the port could be part of the address"),
+            remedy,
+        );
     }
     if let Ok(address) = given.parse::<IpAddr>() {
         let example = SocketAddr::new(address, 80);

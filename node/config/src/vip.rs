@@ -9,10 +9,10 @@ use cygnet_ha::vip::{Mode, Protocol, families};
 
 use super::auth::auth;
 use super::defaults::Defaults;
-use super::keys::{self, VIP, Words, usual_vip};
+use super::keys::{self, VIP, Words, default_vip};
 use super::model::Vip;
 use super::problem::{Fault, Report};
-use super::section::{Section, Taken, wrong_type};
+use super::section::{Section, UniqueValues, wrong_type};
 use super::{check, values};
 
 /// Longest CARP password in bytes: one less than the HMAC key (ucarp's limit).
@@ -42,7 +42,7 @@ const ACCEPTS: [(&str, bool); 3] = [("accept", false), ("accept_mode", false), (
 pub(super) fn vip(
     section: &Section<'_>,
     report: &mut Report<'_>,
-    taken: &mut Taken,
+    taken: &mut UniqueValues,
     defaults: &Defaults<'_>,
 ) -> Option<Vip> {
     let mut known = keys::names(VIP);
@@ -50,8 +50,8 @@ pub(super) fn vip(
         known.extend(ACCEPTS.map(|(key, _)| key));
     }
     section.refuse_unknown(report, &known);
-    let mut vip = usual_vip();
-    let is_whole = keys::read_values(VIP, section, report, &mut vip);
+    let mut vip = default_vip();
+    let is_valid = keys::read_values(VIP, section, report, &mut vip);
     taken.claim(section, report, "name", &vip.name);
     let addresses = addresses(section, report, taken);
     // An invalid protocol has already been reported.
@@ -69,20 +69,20 @@ pub(super) fn vip(
         let family = |is_ipv4| if is_ipv4 { "" } else { " over IPv6" };
         let claims =
             families(addresses).map(|is_ipv4| format!("{} {}{}", protocol.word(), vip.id, family(is_ipv4)));
-        let fault = claims.filter_map(|claim| taken.free(section, "id", &claim).err()).next();
+        let fault = claims.filter_map(|claim| taken.try_claim(section, "id", &claim).err()).next();
         fault.into_iter().for_each(|fault| section.fault(report, "id", fault));
     }
-    refuse_idle(section, report, &vip);
+    refuse_unused(section, report, &vip);
     let (addresses, interval, password) = (addresses?, interval?, password?);
     let vip = Vip { addresses, interval, password, auth: auth?, peers: peers?, check: check?, ..vip };
-    if is_whole {
+    if is_valid {
         refuse_unfit(section, report, &vip);
     }
-    is_whole.then_some(vip)
+    is_valid.then_some(vip)
 }
 
 /// Reports keys that have no effect without another key.
-fn refuse_idle(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
+fn refuse_unused(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     if !vip.preempt && section.has("preempt_delay") {
         let fault = Fault::new("this node does not preempt", "remove it, or write preempt = true");
         section.fault(report, "preempt_delay", fault);
@@ -94,7 +94,11 @@ fn refuse_idle(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
 }
 
 /// Reads `address`, or the list `addresses`.
-fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Vec<IpAddr>> {
+fn addresses(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    taken: &mut UniqueValues,
+) -> Option<Vec<IpAddr>> {
     const ONE: &str = "address";
     const MANY: &str = "addresses";
     if !section.has(MANY) {
@@ -104,8 +108,7 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
     }
     let before = report.count();
     if section.has(ONE) {
-        let fault =
-            Fault::new("`addresses` is set too", "list all addresses there, and remove this key");
+        let fault = Fault::new("`addresses` is set too", "list all addresses there, and remove this key");
         section.fault(report, ONE, fault);
     }
     let given = section.list(MANY);
@@ -116,15 +119,15 @@ fn addresses(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) 
     }
     // The protocol is validated elsewhere.
     let is_carp = section.list("protocol").first().is_some_and(|it| it.get_ref().as_str() == Some("carp"));
-    let mut before_it: Vec<IpAddr> = Vec::new();
+    let mut earlier: Vec<IpAddr> = Vec::new();
     let addresses = section.each(report, MANY, ADDRESSES_MAX, |value| {
         let address = values::address(value)?;
-        if before_it.contains(&address) {
+        if earlier.contains(&address) {
             return Err(Fault::new(format!("{address} is listed twice"), "write each once"));
         }
-        beside(address, &before_it, is_carp)?;
-        taken.free(section, ONE, &address.to_string())?;
-        before_it.push(address);
+        refuse_other_family(address, &earlier, is_carp)?;
+        taken.try_claim(section, ONE, &address.to_string())?;
+        earlier.push(address);
         Ok(address)
     });
     (report.count() == before).then_some(addresses)
@@ -137,14 +140,13 @@ fn peers(section: &Section<'_>, report: &mut Report<'_>, addresses: &[IpAddr]) -
     let given = section.list(KEY);
     if section.has(KEY) && !(1..=PEERS_MAX).contains(&given.len()) {
         let what = format!("{} peers, not 1 to {PEERS_MAX}", given.len());
-        let remedy =
-            "write the addresses of the other routers, or remove it to use multicast";
+        let remedy = "write the addresses of the other routers, or remove it to use multicast";
         section.fault(report, KEY, Fault::new(what, remedy));
     }
-    let mut before_it: Vec<IpAddr> = Vec::new();
+    let mut earlier: Vec<IpAddr> = Vec::new();
     let peers = section.each(report, KEY, PEERS_MAX, |value| {
         let peer = values::address(value)?;
-        if before_it.contains(&peer) {
+        if earlier.contains(&peer) {
             return Err(Fault::new(format!("{peer} is listed twice"), "write each once"));
         }
         if addresses.contains(&peer) {
@@ -156,7 +158,7 @@ fn peers(section: &Section<'_>, report: &mut Report<'_>, addresses: &[IpAddr]) -
             let what = format!("{peer} is not in the same address family as {first}");
             return Err(Fault::new(what, "write peers in the family of the virtual address"));
         }
-        before_it.push(peer);
+        earlier.push(peer);
         Ok(peer)
     });
     if section.has("min_ttl") && !section.has(KEY) {
@@ -187,11 +189,12 @@ fn refuse_accept(section: &Section<'_>, report: &mut Report<'_>) -> bool {
 
 /// Refuses an address of another family than the earlier ones. CARP allows both, because its advertisements only sign the
 /// addresses.
-fn beside(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Result<(), Fault> {
+fn refuse_other_family(address: IpAddr, before: &[IpAddr], is_carp: bool) -> Result<(), Fault> {
     match before.first() {
         Some(first) if first.is_ipv4() != address.is_ipv4() && !is_carp => {
-            let what =
-                format!("{first} and {address} are in different families, and a VRRP advertisement carries only one");
+            let what = format!(
+                "{first} and {address} are in different families, and a VRRP advertisement carries only one"
+            );
             Err(Fault::new(what, "give the other family a [[vip]] of its own; it may have the same id"))
         }
         _ => Ok(()),
@@ -206,12 +209,12 @@ pub fn protocol_word(protocol: Protocol) -> &'static str {
 
 /// Reports keys that the protocol or mode does not support, and a missing CARP password.
 fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
-    let six = vip.addresses.first().is_some_and(IpAddr::is_ipv6);
-    if vip.protocol == Protocol::Vrrp2 && six {
+    let is_ipv6 = vip.addresses.first().is_some_and(IpAddr::is_ipv6);
+    if vip.protocol == Protocol::Vrrp2 && is_ipv6 {
         let remedy = "write protocol = \"vrrp3\"";
         section.fault(report, "protocol", Fault::new("VRRP version 2 does not support IPv6", remedy));
     }
-    if vip.checksum.is_some() && (vip.protocol != Protocol::Vrrp3 || six) {
+    if vip.checksum.is_some() && (vip.protocol != Protocol::Vrrp3 || is_ipv6) {
         let what = "only VRRP version 3 over IPv4 has two forms of the checksum";
         section.fault(report, "checksum", Fault::new(what, "remove it"));
     }
@@ -236,7 +239,11 @@ fn refuse_unfit(section: &Section<'_>, report: &mut Report<'_>, vip: &Vip) {
     }
     if vip.mode == Mode::Hold && vip.protocol == Protocol::Carp && vip.password.is_none() {
         let remedy = "add `password = \"...\"`, the one that the other hosts of the vhid have";
-        section.fault(report, "password", Fault::new("CARP signs its advertisements and needs a password", remedy));
+        section.fault(
+            report,
+            "password",
+            Fault::new("CARP signs its advertisements and needs a password", remedy),
+        );
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use cygnet_config::model::{Acl, Algorithm, Endpoint, Place, Server, Service, Transport};
+use cygnet_config::model::{Acl, Algorithm, DsrBinding, Endpoint, Server, Service, Transport};
 use cygnet_config::{DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT};
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::access::geo::Countries;
@@ -81,7 +81,7 @@ pub(super) fn translated(pen: &Pen, service: &Service) -> Option<Service> {
         dsr: Some(cygnet_config::model::Direct {
             address: *at.ip(),
             port,
-            place: Place::Interface(interface.clone()),
+            binding: DsrBinding::Interface(interface.clone()),
             tarpit: tarpit.map(|list| file_name("list", &list.to_string())),
         }),
         servers: servers.collect(),

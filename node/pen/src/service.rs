@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use cygnet_config::model::{
-    Acl, AclEntry, AclMatch, Algorithm, ClusterConfig, Conduct, Endpoint, Forwarded, Http, Server, Service,
+    Acl, AclEntry, AclMatch, Algorithm, ClusterConfig, Endpoint, Forwarded, Http, Quirks, Server, Service,
     TlsListen, TlsVersion,
 };
 
@@ -56,7 +56,7 @@ impl Pen {
         service.transport = self.transport;
         service.listen = self.listen.iter().cloned().collect();
         service.algorithm = Algorithm::Pen(self.rules);
-        service.conduct = Conduct::PEN;
+        service.quirks = Quirks::PEN;
         service.sticky = Some(if self.tracking > 0 { seconds(self.tracking) } else { Duration::MAX });
         service.stubborn = self.stubborn;
         service.emergency = self.emergency.as_ref().map(|slot| self.named(ServerId::Emergency, slot));
@@ -194,7 +194,7 @@ impl Pen {
     /// Translates Pen's switches to one of Cygnet's algorithms.
     fn choose_algorithm(&self, service: &mut Service) {
         let rules = self.rules;
-        service.conduct = Conduct::default();
+        service.quirks = Quirks::default();
         service.algorithm = match (rules.prio, rules.weight, rules.hash) {
             (true, _, _) => Algorithm::Priority,
             (_, true, _) => Algorithm::LeastConnections,

@@ -207,7 +207,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
     }
     for (cluster_read, cluster) in &clusters {
         for (node_read, node) in &nodes {
-            problems.extend(check_pair((node_read, node), (cluster_read, cluster)));
+            problems.extend(check_against_node((node_read, node), (cluster_read, cluster)));
         }
     }
     if !problems.is_empty() {
@@ -262,8 +262,11 @@ fn bad_countries(node: &NodeConfig) -> Option<String> {
 }
 
 /// The contradictions between two files, with their line numbers.
-fn check_pair(node: (&ConfigText, &NodeConfig), cluster: (&ConfigText, &ClusterConfig)) -> Vec<Problem> {
-    let mut problems = cygnet_config::check_pair(node.1, cluster.1);
+fn check_against_node(
+    node: (&ConfigText, &NodeConfig),
+    cluster: (&ConfigText, &ClusterConfig),
+) -> Vec<Problem> {
+    let mut problems = cygnet_config::check_against_node(node.1, cluster.1);
     problems.extend(cygnet_daemon::configuration::guard::own_files(node.1, cluster.1));
     for problem in &mut problems {
         cygnet_config::locate(problem, cygnet_config::NODE_FILE, &node.0.file, &node.0.text);

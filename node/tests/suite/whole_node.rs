@@ -107,8 +107,8 @@ fn a_second_node_on_the_same_socket_is_refused() {
 #[test]
 fn a_source_that_is_a_virtual_address_is_refused_when_applied_and_when_started() {
     let text = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"watch\"\n";
-    let why = "source: \"192.0.2.100\" is virtual (vip www): it moves away with the address and breaks every backend \
-               session; write this node's own address, or \"auto\"";
+    let why = "source: \"192.0.2.100\" is virtual (vip www): a failover would break \
+               every connection to the servers; write this node's own address, or \"auto\"";
 
     let mut fixed = Node::new("interface = \"lo\"\nsource = \"192.0.2.100\"");
     fixed.start();

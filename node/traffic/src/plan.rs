@@ -24,7 +24,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Check, Direct, Endpoint, Server, Service, Transport, Way};
+use cygnet_config::model::{Check, DataPath, Direct, Endpoint, Server, Service, Transport};
 use cygnet_ha::time::Time;
 
 use crate::access::Permits;
@@ -250,7 +250,7 @@ impl Plan {
     /// Goes on listening where `old` does and the kernel is to forward from now on, for as long as it does not. Clients get the
     /// old service. Returns these addresses.
     pub fn keep_listeners(&mut self, old: &Self, is_forwarded: impl Fn(&ListenAt) -> bool) -> Vec<ListenAt> {
-        let forwards = |service: &&Arc<ServicePlan>| service.settings.way() == Way::Kernel;
+        let forwards = |service: &&Arc<ServicePlan>| service.settings.data_path() == DataPath::Kernel;
         let all: BTreeSet<ListenAt> =
             self.services.iter().filter(forwards).flat_map(|service| service.addresses()).collect();
         let kept = old.listeners.iter().filter(|(at, _)| all.contains(*at) && !is_forwarded(at));
@@ -366,7 +366,7 @@ impl ServicePlan {
     /// Whether the kernel sends keepalive probes to idle clients.
     #[must_use]
     pub fn probes_clients(&self) -> bool {
-        self.settings.keepalive || self.settings.conduct.probes_clients
+        self.settings.keepalive || self.settings.quirks.probes_clients
     }
 }
 

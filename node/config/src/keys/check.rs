@@ -8,12 +8,12 @@ use toml::de::DeValue;
 
 use super::show::words;
 use super::tls::certificate;
-use super::{Key, Show, Told, keys, put, steps, table, word};
-use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, CHECK_ROW_MAX};
+use super::{InDiff, Key, Show, keys, put, steps, table, word};
+use crate::check::{CHECK_BYTES_MAX, CHECK_INTERVAL_MAX, CHECK_INTERVAL_MIN, CHECK_PATH_MAX, RISE_FALL_MAX};
 use crate::hex::{HEX, unhex, written};
 use crate::model::{
-    Asked, Check, CheckKind, HttpCheck, HttpMethod, PasswordPlace, PatroniCheck, Role, ServerProtocol,
-    Statuses, Talk,
+    Check, CheckKind, HttpCheck, HttpMethod, PatroniCheck, ProtocolCheck, Role, SecretSource, SendExpect,
+    ServerProtocol, Statuses,
 };
 use crate::problem::Fault;
 use crate::secrets::Mask;
@@ -25,23 +25,25 @@ type MakeKind = fn() -> CheckKind;
 
 /// The values of `type`.
 pub(crate) const KINDS: [(&str, MakeKind); 19] = [
-    ("tcp", || CheckKind::Tcp(Talk::default())),
-    ("tls", || CheckKind::Tls(Talk::default())),
+    ("tcp", || CheckKind::Tcp(SendExpect::default())),
+    ("tls", || CheckKind::Tls(SendExpect::default())),
     ("http", || CheckKind::Http(HttpCheck::default())),
     ("https", || CheckKind::Http(HttpCheck { tls: true, ..HttpCheck::default() })),
-    ("udp", || CheckKind::Udp(Talk::default())),
-    (ServerProtocol::MySql.word(), || CheckKind::Known(Asked::new(ServerProtocol::MySql))),
-    (ServerProtocol::PostgreSql.word(), || CheckKind::Known(Asked::new(ServerProtocol::PostgreSql))),
-    (ServerProtocol::Redis.word(), || CheckKind::Known(Asked::new(ServerProtocol::Redis))),
-    (ServerProtocol::Ldap.word(), || CheckKind::Known(Asked::new(ServerProtocol::Ldap))),
-    (ServerProtocol::Smtp.word(), || CheckKind::Known(Asked::new(ServerProtocol::Smtp))),
-    (ServerProtocol::Imap.word(), || CheckKind::Known(Asked::new(ServerProtocol::Imap))),
-    (ServerProtocol::Pop3.word(), || CheckKind::Known(Asked::new(ServerProtocol::Pop3))),
-    (ServerProtocol::Dns.word(), || CheckKind::Known(Asked::new(ServerProtocol::Dns))),
-    (ServerProtocol::Sip.word(), || CheckKind::Known(Asked::new(ServerProtocol::Sip))),
-    (ServerProtocol::Mqtt.word(), || CheckKind::Known(Asked::new(ServerProtocol::Mqtt))),
-    (ServerProtocol::Amqp.word(), || CheckKind::Known(Asked::new(ServerProtocol::Amqp))),
-    (ServerProtocol::Radius.word(), || CheckKind::Known(Asked::new(ServerProtocol::Radius))),
+    ("udp", || CheckKind::Udp(SendExpect::default())),
+    (ServerProtocol::MySql.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::MySql))),
+    (ServerProtocol::PostgreSql.word(), || {
+        CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::PostgreSql))
+    }),
+    (ServerProtocol::Redis.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Redis))),
+    (ServerProtocol::Ldap.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Ldap))),
+    (ServerProtocol::Smtp.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Smtp))),
+    (ServerProtocol::Imap.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Imap))),
+    (ServerProtocol::Pop3.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3))),
+    (ServerProtocol::Dns.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Dns))),
+    (ServerProtocol::Sip.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Sip))),
+    (ServerProtocol::Mqtt.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Mqtt))),
+    (ServerProtocol::Amqp.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Amqp))),
+    (ServerProtocol::Radius.word(), || CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Radius))),
     ("grpc", || CheckKind::Grpc(None)),
     ("patroni", || CheckKind::Patroni(PatroniCheck::default())),
 ];
@@ -83,7 +85,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// - The other types speak the server's own protocol, and end the session cleanly. docs/health-checks.md describes each.
     ///
     ///     type = "postgresql"
-    type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), told: Told::Never;
+    type, default: Some(r#"`"tcp"`; `"udp"` if `transport` is `"udp"`"#), in_diff: InDiff::Never;
 
     /// The time between two health checks of a server.
     /// Values: 100 ms to 1 h.
@@ -91,7 +93,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// Each interval is shortened at random by up to 10 %, so that checks do not run in lockstep.
     ///
     ///     interval = "5s"
-    interval = every, told: Told::Given, common: true;
+    interval = check_interval, in_diff: InDiff::IfPresent, inheritable: true;
 
     /// A shorter check interval that is used while a server is about to go up or down.
     /// Values: 100 ms up to `interval`.
@@ -99,13 +101,13 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// This interval is used after each check whose result differs from the server's current state.
     ///
     ///     fast_interval = "500ms"
-    fast_interval = every, default: Some("the same as `interval`"), common: true;
+    fast_interval = check_interval, default: Some("the same as `interval`"), inheritable: true;
 
     /// The check interval on a standby node, as long as its results agree with those of the active node.
     /// Values: 100 ms to 1 h; a value below `interval` is raised to `interval`.
     ///
     ///     standby_interval = "10s"
-    standby_interval = every, default: Some("three times `interval`"), common: true;
+    standby_interval = check_interval, default: Some("three times `interval`"), inheritable: true;
 
     /// The time after which an unfinished health check counts as failed.
     /// Values: 10 ms up to `interval`.
@@ -113,19 +115,19 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     /// If `interval` is shorter than the default, it is the default instead.
     ///
     ///     timeout = "500ms"
-    timeout = |v| duration(v, Duration::from_millis(10)..=CHECK_INTERVAL_MAX), told: Told::Given, common: true;
+    timeout = |v| duration(v, Duration::from_millis(10)..=CHECK_INTERVAL_MAX), in_diff: InDiff::IfPresent, inheritable: true;
 
     /// The number of consecutive successful checks after which a server that is down is marked up.
     /// Values: 1 to 100.
     ///
     ///     rise = 3
-    rise = row, told: Told::Given, common: true;
+    rise = check_count, in_diff: InDiff::IfPresent, inheritable: true;
 
     /// The number of consecutive failed checks after which a server is marked down.
     /// Values: 1 to 100.
     ///
     ///     fall = 2
-    fall = row, told: Told::Given, common: true;
+    fall = check_count, in_diff: InDiff::IfPresent, inheritable: true;
 
     /// The action for existing connections to a server when it is marked down.
     /// Values: `"keep"` leaves them open; `"close"` resets them, so that the clients reconnect.
@@ -137,7 +139,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     on_down,
         read: Some(|check, v| put(&mut check.closes, v, |v| choice(v, &ON_DOWN))),
         show: |check| Some(word_for(&ON_DOWN, check.closes)),
-        default: Some(r#"`"keep"`; `"close"` for UDP services and with kernel forwarding"#), told: Told::Given;
+        default: Some(r#"`"keep"`; `"close"` for UDP services and with kernel forwarding"#), in_diff: InDiff::IfPresent;
 
     /// The HTTP method of the health check request.
     /// Values: `"GET"`, `"HEAD"` or `"OPTIONS"`.
@@ -147,8 +149,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     method = "HEAD"
     method,
         read: Some(|check, v| put(&mut http(check)?.method, v, |v| choice(v, &METHODS))),
-        show: |check| Some(request(check)?.method.word().into()),
-        default: Some("`\"GET\"`"), told: Told::Given;
+        show: |check| Some(http_check(check)?.method.word().into()),
+        default: Some("`\"GET\"`"), in_diff: InDiff::IfPresent;
 
     /// The URL path that the health check requests.
     /// Values: a path that begins with `/`, optionally with a query; at most 1024 bytes.
@@ -157,8 +159,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     type = "https"
     ///     path = "/readyz"
     path,
-        read: Some(|check, v| put(&mut http(check)?.path, v, path)), show: |check| request(check)?.path.show(),
-        default: Some("`\"/\"`"), told: Told::Given, mask: Some(Mask::Query);
+        read: Some(|check, v| put(&mut http(check)?.path, v, path)), show: |check| http_check(check)?.path.show(),
+        default: Some("`\"/\"`"), in_diff: InDiff::IfPresent, mask: Some(Mask::Query);
 
     /// The `Host` header of the health check request.
     /// Values: a host name or an address, with or without a port.
@@ -169,7 +171,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     type = "http"
     ///     host = "www.example.org"
     host,
-        read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| request(check)?.host.show(),
+        read: Some(|check, v| put(&mut http(check)?.host, v, authority)), show: |check| http_check(check)?.host.show(),
         default: Some("the server's host name or TLS name, or else its address");
 
     /// Additional headers for the health check request.
@@ -181,7 +183,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     type = "http"
     ///     headers = ["X-Probe: 1"]
     headers,
-        read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| request(check)?.headers.show(),
+        read: Some(|check, v| put(&mut http(check)?.headers, v, headers)), show: |check| http_check(check)?.headers.show(),
         mask: Some(Mask::HeaderValues);
 
     /// A string that the response body must contain for the check to pass.
@@ -194,7 +196,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     contains = "ready"
     contains,
         read: Some(|check, v| put(&mut http(check)?.contains, v, |v| text_of(v, CONTAINS_MAX, "\"ready\""))),
-        show: |check| request(check)?.contains.show();
+        show: |check| http_check(check)?.contains.show();
 
     /// The user name with which the health check logs in.
     /// Values: 1 to 255 bytes; for `ldap`, a distinguished name.
@@ -206,7 +208,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     user = "cygnet"
     user,
         read: Some(|check, v| put(user(check)?, v, |v| text_of(v, USER_MAX, "\"cygnet\""))),
-        show: |check| request(check).map_or_else(|| known(check)?.user.show(), |http| http.user.show()),
+        show: |check| http_check(check).map_or_else(|| protocol_settings(check)?.user.show(), |http| http.user.show()),
         default: Some(r#"`"postgres"` for `postgresql`; required for `mysql`; otherwise none"#);
 
     /// The file or cluster secret that holds the password of `user`, or the shared secret of a RADIUS check.
@@ -243,9 +245,9 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     database = "shop"
     database,
         read: Some(|check, v| {
-            put(&mut speaking(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
+            put(&mut protocol_check_of(check, ServerProtocol::PostgreSql)?.database, v, |v| text_of(v, DATABASE_MAX, "\"shop\""))
         }),
-        show: |check| known(check)?.database.show(), default: Some("`\"postgres\"`");
+        show: |check| protocol_settings(check)?.database.show(), default: Some("`\"postgres\"`");
 
     /// The host name that an SMTP health check sends in `EHLO`.
     /// Values: a host name.
@@ -254,8 +256,8 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     type = "smtp"
     ///     ehlo = "lb.example.org"
     ehlo,
-        read: Some(|check, v| put(&mut speaking(check, ServerProtocol::Smtp)?.ehlo, v, host)),
-        show: |check| known(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`");
+        read: Some(|check, v| put(&mut protocol_check_of(check, ServerProtocol::Smtp)?.ehlo, v, host)),
+        show: |check| protocol_settings(check)?.ehlo.show(), default: Some("the node's address, such as `[10.1.0.1]`");
 
     /// The DNS name, gRPC service or Patroni query string that the health check requests.
     /// Values: a string, whose meaning depends on the check type.
@@ -270,7 +272,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     query, read: Some(query), show: |check| match &check.kind {
             CheckKind::Grpc(service) => service.show(),
             CheckKind::Patroni(patroni) => patroni.query.show(),
-            _ => known(check)?.query.show(),
+            _ => protocol_settings(check)?.query.show(),
         };
 
     /// The data that the health check sends to the server.
@@ -279,7 +281,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///
     ///     send = "PING\r\n"
     ///     expect = "+PONG"
-    send, read: Some(|check, v| put(&mut talk(check)?.send, v, bytes)), show: |check| shown(&said(check)?.send),
+    send, read: Some(|check, v| put(&mut send_expect_mut(check)?.send, v, bytes)), show: |check| shown(&send_expect(check)?.send),
         default: Some("none; required for `udp`"), mask: Some(Mask::Whole);
 
     /// The HTTP status codes, or the first bytes of the response, that make the health check pass.
@@ -292,11 +294,11 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///
     ///     type = "http"
     ///     expect = "200-299,401"
-    expect, read: Some(expect), show: |check| match request(check) {
+    expect, read: Some(expect), show: |check| match http_check(check) {
             Some(http) => Some(http.expect.to_string().into()),
-            None => shown(&said(check)?.expect),
+            None => shown(&send_expect(check)?.expect),
         },
-        default: Some(r#"`"200-399"` for HTTP; otherwise an accepted connection, or any datagram, passes"#), told: Told::Given;
+        default: Some(r#"`"200-399"` for HTTP; otherwise an accepted connection, or any datagram, passes"#), in_diff: InDiff::IfPresent;
 
     /// Further send/expect exchanges that the health check performs after `send` and `expect`.
     /// Values: a list of at most 16 steps, each with `send`, `expect` or both.
@@ -309,7 +311,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     steps,
         read: Some(|check, v| match &check.kind {
             CheckKind::Tcp(_) | CheckKind::Tls(_) => put(&mut check.steps, v, steps::steps),
-            other => Err(foreign(other, "tcp")),
+            other => Err(unsupported(other, "tcp")),
         }),
         show: |check| steps::shown(&check.steps), mask: Some(Mask::Whole);
 
@@ -332,51 +334,55 @@ fn word_for<T: PartialEq>(words: &[(&str, T)], wanted: T) -> Value {
     words.iter().find(|(_, meaning)| *meaning == wanted).map_or("", |(word, _)| word).into()
 }
 
-fn every(value: &DeValue<'_>) -> Result<Duration, Fault> {
+fn check_interval(value: &DeValue<'_>) -> Result<Duration, Fault> {
     duration(value, CHECK_INTERVAL_MIN..=CHECK_INTERVAL_MAX)
 }
 
-fn row(value: &DeValue<'_>) -> Result<u32, Fault> {
-    integer(value, 1..=CHECK_ROW_MAX, "number of checks")
+fn check_count(value: &DeValue<'_>) -> Result<u32, Fault> {
+    integer(value, 1..=RISE_FALL_MAX, "number of checks")
 }
 
 /// The settings of an HTTP check.
-fn request(check: &Check) -> Option<&HttpCheck> {
+fn http_check(check: &Check) -> Option<&HttpCheck> {
     if let CheckKind::Http(http) = &check.kind { Some(http) } else { None }
 }
 
 /// The send/expect data of a TCP, TLS or UDP check.
-fn said(check: &Check) -> Option<&Talk> {
+fn send_expect(check: &Check) -> Option<&SendExpect> {
     match &check.kind {
-        CheckKind::Tcp(talk) | CheckKind::Tls(talk) | CheckKind::Udp(talk) => Some(talk),
+        CheckKind::Tcp(send_expect_mut)
+        | CheckKind::Tls(send_expect_mut)
+        | CheckKind::Udp(send_expect_mut) => Some(send_expect_mut),
         _ => None,
     }
 }
 
 /// The settings of a check that speaks the server's own protocol.
-fn known(check: &Check) -> Option<&Asked> {
-    if let CheckKind::Known(asked) = &check.kind { Some(asked) } else { None }
+fn protocol_settings(check: &Check) -> Option<&ProtocolCheck> {
+    if let CheckKind::Protocol(protocol_check) = &check.kind { Some(protocol_check) } else { None }
 }
 
 /// The mutable settings of a protocol check; an error for any other check type.
-fn asked(check: &mut Check) -> Result<&mut Asked, Fault> {
+fn protocol_check(check: &mut Check) -> Result<&mut ProtocolCheck, Fault> {
     match &mut check.kind {
-        CheckKind::Known(asked) => Ok(asked),
-        other => Err(foreign(other, "postgresql")),
+        CheckKind::Protocol(protocol_check) => Ok(protocol_check),
+        other => Err(unsupported(other, "postgresql")),
     }
 }
 
 /// The settings of a check of this protocol; an error for any other check.
-fn speaking(check: &mut Check, protocol: ServerProtocol) -> Result<&mut Asked, Fault> {
-    let fault = foreign(&check.kind, protocol.word());
-    asked(check).ok().filter(|asked| asked.protocol == protocol).ok_or(fault)
+fn protocol_check_of(check: &mut Check, protocol: ServerProtocol) -> Result<&mut ProtocolCheck, Fault> {
+    let fault = unsupported(&check.kind, protocol.word());
+    protocol_check(check).ok().filter(|protocol_check| protocol_check.protocol == protocol).ok_or(fault)
 }
 
 fn role(check: &mut Check) -> Result<&mut Role, Fault> {
     match &mut check.kind {
-        CheckKind::Known(Asked { role, .. }) | CheckKind::Patroni(PatroniCheck { role, .. }) => Ok(role),
-        other @ CheckKind::Http(_) => Err(foreign(other, "patroni")),
-        other => Err(foreign(other, "postgresql")),
+        CheckKind::Protocol(ProtocolCheck { role, .. }) | CheckKind::Patroni(PatroniCheck { role, .. }) => {
+            Ok(role)
+        }
+        other @ CheckKind::Http(_) => Err(unsupported(other, "patroni")),
+        other => Err(unsupported(other, "postgresql")),
     }
 }
 
@@ -384,7 +390,7 @@ fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     match &mut check.kind {
         CheckKind::Grpc(service) => put(service, value, |v| text_of(v, SERVICE_MAX, "\"shop.Cart\"")),
         CheckKind::Patroni(patroni) => put(&mut patroni.query, value, query_string),
-        _ => put(&mut asked(check)?.query, value, host),
+        _ => put(&mut protocol_check(check)?.query, value, host),
     }
 }
 
@@ -392,13 +398,13 @@ fn query(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
 fn user(check: &mut Check) -> Result<&mut Option<String>, Fault> {
     match &mut check.kind {
         CheckKind::Http(http) => Ok(&mut http.user),
-        CheckKind::Known(asked) => Ok(&mut asked.user),
-        other => Err(foreign(other, "postgresql")),
+        CheckKind::Protocol(protocol_check) => Ok(&mut protocol_check.user),
+        other => Err(unsupported(other, "postgresql")),
     }
 }
 
 /// Parses the location of a password. The error omits the value, in case it is the password itself.
-pub(super) fn password(value: &DeValue<'_>) -> Result<PasswordPlace, Fault> {
+pub(super) fn password(value: &DeValue<'_>) -> Result<SecretSource, Fault> {
     let wrong = |_| {
         let what = "expected the absolute path of a file, or the name of a password that the cluster stores";
         Fault::new(
@@ -413,19 +419,21 @@ pub(super) fn password(value: &DeValue<'_>) -> Result<PasswordPlace, Fault> {
 fn http(check: &mut Check) -> Result<&mut HttpCheck, Fault> {
     match &mut check.kind {
         CheckKind::Http(http) => Ok(http),
-        other => Err(foreign(other, "http")),
+        other => Err(unsupported(other, "http")),
     }
 }
 
-fn talk(check: &mut Check) -> Result<&mut Talk, Fault> {
+fn send_expect_mut(check: &mut Check) -> Result<&mut SendExpect, Fault> {
     match &mut check.kind {
-        CheckKind::Tcp(talk) | CheckKind::Tls(talk) | CheckKind::Udp(talk) => Ok(talk),
-        other => Err(foreign(other, "tcp")),
+        CheckKind::Tcp(send_expect_mut)
+        | CheckKind::Tls(send_expect_mut)
+        | CheckKind::Udp(send_expect_mut) => Ok(send_expect_mut),
+        other => Err(unsupported(other, "tcp")),
     }
 }
 
 /// The error for a key that this check type does not support. `other` is a type that does.
-fn foreign(kind: &CheckKind, other: &str) -> Fault {
+fn unsupported(kind: &CheckKind, other: &str) -> Fault {
     let what = format!("a check of type \"{}\" does not support this key", kind.word());
     Fault::new(what, format!("remove it, or write type = \"{other}\""))
 }
@@ -437,7 +445,7 @@ fn shown(bytes: &[u8]) -> Option<Value> {
 fn expect(check: &mut Check, value: &DeValue<'_>) -> Result<(), Fault> {
     match &mut check.kind {
         CheckKind::Http(http) => put(&mut http.expect, value, statuses),
-        _ => put(&mut talk(check)?.expect, value, bytes),
+        _ => put(&mut send_expect_mut(check)?.expect, value, bytes),
     }
 }
 
@@ -456,8 +464,9 @@ fn statuses(value: &DeValue<'_>) -> Result<Statuses, Fault> {
         }
         one => element(one)?,
     };
-    let wrong =
-        |error| Fault::new(format!("\"{}\" is not a list of status codes: {error}", shortened(&text)), remedy);
+    let wrong = |error| {
+        Fault::new(format!("\"{}\" is not a list of status codes: {error}", shortened(&text)), remedy)
+    };
     text.parse().map_err(wrong)
 }
 

@@ -4,8 +4,8 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use toml::de::DeValue;
 
-use super::{Key, Show, Told, keys};
-use crate::model::{Direct, Place};
+use super::{InDiff, Key, Show, keys};
+use crate::model::{Direct, DsrBinding};
 use crate::problem::Fault;
 use crate::values::{address, integer, interface, name};
 
@@ -14,7 +14,7 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     /// Values: an IPv4 address that is on no interface of the nodes.
     ///
     ///     address = "192.0.2.80"
-    address = ipv4, required: Some("\"192.0.2.80\""), told: Told::Never;
+    address = ipv4, required: Some("\"192.0.2.80\""), in_diff: InDiff::Never;
 
     /// The port that clients connect to.
     /// Values: 1 to 65535.
@@ -22,15 +22,15 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     /// The servers' addresses must have the same port. Without this key, the ports in their addresses are used only for health checks.
     ///
     ///     port = 80
-    port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("all ports"), told: Told::Never;
+    port = |v| integer(v, 1..=u16::MAX, "port"), default: Some("all ports"), in_diff: InDiff::Never;
 
     /// The virtual address whose current holder forwards this service's frames, on the interface of that address.
     /// Values: the name of a `[[vip]]`.
     ///
     ///     vip = "www"
     vip,
-        read: Some(|direct, v| name(v).map(|vip| direct.place = Place::Vip(vip))),
-        show: |direct| if let Place::Vip(vip) = &direct.place { vip.show() } else { None };
+        read: Some(|direct, v| name(v).map(|vip| direct.binding = DsrBinding::Vip(vip))),
+        show: |direct| if let DsrBinding::Vip(vip) = &direct.binding { vip.show() } else { None };
 
     /// The interface on which a standalone node forwards this service's frames, as an alternative to `vip`.
     /// Values: an interface name.
@@ -38,8 +38,8 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     ///
     ///     interface = "eth0"
     interface,
-        read: Some(|direct, v| interface(v).map(|interface| direct.place = Place::Interface(interface))),
-        show: |direct| if let Place::Interface(interface) = &direct.place { interface.show() } else { None };
+        read: Some(|direct, v| interface(v).map(|interface| direct.binding = DsrBinding::Interface(interface))),
+        show: |direct| if let DsrBinding::Interface(interface) = &direct.binding { interface.show() } else { None };
 
     /// An access list of unused IP addresses on which Cygnet runs a tarpit, to slow down port scanners.
     /// Values: the name of an `[[acl]]`.

@@ -8,9 +8,9 @@ use toml::de::DeValue;
 
 use super::check::password;
 use super::show::words;
-use super::{Key, Told, Words, keys, put, table};
+use super::{InDiff, Key, Words, keys, put, table};
 use crate::hook::{ABOUT_MAX, ARGUMENT_BYTES_MAX, ARGUMENTS_MAX, RETRY_FOR_MAX, TIMEOUT_MAX, URL_BYTES_MAX};
-use crate::model::{Hook, Occasion};
+use crate::model::{Hook, Trigger};
 use crate::problem::Fault;
 use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
@@ -21,7 +21,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// Values: a name.
     ///
     ///     name = "chat"
-    name = name, required: Some("\"chat\""), told: Told::Never;
+    name = name, required: Some("\"chat\""), in_diff: InDiff::Never;
 
     /// The kinds of event that trigger the hook.
     /// Values: a list of the event kinds below.
@@ -36,7 +36,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///   `"log-unwritable"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
     ///
     ///     events = ["active", "server-down", "alert"]
-    events = events, required: Some("[\"active\"]"), told: Told::Always;
+    events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
 
     /// Restricts the hook to events about these virtual addresses, services or other subjects.
     /// Values: a list of 1 to 256 subjects, written as `cygnet events` shows them.
@@ -50,7 +50,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// The program must exist on each node, and is run without a shell. `config diff` hides the arguments.
     ///
     ///     command = ["/etc/cygnet/move-address", "--zone", "eu-1"]
-    command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), told: Told::Given,
+    command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), in_diff: InDiff::IfPresent,
         mask: Some(Mask::Arguments);
 
     /// The webhook URL to which each event is posted as JSON, as an alternative to `command`.
@@ -59,7 +59,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// `config diff` hides the URL, because webhook URLs often contain a secret.
     ///
     ///     url = "https://chat.example.org/hooks/4711"
-    url = url, told: Told::Given, mask: Some(Mask::Url);
+    url = url, in_diff: InDiff::IfPresent, mask: Some(Mask::Url);
 
     /// The name of the HTTP header in which the webhook request carries the `secret`.
     /// Values: a header name.
@@ -67,7 +67,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///
     ///     header = "X-Api-Key"
     ///     secret = "/etc/cygnet/chat.secret"
-    header = header, told: Told::Set;
+    header = header, in_diff: InDiff::IfNotDefault;
 
     /// The file or cluster secret that holds the value of the webhook's authentication header, such as `Bearer TOKEN`.
     /// Values: an absolute path, or `"cluster:NAME"`; never the secret itself.
@@ -121,7 +121,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
 };
 
 words! {
-    Occasion: "active" = Self::Active, "standby" = Self::Standby, "down" = Self::Down,
+    Trigger: "active" = Self::Active, "standby" = Self::Standby, "down" = Self::Down,
         "server-down" = Self::ServerDown, "server-up" = Self::ServerUp, "second-holder" = Self::SecondHolder,
         "flapping" = Self::Flapping, "command" = Self::Command, "warning" = Self::Warning, "alert" = Self::Alert,
         "no-server" = Self::Condition(ConditionKind::NoServer),
@@ -155,8 +155,8 @@ fn list<T>(
     all.iter().map(|value| one(value.get_ref())).collect()
 }
 
-fn events(value: &DeValue<'_>) -> Result<Vec<Occasion>, Fault> {
-    let words = Occasion::WORDS;
+fn events(value: &DeValue<'_>) -> Result<Vec<Trigger>, Fault> {
+    let words = Trigger::WORDS;
     list(value, words.len(), "write events = [\"active\"]", |one| choice(one, words))
 }
 
@@ -172,8 +172,10 @@ fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
         // An argument may be empty.
         Some(text) if text.len() <= ARGUMENT_BYTES_MAX && !text.contains('\0') => Ok(text.to_owned()),
         Some(text) => {
-            let what =
-                format!("\"{}\" is not a valid argument of at most {ARGUMENT_BYTES_MAX} bytes", shortened(text));
+            let what = format!(
+                "\"{}\" is not a valid argument of at most {ARGUMENT_BYTES_MAX} bytes",
+                shortened(text)
+            );
             Err(Fault::new(what, remedy))
         }
         None => Err(wrong_type("a string", one, remedy)),
@@ -202,9 +204,7 @@ fn url(value: &DeValue<'_>) -> Result<String, Fault> {
     }
     let has_user = url.authority().is_some_and(|authority| authority.as_str().contains('@'));
     match url.scheme_str() {
-        _ if has_user => {
-            wrong("the URL must not contain a user or password (use `secret` for credentials)")
-        }
+        _ if has_user => wrong("the URL must not contain a user or password (use `secret` for credentials)"),
         Some("http" | "https") if url.host().is_some_and(|host| !host.is_empty()) => Ok(text.to_owned()),
         _ => wrong("not an HTTP or HTTPS URL"),
     }

@@ -7,7 +7,7 @@ use super::{Key, keys, word};
 use crate::model::{Forwarded, Http, Redirect};
 use crate::problem::Fault;
 use crate::section::{shortened, wrong_type};
-use crate::secure::WORDS_BYTES_MAX;
+use crate::tls::LIST_BYTES_MAX;
 use crate::values::boolean;
 
 pub(crate) const HTTP: &[Key<Http>] = keys! {
@@ -56,7 +56,7 @@ fn hsts(value: &DeValue<'_>) -> Result<String, Fault> {
         age.is_some_and(|age| !age.is_empty() && age.bytes().all(|byte| byte.is_ascii_digit()))
     };
     let printable = value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic());
-    if !printable || value.len() > WORDS_BYTES_MAX || !value.split(';').any(is_age) {
+    if !printable || value.len() > LIST_BYTES_MAX || !value.split(';').any(is_age) {
         let what = format!("\"{}\" is not a valid header value with `max-age`", shortened(value));
         return Err(Fault::new(what, remedy));
     }

@@ -328,7 +328,7 @@ fn mib(value: &DeValue<'_>) -> Result<u64, Fault> {
 }
 
 /// A node with the default values and no name.
-pub(crate) fn usual_node() -> NodeConfig {
+pub(crate) fn default_node() -> NodeConfig {
     NodeConfig {
         name: String::new(),
         state_dir: PathBuf::from(DEFAULT_STATE_DIR),

@@ -3,7 +3,7 @@
 use toml::de::DeValue;
 
 use super::show::words;
-use super::{Fits, Key, Show, Told, keys, put, table, word};
+use super::{InDiff, Key, Scope, Show, keys, put, table, word};
 use crate::cluster::{CONNECTIONS_MAX, WEIGHT_MAX};
 use crate::model::{Resolve, Server};
 use crate::problem::Fault;
@@ -18,7 +18,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// Values: a name.
     ///
     ///     name = "s1"
-    name = name, required: Some("\"s1\""), told: Told::Never;
+    name = name, required: Some("\"s1\""), in_diff: InDiff::Never;
 
     /// The address at which Cygnet connects to the server.
     /// Values: an address with a port, a host name with a port, an SRV name without a port, or a Unix socket; not a virtual address.
@@ -27,7 +27,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// how names are resolved.
     ///
     ///     address = "10.1.0.11:8080"
-    address = server, required: Some("\"10.1.0.11:8080\""), told: Told::Always;
+    address = server, required: Some("\"10.1.0.11:8080\""), in_diff: InDiff::Always;
 
     /// Selects whether a host name with several addresses yields one server, or one server for each address.
     /// Values: `"first"` or `"all"`.
@@ -49,13 +49,13 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     weight,
         read: Some(|server, v| put(&mut server.weight, v, weight)),
         show: |server| server.weight.show().filter(|_| server.weight > 0),
-        told: Told::Always, common: true;
+        in_diff: InDiff::Always, inheritable: true;
 
     /// The server's rank with `algorithm = "priority"`; the server with the lowest value is used first.
     /// Values: a 32-bit integer, which may be negative.
     ///
     ///     priority = 1
-    priority = |v| integer(v, i32::MIN..=i32::MAX, "priority"), fits: Fits::Passing;
+    priority = |v| integer(v, i32::MIN..=i32::MAX, "priority"), scope: Scope::NotDsr;
 
     /// Makes this a backup server, which gets clients only while all regular servers are down or drained.
     /// Values: `true` or `false`.
@@ -65,7 +65,7 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///     backup = true
     backup,
         read: Some(|server, v| put(&mut server.tier, v, |v| boolean(v).map(u32::from))),
-        show: |server| (server.tier > 0).show(), fits: Fits::Passing;
+        show: |server| (server.tier > 0).show(), scope: Scope::NotDsr;
 
     /// The maximum number of concurrent connections from each node to this server.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -74,20 +74,20 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// connections count too.
     ///
     ///     max = 100
-    max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied, told: Told::Always, common: true;
+    max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied, in_diff: InDiff::Always, inheritable: true;
 
     /// A higher connection limit for sticky clients, so that they can still reach their server when it is at `max`.
     /// Values: more than `max`, up to 1000000; or 0 to apply `max` to them too.
     ///
     ///     max = 100
     ///     hard = 120
-    hard = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied;
+    hard = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied;
 
     /// The access list that decides which clients may be sent to this server.
     /// Values: the name of an `[[acl]]`.
     ///
     ///     acl = "customers"
-    acl = name, fits: Fits::Proxied, common: true;
+    acl = name, scope: Scope::Proxied, inheritable: true;
 
     /// The port to which health checks connect, if it differs from the port for clients.
     /// Values: 1 to 65535.
@@ -110,8 +110,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///
     ///     proxy_protocol = true
     proxy_protocol,
-        read: Some(super::proxy::version), show: super::proxy::show, default: Some("`false`"),
-        fits: Fits::Tcp, common: true;
+        read: Some(super::proxy_protocol::version), show: super::proxy_protocol::show, default: Some("`false`"),
+        scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Encrypts the connections to the server with TLS.
     ///
@@ -121,11 +121,11 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     ///     [service.server.tls]
     ///     name = "shop.internal"
     ///     authorities = "/etc/cygnet/internal-ca.crt"
-    tls, table: Some("[service.server.tls]"), show: |server| table(server.tls.as_ref()), fits: Fits::Tcp;
+    tls, table: Some("[service.server.tls]"), show: |server| table(server.tls.as_ref()), scope: Scope::ProxiedTcp;
 };
 
 /// Keys that control the selection among several servers, and so do not apply to the emergency and abuse servers.
-pub(crate) const OF_MANY: [&str; 6] = ["resolve", "weight", "priority", "backup", "hard", "acl"];
+pub(crate) const POOL_ONLY: [&str; 6] = ["resolve", "weight", "priority", "backup", "hard", "acl"];
 
 fn weight(value: &DeValue<'_>) -> Result<u16, Fault> {
     integer(value, 1..=WEIGHT_MAX, "weight").map_err(|fault| {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use toml::de::DeValue;
 
 use super::show::{FOREVER, Show, words};
-use super::{Fits, Key, Told, keys, put, table, word};
+use super::{InDiff, Key, Scope, keys, put, table, word};
 use crate::cluster::{
     CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
 };
@@ -24,7 +24,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: a name.
     ///
     ///     name = "web"
-    name = name, required: Some("\"web\""), told: Told::Never;
+    name = name, required: Some("\"web\""), in_diff: InDiff::Never;
 
     /// The transport protocol that the service balances.
     /// Values: `"tcp"` or `"udp"`.
@@ -32,7 +32,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// With UDP, all datagrams from one client address and port form a flow, and go to the same server (docs/udp.md).
     ///
     ///     transport = "udp"
-    transport, read: Some(transport), show: |service| service.transport.show(), told: Told::First;
+    transport, read: Some(transport), show: |service| service.transport.show(), in_diff: InDiff::First;
 
     /// The addresses on which the service accepts clients.
     /// Values: a list of at most 64 addresses with ports, or Unix sockets as `"unix:/PATH"` or `"/PATH"`.
@@ -43,7 +43,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A service needs no `listen` if it is the target of a `[[service.route]]`, or if it has `[service.dsr]`.
     ///
     ///     listen = ["192.0.2.100:80", "unix:/run/cygnet/web.sock"]
-    listen, show: |service| service.listen.show(), default: Some("none; required"), fits: Fits::Passing, told: Told::Always;
+    listen, show: |service| service.listen.show(), default: Some("none; required"), scope: Scope::NotDsr, in_diff: InDiff::Always;
 
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
     /// Values: `"proxy"` or `"kernel"`.
@@ -57,7 +57,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// - With `transparent`, servers see the real client address, and need such a virtual address as their gateway.
     ///
     ///     forward = "kernel"
-    forward = word::<Forward>, fits: Fits::Passing, told: Told::Set;
+    forward = word::<Forward>, scope: Scope::NotDsr, in_diff: InDiff::IfNotDefault;
 
     /// The load-balancing algorithm, which selects the server for a client that has no sticky server.
     /// Values: `"round-robin"`, `"least-connections"`, `"priority"`, `"source-hash"` or `"source-port-hash"`.
@@ -72,14 +72,14 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Kernel forwarding supports the two hashes and `"priority"`. `[service.dsr]` supports only the two hashes.
     ///
     ///     algorithm = "least-connections"
-    algorithm = word::<Algorithm>, told: Told::Always, common: true,
+    algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
         default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#);
 
     /// Sends a returning client to the same server, for this long after its last connection.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
     ///
     ///     sticky = "30m"
-    sticky = sticky, fits: Fits::Proxied, told: Told::Always, common: true;
+    sticky = sticky, scope: Scope::Proxied, in_diff: InDiff::Always, inheritable: true;
 
     /// Selects how `sticky` identifies a client.
     /// Values: `"address"`, `"mqtt-client"`, `"rdp-user"` or `"tls-name"`.
@@ -98,13 +98,13 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     sticky = "12h"
     ///     sticky_by = "mqtt-client"
-    sticky_by = word::<StickyBy>, fits: Fits::Tcp;
+    sticky_by = word::<StickyBy>, scope: Scope::ProxiedTcp;
 
     /// Closes a client's connection if its selected server fails, instead of trying another server.
     /// Values: `true` or `false`.
     ///
     ///     stubborn = true
-    stubborn = boolean, fits: Fits::Proxied, common: true;
+    stubborn = boolean, scope: Scope::Proxied, inheritable: true;
 
     /// The access list that decides which clients may use the service.
     /// Values: the name of an `[[acl]]`.
@@ -113,7 +113,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// `country` entries.
     ///
     ///     clients = "customers"
-    clients = name, fits: Fits::Passing, common: true;
+    clients = name, scope: Scope::NotDsr, inheritable: true;
 
     /// Accepts the PROXY protocol from the load balancers in this access list, to learn the real client address.
     /// Values: the name of an `[[acl]]`.
@@ -127,7 +127,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// permit that address.
     ///
     ///     accept_proxy = "front-balancers"
-    accept_proxy = name, fits: Fits::Tcp;
+    accept_proxy = name, scope: Scope::ProxiedTcp;
 
     /// Limits how many new connections one client may open within a period.
     /// Values: `"COUNT/PERIOD"`, with 1 to 10000 connections and a period of 1 s to 1 h.
@@ -142,13 +142,13 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Up to 65,536 clients are tracked at a time.
     ///
     ///     client_rate = "100/10s"
-    client_rate = client_rate, fits: Fits::Passing, common: true;
+    client_rate = client_rate, scope: Scope::NotDsr, inheritable: true;
 
     /// How long Cygnet waits for a server to accept a connection before it tries the next server.
     /// Values: 1 ms to 1 h.
     ///
     ///     connect_timeout = "1s"
-    connect_timeout = |v| duration(v, Duration::from_millis(1)..=HOUR), fits: Fits::Proxied, told: Told::Always, common: true;
+    connect_timeout = |v| duration(v, Duration::from_millis(1)..=HOUR), scope: Scope::Proxied, in_diff: InDiff::Always, inheritable: true;
 
     /// How long Cygnet keeps retrying servers that refuse a client's connection, if no other server is available.
     /// Values: 0 s to 1 h.
@@ -157,7 +157,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// known to be down.
     ///
     ///     connect_retry = "5s"
-    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), fits: Fits::Tcp, common: true;
+    connect_retry = |v| duration(v, Duration::ZERO..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// How long a server is avoided after a connection to it has failed.
     /// Values: 0 s to 24 h.
@@ -169,7 +169,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// takes the address over therefore avoids the same servers.
     ///
     ///     blacklist = "10s"
-    blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), told: Told::Always, common: true;
+    blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;
 
     /// The maximum number of concurrent connections to the service on each node.
     /// Values: 1 to 1000000, or 0 for no limit.
@@ -177,7 +177,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Each server's own `max` applies as well. Connections to the `[service.abuse]` server do not count.
     ///
     ///     max = 5000
-    max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), fits: Fits::Proxied;
+    max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied;
 
     /// The number of clients that may wait for a free connection when the service, or all its servers, have reached `max`.
     /// Values: 0 to 100000; with 0, such clients are refused at once.
@@ -191,7 +191,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     max = 500
     ///     queue = 1000
-    queue = |v| integer(v, 0..=QUEUE_MAX, "number of clients"), fits: Fits::Tcp, common: true;
+    queue = |v| integer(v, 0..=QUEUE_MAX, "number of clients"), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// The maximum time that a client waits in the `queue`.
     /// Values: 1 s to 1 h.
@@ -199,7 +199,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The client is then sent to the emergency server if there is one, or refused. With `[service.http]`, a refused client gets status 503.
     ///
     ///     queue_timeout = "30s"
-    queue_timeout = |v| duration(v, SECOND..=HOUR), fits: Fits::Tcp, common: true;
+    queue_timeout = |v| duration(v, SECOND..=HOUR), scope: Scope::ProxiedTcp, inheritable: true;
 
     /// The time over which a returning server's share of new connections ramps up to its full weight.
     /// Values: 1 s to 1 h.
@@ -211,7 +211,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Cygnet itself starts, or when another node takes the address over.
     ///
     ///     slow_start = "1m"
-    slow_start = |v| duration(v, SECOND..=HOUR), default: Some("none; the server gets its full share at once"), fits: Fits::Proxied, common: true;
+    slow_start = |v| duration(v, SECOND..=HOUR), default: Some("none; the server gets its full share at once"), scope: Scope::Proxied, inheritable: true;
 
     /// Closes a connection or UDP flow after this long without data in either direction.
     /// Values: 1 s to 30 days, or `"never"`.
@@ -224,7 +224,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
         read: Some(|service, v| put(&mut service.idle_timeout, v, |v| duration_or_never(v, SECOND..=MONTH))),
         show: |service| service.idle_timeout.map_or(Some("never".into()), |time| time.show()),
         default: Some(r#"`"1h"` for TCP; `"1m"` for UDP"#),
-        fits: Fits::Proxied, told: Told::Always, common: true;
+        scope: Scope::Proxied, in_diff: InDiff::Always, inheritable: true;
 
     /// Closes both directions of a connection as soon as one side has closed, instead of allowing a half-closed connection.
     /// Values: `"off"`; `"up"` (when the server closes); `"down"` (when the client closes); `"both"` (when either closes).
@@ -232,13 +232,13 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Pending data is sent first. With `"off"`, Cygnet passes the FIN on, and the other direction stays open.
     ///
     ///     fast_close = "up"
-    fast_close = word::<FastClose>, fits: Fits::Tcp, common: true;
+    fast_close = word::<FastClose>, scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Enables TCP keepalive on the connections to clients and to servers.
     /// Values: `true` or `false`.
     ///
     ///     keepalive = true
-    keepalive = boolean, fits: Fits::Tcp, common: true;
+    keepalive = boolean, scope: Scope::ProxiedTcp, inheritable: true;
 
     /// Uses the client's own IP address as the source address of the connection to the server.
     /// Values: `true` or `false`.
@@ -258,7 +258,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// ```
     ///
     ///     transparent = true
-    transparent = boolean, fits: Fits::Passing;
+    transparent = boolean, scope: Scope::NotDsr;
 
     /// Lets the servers send their responses directly to the clients, so that only requests pass through the nodes.
     /// Values: `true` or `false`.
@@ -268,7 +268,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     forward = "kernel"
     ///     direct_return = true
-    direct_return = boolean, fits: Fits::Passing;
+    direct_return = boolean, scope: Scope::NotDsr;
 
     /// The source address of this service's connections to its servers.
     /// Values: an IP address.
@@ -283,7 +283,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: `true` or `false`.
     ///
     ///     dummy = true
-    dummy = boolean, fits: Fits::Tcp;
+    dummy = boolean, scope: Scope::ProxiedTcp;
 
     /// The number of idle connections that Cygnet keeps open to the servers, without any client.
     /// Values: 0 to 1000.
@@ -292,7 +292,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// refuses one is blacklisted. Do not use this with databases: they count connections that never log in, and may block the node.
     ///
     ///     idlers = 10
-    idlers = |v| integer(v, 0..=IDLERS_MAX, "number of connections"), fits: Fits::Tcp;
+    idlers = |v| integer(v, 0..=IDLERS_MAX, "number of connections"), scope: Scope::ProxiedTcp;
 
     /// The number of usable servers below which `cygnet status` reports `DEGRADED`.
     /// Values: 1 up to the number of servers.
@@ -311,7 +311,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     when_none = "refuse"
     ///     [service.check]
     ///     type = "http"
-    when_none = word::<WhenNone>, fits: Fits::Passing;
+    when_none = word::<WhenNone>, scope: Scope::NotDsr;
 
     /// Selects whether one or all of the database servers that report to be the primary get clients.
     /// Values: `"one"` or `"many"`.
@@ -323,7 +323,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [service.check]
     ///     type = "postgresql"
     ///     role = "primary"
-    primaries = word::<Primaries>, fits: Fits::Passing;
+    primaries = word::<Primaries>, scope: Scope::NotDsr;
 
     /// The destination of the access log, which has one line for each connection or, with `[service.http]`, for each request.
     /// Values: `"stdout"`, `"syslog"`, `"syslog:ADDRESS:PORT"`, the absolute path of a file, or `"off"`.
@@ -333,7 +333,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// have a log. See docs/logging.md.
     ///
     ///     log = "/var/log/cygnet/web.log"
-    log = log, fits: Fits::Passing, common: true;
+    log = log, scope: Scope::NotDsr, inheritable: true;
 
     /// The format of the lines in the access log.
     /// Values: `"json"`, `"haproxy"` or `"combined"`.
@@ -343,7 +343,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     log = "syslog"
     ///     log_format = "haproxy"
-    log_format = word::<LogFormat>, fits: Fits::Passing, common: true;
+    log_format = word::<LogFormat>, scope: Scope::NotDsr, inheritable: true;
 
     /// Checks the health of the service's servers at regular intervals (docs/health-checks.md).
     ///
@@ -390,7 +390,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     [service.http]
     ///     forwarded = "replace"
-    http, table: Some("[service.http]"), show: |service| table(service.http.as_ref()), fits: Fits::Tcp;
+    http, table: Some("[service.http]"), show: |service| table(service.http.as_ref()), scope: Scope::ProxiedTcp;
 
     /// Terminates the clients' TLS connections (docs/tls.md).
     ///
@@ -400,7 +400,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [service.tls]
     ///     certificate = "/etc/cygnet/shop.crt"
     ///     key = "/etc/cygnet/shop.key"
-    tls, table: Some("[service.tls]"), show: |service| table(service.tls.as_ref()), fits: Fits::Tcp;
+    tls, table: Some("[service.tls]"), show: |service| table(service.tls.as_ref()), scope: Scope::ProxiedTcp;
 
     /// Passes TLS connections to other services by their server name (SNI), without decrypting them.
     ///
@@ -410,7 +410,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     [[service.route]]
     ///     names = ["mail.example.org", "*.mail.example.org"]
     ///     service = "mail"
-    route, table: Some("[[service.route]]"), show: |service| table(service.routes.first()), fits: Fits::Tcp;
+    route, table: Some("[[service.route]]"), show: |service| table(service.routes.first()), scope: Scope::ProxiedTcp;
 
     /// Defines a backend server of the service.
     ///
@@ -428,7 +428,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///
     ///     [service.emergency]
     ///     address = "10.1.0.13:80"
-    emergency, table: Some("[service.emergency]"), show: |service| table(service.emergency.as_ref()), fits: Fits::Passing;
+    emergency, table: Some("[service.emergency]"), show: |service| table(service.emergency.as_ref()), scope: Scope::NotDsr;
 
     /// Defines a server for the clients that `clients` denies or that exceed `client_rate`, which would otherwise be refused.
     ///
@@ -438,7 +438,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     client_rate = "100/10s"
     ///     [service.abuse]
     ///     address = "unix:/run/tarpit.sock"
-    abuse, table: Some("[service.abuse]"), show: |service| table(service.abuse.as_ref()), fits: Fits::Proxied;
+    abuse, table: Some("[service.abuse]"), show: |service| table(service.abuse.as_ref()), scope: Scope::Proxied;
 };
 
 pub(crate) const ROUTE: &[Key<Route>] = keys! {
@@ -479,13 +479,13 @@ fn transport(service: &mut Service, value: &DeValue<'_>) -> Result<(), Fault> {
     service.transport = word(value)?;
     // An `idle_timeout` from `[defaults]` is meant for TCP.
     if service.transport == Transport::Udp {
-        service.idle_timeout = usual(service.transport).idle_timeout;
+        service.idle_timeout = default_service(service.transport).idle_timeout;
     }
     Ok(())
 }
 
 /// A service with the default values for this transport.
-pub(crate) fn usual(transport: Transport) -> Service {
+pub(crate) fn default_service(transport: Transport) -> Service {
     let idle_timeout = match transport {
         Transport::Tcp => DEFAULT_IDLE_TIMEOUT,
         Transport::Udp => DEFAULT_UDP_IDLE_TIMEOUT,

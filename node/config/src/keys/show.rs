@@ -73,14 +73,14 @@ impl Show for PathBuf {
     }
 }
 
-macro_rules! as_they_are {
+macro_rules! show_as_value {
     ($($type:ty),+) => { $(impl Show for $type {
         fn show(&self) -> Option<Value> {
             Some(Value::from(*self))
         }
     })+ };
 }
-as_they_are!(bool, u8, u32, i32);
+show_as_value!(bool, u8, u32, i32);
 
 impl Show for u64 {
     fn show(&self) -> Option<Value> {
@@ -94,14 +94,14 @@ impl Show for u16 {
     }
 }
 
-macro_rules! as_text {
+macro_rules! show_as_text {
     ($($type:ty),+) => { $(impl Show for $type {
         fn show(&self) -> Option<Value> {
             Some(self.to_string()).filter(|text| !text.is_empty()).map(Value::from)
         }
     })+ };
 }
-as_text!(String, IpAddr, SocketAddr, Endpoint, ClientRate, Certificate, LogTo);
+show_as_text!(String, IpAddr, SocketAddr, Endpoint, ClientRate, Certificate, LogTo);
 
 impl Show for Ipv4Addr {
     fn show(&self) -> Option<Value> {

@@ -9,7 +9,7 @@ use super::{Key, keys, word};
 use crate::model::{CLUSTER_CERTIFICATE, Certificate, TlsConnect, TlsListen, TlsVersion};
 use crate::problem::Fault;
 use crate::section::{shortened, wrong_type};
-use crate::secure::WORDS_BYTES_MAX;
+use crate::tls::LIST_BYTES_MAX;
 use crate::values::{PATH_BYTES_MAX, boolean, host, name_text, path};
 
 pub(crate) const TLS: &[Key<TlsListen>] = keys! {
@@ -106,7 +106,7 @@ pub(crate) const TLS: &[Key<TlsListen>] = keys! {
     alpn, show: |tls| tls.alpn.show();
 };
 
-pub(crate) const TOWARDS_SERVER: &[Key<TlsConnect>] = keys! {
+pub(crate) const SERVER_TLS: &[Key<TlsConnect>] = keys! {
     /// The name that Cygnet sends to the server (SNI), and that the server's certificate must match.
     /// Values: a host name or an address.
     ///
@@ -149,7 +149,7 @@ pub(super) fn certificate(value: &DeValue<'_>) -> Result<Certificate, Fault> {
 fn ciphers(value: &DeValue<'_>) -> Result<String, Fault> {
     let remedy = "write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"";
     let list = value.as_str().ok_or_else(|| wrong_type("a string", value, remedy))?;
-    if list.is_empty() || list.len() > WORDS_BYTES_MAX || !list.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if list.is_empty() || list.len() > LIST_BYTES_MAX || !list.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Fault::new(format!("\"{}\" is not a list of ciphers", shortened(list)), remedy));
     }
     Ok(list.to_owned())

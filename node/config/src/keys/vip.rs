@@ -9,7 +9,7 @@ use cygnet_netlink::wire::vrrp::ChecksumForm;
 use toml::de::DeValue;
 
 use super::show::{Show, words};
-use super::{Key, Told, keys, put, table, word};
+use super::{InDiff, Key, keys, put, table, word};
 use crate::model::{Endpoint, LocalCheck, Transport, Vip, VipAuth, VipKey};
 use crate::problem::Fault;
 use crate::secrets::Mask;
@@ -21,7 +21,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// Values: a name.
     ///
     ///     name = "www"
-    name = name, required: Some("\"www\""), told: Told::Never, restarts: true;
+    name = name, required: Some("\"www\""), in_diff: InDiff::Never, restarts: true;
 
     /// The virtual IP address, which moves between the nodes.
     /// Values: an IPv4 or IPv6 address without a prefix length; not a node's own address.
@@ -32,7 +32,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     address,
         show: |vip| if let [one] = &vip.addresses[..] { one.show() } else { None },
         required: Some("\"192.0.2.100\""), default: Some("none; required unless `addresses` is set"),
-        told: Told::Never, restarts: true;
+        in_diff: InDiff::Never, restarts: true;
 
     /// Several virtual IP addresses that share one election and move together, as an alternative to `address`.
     /// Values: a list of 1 to 255 addresses of one family; CARP allows both families.
@@ -53,7 +53,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     addresses = ["192.0.2.100", "192.0.2.101"]
     addresses,
         show: |vip| if vip.addresses.len() > 1 { vip.addresses.show() } else { None },
-        told: Told::Never, restarts: true;
+        in_diff: InDiff::Never, restarts: true;
 
     /// The protocol that elects the holder of the address.
     /// Values: `"vrrp3"`, `"vrrp2"` or `"carp"`.
@@ -63,13 +63,13 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// counter of 1, which OpenBSD compares first. A demoted holder is thus replaced even without preemption.
     ///
     ///     protocol = "vrrp3"
-    protocol = word::<Protocol>, required: Some("\"vrrp3\""), told: Told::Always, restarts: true;
+    protocol = word::<Protocol>, required: Some("\"vrrp3\""), in_diff: InDiff::Always, restarts: true;
 
     /// The virtual router ID (VRRP) or the vhid (CARP).
     /// Values: 1 to 255, unique for each protocol and address family.
     ///
     ///     id = 51
-    id = |v| integer(v, 1..=255, "identifier (VRID or vhid)"), required: Some("51"), told: Told::Always, restarts: true;
+    id = |v| integer(v, 1..=255, "identifier (VRID or vhid)"), required: Some("51"), in_diff: InDiff::Always, restarts: true;
 
     /// Selects whether Cygnet or another daemon, such as keepalived, moves the address.
     /// Values: `"hold"` or `"watch"`.
@@ -79,7 +79,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///   survive when the other daemon moves it (docs/moves.md).
     ///
     ///     mode = "hold"
-    mode = word::<Mode>, required: Some("\"hold\""), told: Told::Always, restarts: true;
+    mode = word::<Mode>, required: Some("\"hold\""), in_diff: InDiff::Always, restarts: true;
 
     /// The time between two advertisements of the holder.
     /// Values: 10 ms to 40.95 s in steps of 10 ms (`vrrp3`); whole seconds from 1 s to 255 s (`vrrp2`) or to 254 s (`carp`).
@@ -91,7 +91,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// - `carp` restarts the election, because the interval is part of a host's rank.
     ///
     ///     interval = "200ms"
-    interval, show: |vip| vip.interval.show(), told: Told::Always;
+    interval, show: |vip| vip.interval.show(), in_diff: InDiff::Always;
 
     /// Lets a node take the address from a working holder that has a lower priority.
     /// Values: `true` or `false`.
@@ -100,7 +100,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     /// `cygnet switchover`, or restart the node.
     ///
     ///     preempt = false
-    preempt = boolean, told: Told::Always;
+    preempt = boolean, in_diff: InDiff::Always;
 
     /// How long a node waits before it takes the address from a holder that has a lower priority.
     /// Values: 0 s to 1000 s.
@@ -132,7 +132,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     at_deadline,
         read: Some(|vip, v| put(&mut vip.patience.at_deadline, v, word::<AtDeadline>)),
         show: |vip| vip.patience.deadline.and(vip.patience.at_deadline.show()),
-        default: Some("`\"close\"`"), told: Told::Given;
+        default: Some("`\"close\"`"), in_diff: InDiff::IfPresent;
 
     /// The shared password that authenticates CARP or VRRPv2 advertisements.
     /// Values: at most 19 bytes (`carp`), or at most 8 bytes (`vrrp2`).
@@ -145,7 +145,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///
     ///     protocol = "carp"
     ///     password = "secret"
-    password, show: |vip| vip.password.show(), told: Told::Always, mask: Some(Mask::Whole);
+    password, show: |vip| vip.password.show(), in_diff: InDiff::Always, mask: Some(Mask::Whole);
 
     /// Signs advertisements with a shared key, compatibly with `auth_hmac` of keepalived 2.4.
     /// Applies to: VRRP addresses without `password`.
@@ -238,7 +238,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
     /// Values: a loopback address with a port, or a Unix socket as `"unix:/PATH"`.
     ///
     ///     address = "127.0.0.1:53"
-    address = own_address, required: Some("\"127.0.0.1:53\""), told: Told::Always;
+    address = local_address, required: Some("\"127.0.0.1:53\""), in_diff: InDiff::Always;
 
     /// The transport protocol over which the local program is checked.
     /// Values: `"tcp"` or `"udp"`.
@@ -249,7 +249,7 @@ pub(crate) const LOCAL_CHECK: &[Key<LocalCheck>] = keys! {
 };
 
 /// Parses a loopback address or a Unix socket. With any other address, all nodes would check the same program.
-fn own_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
+fn local_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     let address = server(value)?;
     let is_own = match &address {
         Endpoint::Inet(at) => at.ip().is_loopback(),
@@ -259,7 +259,8 @@ fn own_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
     if is_own {
         return Ok(address);
     }
-    let what = format!("{address} is not a loopback address, so the nodes would not each check their own program");
+    let what =
+        format!("{address} is not a loopback address, so the nodes would not each check their own program");
     Err(Fault::new(what, "have the program listen on 127.0.0.1 too, and write \"127.0.0.1:PORT\""))
 }
 
@@ -338,7 +339,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
 };
 
 /// A virtual address with the default values and no addresses.
-pub(crate) fn usual_vip() -> Vip {
+pub(crate) fn default_vip() -> Vip {
     Vip {
         name: String::new(),
         addresses: Vec::new(),

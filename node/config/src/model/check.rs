@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use super::{Certificate, TlsConnect, Transport, Way};
+use super::{Certificate, DataPath, TlsConnect, Transport};
 
 /// Default of `interval`.
 pub const DEFAULT_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -22,7 +22,7 @@ const STATUSES: (u16, u16) = (200, 599);
 
 /// The location of a password: a file on each node, or a secret that the cluster stores. Certificates have the same two
 /// locations.
-pub type PasswordPlace = Certificate;
+pub type SecretSource = Certificate;
 
 /// A health check, which each node runs against each server of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,9 +44,9 @@ pub struct Check {
     /// Whether connections to a server that is down are closed (`on_down = "close"`).
     pub closes: bool,
     /// Further exchanges of a TCP or TLS check. Each `expect` may match anywhere in the response.
-    pub steps: Vec<Talk>,
+    pub steps: Vec<SendExpect>,
     /// The location of the login password, if there is one.
-    pub password: Option<PasswordPlace>,
+    pub password: Option<SecretSource>,
     /// TLS settings for the check alone; `None` uses those of the server.
     pub tls: Option<TlsConnect>,
 }
@@ -74,7 +74,8 @@ impl Check {
     #[must_use]
     pub fn role(&self) -> Role {
         match &self.kind {
-            CheckKind::Known(Asked { role, .. }) | CheckKind::Patroni(PatroniCheck { role, .. }) => *role,
+            CheckKind::Protocol(ProtocolCheck { role, .. })
+            | CheckKind::Patroni(PatroniCheck { role, .. }) => *role,
             _ => Role::Any,
         }
     }
@@ -88,8 +89,8 @@ impl Check {
     /// The default of [`Check::closes`]. A busy UDP flow never ends, so it would stay with a dead server for ever. With kernel
     /// forwarding, the clients of a dead server would wait for a long timeout.
     #[must_use]
-    pub fn closes_usually(transport: Transport, way: Way) -> bool {
-        transport == Transport::Udp || way == Way::Kernel
+    pub fn closes_by_default(transport: Transport, data_path: DataPath) -> bool {
+        transport == Transport::Udp || data_path == DataPath::Kernel
     }
 }
 
@@ -97,15 +98,15 @@ impl Check {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckKind {
     /// A TCP connection, with an optional send/expect exchange.
-    Tcp(Talk),
+    Tcp(SendExpect),
     /// A TLS handshake, with an optional send/expect exchange.
-    Tls(Talk),
+    Tls(SendExpect),
     /// An HTTP/1.1 request, over TLS if the server or the check has TLS settings.
     Http(HttpCheck),
     /// A datagram that must get a response.
-    Udp(Talk),
+    Udp(SendExpect),
     /// A request in the server's own protocol.
-    Known(Asked),
+    Protocol(ProtocolCheck),
     /// A gRPC health request for the named service, or for the whole server.
     Grpc(Option<String>),
     /// Patroni's REST API reports the state and the role of its PostgreSQL.
@@ -122,7 +123,7 @@ impl CheckKind {
             Self::Http(HttpCheck { tls: true, .. }) => "https",
             Self::Http(_) => "http",
             Self::Udp(_) => "udp",
-            Self::Known(asked) => asked.protocol.word(),
+            Self::Protocol(protocol_check) => protocol_check.protocol.word(),
             Self::Grpc(_) => "grpc",
             Self::Patroni(_) => "patroni",
         }
@@ -202,7 +203,7 @@ impl ServerProtocol {
 
     /// Whether the client negotiates TLS within the protocol, as with STARTTLS.
     #[must_use]
-    pub fn asks_for_tls(self) -> bool {
+    pub fn negotiates_tls(self) -> bool {
         matches!(self, Self::MySql | Self::PostgreSql)
     }
 
@@ -214,7 +215,7 @@ impl ServerProtocol {
 
     /// Whether the protocol also runs over UDP.
     #[must_use]
-    pub fn has_datagrams(self) -> bool {
+    pub fn supports_udp(self) -> bool {
         matches!(self, Self::Dns | Self::Sip | Self::Radius)
     }
 }
@@ -233,7 +234,7 @@ pub enum Role {
 
 /// The settings of a check that speaks the server's own protocol.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Asked {
+pub struct ProtocolCheck {
     /// The protocol.
     pub protocol: ServerProtocol,
     /// Whether the check uses UDP, like the clients of the service.
@@ -250,7 +251,7 @@ pub struct Asked {
     pub ehlo: Option<String>,
 }
 
-impl Asked {
+impl ProtocolCheck {
     /// The simplest check of this protocol.
     #[must_use]
     pub const fn new(protocol: ServerProtocol) -> Self {
@@ -268,7 +269,7 @@ impl Asked {
 
 /// The data that a check sends, and the bytes with which the response must begin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Talk {
+pub struct SendExpect {
     /// The data to send; may be empty.
     pub send: Vec<u8>,
     /// The expected bytes. If empty, a TCP check reads nothing, and a UDP check accepts any response.

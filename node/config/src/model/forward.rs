@@ -14,7 +14,7 @@ pub enum Forward {
 
 /// The data path of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum DataPath {
     /// Cygnet's proxy.
     Proxy,
     /// Kernel forwarding.
@@ -26,11 +26,11 @@ pub enum Way {
 impl Service {
     /// The data path of this service.
     #[must_use]
-    pub fn way(&self) -> Way {
+    pub fn data_path(&self) -> DataPath {
         match self.forward {
-            _ if self.dsr.is_some() => Way::Direct,
-            Forward::Kernel => Way::Kernel,
-            Forward::Proxy => Way::Proxy,
+            _ if self.dsr.is_some() => DataPath::Direct,
+            Forward::Kernel => DataPath::Kernel,
+            Forward::Proxy => DataPath::Proxy,
         }
     }
 }

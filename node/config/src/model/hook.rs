@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::events::{ConditionKind, Event, Severity};
 
-use super::{PasswordPlace, TlsConnect};
+use super::{SecretSource, TlsConnect};
 use crate::keys::Words;
 
 /// Default of `timeout`.
@@ -21,7 +21,7 @@ pub struct Hook {
     /// Its name.
     pub name: String,
     /// The events that trigger the hook; at least one.
-    pub events: Vec<Occasion>,
+    pub events: Vec<Trigger>,
     /// The subjects that the hook is restricted to, as `cygnet events` shows them; empty for all.
     pub about: Vec<String>,
     /// The program by its absolute path, and its arguments; empty if there is a URL.
@@ -31,7 +31,7 @@ pub struct Hook {
     /// The header that has the secret. Default `Authorization`.
     pub header: String,
     /// The location of that header's value; with `None`, the header is not sent.
-    pub secret: Option<PasswordPlace>,
+    pub secret: Option<SecretSource>,
     /// TLS towards the URL; `None`: the defaults.
     pub tls: Option<TlsConnect>,
     /// The time after which a run fails.
@@ -46,7 +46,7 @@ pub struct Hook {
 
 /// A kind or severity of event that triggers a hook.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occasion {
+pub enum Trigger {
     /// A node has become the holder of a virtual address.
     Active,
     /// A node has become a standby for a virtual address.
@@ -71,7 +71,7 @@ pub enum Occasion {
     Condition(ConditionKind),
 }
 
-impl Occasion {
+impl Trigger {
     /// The keyword in the cluster file.
     #[must_use]
     pub fn name(self) -> &'static str {
@@ -103,7 +103,7 @@ impl Hook {
     #[must_use]
     pub fn follows_holder(&self, subject: &str) -> bool {
         let is_about = self.about.is_empty() || self.about.iter().any(|about| about == subject);
-        self.latest_only && self.events.contains(&Occasion::Active) && is_about
+        self.latest_only && self.events.contains(&Trigger::Active) && is_about
     }
 
     /// Whether an event triggers this hook. Events that hooks cause never do, because that would loop.
@@ -113,10 +113,10 @@ impl Hook {
         let condition = ConditionKind::of_event(&event.kind);
         // The end of a condition goes to the hooks that got its beginning.
         let severity = condition.and_then(ConditionKind::severity).unwrap_or(event.severity);
-        let is_for = |occasion: &Occasion| match occasion {
-            Occasion::Warning => severity != Severity::Info,
-            Occasion::Alert => severity == Severity::Alert,
-            Occasion::Condition(kind) => condition == Some(*kind),
+        let is_for = |occasion: &Trigger| match occasion {
+            Trigger::Warning => severity != Severity::Info,
+            Trigger::Alert => severity == Severity::Alert,
+            Trigger::Condition(kind) => condition == Some(*kind),
             kind => event.kind == kind.word(),
         };
         let is_own_failure =

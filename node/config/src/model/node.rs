@@ -48,9 +48,9 @@ pub struct NodeConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiRoles {
     /// Users with full access.
-    pub operators: Vec<Whom>,
+    pub operators: Vec<Grantee>,
     /// Users with read-only access.
-    pub readers: Vec<Whom>,
+    pub readers: Vec<Grantee>,
 }
 
 /// The remote API.
@@ -64,7 +64,7 @@ pub struct Remote {
 
 /// A user, group or certificate to which a role is granted.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Whom {
+pub enum Grantee {
     /// The holder of a client certificate with this name (`[remote]`).
     Certificate(String),
     /// A local user.

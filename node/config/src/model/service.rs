@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::{
-    Check, ClientRate, Conduct, Direct, Endpoint, Forward, Http, LogFormat, LogTo, Route, Server, TlsListen,
+    Check, ClientRate, Direct, Endpoint, Forward, Http, LogFormat, LogTo, Quirks, Route, Server, TlsListen,
 };
 use crate::cluster::{
     DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
@@ -102,7 +102,7 @@ pub struct Service {
     /// Its servers; names are unique within the service.
     pub servers: Vec<Server>,
     /// Compatibility switches that no configuration key sets.
-    pub conduct: Conduct,
+    pub quirks: Quirks,
 }
 
 impl Service {
@@ -149,7 +149,7 @@ impl Service {
             tls: None,
             routes: Vec::new(),
             servers: Vec::new(),
-            conduct: Conduct::default(),
+            quirks: Quirks::default(),
         }
     }
 

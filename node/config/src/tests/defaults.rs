@@ -98,21 +98,20 @@ fn a_changed_default_is_a_change_of_each_service_that_has_it() {
 #[test]
 fn a_wrong_default_is_named_once_and_at_its_place() {
     // From the table, so that a new key does not have to be written here, too.
-    let common: Vec<&str> =
-        crate::keys::SERVICE.iter().filter(|key| key.common).map(|key| key.name).collect();
-    assert!(common.contains(&"sticky") && !common.contains(&"listen"));
-    let unknown = format!("c:2:1: defaults.service.listen: unknown key; known here: {}", common.join(", "));
+    let inheritable: Vec<&str> =
+        crate::keys::SERVICE.iter().filter(|key| key.inheritable).map(|key| key.name).collect();
+    assert!(inheritable.contains(&"sticky") && !inheritable.contains(&"listen"));
+    let unknown =
+        format!("c:2:1: defaults.service.listen: unknown key; known here: {}", inheritable.join(", "));
     let wrong = [
         (
             "[defaults.service]\nsticky = 5\nclients = \"lan\"",
-            "c:2:10: defaults.service.sticky: expected a duration, not an integer; write a number with its unit, such as \"500ms\", \"3s\", \"30m\" or \"1h\"\n\
+            "c:2:10: defaults.service.sticky: expected a duration, not an integer; write a number with its \
+             unit, such as \"500ms\", \"3s\", \"30m\" or \"1h\"\n\
              c:3:11: defaults.service.clients: there is no access list lan; add it as [[acl]] with name and entries",
         ),
         ("[defaults.service]\nlisten = [\"192.0.2.100:80\"]", &unknown),
-        (
-            "[defaults]\nkeepalive = true",
-            "c:2:1: defaults.keepalive: unknown key; it belongs in [[service]]",
-        ),
+        ("[defaults]\nkeepalive = true", "c:2:1: defaults.keepalive: unknown key; it belongs in [[service]]"),
     ];
     for (defaults, expected) in wrong {
         let problems = parse_cluster(&format!("{defaults}\n{CLUSTER}{OTHERS}"), "c").unwrap_err();

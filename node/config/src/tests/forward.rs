@@ -1,6 +1,6 @@
 //! `forward = "kernel"`: what it can have, and what is refused with the reason and the remedy.
 
-use super::super::model::{Algorithm, Way};
+use super::super::model::{Algorithm, DataPath};
 use super::*;
 
 const KERNEL: &str = "listen = [\"192.0.2.100:80\"]\nforward = \"kernel\"";
@@ -19,7 +19,7 @@ fn a_service_of_the_kernel_chooses_servers_by_address_and_port_unless_it_says_ot
     ] {
         let cluster = forwarded(more, "priority = 2\nweight = 3").unwrap();
         let service = &cluster.services[0];
-        assert_eq!((service.way(), service.algorithm), (Way::Kernel, algorithm));
+        assert_eq!((service.data_path(), service.algorithm), (DataPath::Kernel, algorithm));
         assert_eq!(parse_cluster(&to_toml(&cluster), "c").unwrap(), cluster);
     }
 }
@@ -124,7 +124,9 @@ fn servers_that_answer_clients_themselves_get_their_packets_as_they_are() {
     );
     let logged = told("log = \"stdout\"", "");
     assert!(
-        logged.contains("service[web].log: with `direct_return` the kernel tracks no connections that could be logged"),
+        logged.contains(
+            "service[web].log: with `direct_return` the kernel tracks no connections that could be logged"
+        ),
         "{logged}"
     );
     let proxied = with(CLUSTER, "[[service.server]]", "direct_return = true\n[[service.server]]");
@@ -163,5 +165,5 @@ fn the_address_that_servers_see_is_virtual_and_moves_with_the_services() {
         "forward = \"kernel\"\nsource = \"10.1.0.100\"\n[[service.server]]",
     );
     let cluster = parse_cluster(&format!("{text}{inside}\nsync_group = \"g\""), "c").unwrap();
-    assert_eq!(check_pair(&parse_node(NODE, "n").unwrap(), &cluster), []);
+    assert_eq!(check_against_node(&parse_node(NODE, "n").unwrap(), &cluster), []);
 }

@@ -5,7 +5,7 @@ use cygnet_ha::consensus::LogLimits;
 use cygnet_ha::vip::{Mode, Protocol};
 
 use super::super::model::{
-    Algorithm, ApiRoles, Check, CheckKind, HttpCheck, PasswordPlace, Source, Talk, Whom,
+    Algorithm, ApiRoles, Check, CheckKind, Grantee, HttpCheck, SecretSource, SendExpect, Source,
 };
 use super::*;
 
@@ -51,8 +51,8 @@ member = [{ id = 1, name = "lb1", address = "[fd00::1]:7300" }, { id = 3, name =
     assert_eq!(node.source, Source::Fixed(vec!["10.0.0.1".parse().unwrap(), "fd00::1".parse().unwrap()]));
     assert_eq!(node.per_vip["www"].interface.as_deref(), Some("eth1"));
     assert_eq!(node.per_vip["www"].priority, Some(90));
-    let usual = LogLimits::default();
-    assert_eq!(node.storage, LogLimits { snapshot_entries: 1000, tail_bytes: 1 << 20, ..usual });
+    let default = LogLimits::default();
+    assert_eq!(node.storage, LogLimits { snapshot_entries: 1000, tail_bytes: 1 << 20, ..default });
     assert!(node.members[1].witness);
 }
 
@@ -65,14 +65,16 @@ fn the_api_for_other_machines_says_where_and_for_whom_and_needs_encrypted_links(
     let whole = "listen = \"10.0.0.1:7301\"\noperators = [\"anna\"]\nreaders = [\"*\"]";
     let remote = read(encrypted, whole).unwrap().remote.unwrap();
     assert_eq!(remote.listen.port(), 7301);
-    let roles =
-        ApiRoles { operators: vec![Whom::Certificate("anna".to_owned())], readers: vec![Whom::Everybody] };
+    let roles = ApiRoles {
+        operators: vec![Grantee::Certificate("anna".to_owned())],
+        readers: vec![Grantee::Everybody],
+    };
     assert_eq!(remote.roles, roles);
     for (before, lines, word) in [
         (encrypted, "operators = [\"anna\"]", "remote.listen: missing"),
         (encrypted, "listen = \"10.0.0.1:7301\"", "the remote API has no operators or readers"),
         (encrypted, "listen = \"10.0.0.1:7301\"\nreaders = [\"@netops\"]", "has the character '@'"),
-        (NODE, whole, "not encrypted"),
+        (NODE, whole, "no certificate authority"),
     ] {
         let problems = read(before, lines).unwrap_err();
         assert!(problems.contains(word), "{problems}");
@@ -145,7 +147,7 @@ fn a_check_gets_the_defaults_of_its_type_and_says_what_it_says() {
         cluster.services[0].check.clone().unwrap()
     };
     let plain = check("");
-    assert_eq!(plain, Check::new(CheckKind::Tcp(Talk::default())));
+    assert_eq!(plain, Check::new(CheckKind::Tcp(SendExpect::default())));
     assert_eq!((plain.interval, plain.timeout), (Duration::from_secs(2), Duration::from_secs(1)));
     assert_eq!((plain.rise, plain.fall, plain.closes), (2, 3, false));
     assert!(check("on_down = \"close\"").closes);
@@ -156,7 +158,7 @@ fn a_check_gets_the_defaults_of_its_type_and_says_what_it_says() {
         "no longer than the interval"
     );
     let bytes = check("send = \"PING\\r\\n\"\nexpect = \"hex:2B50\"");
-    assert_eq!(bytes.kind, CheckKind::Tcp(Talk { send: b"PING\r\n".to_vec(), expect: b"+P".to_vec() }));
+    assert_eq!(bytes.kind, CheckKind::Tcp(SendExpect { send: b"PING\r\n".to_vec(), expect: b"+P".to_vec() }));
     for expect in ["\"200-299, 401\"", "[\"200-299\", 401]"] {
         let CheckKind::Http(http) =
             check(&format!("type = \"http\"\nmethod = \"HEAD\"\nexpect = {expect}")).kind
@@ -173,9 +175,9 @@ fn a_check_gets_the_defaults_of_its_type_and_says_what_it_says() {
         assert_eq!(check(&format!("type = \"http\"\nhost = \"{host}\"")).kind, CheckKind::Http(expected));
     }
     let kept = check("type = \"mysql\"\nuser = \"cygnet\"\npassword = \"cluster:db\"");
-    assert_eq!(kept.password, Some(PasswordPlace::Cluster("db".to_owned())));
+    assert_eq!(kept.password, Some(SecretSource::Cluster("db".to_owned())));
     let file = check("type = \"redis\"\npassword = \"/etc/cygnet/redis\"");
-    assert_eq!(file.password, Some(PasswordPlace::File("/etc/cygnet/redis".into())));
+    assert_eq!(file.password, Some(SecretSource::File("/etc/cygnet/redis".into())));
 }
 
 #[test]

@@ -151,7 +151,10 @@ fn the_check_of_an_address_asks_a_program_of_the_node_itself() {
         (local.address.to_string().as_str(), local.transport),
         ("127.0.0.1:53", model::Transport::Udp)
     );
-    assert!(matches!(local.check.kind, model::CheckKind::Known(model::Asked { datagrams: true, .. })));
+    assert!(matches!(
+        local.check.kind,
+        model::CheckKind::Protocol(model::ProtocolCheck { datagrams: true, .. })
+    ));
     let cases = [
         ("type = \"tcp\"", ".check.address: missing; add `address = \"127.0.0.1:53\"`"),
         (
@@ -159,10 +162,7 @@ fn the_check_of_an_address_asks_a_program_of_the_node_itself() {
             ".check.address: 192.0.2.100:53 is not a loopback address, so the nodes would not each check their own program; have the program listen on 127.0.0.1 too, and write \"127.0.0.1:PORT\"",
         ),
         ("address = \"127.0.0.1:53\"\non_down = \"close\"", ".check.on_down: unknown key"),
-        (
-            "address = \"127.0.0.1:53\"\ntype = \"udp\"",
-            ".check.send: a UDP check needs data to send",
-        ),
+        ("address = \"127.0.0.1:53\"\ntype = \"udp\"", ".check.send: a UDP check needs data to send"),
     ];
     for (lines, told) in cases {
         assert!(wrong(&check(lines)).contains(told), "{lines}\n{}", wrong(&check(lines)));

@@ -22,12 +22,12 @@ fn the_complete_examples_of_the_manual_are_valid() {
     assert_eq!((file_kind(examples[0]), file_kind(examples[1])), (FileKind::Node, FileKind::Cluster));
     let node = parse_node(examples[0], "node.toml").unwrap();
     let cluster = parse_cluster(examples[1], "cluster.toml").unwrap();
-    assert_eq!(check_pair(&node, &cluster), []);
+    assert_eq!(check_against_node(&node, &cluster), []);
     let vip = examples[1].split("[[service]]").next().unwrap();
     for example in &examples[2..] {
         let cluster =
             parse_cluster(&format!("{vip}{example}"), "page").map_err(|problems| printed(&problems)).unwrap();
-        assert_eq!(check_pair(&node, &cluster), [], "{example}");
+        assert_eq!(check_against_node(&node, &cluster), [], "{example}");
     }
 }
 
@@ -42,7 +42,7 @@ fn each_deployment_in_the_examples_folder_is_valid() {
         let name = file.display().to_string();
         let text = std::fs::read_to_string(&file).unwrap();
         let cluster = parse_cluster(&text, &name).map_err(|problems| printed(&problems)).unwrap();
-        assert_eq!(check_pair(&node, &cluster), [], "{name}");
+        assert_eq!(check_against_node(&node, &cluster), [], "{name}");
         read += 1;
     }
     assert!(read >= 13, "{read}");
@@ -79,7 +79,8 @@ const SERVER: &str = "[[service.server]]\nname = 'first'\naddress = '10.1.0.10:8
 fn node_contexts(table: &str) -> Vec<String> {
     let node = format!("{NODE_HEAD}{NODE_CLUSTER}");
     let insecure = format!("{NODE_HEAD}[cluster]\nname = 'demo'\ninsecure = true\n");
-    let member = |id| format!("[[cluster.member]]\nid = {id}\nname = 'lb{id}'\naddress = '10.0.0.{id}:7300'\n");
+    let member =
+        |id| format!("[[cluster.member]]\nid = {id}\nname = 'lb{id}'\naddress = '10.0.0.{id}:7300'\n");
     match table {
         "node" => vec![format!("{NODE_HEAD}@{NODE_CLUSTER}"), format!("{NODE_HEAD}@")],
         "cluster" => vec![format!("{node}@"), format!("{insecure}@")],
@@ -108,7 +109,9 @@ fn cluster_contexts(table: &str) -> Vec<String> {
             let partner = vip.replace("www", "inside").replace("51", "52").replace(".100", ".102");
             vec![format!("{vip}@"), format!("{VIP}@"), format!("{vip}@{partner}sync_group = 'edge'")]
         }
-        "vip.auth" | "vip.auth.keys" => vec![format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = '/key' }}]\n@")],
+        "vip.auth" | "vip.auth.keys" => {
+            vec![format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = '/key' }}]\n@")]
+        }
         "vip.check" => vec![format!("{vip}[vip.check]\naddress = '127.0.0.1:53'\n@")],
         "service" => vec![format!("{service}@{SERVER}{mail}"), format!("{no_listener}@{SERVER}")],
         "service.server" => vec![format!("{service}[service.check]\n{SERVER}@")],
@@ -131,7 +134,8 @@ fn insert(context: &str, example: &str) -> String {
     let (before, after) = context.split_once('@').unwrap();
     let (earlier, table) = before.split_at(before.rfind("\n[").map_or(0, |at| at + 1));
     let key = |line: &str| line.split_once(" = ").map(|(key, _)| key.to_owned());
-    let replaced: Vec<_> = example.lines().take_while(|line| !line.starts_with('[')).filter_map(key).collect();
+    let replaced: Vec<_> =
+        example.lines().take_while(|line| !line.starts_with('[')).filter_map(key).collect();
     let kept = table.lines().filter(|line| key(line).is_none_or(|key| !replaced.contains(&key)));
     format!("{earlier}{}\n{example}\n{after}", kept.collect::<Vec<_>>().join("\n"))
 }
@@ -144,8 +148,9 @@ fn the_example_of_each_key_is_valid_in_its_table() {
         let (nodes, clusters) = (node_contexts(table.path), cluster_contexts(table.path));
         for Entry { path, example, .. } in &table.entries {
             let in_node = nodes.iter().map(|context| parse_node(&insert(context, example), "node").err());
-            let in_cluster =
-                clusters.iter().map(|context| parse_cluster_for(&node, &insert(context, example), "cluster").err());
+            let in_cluster = clusters
+                .iter()
+                .map(|context| parse_cluster_for(&node, &insert(context, example), "cluster").err());
             if let Some(problems) = in_node.chain(in_cluster).collect::<Option<Vec<_>>>() {
                 failures.push(format!("{path}:\n{}", printed(&problems.concat())));
             }
@@ -181,7 +186,7 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`service.idle_timeout`", format!("`\"{}\"` for UDP", format_duration(DEFAULT_UDP_IDLE_TIMEOUT))),
         ("`[[service.server]]`", format!("1 to {SERVERS_MAX} servers")),
         ("`service.server.weight`", format!("1 to {WEIGHT_MAX}\n")),
-        ("`service.check.rise`", format!("1 to {CHECK_ROW_MAX}\n")),
+        ("`service.check.rise`", format!("1 to {RISE_FALL_MAX}\n")),
         ("`service.check.path`", format!("at most {CHECK_PATH_MAX} bytes")),
         ("`service.check.send`", format!("1 to {CHECK_BYTES_MAX} bytes")),
         ("`service.tls.alpn`", format!("at most {ALPN_MAX} protocol")),

@@ -1,12 +1,12 @@
 //! Tests with valid files, invalid files and their exact errors, both files together, diffs, and arbitrary text.
 
+mod combined;
 mod defaults;
 mod forward;
 mod good;
 mod hooks;
 mod keys;
 mod manual;
-mod pair;
 mod properties;
 mod wrong_cluster;
 mod wrong_node;

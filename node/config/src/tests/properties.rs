@@ -12,10 +12,10 @@ use proptest::prelude::*;
 use super::super::diff::diff;
 use super::super::keys::Words;
 use super::super::model::{
-    Acl, AclEntry, AclMatch, Algorithm, Asked, Certificate, Check, CheckKind, ClientRate, ClusterConfig,
-    Direct, Endpoint, FastClose, Forwarded, Hook, Http, HttpCheck, HttpMethod, KeySource, LocalCheck,
-    Occasion, PasswordPlace, PatroniCheck, Place, Role, Route, Server, ServerProtocol, Service, StickyBy,
-    Talk, TlsConnect, TlsListen, TlsVersion, Transport, Vip, VipAuth, VipKey, WhenNone,
+    Acl, AclEntry, AclMatch, Algorithm, Certificate, Check, CheckKind, ClientRate, ClusterConfig, Direct,
+    DsrBinding, Endpoint, FastClose, Forwarded, Hook, Http, HttpCheck, HttpMethod, KeySource, LocalCheck,
+    PatroniCheck, ProtocolCheck, Role, Route, SecretSource, SendExpect, Server, ServerProtocol, Service,
+    StickyBy, TlsConnect, TlsListen, TlsVersion, Transport, Trigger, Vip, VipAuth, VipKey, WhenNone,
 };
 use super::*;
 
@@ -166,7 +166,7 @@ prop_compose! {
         timeout in any::<bool>(), [rise, fall] in [1u32..100, 1u32..100], closes: bool, tls in maybe(tls_connect()),
     ) -> Check {
         let statuses = format!("{first},{}-599", first + 5).parse().unwrap_or_default();
-        let talk = Talk { send, expect };
+        let talk = SendExpect { send, expect };
         let kind = match type_of {
             0 => CheckKind::Tcp(talk),
             1 => CheckKind::Http(HttpCheck {
@@ -180,13 +180,13 @@ prop_compose! {
                 contains: (fast && !head).then(|| "ready \"now\"".to_owned()),
             }),
             2 => CheckKind::Tls(talk),
-            3 => CheckKind::Known(Asked { role: Role::Replica, ..Asked::new(ServerProtocol::Redis) }),
-            4 => CheckKind::Known(Asked { user: Some("cygnet".to_owned()), ..Asked::new(ServerProtocol::MySql) }),
+            3 => CheckKind::Protocol(ProtocolCheck { role: Role::Replica, ..ProtocolCheck::new(ServerProtocol::Redis) }),
+            4 => CheckKind::Protocol(ProtocolCheck { user: Some("cygnet".to_owned()), ..ProtocolCheck::new(ServerProtocol::MySql) }),
             5 => CheckKind::Grpc(host),
             6 => CheckKind::Patroni(PatroniCheck { role: Role::Primary, query: head.then(|| "lag=1MB".to_owned()) }),
-            7 => CheckKind::Known(Asked { database: host, ..Asked::new(ServerProtocol::PostgreSql) }),
-            8 => CheckKind::Known(Asked { ehlo: host, ..Asked::new(ServerProtocol::Smtp) }),
-            _ => CheckKind::Udp(Talk { send: [b"?", talk.send.as_slice()].concat(), expect: talk.expect }),
+            7 => CheckKind::Protocol(ProtocolCheck { database: host, ..ProtocolCheck::new(ServerProtocol::PostgreSql) }),
+            8 => CheckKind::Protocol(ProtocolCheck { ehlo: host, ..ProtocolCheck::new(ServerProtocol::Smtp) }),
+            _ => CheckKind::Udp(SendExpect { send: [b"?", talk.send.as_slice()].concat(), expect: talk.expect }),
         };
         let interval = Duration::from_millis(interval_ms);
         Check {
@@ -194,12 +194,12 @@ prop_compose! {
             kind, interval, fast_interval: fast.then(|| Duration::from_millis(100.min(interval_ms))),
             timeout: if timeout { Duration::from_millis(10) } else { Duration::from_secs(1).min(interval) }, rise, fall, closes,
             steps: match type_of {
-                0 | 2 if fast => vec![Talk { send: b"?".to_vec(), expect: b"\xff\"".to_vec() }, Talk { expect: b"!".to_vec(), ..Talk::default() }],
+                0 | 2 if fast => vec![SendExpect { send: b"?".to_vec(), expect: b"\xff\"".to_vec() }, SendExpect { expect: b"!".to_vec(), ..SendExpect::default() }],
                 _ => Vec::new(),
             },
             password: match type_of {
-                1 if fast => Some(PasswordPlace::File("/etc/cygnet/check.password".into())),
-                4 if fast => Some(PasswordPlace::Cluster("check".to_owned())),
+                1 if fast => Some(SecretSource::File("/etc/cygnet/check.password".into())),
+                4 if fast => Some(SecretSource::Cluster("check".to_owned())),
                 _ => None,
             },
             tls: tls.filter(|_| matches!(type_of, 1 | 2)),
@@ -217,10 +217,10 @@ prop_compose! {
 
 prop_compose! {
     fn a_hook(index: u8)(
-        events in proptest::sample::subsequence(Occasion::WORDS.iter().map(|(_, one)| *one).collect::<Vec<_>>(), 1..=10),
+        events in proptest::sample::subsequence(Trigger::WORDS.iter().map(|(_, one)| *one).collect::<Vec<_>>(), 1..=10),
         about in proptest::collection::vec("(vip|service) [a-z]{1,9}", 0..3),
         arguments in proptest::collection::vec("[a-z $'\"ü]{0,9}", 0..3), calls: bool, plain: bool,
-        secret in maybe(Just(PasswordPlace::Cluster("chat".to_owned()))), tls in maybe(tls_connect()),
+        secret in maybe(Just(SecretSource::Cluster("chat".to_owned()))), tls in maybe(tls_connect()),
         timeout in seconds(1..600), retry_for in seconds(0..86_400), latest_only: bool, local: bool,
     ) -> Hook {
         let program = format!("/usr/bin/tell {index}");
@@ -320,8 +320,8 @@ prop_compose! {
         service.when_none = if refuse && service.check.is_some() { WhenNone::Refuse } else { WhenNone::Try };
         let first = &mut service.servers[0];
         first.check_port = check_port.filter(|_| service.check.is_some() && first.address.inet().is_some());
-        let spares = service.emergency.iter().chain(&service.abuse);
-        let has_unix = service.servers.iter().chain(spares).any(|server| server.address.inet().is_none());
+        let special_servers = service.emergency.iter().chain(&service.abuse);
+        let has_unix = service.servers.iter().chain(special_servers).any(|server| server.address.inet().is_none());
         service.source = source.map(Into::into);
         service.transparent = transparent && source.is_none() && !has_unix && service.listen.len() == 1;
         service
@@ -332,8 +332,8 @@ prop_compose! {
     fn a_direct(index: u8)(
         port in maybe(1u16..), of_vip: bool, tarpit in maybe(Just("l0".to_owned())),
     ) -> Direct {
-        let place = if of_vip { Place::Vip("vip.1".to_owned()) } else { Place::Interface("eth0".to_owned()) };
-        Direct { address: Ipv4Addr::new(198, 51, 101, index), port, place, tarpit }
+        let binding = if of_vip { DsrBinding::Vip("vip.1".to_owned()) } else { DsrBinding::Interface("eth0".to_owned()) };
+        Direct { address: Ipv4Addr::new(198, 51, 101, index), port, binding, tarpit }
     }
 }
 
@@ -396,10 +396,10 @@ prop_compose! {
         }
         if let (Some(mut direct), Some(last)) = (direct, config.services.get_mut(2)) {
             direct.tarpit = direct.tarpit.filter(|_| has_list);
-            if let Place::Vip(name) = &mut direct.place {
+            if let DsrBinding::Vip(name) = &mut direct.binding {
                 match config.vips.first() {
                     Some(vip) => name.clone_from(&vip.name),
-                    None => direct.place = Place::Interface("eth1".to_owned()),
+                    None => direct.binding = DsrBinding::Interface("eth1".to_owned()),
                 }
             }
             as_frames(last, direct);

@@ -5,7 +5,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"www\"",
         "name = \"-www\"",
-        "c:2:8: vip[-www].name: \"-www\" does not start with a letter or digit; use letters, digits, `_`, `.` and `-`, first a letter or digit",
+        "c:2:8: vip[-www].name: \"-www\" does not start with a letter or digit; use letters, digits, `_`, `.` \
+         and `-`, first a letter or digit",
     ),
     ("name = \"www\"", "", "c:1:1: vip[#1].name: missing; add `name = \"www\"`"),
     (
@@ -21,7 +22,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "192.0.2.100\"\n",
         "192.0.2.300\"\n",
-        "c:3:11: vip[www].address: \"192.0.2.300\" is not an IP address; write an IPv4 or IPv6 address such as \"192.0.2.100\" or \"2001:db8::100\"",
+        "c:3:11: vip[www].address: \"192.0.2.300\" is not an IP address; write an IPv4 or IPv6 address such as \
+         \"192.0.2.100\" or \"2001:db8::100\"",
     ),
     (
         "192.0.2.100\"\n",
@@ -41,7 +43,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "vrrp3",
         "carp",
-        "c:1:1: vip[www].password: CARP signs its advertisements and needs a password; add `password = \"...\"`, the one that the other hosts of the vhid have",
+        "c:1:1: vip[www].password: CARP signs its advertisements and needs a password; add `password = \
+         \"...\"`, the one that the other hosts of the vhid have",
     ),
     (
         "mode = \"hold\"",
@@ -72,7 +75,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "id = 51",
         "id = 99999999999999999999999999999999999999999999",
-        "c:5:6: vip[www].id: identifier (VRID or vhid) 99999999999999999999999999999999999999999999 is out of range; write a whole number from 1 to 255",
+        "c:5:6: vip[www].id: identifier (VRID or vhid) 99999999999999999999999999999999999999999999 is out of \
+         range; write a whole number from 1 to 255",
     ),
     (
         "mode = \"hold\"",
@@ -97,12 +101,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "mode = \"hold\"",
         "mode = \"hold\"\ninterval = 1",
-        "c:7:12: vip[www].interval: expected a duration, not an integer; write a number with its unit, such as \"500ms\", \"3s\", \"30m\" or \"1h\"",
+        "c:7:12: vip[www].interval: expected a duration, not an integer; write a number with its unit, such as \
+         \"500ms\", \"3s\", \"30m\" or \"1h\"",
     ),
     (
         "mode = \"hold\"",
         "mode = \"hold\"\ninterval = \"1 sheep\"",
-        "c:7:12: vip[www].interval: \"1 sheep\" is not a duration; write a number with its unit, such as \"500ms\", \"3s\", \"30m\" or \"1h\"",
+        "c:7:12: vip[www].interval: \"1 sheep\" is not a duration; write a number with its unit, such as \
+         \"500ms\", \"3s\", \"30m\" or \"1h\"",
     ),
     (
         "mode = \"hold\"",
@@ -142,7 +148,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "listen = [\"192.0.2.100:80\"]",
         "listen = [\"192.0.2.100:http\"]",
-        "c:9:11: service[web].listen: \"192.0.2.100:http\" is not an address with a port; write \"192.0.2.100:80\" or \"[2001:db8::100]:80\"",
+        "c:9:11: service[web].listen: \"192.0.2.100:http\" is not an address with a port; write \
+         \"192.0.2.100:80\" or \"[2001:db8::100]:80\"",
     ),
     (
         "listen = [\"192.0.2.100:80\"]",
@@ -167,7 +174,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "listen = [\"192.0.2.100:80\"]",
         "listen = [\"1.2.3.4:80\", \"0.0.0.0:80\"]",
-        "c:9:25: service[web].listen: 0.0.0.0:80 overlaps 1.2.3.4:80 of this service; a wildcard takes the whole port: write the addresses one by one",
+        "c:9:25: service[web].listen: 0.0.0.0:80 overlaps 1.2.3.4:80 of this service; a wildcard takes the \
+         whole port: write the addresses one by one",
     ),
     (
         "listen = [\"192.0.2.100:80\"]",
@@ -177,7 +185,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "listen = [\"192.0.2.100:80\"]",
         "listen = [\"2001:db8::1:80\"]",
-        "c:9:11: service[web].listen: \"2001:db8::1:80\" is ambiguous, because the port could be part of the address; write the address in brackets: \"[2001:db8::1]:80\"",
+        "c:9:11: service[web].listen: \"2001:db8::1:80\" is ambiguous, because the port could be part of the \
+         address; write the address in brackets: \"[2001:db8::1]:80\"",
     ),
     (
         "[[service.server]]",
@@ -187,7 +196,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "[[service.server]]",
         "algorithm = \"hash\"\n[[service.server]]",
-        "c:10:13: service[web].algorithm: \"hash\" is unknown; write one of \"round-robin\", \"least-connections\", \"priority\", \"source-hash\", \"source-port-hash\"",
+        "c:10:13: service[web].algorithm: \"hash\" is unknown; write one of \"round-robin\", \
+         \"least-connections\", \"priority\", \"source-hash\", \"source-port-hash\"",
     ),
     (
         "[[service.server]]",
@@ -197,7 +207,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"s1\"",
         "name = \"s1\"\nweight = 0",
-        "c:12:10: service[web].server[s1].weight: weight 0 is out of range; write a whole number from 1 to 256; to take a server out of service: `cygnet server drain SERVICE SERVER`",
+        "c:12:10: service[web].server[s1].weight: weight 0 is out of range; write a whole number from 1 to 256; \
+         to take a server out of service: `cygnet server drain SERVICE SERVER`",
     ),
     (
         "name = \"s1\"",
@@ -207,12 +218,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "10.1.0.11:8080",
         "192.0.2.100:80",
-        "c:12:11: service[web].server[s1].address: 192.0.2.100:80 is where service web listens: connections would loop; write the address of the server itself",
+        "c:12:11: service[web].server[s1].address: 192.0.2.100:80 is where service web listens: connections \
+         would loop; write the address of the server itself",
     ),
     (
         "id = 51",
         "id = ",
-        "c:5:6: not valid TOML: string values must be quoted, expected literal string; put strings in double quotes, and table names in [brackets]",
+        "c:5:6: not valid TOML: string values must be quoted, expected literal string; put strings in double \
+         quotes, and table names in [brackets]",
     ),
 ];
 
@@ -256,13 +269,15 @@ fn what_does_not_go_into_one_list_of_addresses_is_named_at_its_place() {
     let wrong = |list: &str| printed(&parse_cluster(&with(CLUSTER, one, list), "c").unwrap_err());
     assert_eq!(
         wrong("addresses = [\"192.0.2.100\", \"192.0.2.1000\", \"192.0.2.100\", \"2001:db8::1\"]"),
-        "c:3:29: vip[www].addresses: \"192.0.2.1000\" is not an IP address; write an IPv4 or IPv6 address such as \"192.0.2.100\" or \"2001:db8::100\"\n\
+        "c:3:29: vip[www].addresses: \"192.0.2.1000\" is not an IP address; write an IPv4 or IPv6 address such \
+         as \"192.0.2.100\" or \"2001:db8::100\"\n\
          c:3:45: vip[www].addresses: 192.0.2.100 is listed twice; write each once\n\
          c:3:60: vip[www].addresses: 192.0.2.100 and 2001:db8::1 are in different families, and a VRRP advertisement carries only one; give the other family a [[vip]] of its own; it may have the same id"
     );
     assert_eq!(
         wrong("addresses = []"),
-        "c:3:13: vip[www].addresses: 0 addresses, not 1 to 255; write `addresses = [\"192.0.2.100\", \"192.0.2.101\"]`, and more in another [[vip]]"
+        "c:3:13: vip[www].addresses: 0 addresses, not 1 to 255; write `addresses = [\"192.0.2.100\", \
+         \"192.0.2.101\"]`, and more in another [[vip]]"
     );
     let both = format!("{one}\naddresses = [\"192.0.2.101\"]");
     assert_eq!(
@@ -284,7 +299,8 @@ fn one_vhid_of_carp_has_both_families_and_then_it_is_taken_for_both() {
     assert_eq!(parse_cluster(&peers, "c").map(|config| config.vips[0].addresses.len()), Ok(2));
     assert_eq!(
         printed(&parse_cluster(&format!("{both}virtual_mac = true\n"), "c").unwrap_err()),
-        "c:8:15: vip[www].virtual_mac: a virtual MAC belongs to one address family, and the addresses are in two; remove it: the MAC of the interface serves both"
+        "c:8:15: vip[www].virtual_mac: a virtual MAC belongs to one address family, and the addresses are in \
+         two; remove it: the MAC of the interface serves both"
     );
     let six = "[[vip]]\nname = \"six\"\naddress = \"2001:db8::101\"\nprotocol = \"carp\"\nid = 51\nmode = \"watch\"\n";
     assert_eq!(
@@ -500,8 +516,8 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
     );
     assert_eq!(
         wrong("keys = [{ id = 1, key = \"tooshort\" }]"),
-        "c:8:25: vip[www].auth.keys[#1].key: the key has 8 bytes, not 32 to 64; `openssl rand -hex 32` makes one, to be \
-         written after `hex:`"
+        "c:8:25: vip[www].auth.keys[#1].key: the key has 8 bytes, not 32 to 64; `openssl rand -hex 32` \
+         generates a key; write it after `hex:`"
     );
     let digits = "0123456789abcdef".repeat(8);
     let bare = wrong(&format!("keys = [{{ id = 1, key = \"{digits}\" }}]"));
@@ -514,11 +530,13 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
     );
     assert_eq!(
         wrong("keys = [{ id = 1, file = \"/a\" }, { id = 2, file = \"/b\" }]"),
-        "c:7:1: vip[www].auth.send: there are several keys, and none is selected for signing; add `send = 1`, with the id of one of them"
+        "c:7:1: vip[www].auth.send: there are several keys, and none is selected for signing; add `send = 1`, \
+         with the id of one of them"
     );
     assert_eq!(
         wrong(&format!("send = 3\nkeys = [{good}]")),
-        "c:8:8: vip[www].auth.send: there is no key 3; write the id of one of the `keys`; all nodes must have a key before it is used for signing"
+        "c:8:8: vip[www].auth.send: there is no key 3; write the id of one of the `keys`; all nodes must have a \
+         key before it is used for signing"
     );
     assert!(wrong("keys = [{ id = 1 }]").contains("neither `file` nor `key` is set; write one of them"));
     assert!(wrong("keys = [{ id = 0, file = \"/k\" }]").contains("key 0 is out of range"));
@@ -537,10 +555,7 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
         with_protocol("protocol = \"carp\"\npassword = \"secret\"")
             .contains("signing keys are for VRRP only; remove it; `password` is CARP's key")
     );
-    assert!(
-        with_protocol("protocol = \"vrrp2\"\npassword = \"secret\"")
-            .contains("[vip.auth] is set too")
-    );
+    assert!(with_protocol("protocol = \"vrrp2\"\npassword = \"secret\"").contains("[vip.auth] is set too"));
 }
 
 #[test]

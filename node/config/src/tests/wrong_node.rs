@@ -10,17 +10,20 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"lb1\"",
         "name = \"lb1\"\ncolour = 1",
-        "n:2:1: colour: unknown key; known here: name, state_dir, api, workers, source, interface, priority, countries, roles, remote, metrics, storage, vip, cluster",
+        "n:2:1: colour: unknown key; known here: name, state_dir, api, workers, source, interface, priority, \
+         countries, roles, remote, metrics, storage, vip, cluster",
     ),
     (
         "name = \"lb1\"",
         "name = \"lb1\"\nroles = { operators = [\"alice\", \"@\", 7], writers = [] }",
-        "n:2:33: roles.operators: \"@\" is not a valid user or group name; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:38: roles.operators: expected a string, not an integer; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:42: roles.writers: unknown key; known here: operators, readers",
+        "n:2:33: roles.operators: \"@\" is not a valid user or group name; write a user (\"alice\"), a group \
+         (\"@netops\") or \"*\" for everybody on this machine\nn:2:38: roles.operators: expected a string, not an integer; write a user (\"alice\"), a group (\"@netops\") or \"*\" for everybody on this machine\nn:2:42: roles.writers: unknown key; known here: operators, readers",
     ),
     (
         "name = \"lb1\"",
         "name = \"lb1\"\nstorage = { tail_entries = 1, snapshot_gib = 1 }",
-        "n:2:28: storage.tail_entries: number of entries 1 is out of range; write a whole number from 64 to 1000000\nn:2:31: storage.snapshot_gib: unknown key; did you mean `snapshot_mib`?",
+        "n:2:28: storage.tail_entries: number of entries 1 is out of range; write a whole number from 64 to \
+         1000000\nn:2:31: storage.snapshot_gib: unknown key; did you mean `snapshot_mib`?",
     ),
     (
         "name = \"lb1\"",
@@ -65,7 +68,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "interface = \"eth0\"",
         "countries = \"GeoLite2.mmdb\"",
-        "n:2:13: countries: \"GeoLite2.mmdb\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
+        "n:2:13: countries: \"GeoLite2.mmdb\" is not an absolute path; begin it with `/`: a daemon has no \
+         meaningful working directory",
     ),
     (
         "interface = \"eth0\"",
@@ -75,7 +79,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "interface = \"eth0\"",
         "source = \"atuo\"",
-        "n:2:10: source: \"atuo\" is not an IP address; write an IPv4 or IPv6 address such as \"192.0.2.100\" or \"2001:db8::100\", or \"auto\"",
+        "n:2:10: source: \"atuo\" is not an IP address; write an IPv4 or IPv6 address such as \"192.0.2.100\" \
+         or \"2001:db8::100\", or \"auto\"",
     ),
     (
         "interface = \"eth0\"",
@@ -152,12 +157,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "10.0.0.2:7300",
         "10.0.0.2/24",
-        "n:13:11: cluster.member[lb2].address: \"10.0.0.2/24\" has a prefix length; write address and port, such as \"192.0.2.100:7300\"",
+        "n:13:11: cluster.member[lb2].address: \"10.0.0.2/24\" has a prefix length; write address and port, \
+         such as \"192.0.2.100:7300\"",
     ),
     (
         "10.0.0.2:7300",
         "lb2.example:7300",
-        "n:13:11: cluster.member[lb2].address: \"lb2.example:7300\" is not an address with a port; host names are not allowed here: write the address, such as \"192.0.2.100:7300\"",
+        "n:13:11: cluster.member[lb2].address: \"lb2.example:7300\" is not an address with a port; host names \
+         are not allowed here: write the address, such as \"192.0.2.100:7300\"",
     ),
 ];
 

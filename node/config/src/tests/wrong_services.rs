@@ -25,7 +25,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "sticky = \"for ever\"",
         "",
-        "c:10:10: service[web].sticky: \"for ever\" is not a duration; write a number with its unit, such as \"500ms\", \"3s\", \"30m\" or \"1h\"",
+        "c:10:10: service[web].sticky: \"for ever\" is not a duration; write a number with its unit, such as \
+         \"500ms\", \"3s\", \"30m\" or \"1h\"",
     ),
     (
         "client_rate = \"100\"",
@@ -50,12 +51,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.abuse]\naddress = \"10.1.0.9:80\"",
-        "c:14:1: service[web].abuse: the service denies no clients, so this server would get none; name an access list with `clients`, or set a `client_rate`, or remove the server",
+        "c:14:1: service[web].abuse: the service denies no clients, so this server would get none; name an \
+         access list with `clients`, or set a `client_rate`, or remove the server",
     ),
     (
         "",
         "[service.emergency]\naddress = \"192.0.2.100:80\"",
-        "c:15:11: service[web].emergency.address: 192.0.2.100:80 is where service web listens: connections would loop; write the address of the server itself",
+        "c:15:11: service[web].emergency.address: 192.0.2.100:80 is where service web listens: connections \
+         would loop; write the address of the server itself",
     ),
     (
         "",
@@ -85,7 +88,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"redis\"\ndatabase = \"shop\"",
-        "c:16:12: service[web].check.database: a check of type \"redis\" does not support this key; remove it, or write type = \"postgresql\"",
+        "c:16:12: service[web].check.database: a check of type \"redis\" does not support this key; remove it, \
+         or write type = \"postgresql\"",
     ),
     (
         "",
@@ -95,12 +99,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"http\"\nexpect = \"20x\"",
-        "c:16:10: service[web].check.expect: \"20x\" is not a list of status codes: an element is neither a code from 200 to 599 nor a range of codes; write status codes from 200 to 599, such as \"200-399\" or \"200-299,401\"",
+        "c:16:10: service[web].check.expect: \"20x\" is not a list of status codes: an element is neither a \
+         code from 200 to 599 nor a range of codes; write status codes from 200 to 599, such as \"200-399\" or \"200-299,401\"",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\npath = \"health\"",
-        "c:16:8: service[web].check.path: \"health\" is not a valid URL path; begin it with `/`, such as \"/health\", and encode non-ASCII characters as %XX",
+        "c:16:8: service[web].check.path: \"health\" is not a valid URL path; begin it with `/`, such as \
+         \"/health\", and encode non-ASCII characters as %XX",
     ),
     (
         "",
@@ -120,17 +126,20 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"mysql\"",
-        "c:14:1: service[web].check.user: MySQL blocks hosts that keep connecting without logging in; add user = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'",
+        "c:14:1: service[web].check.user: MySQL blocks hosts that keep connecting without logging in; add user \
+         = \"cygnet\", and on the servers: CREATE USER 'cygnet'@'%'",
     ),
     (
         "",
         "[service.check]\ntype = \"mysql\"\nuser = \"cygnet\"\npassword = \"s3cret\"",
-        "c:17:12: service[web].check.password: expected the absolute path of a file, or the name of a password that the cluster stores; write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
+        "c:17:12: service[web].check.password: expected the absolute path of a file, or the name of a password \
+         that the cluster stores; write \"/etc/cygnet/check.password\" or \"cluster:NAME\", never the password itself",
     ),
     (
         "",
         "[service.check]\ntype = \"http\"\nuser = \"cygnet\"",
-        "c:16:8: service[web].check.user: this check needs a password to log in; add password = \"/etc/cygnet/check.password\", a file that contains it",
+        "c:16:8: service[web].check.user: this check needs a password to log in; add password = \
+         \"/etc/cygnet/check.password\", a file that contains it",
     ),
     (
         "",
@@ -150,7 +159,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\ntype = \"radius\"",
-        "c:14:1: service[web].check.password: a RADIUS server responds only to clients that know its shared secret; add password = \"/etc/cygnet/radius.secret\", a file that contains it",
+        "c:14:1: service[web].check.password: a RADIUS server responds only to clients that know its shared \
+         secret; add password = \"/etc/cygnet/radius.secret\", a file that contains it",
     ),
     (
         "",
@@ -160,12 +170,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.check]\nrole = \"primary\"",
-        "c:15:8: service[web].check.role: a check of type \"tcp\" does not support this key; remove it, or write type = \"postgresql\"",
+        "c:15:8: service[web].check.role: a check of type \"tcp\" does not support this key; remove it, or \
+         write type = \"postgresql\"",
     ),
     (
         "",
         "[service.check]\nsend = \"hex:0\"",
-        "c:15:8: service[web].check.send: \"hex:0\" is not made of pairs of hexadecimal digits; write a text such as \"PING\\r\\n\", or bytes as \"hex:0a1b\"",
+        "c:15:8: service[web].check.send: \"hex:0\" is not made of pairs of hexadecimal digits; write a text \
+         such as \"PING\\r\\n\", or bytes as \"hex:0a1b\"",
     ),
     (
         "",
@@ -190,7 +202,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "min_usable = 2",
         "",
-        "c:10:14: service[web].min_usable: 2 usable servers are required, but the service has only 1; write no more than there are, or remove it",
+        "c:10:14: service[web].min_usable: 2 usable servers are required, but the service has only 1; write no \
+         more than there are, or remove it",
     ),
     (
         "when_none = \"refuse\"",
@@ -200,12 +213,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.http]\nredirect = \"https\"",
-        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove the servers, or `redirect` in [service.http]",
+        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove \
+         the servers, or `redirect` in [service.http]",
     ),
     (
         "",
         "[service.http]\nredirect = \"https\"\n[service.tls]\ncertificate = \"/c\"",
-        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove the servers, or `redirect` in [service.http]\n\
+        "c:11:1: service[web].server: every request is redirected, so the servers would get no requests; remove \
+         the servers, or `redirect` in [service.http]\n\
          c:15:12: service[web].http.redirect: this service already uses TLS, so the redirect would loop; remove it, or [service.tls]",
     ),
     (
@@ -221,7 +236,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "queue = 5",
         "",
-        "c:10:9: service[web].queue: neither the service nor a server has a connection limit, so the queue is never used; add `max` to the servers or to the service",
+        "c:10:9: service[web].queue: neither the service nor a server has a connection limit, so the queue is \
+         never used; add `max` to the servers or to the service",
     ),
     (
         "sticky_by = \"rdp-user\"",
@@ -236,7 +252,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "proxy_protocol = \"v3\"",
-        "c:14:18: service[web].server[s1].proxy_protocol: there is no version \"v3\" of the PROXY protocol; write true (version 2), \"v1\", or false",
+        "c:14:18: service[web].server[s1].proxy_protocol: there is no version \"v3\" of the PROXY protocol; \
+         write true (version 2), \"v1\", or false",
     ),
     (
         "idlers = 2",
@@ -261,12 +278,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "transparent = true",
         "[[service.server]]\nname = \"s2\"\naddress = \"unix:/run/s2\"",
-        "c:10:15: service[web].transparent: transparent proxying does not work with Unix sockets; remove it, or give the socket a service of its own",
+        "c:10:15: service[web].transparent: transparent proxying does not work with Unix sockets; remove it, or \
+         give the socket a service of its own",
     ),
     (
         "source = \"fd00::9\"",
         "",
-        "c:10:10: service[web].source: fd00::9 cannot reach server s1 (10.1.0.11:8080); give the servers of the other family a service of their own, or remove `source`",
+        "c:10:10: service[web].source: fd00::9 cannot reach server s1 (10.1.0.11:8080); give the servers of the \
+         other family a service of their own, or remove `source`",
     ),
     (
         "",
@@ -291,12 +310,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"cluster:shop\"\nkey = \"/k\"",
-        "c:16:7: service[web].tls.key: the cluster stores certificate shop with its key and its chain; remove it, or name a file in `certificate`",
+        "c:16:7: service[web].tls.key: the cluster stores certificate shop with its key and its chain; remove \
+         it, or name a file in `certificate`",
     ),
     (
         "",
         "[service.tls]\ncertificate = \"cluster:my shop\"",
-        "c:15:15: service[web].tls.certificate: \"my shop\" has the character ' '; use letters, digits, `_`, `.` and `-`, first a letter or digit",
+        "c:15:15: service[web].tls.certificate: \"my shop\" has the character ' '; use letters, digits, `_`, \
+         `.` and `-`, first a letter or digit",
     ),
     (
         "",
@@ -306,12 +327,14 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"web.crt\"",
-        "c:15:15: service[web].tls.certificate: \"web.crt\" is not an absolute path; begin it with `/`: a daemon has no meaningful working directory",
+        "c:15:15: service[web].tls.certificate: \"web.crt\" is not an absolute path; begin it with `/`: a \
+         daemon has no meaningful working directory",
     ),
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\nclient_required = true",
-        "c:16:19: service[web].tls.client_required: there is no CA to verify client certificates, so every client would be refused; add client_authorities = \"/etc/cygnet/clients.crt\"",
+        "c:16:19: service[web].tls.client_required: there is no CA to verify client certificates, so every \
+         client would be refused; add client_authorities = \"/etc/cygnet/clients.crt\"",
     ),
     (
         "",
@@ -326,7 +349,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.tls]\ncertificate = \"/c\"\nciphers = \"a b\"",
-        "c:16:11: service[web].tls.ciphers: \"a b\" is not a list of ciphers; write a list in OpenSSL's syntax, such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"",
+        "c:16:11: service[web].tls.ciphers: \"a b\" is not a list of ciphers; write a list in OpenSSL's syntax, \
+         such as \"ECDHE+AESGCM:ECDHE+CHACHA20\"",
     ),
     (
         "",
@@ -336,17 +360,20 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[service.server.tls]\nname = \"-a b\"",
-        "c:15:8: service[web].server[s1].tls.name: \"-a b\" is not a host name; write \"www.example.org\", with non-ASCII names in their xn-- form",
+        "c:15:8: service[web].server[s1].tls.name: \"-a b\" is not a host name; write \"www.example.org\", with \
+         non-ASCII names in their xn-- form",
     ),
     (
         "",
         "[service.server.tls]\ninsecure = true\nauthorities = \"/a\"",
-        "c:15:12: service[web].server[s1].tls.insecure: `insecure` turns verification off, so `authorities` would be ignored; remove one of the two",
+        "c:15:12: service[web].server[s1].tls.insecure: `insecure` turns verification off, so `authorities` \
+         would be ignored; remove one of the two",
     ),
     (
         "",
         "[[service.route]]\nnames = [\"*.*.org\"]\nservice = \"web\"",
-        "c:15:10: service[web].route[web].names: \"*.*.org\" is not a host name; write \"www.example.org\", with non-ASCII names in their xn-- form, and `*.` only at the front\n\
+        "c:15:10: service[web].route[web].names: \"*.*.org\" is not a host name; write \"www.example.org\", \
+         with non-ASCII names in their xn-- form, and `*.` only at the front\n\
          c:16:11: service[web].route[web].service: the service routes to itself; name another service, or remove the route",
     ),
     (
@@ -358,7 +385,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[[service.route]]\nnames = [\"a\"]\nservice = \"b\"\n[[service]]\nname = \"b\"\n[[service.server]]\nname = \"s\"\naddress = \"10.1.1.1:1\"\n[[service.route]]\nnames = [\"b\"]\nservice = \"web\"",
-        "c:16:11: service[web].route[b].service: service b has routes itself, which could cause a loop; route directly to the final service\n\
+        "c:16:11: service[web].route[b].service: service b has routes itself, which could cause a loop; route \
+         directly to the final service\n\
          c:24:11: service[b].route[web].service: service web has routes itself, which could cause a loop; route directly to the final service",
     ),
     (
@@ -371,7 +399,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[[acl]]\nname = \"a\"\nentries = [\"permit 10.0.0.0\", \"allow x\", \"deny 10.0.0.1/8\", \"deny 10.0.0.1 255.0.255.0\", \"deny fd00::1/8\", \"deny country Q\", 5]",
-        "c:16:31: acl[a].entries: \"allow x\" is not an entry; write \"permit 10.0.0.0/8\", \"deny 2001:db8::/32\", \"permit 10.0.0.0 255.0.0.255\" or \"deny country XX\"\n\
+        "c:16:31: acl[a].entries: \"allow x\" is not an entry; write \"permit 10.0.0.0/8\", \"deny \
+         2001:db8::/32\", \"permit 10.0.0.0 255.0.0.255\" or \"deny country XX\"\n\
          c:16:42: acl[a].entries: \"deny 10.0.0.1/8\" has bits set outside its mask, and would match no client; write 10.0.0.0/8\n\
          c:16:61: acl[a].entries: \"deny 10.0.0.1 255.0.255.0\" has bits set outside its mask, and would match no client; write 10.0.0.0 255.0.255.0\n\
          c:16:90: acl[a].entries: \"deny fd00::1/8\" has bits set outside its mask, and would match no client; write fd00::/8\n\
@@ -381,7 +410,8 @@ const WRONG: &[(&str, &str, &str)] = &[
     (
         "",
         "[[acl]]\nname = \"a\"",
-        "c:14:1: acl[a].entries: the list is empty; add entries = [\"permit 10.0.0.0/8\"]; clients that match no entry get the opposite of the last entry",
+        "c:14:1: acl[a].entries: the list is empty; add entries = [\"permit 10.0.0.0/8\"]; clients that match \
+         no entry get the opposite of the last entry",
     ),
 ];
 
@@ -415,7 +445,7 @@ fn a_unix_socket_is_a_path_with_or_without_a_word_before_it_and_belongs_to_one_s
     let problems = parse_cluster(&listen(&format!("\"/{}\"", "a".repeat(107))), "c").unwrap_err();
     assert!(printed(&problems).contains("the path has 108 bytes, and 107 is the limit"));
     let circle = with(&listen("\"/run/a\""), "10.1.0.11:8080", "/run/a");
-    assert!(printed(&parse_cluster(&circle, "c").unwrap_err()).contains("round in a circle"));
+    assert!(printed(&parse_cluster(&circle, "c").unwrap_err()).contains("would loop"));
 }
 
 #[test]
@@ -451,12 +481,14 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"",
         "",
-        "c:3:1: service[dns].dsr.interface: neither `vip` nor `interface` is set; write vip = \"www\" for the holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
+        "c:3:1: service[dns].dsr.interface: neither `vip` nor `interface` is set; write vip = \"www\" for the \
+         holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
     ),
     (
         "address = \"2001:db8::80\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: \"2001:db8::80\" is an IPv6 address, and direct server return needs ARP; write an IPv4 address; for IPv6, use a service with `listen`",
+        "c:4:11: service[dns].dsr.address: \"2001:db8::80\" is an IPv6 address, and direct server return needs \
+         ARP; write an IPv4 address; for IPv6, use a service with `listen`",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"ww\"",
@@ -466,12 +498,14 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\ninterface = \"eth0\"",
         "",
-        "c:6:13: service[dns].dsr.interface: `vip` and `interface` are both set; write vip = \"www\" for the holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
+        "c:6:13: service[dns].dsr.interface: `vip` and `interface` are both set; write vip = \"www\" for the \
+         holder of that virtual address, or, on a standalone node, interface = \"eth0\"",
     ),
     (
         "address = \"192.0.2.100\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: 192.0.2.100 is put on an interface by vip www; direct server return needs an address that is on no interface of a balancer",
+        "c:4:11: service[dns].dsr.address: 192.0.2.100 is put on an interface by vip www; direct server return \
+         needs an address that is on no interface of a balancer",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\ntarpit = \"pit\"",
@@ -481,32 +515,38 @@ const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"\nvip = \"www\"\nport = 54",
         "",
-        "c:9:11: service[dns].server[s1].address: frames are forwarded unchanged, so they arrive at port 54, not to 53; write port 54; to check another port, use `check_port`",
+        "c:9:11: service[dns].server[s1].address: frames are forwarded unchanged, so they arrive at port 54, \
+         not at 53; write port 54; to check another port, use `check_port`",
     ),
     (
         "address = \"10.1.0.11\"\nvip = \"www\"",
         "",
-        "c:4:11: service[dns].dsr.address: 10.1.0.11 is a server's own address; direct server return needs an address that is on no interface of a balancer\nc:8:11: service[dns].server[s1].address: that is the service's address, which every server has; write the server's own address, by which ARP finds it",
+        "c:4:11: service[dns].dsr.address: 10.1.0.11 is a server's own address; direct server return needs an \
+         address that is on no interface of a balancer\nc:8:11: service[dns].server[s1].address: that is the service's address, which every server has; write the server's own address, by which ARP finds it",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "max = 5",
-        "c:9:7: service[dns].server[s1].max: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
+        "c:9:7: service[dns].server[s1].max: not supported with direct server return, which forwards frames and \
+         sees no connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "proxy_protocol = true",
-        "c:9:18: service[dns].server[s1].proxy_protocol: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
+        "c:9:18: service[dns].server[s1].proxy_protocol: not supported with direct server return, which \
+         forwards frames and sees no connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "[service.http]",
-        "c:9:1: service[dns].http: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
+        "c:9:1: service[dns].http: not supported with direct server return, which forwards frames and sees no \
+         connections; remove it, or remove [service.dsr]",
     ),
     (
         "address = \"192.0.2.80\"\nvip = \"www\"",
         "[service.emergency]\naddress = \"10.1.0.12:53\"",
-        "c:9:1: service[dns].emergency: not supported with direct server return, which forwards frames and sees no connections; remove it, or remove [service.dsr]",
+        "c:9:1: service[dns].emergency: not supported with direct server return, which forwards frames and sees \
+         no connections; remove it, or remove [service.dsr]",
     ),
 ];
 

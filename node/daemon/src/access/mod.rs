@@ -6,7 +6,7 @@ pub mod types;
 use std::sync::Arc;
 
 use axum::Router;
-use cygnet_config::model::{ApiRoles, NodeConfig, Whom};
+use cygnet_config::model::{ApiRoles, Grantee, NodeConfig};
 use cygnet_ha::consensus::Security;
 use cygnet_ha::consensus::authority::{Authority, fingerprint};
 use cygnet_ha::events::Severity;
@@ -91,10 +91,10 @@ fn sign(signer: &Authority, cluster: &str, new: &NewAccess) -> Result<(String, S
 
 /// The role that this node's file gives to a name.
 fn role(roles: &ApiRoles, name: &str) -> Option<&'static str> {
-    let among = |list: &[Whom]| {
+    let among = |list: &[Grantee]| {
         list.iter().any(|whom| match whom {
-            Whom::Certificate(known) => known == name,
-            whom => *whom == Whom::Everybody,
+            Grantee::Certificate(known) => known == name,
+            whom => *whom == Grantee::Everybody,
         })
     };
     match () {

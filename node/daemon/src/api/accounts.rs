@@ -1,6 +1,6 @@
 //! Resolves the roles in the node's file to users and groups of this machine.
 
-use cygnet_config::model::{ApiRoles, Whom};
+use cygnet_config::model::{ApiRoles, Grantee};
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_netlink::account;
 
@@ -9,19 +9,19 @@ use super::roles::{Principal, Roles};
 /// Resolves the names. An unknown name grants nothing and is reported: the balancer must start even without its
 /// directory service.
 pub(crate) fn resolve(roles: &ApiRoles, events: &EventLog) -> Roles {
-    let list = |names: &[Whom]| names.iter().filter_map(|whom| known(whom, events)).collect();
+    let list = |names: &[Grantee]| names.iter().filter_map(|whom| known(whom, events)).collect();
     Roles { operators: list(&roles.operators), readers: list(&roles.readers) }
 }
 
-fn known(whom: &Whom, events: &EventLog) -> Option<Principal> {
+fn known(whom: &Grantee, events: &EventLog) -> Option<Principal> {
     let (what, found) = match whom {
-        Whom::Everybody => return Some(Principal::Everybody),
-        Whom::Certificate(name) => return Some(Principal::Certificate(name.clone())),
-        Whom::User(name) => {
+        Grantee::Everybody => return Some(Principal::Everybody),
+        Grantee::Certificate(name) => return Some(Principal::Certificate(name.clone())),
+        Grantee::User(name) => {
             let user = account::user(name).map(|user| user.map(|user| Principal::User(user.uid)));
             (format!("user {name}"), user)
         }
-        Whom::Group(name) => {
+        Grantee::Group(name) => {
             (format!("group {name}"), account::group(name).map(|gid| gid.map(Principal::Group)))
         }
     };
@@ -42,10 +42,10 @@ mod tests {
     #[test]
     fn unknown_names_permit_no_client_and_are_reported() {
         let events = EventLog::default();
-        let user = |name: &str| Whom::User(name.to_owned());
+        let user = |name: &str| Grantee::User(name.to_owned());
         let roles = ApiRoles {
             operators: vec![user("root"), user("no-such-user")],
-            readers: vec![Whom::Group("root".to_owned()), Whom::Everybody],
+            readers: vec![Grantee::Group("root".to_owned()), Grantee::Everybody],
         };
         let resolved = resolve(&roles, &events);
         assert_eq!(resolved.operators, [Principal::User(0)]);

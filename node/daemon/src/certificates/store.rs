@@ -38,7 +38,7 @@ impl CertificateStore {
         pem: Option<&PrivatePem>,
     ) -> StoredCertificate {
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
-        let services = cluster.kept_certificates().remove(name).unwrap_or_default();
+        let services = cluster.stored_secrets().remove(name).unwrap_or_default();
         let now = unix_s();
         let content = pem.and_then(|pem| facts(pem).ok()).map(|known| CertificateContent {
             names: known.names,
@@ -99,7 +99,7 @@ impl CertificateStore {
     /// Deletes a certificate on all nodes. Refused while services use it; the error names them.
     pub(crate) async fn remove(&self, which: &RemoveCertificate) -> Result<(), ApiError> {
         let cluster = Arc::clone(&self.node.running.borrow().cluster);
-        if let Some(services) = cluster.kept_certificates().get(which.name.as_str()) {
+        if let Some(services) = cluster.stored_secrets().get(which.name.as_str()) {
             let error = format!("certificate {} is in use by service {}", which.name, services.join(", "));
             let remedy =
                 "give it another `certificate` first, or renew this one with `cygnet certificate replace`";

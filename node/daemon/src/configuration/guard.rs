@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use cygnet_config::model::{
-    Certificate, Check, ClusterConfig, Endpoint, KeySource, LogTo, NodeConfig, PasswordPlace, Service,
+    Certificate, Check, ClusterConfig, Endpoint, KeySource, LogTo, NodeConfig, SecretSource, Service,
     TlsConnect,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
@@ -67,9 +67,9 @@ pub(crate) fn disarm(node: &NodeConfig, cluster: &mut ClusterConfig) -> Vec<Stri
 enum Privilege<'c> {
     Command(&'c [String]),
     /// The secret of a hook, and where it is sent.
-    Secret(&'c PasswordPlace, Option<&'c str>, Option<&'c TlsConnect>),
+    Secret(&'c SecretSource, Option<&'c str>, Option<&'c TlsConnect>),
     /// The password of a check, and where it is sent.
-    Password(&'c PasswordPlace, Recipient<'c>),
+    Password(&'c SecretSource, Recipient<'c>),
     /// A log outside of [`LOG_DIRECTORY`].
     Log(&'c Path),
     /// A file below `state_dir`, which has the keys of the node and of the authority.

@@ -110,7 +110,7 @@ impl ConfigApi for ConfigManager {
 
     async fn apply(&self, change: ApplyConfig) -> ApiResult<Applied> {
         let model = parse_cluster(&change.text, &change.file).map_err(ApiError::invalid)?;
-        let certificates = model.kept_certificates().into_keys().map(str::to_owned).collect();
+        let certificates = model.stored_secrets().into_keys().map(str::to_owned).collect();
         dns::commit_resolved(&self.names, &model).await?;
         let put = PutConfig {
             certificates,

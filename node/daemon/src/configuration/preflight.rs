@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Certificate, ClusterConfig, Direct, NodeConfig, Place, Service, Way};
+use cygnet_config::model::{Certificate, ClusterConfig, DataPath, Direct, DsrBinding, NodeConfig, Service};
 use cygnet_config::{CLUSTER_FILE, NODE_FILE, Problem, locate, vip_settings};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
@@ -123,7 +123,7 @@ fn examine(
 /// Waits for certificates that are stored but have not reached this node, so that a configuration can name
 /// one right after it was added.
 fn await_certificates(cluster: &ClusterConfig, kept: &KeptCertificates) {
-    let (names, mut kept) = (cluster.kept_certificates(), kept.watch());
+    let (names, mut kept) = (cluster.stored_secrets(), kept.watch());
     let all_there = |set: &Arc<CertificateSet>| names.keys().all(|name| set.contains_key(*name));
     if all_there(&kept.borrow()) {
         return;
@@ -226,7 +226,7 @@ impl<'c> NetworkNeeds<'c> {
         };
         let sourced = |service: &&Service| {
             service.source.is_some()
-                && service.way() != Way::Kernel
+                && service.data_path() != DataPath::Kernel
                 && same(running, service).is_none_or(|old| old.source != service.source)
         };
         Self {
@@ -368,8 +368,8 @@ fn dsr_problem(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, St
         let what = format!("\"{address}\" is on {on} of this node, whose kernel would answer clients itself");
         return Some(("address", what, format!("remove it there: `ip address del {address} dev {on}`")));
     }
-    match &direct.place {
-        Place::Interface(name) if snapshot.link(name).is_none() => {
+    match &direct.binding {
+        DsrBinding::Interface(name) if snapshot.link(name).is_none() => {
             let names: Vec<&str> = snapshot.links.iter().map(|link| link.name.as_str()).collect();
             let what = format!("this node has no interface {name}");
             Some(("interface", what, format!("it has {}", names.join(", "))))

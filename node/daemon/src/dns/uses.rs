@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_config::model::{ClusterConfig, Server, Service, Way};
-use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, is_several, numbered_name};
+use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
+use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
 use cygnet_ha::state::names::LARGE_POOL_MAX;
 use cygnet_ha::state::{Admin, Place, Places, Slot};
 
@@ -42,7 +42,7 @@ impl Uses<'_> {
 
     /// How many addresses the services can take.
     pub(super) fn capacity(&self) -> usize {
-        if self.pools().any(|(service, _)| service.way() == Way::Kernel) {
+        if self.pools().any(|(service, _)| service.data_path() == DataPath::Kernel) {
             KERNEL_SERVERS_MAX
         } else {
             LARGE_POOL_MAX
@@ -70,7 +70,7 @@ impl Uses<'_> {
 
     /// The servers that are at one of the name's addresses alone: service and name.
     pub(super) fn singles(&self) -> impl Iterator<Item = (&str, &str)> {
-        let singles = self.0.iter().filter(|(_, server)| !is_several(server));
+        let singles = self.0.iter().filter(|(_, server)| !expands_to_many(server));
         singles.map(|(service, server)| (service.name.as_str(), server.name.as_str()))
     }
 
@@ -83,6 +83,6 @@ impl Uses<'_> {
 
     /// The entries that are a server at each address.
     fn pools(&self) -> impl Iterator<Item = (&Service, &Server)> {
-        self.0.iter().copied().filter(|(_, server)| is_several(server))
+        self.0.iter().copied().filter(|(_, server)| expands_to_many(server))
     }
 }

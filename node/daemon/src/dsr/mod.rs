@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, Place};
+use cygnet_config::model::{Algorithm, DsrBinding};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::driver::VipHandle;
 use cygnet_ha::vip::{Role, VipView};
@@ -101,7 +101,7 @@ fn reconcile(node: &NodeContext, traffic: &Traffic, state: &DsrState, views: &[V
     let direct = plan.services.iter().filter_map(|service| Some((service, service.direct.as_ref()?)));
     for (service, direct) in direct {
         let is_alone = || node.log.status().members.iter().filter(|member| !member.witness).count() <= 1;
-        let interface_wanted = place(&direct.settings.place, views, is_alone);
+        let interface_wanted = place(&direct.settings.binding, views, is_alone);
         let before = entries.remove(&service.name);
         let now =
             next(before, interface_wanted, service, direct, &traffic.workers.clock(), &|severity, what| {
@@ -117,15 +117,15 @@ fn is_direct(plan: &Plan, name: &str) -> bool {
 }
 
 /// The interface on which this node is to serve, or why it is not to.
-fn place(place: &Place, views: &[VipView], is_alone: impl Fn() -> bool) -> Result<String, Entry> {
+fn place(place: &DsrBinding, views: &[VipView], is_alone: impl Fn() -> bool) -> Result<String, Entry> {
     match place {
-        Place::Vip(name) => match views.iter().find(|view| view.name == *name) {
+        DsrBinding::Vip(name) => match views.iter().find(|view| view.name == *name) {
             Some(view) if view.role == Role::Active => Ok(view.interface.clone()),
             Some(_) => Err(Entry::Waits(format!("the holder of vip {name} serves, and this node is not it"))),
             None => Err(Entry::Waits(format!("vip {name} is not set up here yet"))),
         },
-        Place::Interface(interface) if is_alone() => Ok(interface.clone()),
-        Place::Interface(_) => {
+        DsrBinding::Interface(interface) if is_alone() => Ok(interface.clone()),
+        DsrBinding::Interface(_) => {
             let what =
                 "the other nodes would answer for the address, too; name a vip instead of an interface";
             Err(Entry::Fails(what.to_owned()))

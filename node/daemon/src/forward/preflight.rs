@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_config::model::{ClusterConfig, Server, Service, Way};
+use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::vip::{Mode, VipSettings};
 use cygnet_netlink::forward::{Firewall, Forward, Settings, is_local, try_direct_return};
@@ -26,7 +26,7 @@ pub(crate) struct Preflight<'p> {
 }
 
 fn forwarded(cluster: &ClusterConfig) -> impl Iterator<Item = &Service> {
-    cluster.services.iter().filter(|service| service.way() == Way::Kernel)
+    cluster.services.iter().filter(|service| service.data_path() == DataPath::Kernel)
 }
 
 fn listen_addresses(service: &Service) -> impl Iterator<Item = IpAddr> {

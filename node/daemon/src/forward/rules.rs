@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 
-use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, Endpoint, Transport, Way};
+use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, DataPath, Endpoint, Transport};
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
@@ -45,7 +45,7 @@ pub(super) struct Dead {
 
 /// The services of a plan that the kernel forwards.
 pub(super) fn forwarded(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
-    plan.services.iter().map(AsRef::as_ref).filter(|service| service.settings.way() == Way::Kernel)
+    plan.services.iter().map(AsRef::as_ref).filter(|service| service.settings.data_path() == DataPath::Kernel)
 }
 
 /// Determines which servers get new clients.
@@ -71,7 +71,7 @@ pub(super) fn listen<'p>(services: impl Iterator<Item = &'p ServicePlan>) -> Lis
 pub(super) fn proxied(plan: &Plan, cluster: &ClusterConfig) -> Proxied {
     let mut all = Proxied::default();
     let vips: Vec<IpAddr> = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied().collect();
-    for service in plan.services.iter().filter(|service| service.settings.way() == Way::Proxy) {
+    for service in plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy) {
         let transport = transport(service.settings.transport);
         for at in service.settings.listen.iter().filter_map(Endpoint::inet) {
             let addresses = if at.ip().is_unspecified() { &vips[..] } else { &[at.ip()] };

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{Endpoint, Transport, Way};
+use cygnet_config::model::{DataPath, Endpoint, Transport};
 use cygnet_ha::events::Severity;
 use cygnet_netlink::conntrack::{Connection, Table};
 use cygnet_netlink::forward::{self, Change, Counters, Forward, RulesetChanges, Settings};
@@ -108,7 +108,8 @@ impl Ruleset {
         let has_traces = || forward::has_traces(Some(&journal(&node.config.state_dir)));
         if self.has_traces.is_none() && *self.has_traces.insert(has_traces()) && self.last_slow_poll.is_none()
         {
-            let proxied = plan.services.iter().filter(|service| service.settings.way() == Way::Proxy);
+            let proxied =
+                plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy);
             self.inherited = rules::listen(proxied.map(AsRef::as_ref));
         }
         if is_slow_poll {

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Service, Way};
+use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Service};
 use cygnet_ha::connections::{CONNECTIONS_MAX, Figures};
 use cygnet_netlink::conntrack::{Connection, Counted, Transport, Usage};
 use cygnet_netlink::forward::Counters;
@@ -154,7 +154,7 @@ impl Services {
     }
 
     fn includes(&self, cluster: &ClusterConfig) -> bool {
-        let mut services = cluster.services.iter().filter(|service| service.way() == Way::Kernel);
+        let mut services = cluster.services.iter().filter(|service| service.data_path() == DataPath::Kernel);
         services.all(|service| {
             let transport = rules::transport(service.transport);
             let mut listen = service.listen.iter().filter_map(Endpoint::inet);
@@ -272,7 +272,7 @@ impl ForwardState {
     /// Why the kernel of this node could not forward a new client of a service now.
     pub(crate) fn problem(&self, service: &Service) -> Option<String> {
         let shared = self.shared();
-        if service.way() != Way::Kernel {
+        if service.data_path() != DataPath::Kernel {
             return None;
         }
         if shared.problem.is_some() || service.direct_return {

@@ -40,7 +40,7 @@ fn authority(server: &Server) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_config::model::{ClusterConfig, Service, Talk};
+    use cygnet_config::model::{ClusterConfig, SendExpect, Service};
     use cygnet_traffic::clients::ClientTable;
     use cygnet_traffic::plan::{Admin, Registry, Start};
 
@@ -64,7 +64,7 @@ mod tests {
             [(None, (at(25), true)), (Some(25), (at(25), true)), (Some(26), (at(26), false))]
         {
             let server = Server { proxy_protocol: true, check_port, ..Server::new("s1", at(25)) };
-            let target = target_of(server, CheckKind::Tcp(Talk::default()));
+            let target = target_of(server, CheckKind::Tcp(SendExpect::default()));
             assert_eq!((target.address, target.proxy_protocol), (expected.0.into(), expected.1));
         }
     }
@@ -73,7 +73,7 @@ mod tests {
     fn a_server_with_a_host_name_is_checked_by_that_name() {
         let host = Some(HostName { name: "app1.example.org".to_owned(), port: Some(443) });
         let target =
-            target_of(Server { host, ..Server::new("s1", at(443)) }, CheckKind::Tls(Talk::default()));
+            target_of(Server { host, ..Server::new("s1", at(443)) }, CheckKind::Tls(SendExpect::default()));
         assert_eq!(target.tls_name.as_deref(), Some("app1.example.org"));
         assert_eq!(target.authority.as_deref(), Some("app1.example.org:443"));
     }

@@ -129,7 +129,7 @@ async fn secure(
 mod tests {
     use std::path::Path;
 
-    use cygnet_config::model::{ClusterConfig, Occasion};
+    use cygnet_config::model::{ClusterConfig, Trigger};
     use cygnet_ha::events::{Event, Severity};
     use openssl::asn1::Asn1Time;
     use openssl::hash::MessageDigest;
@@ -162,7 +162,7 @@ mod tests {
 
     fn hook(url: String) -> Hook {
         let timeout = Duration::from_secs(5);
-        Hook { events: vec![Occasion::Active], url: Some(url), timeout, ..Hook::new("chat") }
+        Hook { events: vec![Trigger::Active], url: Some(url), timeout, ..Hook::new("chat") }
     }
 
     /// Responds to one request with this status, and returns the request.

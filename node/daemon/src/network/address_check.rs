@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use cygnet_config::edit_distance;
 use cygnet_config::model::{ClusterConfig, Endpoint, Service, Vip};
-use cygnet_config::slips;
 use cygnet_netlink::kernel::{Address, Snapshot};
 
 use crate::status::FarVip;
@@ -134,7 +134,7 @@ pub(crate) fn own_interface(address: IpAddr, snapshot: &Snapshot) -> Option<&str
 pub(crate) fn meant(address: IpAddr, candidates: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
     let typed = address.to_string();
     let near = candidates.filter(|candidate| candidate.is_ipv4() == address.is_ipv4());
-    let near = near.map(|candidate| (slips(&typed, &candidate.to_string()), candidate));
+    let near = near.map(|candidate| (edit_distance(&typed, &candidate.to_string()), candidate));
     near.filter(|(slips, _)| *slips <= 2).min().map(|(_, candidate)| candidate)
 }
 

@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Acl, Endpoint, Service, Source, Way};
+use cygnet_config::model::{Acl, DataPath, Endpoint, Service, Source};
 use cygnet_config::{host_names, resolved, unused_sections};
 use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipSettings;
@@ -324,7 +324,7 @@ impl Reconciler {
         });
         let sourced = servers.filter_map(|(service, server)| {
             // With the kernel it is the virtual address that servers see, and only health checks start here.
-            let own = service.source.filter(|_| service.way() != Way::Kernel);
+            let own = service.source.filter(|_| service.data_path() != DataPath::Kernel);
             let own = own.map(|address| Source::Fixed(vec![address]));
             let setting = own.as_ref().unwrap_or(setting);
             let source = match &server.address {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use cygnet_config::model::{ClusterConfig, PasswordPlace};
+use cygnet_config::model::{ClusterConfig, SecretSource};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::consensus::CertificateSet;
 use cygnet_ha::events::{EventLog, Severity};
@@ -15,10 +15,10 @@ use cygnet_traffic::tls::KeptCertificates;
 use super::keys;
 
 /// Reads a password. Blocks on its file.
-pub(crate) fn read(place: &PasswordPlace, kept: &CertificateSet) -> Result<Password, String> {
+pub(crate) fn read(place: &SecretSource, kept: &CertificateSet) -> Result<Password, String> {
     match place {
-        PasswordPlace::File(path) => of_file(path).map_err(|why| format!("{}: {why}", path.display())),
-        PasswordPlace::Cluster(name) => match kept.get(name) {
+        SecretSource::File(path) => of_file(path).map_err(|why| format!("{}: {why}", path.display())),
+        SecretSource::Cluster(name) => match kept.get(name) {
             None => Err(format!("the nodes keep no password {name}: add it with `cygnet certificate add`")),
             Some(None) => Err(format!("this node cannot open {name}, which the nodes keep")),
             Some(Some(text)) => {
@@ -56,7 +56,7 @@ pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<P
 
 /// The passwords that were read last: they stay in use while their files cannot be read.
 #[derive(Debug, Default)]
-pub(crate) struct Passwords(Mutex<HashMap<PasswordPlace, Known>>);
+pub(crate) struct Passwords(Mutex<HashMap<SecretSource, Known>>);
 
 #[derive(Clone, Debug, Default)]
 struct Known {
@@ -72,7 +72,7 @@ impl Passwords {
     /// It cannot be read, and never could.
     pub(crate) async fn get(
         self: Arc<Self>,
-        place: PasswordPlace,
+        place: SecretSource,
         kept: Arc<CertificateSet>,
         events: EventLog,
     ) -> Result<Password, String> {
@@ -82,7 +82,7 @@ impl Passwords {
 
     fn reload(
         &self,
-        place: &PasswordPlace,
+        place: &SecretSource,
         kept: &CertificateSet,
         events: &EventLog,
     ) -> Result<Password, String> {
@@ -106,7 +106,7 @@ impl Passwords {
     }
 
     /// Forgets all that no check needs any more.
-    pub(crate) fn keep_only(&self, needed: &[PasswordPlace]) {
+    pub(crate) fn keep_only(&self, needed: &[SecretSource]) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|place, _| needed.contains(place));
     }
 }
@@ -122,7 +122,7 @@ mod tests {
     fn a_password_that_cannot_be_read_any_more_goes_on_and_is_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
-        let (place, events) = (PasswordPlace::File(path.clone()), EventLog::default());
+        let (place, events) = (SecretSource::File(path.clone()), EventLog::default());
         let passwords = Passwords::default();
         let reload = || passwords.reload(&place, &CertificateSet::new(), &events);
         assert!(reload().unwrap_err().contains("No such file"));
@@ -147,7 +147,7 @@ mod tests {
             ("web".to_owned(), Some(cygnet_ha::consensus::PrivatePem::new(b"-----BEGIN".to_vec()))),
             ("closed".to_owned(), None),
         ]);
-        let find = |name: &str| read(&PasswordPlace::Cluster(name.to_owned()), &kept);
+        let find = |name: &str| read(&SecretSource::Cluster(name.to_owned()), &kept);
         assert_eq!(find("db"), Ok(password));
         for (name, why) in [("web", "certificate"), ("closed", "cannot open"), ("none", "keep no password")] {
             assert!(find(name).unwrap_err().contains(why), "{name}");

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_config::model::{ClusterConfig, Endpoint, Place, Server, Service, Vip, Way};
+use cygnet_config::model::{ClusterConfig, DataPath, DsrBinding, Endpoint, Server, Service, Vip};
 use cygnet_ha::vip::fitness::{Fitness, LOST_MAX};
 use cygnet_traffic::health::{Cause, Decision, Health};
 use cygnet_traffic::plan::Admission;
@@ -68,7 +68,7 @@ fn inability(service: &Service, inputs: &Inputs<'_>) -> Option<Inability> {
     if let Some(why) = (inputs.certificate_problem)(service) {
         return here(format!("no certificate: {why}"));
     }
-    let has_worker = !service.listen.is_empty() && service.way() != Way::Kernel;
+    let has_worker = !service.listen.is_empty() && service.data_path() != DataPath::Kernel;
     if let Some(worker) = inputs.hung_worker.filter(|_| has_worker) {
         return here(format!("worker {worker} hangs"));
     }
@@ -149,7 +149,7 @@ fn is_on(service: &Service, vip: &Vip) -> bool {
         || service
             .dsr
             .as_ref()
-            .is_some_and(|direct| matches!(&direct.place, Place::Vip(name) if *name == vip.name))
+            .is_some_and(|direct| matches!(&direct.binding, DsrBinding::Vip(name) if *name == vip.name))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::Way;
+use cygnet_config::model::DataPath;
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{self, MemberStatus};
 use cygnet_ha::events::Event;
@@ -123,7 +123,7 @@ impl StatusCollector {
         let is_proxied = |service: &&ServiceFacts| {
             let configured =
                 running.cluster.services.iter().find(|configured| configured.name == service.name);
-            configured.is_none_or(|service| service.way() != Way::Kernel)
+            configured.is_none_or(|service| service.data_path() != DataPath::Kernel)
         };
         NodeReport {
             ready: running.ready,

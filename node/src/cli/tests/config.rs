@@ -54,8 +54,8 @@ fn wrong_files_are_reported_with_all_their_problems_and_lines() {
     assert_eq!(
         ran.err,
         format!(
-            "error: the configuration has a problem\n  {node}:2:10: source: \"192.0.2.100\" is virtual (vip www): it \
-             moves away with the address and breaks every backend session; write this node's own address, or \"auto\"\n"
+            "error: the configuration has a problem\n  {node}:2:10: source: \"192.0.2.100\" is virtual (vip www): a failover would break \
+             every connection to the servers; write this node's own address, or \"auto\"\n"
         )
     );
     let ran = run(&served, &["config", "check", &wrong]);

@@ -236,9 +236,9 @@ impl Choice {
         unix: u32,
     ) -> Connected {
         lease.connected();
-        let returned = !service.settings.conduct.fixed_blacklist && lease.server().exonerate();
+        let returned = !service.settings.quirks.fixed_blacklist && lease.server().exonerate();
         if let (false, Some((sticky, id))) =
-            (service.settings.conduct.remembers_attempts, sticky_entry(service, server))
+            (service.settings.quirks.remembers_attempts, sticky_entry(service, server))
         {
             clients.remember(service.id, self.client.name, id, unix, sticky.refresh);
         }
@@ -251,7 +251,7 @@ impl Choice {
     pub fn failed(service: &ServicePlan, server: usize, now: Time) -> bool {
         // If no success lifts a blacklisting, a new one starts when none was active.
         let begins =
-            service.settings.conduct.fixed_blacklist && !service.standing(server, now).is_left_alone();
+            service.settings.quirks.fixed_blacklist && !service.standing(server, now).is_left_alone();
         let state = service.servers.get(server).map(|server| &server.state);
         state.is_some_and(|state| state.blacklist(now, service.settings.blacklist) || begins)
     }
@@ -284,7 +284,7 @@ fn remembered(service: &ServicePlan, clients: &ClientTable, client: IpAddr, unix
 fn sticky_entry(service: &ServicePlan, server: usize) -> Option<(Sticky, NameId)> {
     let (sticky, plan) = (service.sticky?, service.servers.get(server)?);
     let may = plan.admin == Admin::Ready && !service.id.is_none() && !plan.id.is_none();
-    let bonds = service.settings.conduct.remembers_attempts || service.role(server) == Role::Regular;
+    let bonds = service.settings.quirks.remembers_attempts || service.role(server) == Role::Regular;
     (may && bonds).then_some((sticky, plan.id))
 }
 

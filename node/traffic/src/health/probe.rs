@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::time::Duration;
 
-use cygnet_config::model::{Check, CheckKind, Endpoint, ServerProtocol, Talk};
+use cygnet_config::model::{Check, CheckKind, Endpoint, SendExpect, ServerProtocol};
 use cygnet_netlink::socket::{self, Origin};
 use cygnet_netlink::udp;
 use openssl::ssl::{Ssl, SslVerifyMode};
@@ -179,7 +179,8 @@ fn late(stage: u8, target: &Target) -> String {
         let expected = printable(target.check.steps.get(step).map_or(&[][..], |step| &step.expect));
         return format!("no \"{expected}\" in step {} within {limit:?}", step + 1);
     }
-    let protocol = if let CheckKind::Known(asked) = &target.check.kind { Some(asked.protocol) } else { None };
+    let protocol =
+        if let CheckKind::Protocol(asked) = &target.check.kind { Some(asked.protocol) } else { None };
     match (stage, protocol) {
         (CONNECT, _) => format!("no connection within {limit:?}"),
         (HANDSHAKE, _) => format!("no TLS handshake within {limit:?}"),
@@ -205,12 +206,12 @@ fn cut(mut reason: String) -> String {
 async fn ask(target: &Target, stage: &AtomicU8) -> Result<Well, Failure> {
     let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
     match &target.check.kind {
-        CheckKind::Known(asked) => return known::ask(asked, target, start, stage).await,
+        CheckKind::Protocol(asked) => return known::ask(asked, target, start, stage).await,
         CheckKind::Udp(talk) => {
             stage.store(ANSWER, Ordering::Relaxed);
             datagram(&upstream(target, start)?, talk).await?;
         }
-        CheckKind::Tcp(talk) if *talk == Talk::default() && target.check.steps.is_empty() => {
+        CheckKind::Tcp(talk) if *talk == SendExpect::default() && target.check.steps.is_empty() => {
             look(target, start).await?;
         }
         CheckKind::Tcp(talk) => {
@@ -375,7 +376,12 @@ async fn part(mut stream: Stream, goodbye: &[u8]) {
     let _ = timeout(GOODBYE, parting).await;
 }
 
-async fn converse(mut stream: Stream, talk: &Talk, target: &Target, stage: &AtomicU8) -> Result<(), Failure> {
+async fn converse(
+    mut stream: Stream,
+    talk: &SendExpect,
+    target: &Target,
+    stage: &AtomicU8,
+) -> Result<(), Failure> {
     let conversation = async {
         exchange(&mut stream, talk).await?;
         steps::go_on(&mut stream, &target.check.steps, stage).await
@@ -385,7 +391,7 @@ async fn converse(mut stream: Stream, talk: &Talk, target: &Target, stage: &Atom
     result
 }
 
-async fn exchange(stream: &mut Stream, talk: &Talk) -> Result<(), Failure> {
+async fn exchange(stream: &mut Stream, talk: &SendExpect) -> Result<(), Failure> {
     send(stream, &talk.send).await?;
     let mut answer = Vec::with_capacity(talk.expect.len());
     while answer.len() < talk.expect.len() {
@@ -400,7 +406,7 @@ async fn exchange(stream: &mut Stream, talk: &Talk) -> Result<(), Failure> {
     Ok(())
 }
 
-fn unexpected(answer: &[u8], talk: &Talk) -> Failure {
+fn unexpected(answer: &[u8], talk: &SendExpect) -> Failure {
     let expected = printable(&talk.expect);
     Failure::Server(match answer {
         [] => format!("the connection ended without \"{expected}\""),
@@ -420,7 +426,7 @@ fn upstream(target: &Target, start: Start) -> Result<UdpSocket, Failure> {
     Ok(UdpSocket::from_std(udp::Upstream::connect(address, origin)?.into())?)
 }
 
-async fn datagram(socket: &UdpSocket, talk: &Talk) -> Result<(), Failure> {
+async fn datagram(socket: &UdpSocket, talk: &SendExpect) -> Result<(), Failure> {
     socket.send(&talk.send).await?;
     let mut buffer = [0; READ_BYTES];
     let count = socket.recv(&mut buffer).await?;

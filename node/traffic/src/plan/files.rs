@@ -233,7 +233,7 @@ pub fn tls_of_check(check: &Check) -> Option<TlsConnect> {
     let (speaks, host) = match &check.kind {
         CheckKind::Http(HttpCheck { tls, host, .. }) => (*tls, host.as_deref()),
         CheckKind::Tls(_) => (true, None),
-        CheckKind::Known(_) | CheckKind::Grpc(_) | CheckKind::Patroni(_) => (false, None),
+        CheckKind::Protocol(_) | CheckKind::Grpc(_) | CheckKind::Patroni(_) => (false, None),
         CheckKind::Tcp(_) | CheckKind::Udp(_) => return None,
     };
     // Some servers answer only requests for one of their names.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use cygnet_config::all_servers;
-use cygnet_config::model::{ClusterConfig, Endpoint, Server, Service, Way};
+use cygnet_config::model::{ClusterConfig, DataPath, Endpoint, Server, Service};
 use tokio::sync::Notify;
 
 use super::files::{Fault, Files, Refreshed};
@@ -181,7 +181,7 @@ impl Registry {
         kept.files.forget_all_but(config);
         let listeners = services
             .iter()
-            .filter(|service| service.may_listen && service.settings.way() != Way::Kernel)
+            .filter(|service| service.may_listen && service.settings.data_path() != DataPath::Kernel)
             .flat_map(|service| service.addresses().map(|at: ListenAt| (at, Arc::clone(service))))
             .collect();
         let faults = std::mem::take(&mut kept.faults);
@@ -266,7 +266,7 @@ impl Registry {
         server: &Server,
         inputs: &Inputs<'_>,
     ) -> ServerPlan {
-        let key = key(name, server, service.conduct.numbered_servers);
+        let key = key(name, server, service.quirks.numbered_servers);
         let state = kept
             .servers
             .entry(key)
@@ -316,7 +316,7 @@ impl Kept {
             return;
         }
         let keys = |service: &Service| {
-            let numbered = service.conduct.numbered_servers;
+            let numbered = service.quirks.numbered_servers;
             all_servers(service).map(|server| key(&service.name, server, numbered)).collect::<Vec<_>>()
         };
         let wanted: HashSet<ServerKey> = config.services.iter().flat_map(keys).collect();

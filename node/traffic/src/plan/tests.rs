@@ -1,4 +1,4 @@
-use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Conduct, Http, Route, Server, Service};
+use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Http, Quirks, Route, Server, Service};
 
 use super::*;
 use crate::access::geo;
@@ -75,7 +75,7 @@ fn connections_still_count_when_a_server_or_its_service_gets_another_name() {
 fn a_slot_of_pen_keeps_its_figures_and_its_blacklisting_at_another_address() {
     let (registry, clients, now) = (Registry::new(1), ClientTable::new(64), Time::ZERO);
     let mut config = one_service(at(80), &[at(1), at(2)]);
-    config.services[0].conduct = Conduct::PEN;
+    config.services[0].quirks = Quirks::PEN;
     let first = plan_of(&registry, &config, &clients);
     let service = &first.services[0];
     service.servers[0].state.shard(0).connected.add(5);

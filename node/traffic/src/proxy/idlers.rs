@@ -118,7 +118,7 @@ impl Idlers {
         let Some(position) = next else { return };
         self.turn = position;
         let server = &service.servers[position];
-        let (late, max) = (service.settings.conduct.counts_to_the_end, server.settings.max);
+        let (late, max) = (service.settings.quirks.counts_to_the_end, server.settings.max);
         let lease = if late { server.state.admit(max) } else { server.state.reserve(max) };
         let Some(lease) = lease else { return };
         let (service, begun) = (Arc::clone(service), local.now);

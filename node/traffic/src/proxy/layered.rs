@@ -134,7 +134,7 @@ impl Connection {
         local: &mut Local,
     ) -> Option<Outcome> {
         let has_all = layers.filter.as_ref().is_some_and(|filter| filter.is_idle());
-        if has_all && !self.service.settings.conduct.counts_to_the_end {
+        if has_all && !self.service.settings.quirks.counts_to_the_end {
             // A server may have closed one direction only, and expect an orderly end of the other.
             if let Some(server) = &mut self.server {
                 let _ = layers.server.write(server, b"", true, &mut buffers.scratch);

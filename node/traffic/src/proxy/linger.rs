@@ -78,7 +78,7 @@ impl Connection {
 
     /// Releases the lease when the server has closed the connection and nothing waits to be written.
     pub(super) fn server_has_ended(&mut self, key: Key, local: &mut Local) {
-        if self.service.settings.conduct.counts_to_the_end {
+        if self.service.settings.quirks.counts_to_the_end {
             return;
         }
         self.release_lease(local);

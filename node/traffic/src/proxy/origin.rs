@@ -24,7 +24,7 @@ pub(super) fn connect_from<O: PartialEq, T>(
     tell: impl FnOnce(&io::Error),
 ) -> io::Result<T> {
     let [wanted, any] = origins;
-    let may_be_any = service.settings.conduct.any_source && wanted != any;
+    let may_be_any = service.settings.quirks.any_source && wanted != any;
     match connect(wanted) {
         Err(error) if may_be_any && is_local(&error) && !is_exhaustion(&error) => {
             tell(&error);

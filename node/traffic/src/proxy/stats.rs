@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cygnet_config::model::{Transport, Way};
+use cygnet_config::model::{DataPath, Transport};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -102,7 +102,7 @@ pub struct ServiceCourse {
 
 /// The services whose connections go through this program.
 pub(super) fn courses(plan: &Plan) -> Vec<ServiceCourse> {
-    let proxied = plan.services.iter().filter(|service| service.settings.way() == Way::Proxy);
+    let proxied = plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy);
     let course = |service: &Arc<ServicePlan>| {
         let state = &service.state;
         let ends = By::ALL.map(|by| (by.word(), state.sum(|shard| &shard.ends[by as usize])));
@@ -146,8 +146,8 @@ fn listens(service: &ServicePlan) -> Vec<String> {
         Transport::Tcp => format!("dsr {}", direct.settings),
         Transport::Udp => format!("udp dsr {}", direct.settings),
     });
-    let listens = service.addresses().map(|at| match service.settings.way() {
-        Way::Kernel => format!("kernel {at}"),
+    let listens = service.addresses().map(|at| match service.settings.data_path() {
+        DataPath::Kernel => format!("kernel {at}"),
         _ => at.to_string(),
     });
     listens.chain(direct).collect()

@@ -436,7 +436,7 @@ impl Workers {
             Endpoint::Inet(address) => {
                 let how = Listening {
                     backlog,
-                    both_families: service.settings.conduct.dual_stack,
+                    both_families: service.settings.quirks.dual_stack,
                     keepalive: service.probes_clients(),
                     defer: defer_seconds(service),
                 };
@@ -473,7 +473,7 @@ impl Workers {
             let before = self.inherited.take(at).into_iter();
             let mut sockets: Vec<_> = before.map(cygnet_netlink::udp::Listener::succeed).collect();
             for _ in sockets.len()..self.threads.len() {
-                sockets.push(cygnet_netlink::udp::listen(address, !service.settings.conduct.dual_stack)?);
+                sockets.push(cygnet_netlink::udp::listen(address, !service.settings.quirks.dual_stack)?);
             }
             return Ok(sockets.into_iter().map(receive).collect());
         }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_config::model::{
-    Check, CheckKind, ClusterConfig, Endpoint, Server, Service, Source, Talk, Transport, Way,
+    Check, CheckKind, ClusterConfig, DataPath, Endpoint, SendExpect, Server, Service, Source, Transport,
 };
 use cygnet_config::{all_servers, resolved};
 use cygnet_traffic::clients::ClientTable;
@@ -154,7 +154,7 @@ fn candidates(
         let target = |at| Ok(Target { password: password.clone()?, ..target(service, at, check) });
         (0..service.servers.len()).map(target).collect()
     };
-    let connects = Arc::new(Check::new(CheckKind::Tcp(Talk::default())));
+    let connects = Arc::new(Check::new(CheckKind::Tcp(SendExpect::default())));
     let of_service = |service: &Arc<ServicePlan>| {
         let old = predecessor(&service.settings, &running.configured);
         let old = old.and_then(|old| current.services.iter().find(|known| *known.name == old.name));
@@ -187,7 +187,10 @@ fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String>
     let known_virtual = virtual_addresses(config, &manager.node.known_virtual(), &network);
     let source = |service: &Service, server: &Server| {
         let Endpoint::Inet(address) = server.address else { return Ok(Start::Kernel) };
-        let own = service.source.filter(|_| service.way() != Way::Kernel).map(|own| Source::Fixed(vec![own]));
+        let own = service
+            .source
+            .filter(|_| service.data_path() != DataPath::Kernel)
+            .map(|own| Source::Fixed(vec![own]));
         source_towards(
             address.ip(),
             own.as_ref().unwrap_or(&manager.node.config.source),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cygnet_config::model::Occasion;
+use cygnet_config::model::Trigger;
 use cygnet_ha::state::chronicle::BATCH_EVENTS_MAX;
 use cygnet_ha::state::{Command, EventBatch, Kind, Origin, State, WireEvent};
 
@@ -74,7 +74,7 @@ struct World {
 
 fn hook(latest_only: bool) -> Hook {
     let command = vec!["/bin/true".to_owned()];
-    Hook { events: vec![Occasion::Command], command, latest_only, ..Hook::new("cloud") }
+    Hook { events: vec![Trigger::Command], command, latest_only, ..Hook::new("cloud") }
 }
 
 fn config(hooks: &[Hook]) -> ClusterConfig {
@@ -460,7 +460,7 @@ fn a_new_hook_begins_with_what_comes_and_one_that_wants_other_events_too() {
     world.calm_down();
     let mut second = Hook { name: "second".to_owned(), ..hook(false) };
     let now = world.now;
-    for events in [vec![Occasion::Command], vec![Occasion::Command, Occasion::Standby]] {
+    for events in [vec![Trigger::Command], vec![Trigger::Command, Trigger::Standby]] {
         second.events = events;
         let hooks = [hook(false), second.clone()];
         for at in 0..2 {

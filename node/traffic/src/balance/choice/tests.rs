@@ -2,7 +2,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{ClusterConfig, Conduct, PenRules, Server, Service};
+use cygnet_config::model::{ClusterConfig, PenRules, Quirks, Server, Service};
 
 use super::*;
 use crate::access::Permits;
@@ -262,7 +262,7 @@ fn a_client_of_a_server_that_is_away_gets_another_one_and_stays_there() {
 
 fn pen(service: &mut Service) {
     service.algorithm = Algorithm::Pen(PenRules::default());
-    service.conduct = Conduct::PEN;
+    service.quirks = Quirks::PEN;
     service.sticky = Some(Duration::MAX);
     with_spares(service);
 }

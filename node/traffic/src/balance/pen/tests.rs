@@ -2,7 +2,7 @@ use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_config::model::{Algorithm, ClusterConfig, Conduct, Server, Service};
+use cygnet_config::model::{Algorithm, ClusterConfig, Quirks, Server, Service};
 use proptest::prelude::*;
 
 use super::*;
@@ -36,7 +36,7 @@ fn bench(servers: usize, rules: PenRules, change: impl FnOnce(&mut Service), bar
     let at = |n: usize| SocketAddr::from(([10, 0, 0, n as u8 + 1], 80));
     let mut service = Service {
         algorithm: Algorithm::Pen(rules),
-        conduct: Conduct::PEN,
+        quirks: Quirks::PEN,
         servers: (0..servers).map(|n| Server::new(format!("{n}"), at(n))).collect(),
         ..Service::new("pen")
     };

@@ -1,4 +1,4 @@
-use cygnet_config::model::{CheckKind, Talk};
+use cygnet_config::model::{CheckKind, SendExpect};
 use proptest::prelude::*;
 
 use super::*;
@@ -11,7 +11,7 @@ fn failed() -> Outcome {
 }
 
 fn check(interval: Duration) -> Arc<Check> {
-    Arc::new(Check { interval, ..Check::new(CheckKind::Tcp(Talk::default())) })
+    Arc::new(Check { interval, ..Check::new(CheckKind::Tcp(SendExpect::default())) })
 }
 
 fn wanted(server: usize, port: u16, check: &Arc<Check>) -> Wanted {

@@ -19,7 +19,7 @@ mod tests;
 
 use std::sync::Arc;
 
-use cygnet_config::model::{Algorithm, Primaries, Role, Service, Way, WhenNone};
+use cygnet_config::model::{Algorithm, DataPath, Primaries, Role, Service, WhenNone};
 use cygnet_ha::time::Time;
 use serde::{Deserialize, Serialize};
 
@@ -139,7 +139,10 @@ impl Rules {
             has_one_writer: role == Role::Primary && service.primaries == Primaries::One,
             tries_failed: service.when_none == WhenNone::Try,
             has_check: service.check.is_some(),
-            closes: service.check.as_ref().map_or(service.way() == Way::Kernel, |check| check.closes),
+            closes: service
+                .check
+                .as_ref()
+                .map_or(service.data_path() == DataPath::Kernel, |check| check.closes),
             is_ordered: service.algorithm == Algorithm::Priority,
         }
     }

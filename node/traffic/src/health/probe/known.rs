@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use cygnet_config::model::{Asked, ServerProtocol};
+use cygnet_config::model::{ProtocolCheck, ServerProtocol};
 use openssl::rand::rand_bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UdpSocket;
@@ -17,7 +17,7 @@ use crate::health::protocol::{Conversation, Session, Step, Stretch, Well};
 use crate::plan::Start;
 
 pub(super) async fn ask(
-    asked: &Asked,
+    asked: &ProtocolCheck,
     target: &Target,
     start: Start,
     stage: &AtomicU8,
@@ -29,7 +29,7 @@ pub(super) async fn ask(
     if let Some(reason) = target.memory.backoff() {
         return Err(Failure::Server(reason));
     }
-    let wants_tls = asked.protocol.asks_for_tls() && target.tls.is_some() && target.check.tls.is_some();
+    let wants_tls = asked.protocol.negotiates_tls() && target.tls.is_some() && target.check.tls.is_some();
     // An error in our own settings must not break off a login.
     if let Some(Err(reason)) = &target.tls {
         return Err(Failure::Local(reason.to_string()));
@@ -71,7 +71,7 @@ fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Ses
 async fn speak(
     mut stream: Stream,
     conversation: &mut Conversation<'_>,
-    asked: &Asked,
+    asked: &ProtocolCheck,
     target: &Target,
     stage: &AtomicU8,
 ) -> Result<Well, Failure> {
@@ -139,7 +139,7 @@ async fn key(memory: &Memory, stretch: Stretch) -> Result<[u8; 32], Failure> {
 
 /// Ends the connection without a word, and waits until the server ends it, too. RabbitMQ logs each client that says
 /// anything, and takes one that says nothing for a health check. A program that hangs leaves the connection open.
-async fn hang_up(mut stream: Stream, asked: &Asked) -> Result<(), Failure> {
+async fn hang_up(mut stream: Stream, asked: &ProtocolCheck) -> Result<(), Failure> {
     let mut answer = [0; READ_BYTES];
     let ended = async {
         stream.shutdown().await?;
@@ -157,7 +157,11 @@ async fn hang_up(mut stream: Stream, asked: &Asked) -> Result<(), Failure> {
     }
 }
 
-async fn ask_in_datagrams(socket: &UdpSocket, asked: &Asked, target: &Target) -> Result<Well, Failure> {
+async fn ask_in_datagrams(
+    socket: &UdpSocket,
+    asked: &ProtocolCheck,
+    target: &Target,
+) -> Result<Well, Failure> {
     let addresses = Some((socket.local_addr()?, socket.peer_addr()?));
     let mut conversation = Conversation::new(asked, session(target, addresses, false)?);
     socket.send(&conversation.first()).await?;

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
-use cygnet_config::model::Talk;
+use cygnet_config::model::SendExpect;
 use memchr::memmem;
 
 use super::{ANSWER, Failure, READ_BYTES, Stream, read};
@@ -11,9 +11,13 @@ use crate::health::protocol::printable;
 /// The longest answer that is searched for a text, bytes.
 const ANSWER_MAX: usize = 64 * 1024;
 
-pub(super) async fn go_on(stream: &mut Stream, steps: &[Talk], stage: &AtomicU8) -> Result<(), Failure> {
+pub(super) async fn go_on(
+    stream: &mut Stream,
+    steps: &[SendExpect],
+    stage: &AtomicU8,
+) -> Result<(), Failure> {
     let mut heard = Vec::new();
-    for Talk { send, expect } in steps {
+    for SendExpect { send, expect } in steps {
         stage.fetch_add(1, Ordering::Relaxed);
         if !send.is_empty() {
             // What came before is no answer to this.

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 mod real;
 
-use cygnet_config::model::{Asked, HttpCheck, ServerProtocol, TlsConnect};
+use cygnet_config::model::{HttpCheck, ProtocolCheck, ServerProtocol, TlsConnect};
 use openssl::ssl::{SslAcceptor, SslMethod};
 use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
@@ -27,8 +27,8 @@ fn http() -> CheckKind {
     CheckKind::Http(HttpCheck { path: "/health?full=1".into(), ..HttpCheck::default() })
 }
 
-fn talk(send: &str, expect: &str) -> Talk {
-    Talk { send: send.into(), expect: expect.into() }
+fn talk(send: &str, expect: &str) -> SendExpect {
+    SendExpect { send: send.into(), expect: expect.into() }
 }
 
 fn failed(outcome: Outcome) -> String {
@@ -102,7 +102,7 @@ async fn a_server_that_writes_after_the_verdict_is_not_reset() {
 async fn a_greeting_that_has_begun_is_awaited_beyond_the_timeout() {
     let (listener, address) = listening().await;
     let limit = Duration::from_secs(1);
-    let asked = target(address, CheckKind::Known(Asked::new(ServerProtocol::Smtp)), limit);
+    let asked = target(address, CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Smtp)), limit);
     let checked =
         tokio::spawn(async move { probe(&Target { proxy_protocol: true, proxy_v1: true, ..asked }).await });
     let (mut stream, peer) = listener.accept().await.unwrap();
@@ -130,7 +130,7 @@ async fn a_closed_port_is_refused_and_a_silent_server_is_not_waited_for() {
     let (listener, address) = listening().await;
     let silent = probe(&target(address, http(), SHORT)).await;
     assert_eq!(failed(silent), "no answer within 200ms");
-    let connects = probe(&target(address, CheckKind::Tcp(Talk::default()), PATIENCE)).await;
+    let connects = probe(&target(address, CheckKind::Tcp(SendExpect::default()), PATIENCE)).await;
     assert!(matches!(connects, Outcome::Passed(_)), "{connects:?}");
     drop(listener);
     // Bound, so that no other program gets the port, but not listening.
@@ -143,7 +143,7 @@ async fn a_closed_port_is_refused_and_a_silent_server_is_not_waited_for() {
 #[tokio::test]
 async fn a_server_that_is_asked_nothing_never_hears_of_it() {
     let (listener, address) = listening().await;
-    let asked = target(address, CheckKind::Tcp(Talk::default()), PATIENCE);
+    let asked = target(address, CheckKind::Tcp(SendExpect::default()), PATIENCE);
     let asked = Target { proxy_protocol: true, ..asked };
     let mut late = 0;
     for _ in 0..300 {
@@ -257,7 +257,7 @@ async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() 
     // A busy machine may delay some of them.
     for _ in 0..5 {
         let (listener, address) = listening().await;
-        let asked = CheckKind::Known(Asked::new(ServerProtocol::Pop3));
+        let asked = CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3));
         let checked = tokio::spawn(async move { probe(&target(address, asked, PATIENCE)).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(b"+OK\r\n").await.unwrap();
@@ -273,7 +273,7 @@ async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() 
 #[tokio::test]
 async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same() {
     let (listener, address) = listening().await;
-    let asked = CheckKind::Known(Asked::new(ServerProtocol::Pop3));
+    let asked = CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3));
     let outcome = probe(&target(address, asked, SHORT)).await;
     assert_eq!(failed(outcome), "no answer within 200ms");
     let (mut stream, _) = listener.accept().await.unwrap();
@@ -286,7 +286,9 @@ async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same()
 /// RabbitMQ writes a line about each client that says anything.
 #[tokio::test]
 async fn a_broker_of_amqp_hears_nothing_and_has_to_hang_up() {
-    let asked = |address, limit| target(address, CheckKind::Known(Asked::new(ServerProtocol::Amqp)), limit);
+    let asked = |address, limit| {
+        target(address, CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Amqp)), limit)
+    };
     for resets in [false, true] {
         let (listener, address) = listening().await;
         let served = tokio::spawn(async move {
@@ -394,7 +396,7 @@ async fn over_tls_the_certificate_must_be_the_one_that_connections_want() {
     assert_eq!(http::authority(&good), "server.test");
     let outcome = probe(&good).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
-    let handshake = probe(&ask(CheckKind::Tls(Talk::default()), "server.test", &pki)).await;
+    let handshake = probe(&ask(CheckKind::Tls(SendExpect::default()), "server.test", &pki)).await;
     assert!(matches!(handshake, Outcome::Passed(_)), "{handshake:?}");
     let unknown = failed(probe(&ask(http(), "server.test", &stranger)).await);
     assert!(unknown.starts_with("TLS: the peer's certificate: "), "{unknown}");

@@ -1,6 +1,6 @@
 //! DNS (RFC 1035), over UDP or TCP.
 
-use cygnet_config::model::Asked;
+use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this};
 
@@ -22,7 +22,7 @@ const REFUSED: u16 = 5;
 
 /// Queries the address of `query`. Without one, queries `localhost` without recursion: a resolver or forwarder responds to that
 /// by itself (RFC 6761 section 6.3), even if it has no route to other servers.
-pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
+pub(super) fn first(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
     query(asked, session, A)
 }
 
@@ -31,7 +31,7 @@ fn id(session: &Session, kind: u16) -> u16 {
     session.nonce.get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok()).unwrap_or_default() ^ kind
 }
 
-fn query(asked: &Asked, session: &Session, kind: u16) -> Vec<u8> {
+fn query(asked: &ProtocolCheck, session: &Session, kind: u16) -> Vec<u8> {
     let flags = if asked.query.is_some() { RECURSION_DESIRED } else { 0 };
     let mut query: Vec<u8> =
         [id(session, kind), flags, 1, 0, 0, 0].into_iter().flat_map(u16::to_be_bytes).collect();
@@ -48,7 +48,7 @@ fn query(asked: &Asked, session: &Session, kind: u16) -> Vec<u8> {
     [&length.to_be_bytes(), query.as_slice()].concat()
 }
 
-pub(super) fn answered(asked: &Asked, session: &Session, stage: Stage, answer: &[u8]) -> Next {
+pub(super) fn answered(asked: &ProtocolCheck, session: &Session, stage: Stage, answer: &[u8]) -> Next {
     let number = |at: usize| Some(u16::from_be_bytes(*answer.get(at..)?.first_chunk()?));
     let start = if asked.datagrams { 0 } else { 2 };
     let (Some(identifier), Some(flags), Some(records)) =

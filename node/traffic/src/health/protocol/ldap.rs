@@ -1,6 +1,6 @@
 //! LDAP (RFC 4511): a bind, anonymous or as somebody, then an unbind.
 
-use cygnet_config::model::Asked;
+use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Step, Unwell, not_this};
 
@@ -24,7 +24,7 @@ fn tagged(tag: u8, contents: &[u8]) -> Vec<u8> {
 }
 
 /// Message 1, a bind of version 3.
-pub(super) fn bind(asked: &Asked, session: &Session) -> Vec<u8> {
+pub(super) fn bind(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
     let name = asked.user.as_deref().unwrap_or_default();
     let password = session.password.as_ref().map_or(&[][..], |password| password.as_bytes());
     let who = [tagged(OCTETS, name.as_bytes()), tagged(SIMPLE, password)].concat();

@@ -2,12 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use cygnet_config::model::Asked;
+use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this, quoted};
 
 /// Takes the greeting, or the reply to `EHLO` or `HELO`: lines that begin with a code, the last one with a blank after it.
-pub(super) fn smtp(asked: &Asked, session: &Session, stage: Stage, answer: &[u8]) -> Next {
+pub(super) fn smtp(asked: &ProtocolCheck, session: &Session, stage: Stage, answer: &[u8]) -> Next {
     let Some(whole) = answer.strip_suffix(b"\n") else { return Ok(Step::More) };
     let last = whole.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();
     let Some(code) = last.get(..3).filter(|digits| digits.iter().all(u8::is_ascii_digit)) else {
@@ -29,7 +29,7 @@ pub(super) fn smtp(asked: &Asked, session: &Session, stage: Stage, answer: &[u8]
 }
 
 /// A client without a domain name sends an address literal (section 4.1.4). Strict servers refuse `localhost`.
-fn client_name(asked: &Asked, session: &Session) -> String {
+fn client_name(asked: &ProtocolCheck, session: &Session) -> String {
     let address = match &asked.ehlo {
         Some(name) => match name.parse() {
             Ok(address) => address,

@@ -20,7 +20,7 @@ mod tests;
 
 use std::net::SocketAddr;
 
-use cygnet_config::model::{Asked, Role, ServerProtocol};
+use cygnet_config::model::{ProtocolCheck, Role, ServerProtocol};
 use openssl::error::ErrorStack;
 
 pub(super) use self::redis::RedisHistory;
@@ -117,7 +117,7 @@ pub(super) struct Session {
 /// One conversation with one server.
 #[derive(Debug)]
 pub(super) struct Conversation<'c> {
-    asked: &'c Asked,
+    asked: &'c ProtocolCheck,
     session: Session,
     stage: Stage,
     received: Vec<u8>,
@@ -126,7 +126,7 @@ pub(super) struct Conversation<'c> {
 type Next = Result<Step, Unwell>;
 
 impl<'c> Conversation<'c> {
-    pub(super) fn new(asked: &'c Asked, session: Session) -> Self {
+    pub(super) fn new(asked: &'c ProtocolCheck, session: Session) -> Self {
         Self { asked, session, stage: Stage::First, received: Vec::new() }
     }
 

@@ -9,7 +9,7 @@
 //!
 //! A node of Galera that refuses all work still runs `SHOW`, and a `SELECT` without a table.
 
-use cygnet_config::model::Asked;
+use cygnet_config::model::ProtocolCheck;
 use openssl::error::ErrorStack;
 use openssl::rsa::{Padding, Rsa};
 use openssl::sha::{sha1, sha256};
@@ -78,7 +78,7 @@ fn query(sql: &str, stage: Stage) -> Next {
     Ok(Step::Say(packed(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
 }
 
-pub(super) fn answered(asked: &Asked, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+pub(super) fn answered(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
     // Of another protocol the first letters would be a length that is never reached.
     if answer.get(2).is_some_and(|high| *high != 0) {
         return Err(not_this("MySQL", answer));
@@ -93,7 +93,7 @@ pub(super) fn answered(asked: &Asked, session: &mut Session, stage: Stage, answe
     }
 }
 
-fn log_in(asked: &Asked, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+fn log_in(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
     let Some((number, contents, rest)) = packet(answer) else { return Ok(Step::More) };
     let say = |contents: &[u8]| Ok(Step::Say(packed(number.wrapping_add(1), contents), Stage::Login));
     match (stage, contents) {
@@ -148,7 +148,7 @@ fn capabilities(with_tls: bool) -> Vec<u8> {
     [flags.to_le_bytes().as_slice(), &0x0100_0000_u32.to_le_bytes(), &[UTF8], &[0; 23]].concat()
 }
 
-fn handshake_response(asked: &Asked, session: &mut Session, with_tls: bool) -> Vec<u8> {
+fn handshake_response(asked: &ProtocolCheck, session: &mut Session, with_tls: bool) -> Vec<u8> {
     let plugin = session.mysql.plugin.clone();
     let proof = if session.password.is_some() { proof(&plugin, session) } else { Vec::new() };
     let mut packet = capabilities(with_tls);
@@ -160,7 +160,7 @@ fn handshake_response(asked: &Asked, session: &mut Session, with_tls: bool) -> V
 }
 
 /// The login after the TLS handshake. `distrust`: why the server's certificate was not accepted.
-pub(super) fn secured(asked: &Asked, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
+pub(super) fn secured(asked: &ProtocolCheck, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
     if let Some(reason) = distrust {
         give_up(session, reason);
     }
@@ -270,7 +270,7 @@ fn variable<'a>(rows: &[Row<'a>], name: &str) -> Option<&'a [u8]> {
     })
 }
 
-fn result(asked: &Asked, state: &mut State, stage: Stage, answer: &[u8]) -> Next {
+fn result(asked: &ProtocolCheck, state: &mut State, stage: Stage, answer: &[u8]) -> Next {
     let rows = match rows(answer) {
         Ok(Some(rows)) => rows,
         Ok(None) => return Ok(Step::More),

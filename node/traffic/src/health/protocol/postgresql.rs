@@ -2,7 +2,7 @@
 //!
 //! A client that goes when it is asked for a password leaves no line in the log: `psql` does the same.
 
-use cygnet_config::model::{Asked, Role};
+use cygnet_config::model::{ProtocolCheck, Role};
 use openssl::error::ErrorStack;
 use openssl::hash::{MessageDigest, hash};
 
@@ -15,15 +15,15 @@ const USUAL_USER: &str = "postgres";
 const USUAL_DATABASE: &str = "postgres";
 pub(super) const GOODBYE: &[u8] = &[b'X', 0, 0, 0, 4];
 
-pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
+pub(super) fn first(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
     if session.wants_tls { TLS.to_vec() } else { startup(asked) }
 }
 
-fn user(asked: &Asked) -> &str {
+fn user(asked: &ProtocolCheck) -> &str {
     asked.user.as_deref().unwrap_or(USUAL_USER)
 }
 
-fn startup(asked: &Asked) -> Vec<u8> {
+fn startup(asked: &ProtocolCheck) -> Vec<u8> {
     let user = user(asked);
     let database = asked.database.as_deref().unwrap_or(USUAL_DATABASE);
     let settings = [("user", user), ("database", database), ("application_name", "cygnet-check")].into_iter();
@@ -51,7 +51,7 @@ fn reply(contents: &[u8]) -> Vec<u8> {
     [b"p", counted(contents).as_slice()].concat()
 }
 
-pub(super) fn answered(asked: &Asked, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+pub(super) fn answered(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
     if session.wants_tls {
         return match answer {
             [b'S'] => Ok(Step::Secure(Vec::new())),
@@ -98,7 +98,7 @@ pub(super) fn answered(asked: &Asked, session: &mut Session, stage: Stage, answe
 }
 
 /// Shows the server that the client knows the password, in the way that it wants.
-fn prove(asked: &Asked, session: &mut Session, wish: &[u8]) -> Next {
+fn prove(asked: &ProtocolCheck, session: &mut Session, wish: &[u8]) -> Next {
     let Some(password) = &session.password else { return Ok(Step::More) };
     let say = |contents: &[u8]| Ok(Step::Say(reply(contents), Stage::Login));
     match wish {
@@ -136,7 +136,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Fields of a letter and a text with a zero at its end: `C` is the state, `M` the message.
-fn refused(asked: &Asked, session: &Session, stage: Stage, fields: &[u8]) -> Next {
+fn refused(asked: &ProtocolCheck, session: &Session, stage: Stage, fields: &[u8]) -> Next {
     let field = |letter: u8| {
         let mut all = fields.split(|byte| *byte == 0);
         all.find_map(|field| field.split_first().filter(|(of, _)| **of == letter)).map(|(_, text)| text)

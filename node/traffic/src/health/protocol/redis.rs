@@ -10,7 +10,7 @@
 //! `INFO` goes only to a replica that has no link to its primary. One that has lost the link keeps its data, and passes: otherwise
 //! each failover would take all replicas out.
 
-use cygnet_config::model::{Asked, Role};
+use cygnet_config::model::{ProtocolCheck, Role};
 use memchr::memmem;
 
 use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this, quoted, require_role};
@@ -48,7 +48,7 @@ fn opening(role: Role) -> (&'static [&'static [u8]], Stage) {
     if role == Role::Any { (PING, Stage::Question) } else { (ROLE, Stage::Role) }
 }
 
-pub(super) fn first(asked: &Asked, session: &Session) -> Vec<u8> {
+pub(super) fn first(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
     match (&session.password, &asked.user) {
         (Some(password), Some(user)) => command(&[b"AUTH", user.as_bytes(), password.as_bytes()]),
         (Some(password), None) => command(&[b"AUTH", password.as_bytes()]),

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use cygnet_config::model::Asked;
+use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Step, Unwell, not_this, quoted};
 
@@ -11,7 +11,7 @@ const NO_ADDRESS: &str = "cygnet.invalid";
 
 /// Each request is a new transaction (section 8.1.1.7): a server takes a known `branch` for a retransmission, and responds to the
 /// port of the first. `Via` has the real address, for servers without `rport` (RFC 3581).
-pub(super) fn options(asked: &Asked, session: &Session) -> Vec<u8> {
+pub(super) fn options(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
     let transport = match (asked.datagrams, session.is_private) {
         (true, _) => "UDP",
         (false, false) => "TCP",

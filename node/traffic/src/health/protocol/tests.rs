@@ -30,16 +30,16 @@ fn message(kind: u8, contents: &[u8]) -> Vec<u8> {
     [&[kind], (u32::try_from(contents.len()).unwrap() + 4).to_be_bytes().as_slice(), contents].concat()
 }
 
-fn asked(protocol: ServerProtocol) -> Asked {
-    Asked::new(protocol)
+fn asked(protocol: ServerProtocol) -> ProtocolCheck {
+    ProtocolCheck::new(protocol)
 }
 
-fn in_role(protocol: ServerProtocol, role: Role) -> Asked {
-    Asked { role, ..asked(protocol) }
+fn in_role(protocol: ServerProtocol, role: Role) -> ProtocolCheck {
+    ProtocolCheck { role, ..asked(protocol) }
 }
 
 /// Plays the answers of a server, in pieces of `size` bytes; returns all that the check has said, and its end.
-fn play(asked: &Asked, answers: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<(), Unwell>) {
+fn play(asked: &ProtocolCheck, answers: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<(), Unwell>) {
     let mut conversation = Conversation::new(asked, Session::default());
     let mut said = vec![conversation.first()];
     for answer in answers {
@@ -64,7 +64,7 @@ fn play(asked: &Asked, answers: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<
 }
 
 /// The end of a conversation, which must not depend on how the answers are cut into pieces.
-fn end(asked: &Asked, answers: &[&[u8]]) -> Result<(), Unwell> {
+fn end(asked: &ProtocolCheck, answers: &[&[u8]]) -> Result<(), Unwell> {
     let (said, whole) = play(asked, answers, usize::MAX);
     let (said_in_pieces, in_pieces) = play(asked, answers, 1);
     // The reason quotes what has come so far.
@@ -78,7 +78,7 @@ fn not_ready(reason: &str) -> Result<(), Unwell> {
 
 #[test]
 fn a_server_of_mysql_gets_a_login_and_a_goodbye() {
-    let asked = Asked { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
+    let asked = ProtocolCheck { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
     let greeting = packet(0, GREETING);
     let (said, end_of) = play(&asked, &[&greeting, ACCEPTED, &read_only(b"1"), &no_galera()], usize::MAX);
     assert_eq!(end_of, Ok(()));
@@ -96,7 +96,7 @@ fn a_server_of_mysql_gets_a_login_and_a_goodbye() {
 #[test]
 fn roles_are_told_apart() {
     let mysql = |role, value: &[u8]| {
-        let asked = Asked { user: Some("cygnet".into()), ..in_role(ServerProtocol::MySql, role) };
+        let asked = ProtocolCheck { user: Some("cygnet".into()), ..in_role(ServerProtocol::MySql, role) };
         end(&asked, &[&packet(0, GREETING), ACCEPTED, &read_only(value), &no_galera()])
     };
     let redis = |role, name: &str| {
@@ -127,7 +127,7 @@ fn roles_are_told_apart() {
 
 #[test]
 fn a_server_that_cannot_serve_says_so() {
-    let mysql = Asked { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
+    let mysql = ProtocolCheck { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
     let galera = packet(1, b"\xff\x17\x04#08S01WSREP has not yet prepared node for use");
     let reason = "error 1047: WSREP has not yet prepared node for use";
     assert_eq!(end(&mysql, &[&packet(0, GREETING), ACCEPTED, &galera]), not_ready(reason));
@@ -174,8 +174,11 @@ fn a_server_that_serves_others_is_well() {
 
 #[test]
 fn a_name_server_is_asked_in_both_ways() {
-    let named =
-        |datagrams| Asked { datagrams, query: Some("www.example.org".into()), ..asked(ServerProtocol::Dns) };
+    let named = |datagrams| ProtocolCheck {
+        datagrams,
+        query: Some("www.example.org".into()),
+        ..asked(ServerProtocol::Dns)
+    };
     let query = Conversation::new(&named(true), Session::default()).first();
     assert_eq!(&query[12..], b"\x03www\x07example\x03org\0\0\x01\0\x01");
     assert_eq!(
@@ -184,8 +187,9 @@ fn a_name_server_is_asked_in_both_ways() {
     );
     // Without a nonce, the identifier is the type of the query.
     let response = |id: u8, code: u8, records: u8| [0, id, 0x81, 0x80 | code, 0, 1, 0, records, 0, 0, 0, 0];
-    let take = |asked: &Asked, response: &[u8]| Conversation::new(asked, Session::default()).take(response);
-    let root = Asked { datagrams: true, ..asked(ServerProtocol::Dns) };
+    let take =
+        |asked: &ProtocolCheck, response: &[u8]| Conversation::new(asked, Session::default()).take(response);
+    let root = ProtocolCheck { datagrams: true, ..asked(ServerProtocol::Dns) };
     assert_eq!([0, 2, 5].map(|code| take(&root, &response(1, code, 0))), [PASSED, PASSED, PASSED]);
     let failed = |reason: &str| Err(Unwell::Failed(reason.to_owned()));
     assert_eq!(take(&named(true), &response(1, 3, 0)), failed("does not know www.example.org (NXDOMAIN)"));
@@ -200,7 +204,7 @@ fn a_name_server_is_asked_in_both_ways() {
 #[test]
 fn a_mail_server_gets_a_valid_name_and_a_goodbye_after_a_refusal_too() {
     let requests = |ehlo: Option<&str>, replies: &[&[u8]]| {
-        let asked = Asked { ehlo: ehlo.map(str::to_owned), ..asked(ServerProtocol::Smtp) };
+        let asked = ProtocolCheck { ehlo: ehlo.map(str::to_owned), ..asked(ServerProtocol::Smtp) };
         let (said, end) = play(&asked, replies, usize::MAX);
         (String::from_utf8(said.concat()).unwrap(), end.is_ok())
     };
@@ -256,7 +260,7 @@ fn a_login_by_caching_sha2_passes_the_password_only_to_the_owner_of_the_key() {
     ];
     let greeting = packet(0, GREETING);
     let switch = packet(2, b"\xfecaching_sha2_password\0abcdefghabcdefghijkl\0");
-    let asked = Asked { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
+    let asked = ProtocolCheck { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
     let say = |conversation: &mut Conversation<'_>, answer: &[u8]| match conversation.take(answer) {
         Ok(Step::Say(bytes, _)) => bytes,
         other => panic!("{other:?}"),
@@ -278,7 +282,7 @@ fn a_login_by_caching_sha2_passes_the_password_only_to_the_owner_of_the_key() {
 
 #[test]
 fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
-    let asked = Asked { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
+    let asked = ProtocolCheck { user: Some("cygnet".into()), ..asked(ServerProtocol::MySql) };
     let mut conversation = Conversation::new(&asked, with_password(true));
     // What a server can do: the fourth bit of this byte stands for TLS.
     let able = [&GREETING[..31], &[0xff], &GREETING[32..]].concat();
@@ -299,7 +303,7 @@ fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
     assert!(distrusted.secured(Some("expired".into())).ends_with(b"cygnet\0\0mysql_native_password\0"));
     assert_eq!(distrusted.take(&packet(3, &[1, 4])), Ok(Step::Say(packet(4, b"\0"), Stage::Login)));
     assert_eq!(distrusted.take(ACCEPTED), Err(Unwell::Failed("expired".into())));
-    let asked = Asked::new(ServerProtocol::PostgreSql);
+    let asked = ProtocolCheck::new(ServerProtocol::PostgreSql);
     let begin = |answer: &[u8]| {
         let mut conversation = Conversation::new(&asked, with_password(true));
         assert_eq!(conversation.first(), [0, 0, 0, 8, 4, 210, 22, 47]);
@@ -313,10 +317,10 @@ fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
 /// Whoever stands between gets no password, and no server can have it shown.
 #[test]
 fn a_password_is_not_given_away() {
-    let asked = Asked::new(ServerProtocol::PostgreSql);
+    let asked = ProtocolCheck::new(ServerProtocol::PostgreSql);
     let clear = Conversation::new(&asked, with_password(false)).take(&message(b'R', &[0, 0, 0, 3]));
     assert!(matches!(clear, Err(Unwell::Failed(why)) if why.contains("[service.check.tls]")));
-    let asked = Asked::new(ServerProtocol::Redis);
+    let asked = ProtocolCheck::new(ServerProtocol::Redis);
     let echo = b"-ERR unknown command 'AUTH', with args beginning with: 's3cret'\r\n";
     let told = Conversation::new(&asked, with_password(false)).take(echo);
     let withheld = || Err(Unwell::Failed("answers with the password, and is not quoted".into()));
@@ -324,7 +328,7 @@ fn a_password_is_not_given_away() {
     let cut = &[&echo[..60], b"\r\n"].concat();
     let told = Conversation::new(&asked, with_password(false)).take(cut);
     assert_eq!(told, Err(Unwell::Failed("refuses the login (ERR)".into())));
-    let asked = Asked { user: Some("cygnet".into()), ..Asked::new(ServerProtocol::MySql) };
+    let asked = ProtocolCheck { user: Some("cygnet".into()), ..ProtocolCheck::new(ServerProtocol::MySql) };
     let echo = packet(0, b"\xff\x15\x04#28000no s3cret");
     assert_eq!(Conversation::new(&asked, with_password(false)).take(&echo), withheld());
 }
@@ -350,7 +354,7 @@ proptest! {
         at in 0..ServerProtocol::ALL.len(), pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..20),
         datagrams: bool, login: bool, wants_tls: bool,
     ) {
-        let asked = Asked { datagrams, ..in_role(ServerProtocol::ALL[at], Role::Primary) };
+        let asked = ProtocolCheck { datagrams, ..in_role(ServerProtocol::ALL[at], Role::Primary) };
         let login = if login { with_password(wants_tls) } else { Session::default() };
         let mut conversation = Conversation::new(&asked, login);
         for piece in &pieces {

@@ -2,7 +2,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use cygnet_config::model::{Acl, AclEntry, AclMatch, Http, Talk};
+use cygnet_config::model::{Acl, AclEntry, AclMatch, Http, SendExpect};
 use openssl::asn1::Asn1Time;
 use openssl::ec::{EcGroup, EcKey};
 use openssl::hash::MessageDigest;
@@ -260,7 +260,7 @@ fn the_authorities_of_a_check_are_missed_before_it_runs_and_read_when_they_are_t
     let mut bench = Bench::new("web.crt");
     let authorities = bench.directory.path().join("ca.crt");
     let settings = TlsConnect { authorities: Some(authorities), ..TlsConnect::default() };
-    let check = Check::new(CheckKind::Tls(Talk::default()));
+    let check = Check::new(CheckKind::Tls(SendExpect::default()));
     let service = &mut bench.config.services[0];
     (service.tls, service.check) = (None, Some(Check { tls: Some(settings), ..check }));
     let problems = check_files(&bench.config, None, &Arc::default());

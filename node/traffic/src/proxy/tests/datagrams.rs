@@ -2,7 +2,7 @@
 
 use std::net::UdpSocket;
 
-use cygnet_config::model::{Conduct, Transport};
+use cygnet_config::model::{Quirks, Transport};
 
 use super::pen::{NOWHERE, PEN};
 use super::*;
@@ -95,7 +95,7 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
     peer().send_to(b"?", stand.listen).unwrap();
     until("it has failed", || stand.server_stats(0).failed == 1).await;
     assert_eq!(stand.server_stats(0).connected, 0);
-    (stand.service().algorithm, stand.service().conduct) = (PEN, Conduct::PEN);
+    (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     ask(&peer(), stand.listen, "anyhow");
     assert_eq!(stand.events_with("an address of the kernel's choice"), 1);

@@ -1,7 +1,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::atomic::AtomicUsize;
 
-use cygnet_config::model::{Check, CheckKind, Talk, WhenNone};
+use cygnet_config::model::{Check, CheckKind, SendExpect, WhenNone};
 use socket2::{Domain, Socket, Type};
 
 use super::*;
@@ -188,7 +188,7 @@ async fn a_server_that_was_away_gets_nobody_before_a_check_where_a_wrong_server_
     let server = nobody();
     let mut stand = Stand::new(&[server]);
     stand.service().when_none = WhenNone::Refuse;
-    stand.service().check = Some(Check::new(CheckKind::Tcp(Talk::default())));
+    stand.service().check = Some(Check::new(CheckKind::Tcp(SendExpect::default())));
     stand.apply();
     assert_eq!(stand.ask().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     backend_at(server, |stream| tell(stream, "another role")).await;

@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 use std::sync::atomic::AtomicU32;
 
-use cygnet_config::model::{Algorithm, Conduct, PenRules};
+use cygnet_config::model::{Algorithm, PenRules, Quirks};
 
 use super::*;
 
@@ -22,7 +22,7 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
         (stand.server_stats(0).connected, stand.events_with("an address of the kernel's choice")),
         (0, 0)
     );
-    (stand.service().algorithm, stand.service().conduct) = (PEN, Conduct::PEN);
+    (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     assert_eq!(stand.ask().await.unwrap(), "s0");
     assert_eq!(stand.events_with("an address of the kernel's choice"), 1);
@@ -31,7 +31,7 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_pens_rules_clients_are_probed_in_any_case() {
     let mut stand = Stand::new(&[named("s0").await]);
-    (stand.service().algorithm, stand.service().conduct) = (PEN, Conduct::PEN);
+    (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     let client = stand.connect().await;
     until("a probe is due", || stand.is_probed(client.local_addr().unwrap())).await;
@@ -50,7 +50,7 @@ async fn idle_connections_follow_a_slot_of_pen_to_its_new_address() {
     };
     let (before, after) = (Arc::default(), Arc::default());
     let mut stand = Stand::new(&[counting(&before).await]);
-    (stand.service().algorithm, stand.service().conduct) = (PEN, Conduct::PEN);
+    (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.service().idlers = 2;
     stand.apply();
     until("two", || before.load(Ordering::Relaxed) == 2).await;

@@ -165,7 +165,7 @@ impl Udp {
         {
             let service = &listening.service;
             flow.lease.server().shard(self.worker).failed.add(1);
-            if flow.answered == 0 && !service.settings.conduct.fixed_blacklist && !is_local(error) {
+            if flow.answered == 0 && !service.settings.quirks.fixed_blacklist && !is_local(error) {
                 flow.lease.server().blacklist(now, service.settings.blacklist);
             }
             host.failed(service, flow.server, error, now);

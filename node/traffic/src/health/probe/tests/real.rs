@@ -79,8 +79,8 @@ impl Server {
         password: Option<&str>,
         role: Role,
     ) -> Outcome {
-        let asked = Asked { user: Some(user.to_owned()), role, ..Asked::new(protocol) };
-        let mut target = target(self.address, CheckKind::Known(asked), PATIENCE);
+        let asked = ProtocolCheck { user: Some(user.to_owned()), role, ..ProtocolCheck::new(protocol) };
+        let mut target = target(self.address, CheckKind::Protocol(asked), PATIENCE);
         target.password = password.map(|password| Password::of_file(password.as_bytes()).unwrap());
         if let Some(tls) = tls {
             target.tls = Some(Ok(ClientContext::new(tls).unwrap()));
@@ -115,8 +115,8 @@ async fn hangs(server: &Server, protocol: ServerProtocol) {
     while fs::read_dir(&threads).unwrap().flatten().any(runs) {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    let asked = Asked { user: Some("cygnet".to_owned()), ..Asked::new(protocol) };
-    let outcome = probe(&target(server.address, CheckKind::Known(asked), SHORT)).await;
+    let asked = ProtocolCheck { user: Some("cygnet".to_owned()), ..ProtocolCheck::new(protocol) };
+    let outcome = probe(&target(server.address, CheckKind::Protocol(asked), SHORT)).await;
     signal("-CONT");
     assert_eq!(failed(outcome), "no answer within 200ms");
 }

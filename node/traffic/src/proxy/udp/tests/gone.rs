@@ -1,6 +1,6 @@
 //! Servers whose daemon has stopped, so that the kernel of their host rejects datagrams.
 
-use cygnet_config::model::{Algorithm, Conduct};
+use cygnet_config::model::{Algorithm, Quirks};
 
 use super::*;
 
@@ -63,12 +63,11 @@ fn a_server_that_refuses_a_new_flow_is_left_alone_and_the_others_get_its_clients
 
 #[test]
 fn a_refusal_after_an_answer_is_no_reason_to_leave_a_server_alone_and_with_pens_rules_none_is() {
-    for (conduct, is_answered) in
-        [(Conduct::default(), true), (Conduct::default(), false), (Conduct::PEN, false)]
+    for (quirks, is_answered) in [(Quirks::default(), true), (Quirks::default(), false), (Quirks::PEN, false)]
     {
         let (server, client) = (mortal(), peer());
         let mut stand = Stand::new(&[address(&server)], 16);
-        stand.config.services[0].conduct = conduct;
+        stand.config.services[0].quirks = quirks;
         stand.apply();
         if is_answered {
             stand.ask(&client, b"1", &server);
@@ -77,7 +76,7 @@ fn a_refusal_after_an_answer_is_no_reason_to_leave_a_server_alone_and_with_pens_
         }
         drop(server);
         stand.be_refused(&client);
-        assert_eq!(stand.is_left_alone(0), conduct == Conduct::default() && !is_answered, "{conduct:?}");
+        assert_eq!(stand.is_left_alone(0), quirks == Quirks::default() && !is_answered, "{quirks:?}");
     }
 }
 
@@ -85,7 +84,7 @@ fn a_refusal_after_an_answer_is_no_reason_to_leave_a_server_alone_and_with_pens_
 fn the_flows_of_a_slot_of_pen_follow_it_to_its_new_address() {
     let (before, after, client) = (peer(), peer(), peer());
     let mut stand = Stand::new(&[address(&before)], 16);
-    stand.config.services[0].conduct = Conduct::PEN;
+    stand.config.services[0].quirks = Quirks::PEN;
     stand.apply();
     stand.say(&client, b"1", &before);
     stand.config.services[0].servers[0].address = address(&after).into();

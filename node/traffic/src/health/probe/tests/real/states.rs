@@ -8,8 +8,8 @@ const REDIS: &str = "/usr/bin/redis-server";
 const AS_POSTGRES: &str = "setpriv --reuid=postgres --regid=postgres --clear-groups";
 
 impl Server {
-    fn target(&self, asked: Asked) -> Target {
-        target(self.address, CheckKind::Known(asked), PATIENCE)
+    fn target(&self, asked: ProtocolCheck) -> Target {
+        target(self.address, CheckKind::Protocol(asked), PATIENCE)
     }
 
     /// Runs a script against the server until it succeeds.
@@ -35,8 +35,8 @@ impl Server {
     }
 }
 
-fn login(protocol: ServerProtocol, user: &str, role: Role) -> Asked {
-    Asked { user: Some(user.to_owned()), role, ..Asked::new(protocol) }
+fn login(protocol: ServerProtocol, user: &str, role: Role) -> ProtocolCheck {
+    ProtocolCheck { user: Some(user.to_owned()), role, ..ProtocolCheck::new(protocol) }
 }
 
 fn with_password(target: Target, password: &str) -> Target {
@@ -107,7 +107,7 @@ async fn postgresql_and_its_pooler_are_full_starting_or_gone() {
     )
     .await;
     let of = |database: &str, role| {
-        pooler.target(Asked { database: Some(database.to_owned()), ..asked("app", role) })
+        pooler.target(ProtocolCheck { database: Some(database.to_owned()), ..asked("app", role) })
     };
     pooler.becomes(&of("shop", Role::Primary), "Passed").await;
     pooler.becomes(&of("pgbouncer", Role::Any), "Passed").await;
@@ -142,7 +142,7 @@ async fn a_replica_of_redis_passes_once_it_has_synced_and_also_without_its_prima
     let primary = redis("true", "--requirepass new").await;
     let options = "--masterauth old --user limited on '>secret' +ping +role";
     let replica = redis("true", &format!("--replicaof 127.0.0.1 {} {options}", primary.address.port())).await;
-    let check = |role| replica.target(Asked { role, ..Asked::new(ServerProtocol::Redis) });
+    let check = |role| replica.target(ProtocolCheck { role, ..ProtocolCheck::new(ServerProtocol::Redis) });
     // This account may not run INFO.
     let limited =
         with_password(replica.target(login(ServerProtocol::Redis, "limited", Role::Replica)), "secret");
@@ -165,7 +165,9 @@ async fn a_replica_of_redis_passes_once_it_has_synced_and_also_without_its_prima
 
 #[tokio::test]
 async fn redis_loads_is_full_or_has_no_role() {
-    let check = |server: &Server, role| server.target(Asked { role, ..Asked::new(ServerProtocol::Redis) });
+    let check = |server: &Server, role| {
+        server.target(ProtocolCheck { role, ..ProtocolCheck::new(ServerProtocol::Redis) })
+    };
     let server = redis("true", "--rename-command ROLE ''").await;
     let any = check(&server, Role::Any);
     passed(&probe(&any).await);
@@ -204,8 +206,11 @@ END"#;
             (Some("text.test"), "Failed(\"returns no address for text.test"),
             (Some("none.test"), "Failed(\"does not know"),
         ] {
-            let asked =
-                Asked { datagrams, query: query.map(str::to_owned), ..Asked::new(ServerProtocol::Dns) };
+            let asked = ProtocolCheck {
+                datagrams,
+                query: query.map(str::to_owned),
+                ..ProtocolCheck::new(ServerProtocol::Dns)
+            };
             server.becomes(&server.target(asked), expected).await;
         }
     }

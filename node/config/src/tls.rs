@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use super::keys::{self, HTTP, TLS, TOWARDS_SERVER};
-use super::model::{Certificate, Http, TlsConnect, TlsListen};
+use super::keys::{self, SERVER_TLS, TLS};
+use super::model::{Certificate, TlsConnect, TlsListen};
 use super::problem::{Fault, Report};
 use super::section::Section;
 
@@ -12,35 +12,19 @@ pub const ALPN_MAX: usize = 16;
 /// Longest name of an ALPN protocol, in bytes (RFC 7301: its length is one byte).
 pub const ALPN_BYTES_MAX: usize = 255;
 /// Maximum length of a cipher list or an HSTS value, in bytes.
-pub const WORDS_BYTES_MAX: usize = 4096;
-
-/// `[service.http]`.
-pub(super) fn http(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Http>> {
-    let Some(section) = service.optional_table(report, "http")? else { return Some(None) };
-    let mut http = Http::default();
-    let is_whole = keys::read(HTTP, &section, report, &mut http);
-    if http.redirect.is_some() && service.has("tls") {
-        let what = "this service already uses TLS, so the redirect would loop";
-        section.fault(report, "redirect", Fault::new(what, "remove it, or [service.tls]"));
-    }
-    if http.hsts.is_some() && !service.has("tls") {
-        let what = "clients ignore this header unless it comes over TLS";
-        section.fault(report, "hsts", Fault::new(what, "add [service.tls], or remove it"));
-    }
-    is_whole.then_some(Some(http))
-}
+pub const LIST_BYTES_MAX: usize = 4096;
 
 /// `[service.tls]`.
 pub(super) fn tls(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
     let Some(section) = service.optional_table(report, "tls")? else { return Some(None) };
     let section = &section;
     let mut tls = TlsListen::new(PathBuf::new());
-    let is_whole = keys::read(TLS, section, report, &mut tls);
+    let is_valid = keys::read(TLS, section, report, &mut tls);
     tls.alpn = alpn(section, report);
-    if is_whole {
+    if is_valid {
         refuse_contradictions(section, report, &tls);
     }
-    is_whole.then_some(Some(tls))
+    is_valid.then_some(Some(tls))
 }
 
 fn refuse_contradictions(section: &Section<'_>, report: &mut Report<'_>, tls: &TlsListen) {
@@ -75,13 +59,13 @@ fn alpn(section: &Section<'_>, report: &mut Report<'_>) -> Vec<String> {
 }
 
 /// `[service.server.tls]` and `[service.check.tls]`.
-pub(super) fn towards_server(server: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsConnect>> {
+pub(super) fn server_tls(server: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsConnect>> {
     let Some(section) = server.optional_table(report, "tls")? else { return Some(None) };
     let mut tls = TlsConnect::default();
-    let is_whole = keys::read(TOWARDS_SERVER, &section, report, &mut tls);
+    let is_valid = keys::read(SERVER_TLS, &section, report, &mut tls);
     if tls.insecure && tls.authorities.is_some() {
         let what = "`insecure` turns verification off, so `authorities` would be ignored";
         section.fault(report, "insecure", Fault::new(what, "remove one of the two"));
     }
-    is_whole.then_some(Some(tls))
+    is_valid.then_some(Some(tls))
 }

@@ -8,36 +8,36 @@ use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::transfer::Patience;
 use cygnet_ha::vip::{Protocol, VipSettings, shown};
 
-use super::cross::all_servers;
 use super::forward::is_released_early;
-use super::model::{ClusterConfig, Endpoint, NodeConfig, Source, Transport, Vip, Way};
+use super::model::{ClusterConfig, DataPath, Endpoint, NodeConfig, Source, Transport, Vip};
 use super::problem::{Problem, did_you_mean};
-use super::{ReadFile, auth, groups, locate, parse_cluster};
+use super::validate::all_servers;
+use super::{ReadFile, auth, locate, parse_cluster, sync_group};
 
-/// The name of the node's file in the problems of [`check_pair`].
+/// The name of the node's file in the problems of [`check_against_node`].
 pub const NODE_FILE: &str = "node";
-/// The name of the cluster's file in the problems of [`check_pair`].
+/// The name of the cluster's file in the problems of [`check_against_node`].
 pub const CLUSTER_FILE: &str = "cluster";
 
 /// Validates a node file and a cluster file against each other. The problems have no line numbers, because the models have none;
 /// [`super::locate()`] adds them. Their `file` is [`NODE_FILE`] or [`CLUSTER_FILE`].
 #[must_use]
-pub fn check_pair(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
-    let mut problems = obstacles(node, cluster);
+pub fn check_against_node(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+    let mut problems = blocking_problems(node, cluster);
     problems.extend(unused_sections(node, cluster));
     problems
 }
 
 /// The problems that prevent the node from running the cluster file.
-fn obstacles(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+fn blocking_problems(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let virtual_addresses = by_address(cluster);
     let mut problems = Vec::new();
     problems.extend(virtual_sources(node, &virtual_addresses));
     problems.extend(virtual_members(node, &virtual_addresses));
     problems.extend(virtual_servers(cluster, &virtual_addresses));
     problems.extend(virtual_service_sources(cluster, &virtual_addresses));
-    problems.extend(wrong_preferences(node, cluster));
-    problems.extend(groups::differing_priorities(node, cluster));
+    problems.extend(unsupported_priorities(node, cluster));
+    problems.extend(sync_group::differing_priorities(node, cluster));
     problems.extend(missing_countries(node, cluster));
     if !is_witness(node) {
         problems
@@ -53,7 +53,7 @@ fn obstacles(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
 /// Every problem found, in the order of the text where it has a line.
 pub fn parse_cluster_for(node: &NodeConfig, text: &str, file: &str) -> Result<ClusterConfig, Vec<Problem>> {
     let cluster = parse_cluster(text, file)?;
-    let mut problems = obstacles(node, &cluster);
+    let mut problems = blocking_problems(node, &cluster);
     for problem in &mut problems {
         locate(problem, CLUSTER_FILE, file, text);
     }
@@ -75,13 +75,13 @@ fn virtual_sources(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>
     let virtual_sources =
         sources.iter().filter_map(|source| Some((source, &virtual_addresses.get(source)?.name)));
     let remedy = "write this node's own address, or \"auto\"";
-    virtual_sources.map(|source| Problem::new(NODE_FILE, "source", moves(source), remedy)).collect()
+    virtual_sources
+        .map(|source| Problem::new(NODE_FILE, "source", virtual_source_message(source), remedy))
+        .collect()
 }
 
-fn moves((address, vip): (&IpAddr, &String)) -> String {
-    format!(
-        "\"{address}\" is virtual (vip {vip}): a failover would break every connection to the servers"
-    )
+fn virtual_source_message((address, vip): (&IpAddr, &String)) -> String {
+    format!("\"{address}\" is virtual (vip {vip}): a failover would break every connection to the servers")
 }
 
 fn virtual_members(node: &NodeConfig, virtual_addresses: &BTreeMap<IpAddr, &Vip>) -> Vec<Problem> {
@@ -112,8 +112,8 @@ fn virtual_servers(cluster: &ClusterConfig, virtual_addresses: &BTreeMap<IpAddr,
                     server.address, vip.name
                 );
                 let at = match Some(server) {
-                    spare if spare == service.emergency.as_ref() => "emergency".to_owned(),
-                    spare if spare == service.abuse.as_ref() => "abuse".to_owned(),
+                    special_server if special_server == service.emergency.as_ref() => "emergency".to_owned(),
+                    special_server if special_server == service.abuse.as_ref() => "abuse".to_owned(),
                     _ => format!("server[{}]", server.name),
                 };
                 let key = format!("service[{}].{at}.address", service.name);
@@ -135,7 +135,7 @@ fn virtual_service_sources(
     virtual_addresses: &BTreeMap<IpAddr, &Vip>,
 ) -> Vec<Problem> {
     // Connections that the kernel forwards move together with the address.
-    let proxied = cluster.services.iter().filter(|service| service.way() != Way::Kernel);
+    let proxied = cluster.services.iter().filter(|service| service.data_path() != DataPath::Kernel);
     let sourced = proxied.filter_map(|service| {
         let address = service.source?;
         let name = &virtual_addresses.get(&address)?.name;
@@ -144,7 +144,7 @@ fn virtual_service_sources(
         Some(Problem::new(
             CLUSTER_FILE,
             format!("service[{}].source", service.name),
-            moves((&address, name)),
+            virtual_source_message((&address, name)),
             remedy,
         ))
     });
@@ -158,7 +158,8 @@ fn missing_countries(node: &NodeConfig, cluster: &ClusterConfig) -> Option<Probl
     if node.countries.is_some() || is_witness(node) {
         return None;
     }
-    let what = format!("access list {} has country entries, but this node has no country database", list.name);
+    let what =
+        format!("access list {} has country entries, but this node has no country database", list.name);
     let remedy = "add `countries = \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"` to the node file";
     Some(Problem::new(NODE_FILE, "countries", what, remedy))
 }
@@ -186,12 +187,12 @@ pub fn unused_sections(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Proble
 }
 
 /// Reports `advskew` with VRRP, and the owner priority with CARP.
-fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
+fn unsupported_priorities(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let mut problems = Vec::new();
     for vip in &cluster.vips {
-        let Some(exception) = node.per_vip.get(&vip.name) else { continue };
+        let Some(overrides) = node.per_vip.get(&vip.name) else { continue };
         let is_carp = vip.protocol == Protocol::Carp;
-        if exception.advskew.is_some() && !is_carp {
+        if overrides.advskew.is_some() && !is_carp {
             let what = format!("{} uses VRRP, which has no advskew", vip.name);
             let key = format!("vip[{}].advskew", vip.name);
             problems.push(Problem::new(
@@ -201,7 +202,7 @@ fn wrong_preferences(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem>
                 "write `priority`, 1 to 254; higher is preferred",
             ));
         }
-        if exception.priority == Some(PRIORITY_OWNER) && is_carp {
+        if overrides.priority == Some(PRIORITY_OWNER) && is_carp {
             let what = format!("{} uses CARP, which has no address owner", vip.name);
             let key = format!("vip[{}].priority", vip.name);
             problems.push(Problem::new(NODE_FILE, key, what, "write 1 to 254, or `advskew = 0`"));
@@ -259,17 +260,17 @@ pub(super) fn is_witness(node: &NodeConfig) -> bool {
 }
 
 fn interface(node: &NodeConfig, vip: &Vip) -> Option<String> {
-    let exception = node.per_vip.get(&vip.name).and_then(|exception| exception.interface.clone());
-    exception.or_else(|| node.interface.clone())
+    let overrides = node.per_vip.get(&vip.name).and_then(|overrides| overrides.interface.clone());
+    overrides.or_else(|| node.interface.clone())
 }
 
 /// The node's priority on VRRP's scale. An advskew is converted.
 pub(super) fn priority(node: &NodeConfig, vip: &Vip) -> u8 {
-    let exception = node.per_vip.get(&vip.name);
-    let advskew = exception.and_then(|exception| exception.advskew);
+    let overrides = node.per_vip.get(&vip.name);
+    let advskew = overrides.and_then(|overrides| overrides.advskew);
     let advskew =
         advskew.filter(|_| vip.protocol == Protocol::Carp).map(|advskew| ADVSKEW_MAX.saturating_sub(advskew));
-    advskew.or_else(|| exception.and_then(|exception| exception.priority)).unwrap_or(node.priority)
+    advskew.or_else(|| overrides.and_then(|overrides| overrides.priority)).unwrap_or(node.priority)
 }
 
 /// The election settings of each virtual address on this node; none on a witness. `read` reads the key files.

@@ -4,31 +4,31 @@ use std::collections::BTreeMap;
 
 use super::cluster::{ACLS_MAX, ROUTES_MAX, SERVERS_MAX, VIPS_MAX};
 use super::defaults::Defaults;
-use super::hosts::is_several;
-use super::keys::{self, SERVICE, usual};
-use super::model::{Endpoint, Server, Service, Transport, Way};
+use super::hostname::expands_to_many;
+use super::keys::{self, SERVICE, default_service};
+use super::model::{DataPath, Endpoint, Server, Service, StickyBy, Transport};
 use super::problem::{Fault, Report, did_you_mean};
 use super::section::Section;
 use super::service::{Listener, transport};
 use super::values;
-use super::{check, direct, load};
+use super::{check, dsr};
 
 /// The names that other tables can refer to. Invalid tables are included, so that their faults cause no follow-up errors.
-pub(super) struct Named {
+pub(super) struct References {
     acls: Vec<String>,
     vips: Vec<String>,
-    services: BTreeMap<String, Kind>,
+    services: BTreeMap<String, RouteTarget>,
     /// Services to which another one routes.
     routed: Vec<String>,
 }
 
 /// The properties that decide whether a service can be the target of a route.
-struct Kind {
+struct RouteTarget {
     transport: Transport,
     routes: bool,
 }
 
-impl Named {
+impl References {
     pub(super) fn new(root: &Section<'_>, services: &[Section<'_>]) -> Self {
         // Faults were reported when the tables were first read.
         let mut quiet = Report::new("", "");
@@ -45,7 +45,7 @@ impl Named {
             named.routed.extend(routes.iter().filter_map(|route| word(route, "service")));
             if let Some(name) = word(section, "name") {
                 let transport = transport(section);
-                named.services.insert(name, Kind { transport, routes: !routes.is_empty() });
+                named.services.insert(name, RouteTarget { transport, routes: !routes.is_empty() });
             }
         }
         named
@@ -97,7 +97,7 @@ fn unknown<'n>(kind: &str, name: &str, known: impl Iterator<Item = &'n String>, 
 }
 
 /// Checks the access lists that `[defaults]` names.
-pub(super) fn check_lists(defaults: &Defaults<'_>, report: &mut Report<'_>, named: &Named) {
+pub(super) fn check_default_acls(defaults: &Defaults<'_>, report: &mut Report<'_>, named: &References) {
     for (section, key) in [(&defaults.service, "clients"), (&defaults.server, "acl")] {
         let Some(section) = section else { continue };
         if let Some(fault) = word(section, key).and_then(|list| named.acl(&list)) {
@@ -111,7 +111,7 @@ pub(super) fn check(
     section: &Section<'_>,
     service: Option<&Service>,
     report: &mut Report<'_>,
-    named: &Named,
+    named: &References,
     listeners: &[Listener],
 ) {
     refuse_loops(section, report, listeners);
@@ -138,41 +138,42 @@ pub(super) fn check(
     }
     if let Some(service) = service {
         refuse_contradictions(section, service, report);
-        direct::refuse_contradictions(section, service, report, named);
+        dsr::refuse_contradictions(section, service, report, named);
     }
 }
 
 /// Reports servers whose address is one of our own listeners, because connections to them would loop.
 fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &[Listener]) {
     let mut quiet = Report::new("", "");
-    let spares = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
+    let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
-    for server in servers.into_iter().chain(spares.into_iter().flatten()) {
+    for server in servers.into_iter().chain(special_servers.into_iter().flatten()) {
         let Some(address) = server.given(&mut quiet, "address", values::server).flatten() else {
             continue;
         };
         if let Some(own) = listeners.iter().find(|own| own.address == address) {
-            let what = format!(
-                "{address} is where service {} listens: connections would loop",
-                own.service
-            );
+            let what = format!("{address} is where service {} listens: connections would loop", own.service);
             server.fault(report, "address", Fault::new(what, "write the address of the server itself"));
         }
     }
 }
 
 fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
-    keys::refuse_unfit(SERVICE, section, report, (service, &usual(service.transport)), service);
+    keys::refuse_unfit(SERVICE, section, report, (service, &default_service(service.transport)), service);
     if service.transport == Transport::Udp {
         refuse_unix_sockets(section, service, report);
     }
     check::refuse_contradictions(section, service, report);
-    refuse_wrong_counts(section, service, report);
-    load::refuse_contradictions(section, service, report);
-    refuse_missing_clients(section, service, report);
+    refuse_unmet_requirements(section, service, report);
+    refuse_ineffective_keys(section, service, report);
+    refuse_proxy_protocol_without_clients(section, service, report);
     if service.abuse.is_some() && service.clients.is_none() && service.client_rate.is_none() {
         let remedy = "name an access list with `clients`, or set a `client_rate`, or remove the server";
-        section.fault(report, "abuse", Fault::new("the service denies no clients, so this server would get none", remedy));
+        section.fault(
+            report,
+            "abuse",
+            Fault::new("the service denies no clients, so this server would get none", remedy),
+        );
     }
     if service.transparent {
         let unix = Endpoint::is_unix;
@@ -192,7 +193,7 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
             section.fault(report, "transparent", fault);
         }
     }
-    if service.direct_return && service.way() == Way::Proxy {
+    if service.direct_return && service.data_path() == DataPath::Proxy {
         let what = "servers cannot respond directly to the clients of a proxied service";
         section.fault(report, "direct_return", Fault::new(what, "write forward = \"kernel\", or remove it"));
     }
@@ -208,10 +209,23 @@ fn refuse_contradictions(section: &Section<'_>, service: &Service, report: &mut 
     }
 }
 
+/// Reports `sticky_by` without `sticky`, and a queue without a connection limit.
+fn refuse_ineffective_keys(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
+    if service.sticky_by != StickyBy::Address && service.sticky.is_none() {
+        let what = "this has no effect without `sticky`";
+        section.fault(report, "sticky_by", Fault::new(what, "add `sticky`, such as sticky = \"1h\""));
+    }
+    let is_limited = service.max > 0 || service.servers.iter().any(|server| server.max > 0);
+    if section.has("queue") && service.queue > 0 && !is_limited {
+        let what = "neither the service nor a server has a connection limit, so the queue is never used";
+        section.fault(report, "queue", Fault::new(what, "add `max` to the servers or to the service"));
+    }
+}
+
 /// Reports keys that need more servers, or a kind of health check, that the service lacks.
-fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
+fn refuse_unmet_requirements(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     // A host name can expand to any number of servers.
-    let is_open = service.servers.iter().any(is_several);
+    let is_open = service.servers.iter().any(expands_to_many);
     let servers = if is_open { SERVERS_MAX } else { service.servers.len() };
     if let Some(wanted) =
         service.min_usable.filter(|wanted| usize::try_from(*wanted).is_ok_and(|n| n > servers))
@@ -243,7 +257,7 @@ fn refuse_wrong_counts(section: &Section<'_>, service: &Service, report: &mut Re
 }
 
 /// Reports `proxy_protocol` combined with features that have no client connection to describe.
-fn refuse_missing_clients(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
+fn refuse_proxy_protocol_without_clients(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     if !all_servers(service).any(|server| server.proxy_protocol) {
         return;
     }
@@ -261,11 +275,11 @@ fn refuse_missing_clients(section: &Section<'_>, service: &Service, report: &mut
 /// Reports Unix sockets in a UDP service.
 fn refuse_unix_sockets(section: &Section<'_>, service: &Service, report: &mut Report<'_>) {
     let unix = Endpoint::is_unix;
-    let places = [
+    let endpoints = [
         ("listen", service.listen.iter().any(unix)),
         ("server", all_servers(service).any(|server| unix(&server.address))),
     ];
-    for (key, _) in places.iter().filter(|(_, is_unix)| *is_unix) {
+    for (key, _) in endpoints.iter().filter(|(_, is_unix)| *is_unix) {
         let what = "UDP services do not support Unix sockets";
         section.fault(report, key, Fault::new(what, "remove it, or write transport = \"tcp\""));
     }

@@ -8,7 +8,7 @@ use super::*;
 const NO_FILES: ReadFile<'_> = &|_| Err("no such file".to_owned());
 
 fn check(node: &str, cluster: &str) -> String {
-    printed(&check_pair(&parse_node(node, "n").unwrap(), &parse_cluster(cluster, "c").unwrap()))
+    printed(&check_against_node(&parse_node(node, "n").unwrap(), &parse_cluster(cluster, "c").unwrap()))
 }
 
 #[test]
@@ -22,8 +22,8 @@ fn a_virtual_source_is_refused() {
         let node = with(NODE, "interface", &format!("source = {source}\ninterface"));
         assert_eq!(
             check(&node, CLUSTER),
-            "node: source: \"192.0.2.100\" is virtual (vip www): it moves away with the address and breaks every \
-             backend session; write this node's own address, or \"auto\""
+            "node: source: \"192.0.2.100\" is virtual (vip www): a failover would break every connection to the \
+             servers; write this node's own address, or \"auto\""
         );
     }
 }
@@ -35,7 +35,7 @@ fn a_list_with_a_country_needs_a_database_unless_the_node_is_a_witness() {
     let cluster = ClusterConfig { acls, ..parse_cluster(CLUSTER, "c").unwrap() };
     let mut node = parse_node(NODE, "n").unwrap();
     assert_eq!(
-        printed(&check_pair(&node, &cluster)),
+        printed(&check_against_node(&node, &cluster)),
         "node: countries: access list home has country entries, but this node has no country database; add `countries = \
          \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"` to the node file"
     );
@@ -43,14 +43,14 @@ fn a_list_with_a_country_needs_a_database_unless_the_node_is_a_witness() {
         .iter_mut()
         .filter(|member| member.name == node.name)
         .for_each(|member| member.witness = true);
-    assert_eq!(printed(&check_pair(&node, &cluster)), "");
+    assert_eq!(printed(&check_against_node(&node, &cluster)), "");
 }
 
 #[test]
 fn a_virtual_member_address_is_refused() {
     assert_eq!(
         check(&with(NODE, "10.0.0.2:7300", "192.0.2.100:7300"), CLUSTER),
-        "node: cluster.member[lb2].address: 192.0.2.100:7300 is virtual (vip www): the nodes would lose each other \
+        "node: cluster.member[lb2].address: 192.0.2.100:7300 is virtual (vip www): the nodes would lose contact \
          when it moves; write an address that stays on the node"
     );
 }
@@ -102,7 +102,7 @@ fn the_members_of_a_group_have_one_priority_on_a_node() {
     );
     assert_eq!(
         check(&with_priority("255"), &cluster),
-        "node: vip[six].priority: the owner of six would take it at once, whatever its group edge does; write 1 to 254"
+        "node: vip[six].priority: the owner of six (priority 255) would take it at once, regardless of its group edge; write 1 to 254"
     );
 }
 
@@ -117,8 +117,8 @@ fn a_virtual_address_needs_an_interface_unless_the_node_is_a_witness() {
         printed(&vip_settings(&parse_node(&node, "n").unwrap(), &cluster, NO_FILES).unwrap_err()),
         problem
     );
-    let exception = with(&node, "[cluster]", "[vip.www]\ninterface = \"eth1\"\n[cluster]");
-    assert_eq!(check(&exception, CLUSTER), "");
+    let overrides = with(&node, "[cluster]", "[vip.www]\ninterface = \"eth1\"\n[cluster]");
+    assert_eq!(check(&overrides, CLUSTER), "");
     let witness = with(&node, "10.0.0.1:7300\"", "10.0.0.1:7300\"\nwitness = true");
     assert_eq!(check(&witness, CLUSTER), "");
     assert_eq!(vip_settings(&parse_node(&witness, "n").unwrap(), &cluster, NO_FILES).unwrap(), []);
@@ -158,9 +158,8 @@ fn the_address_from_which_a_service_connects_must_not_be_virtual_either() {
     let cluster = with(CLUSTER, "[[service.server]]", "source = \"192.0.2.100\"\n[[service.server]]");
     assert_eq!(
         check(NODE, &cluster),
-        "cluster: service[web].source: \"192.0.2.100\" is virtual (vip www): it moves away with the address and breaks \
-         every backend session; write an address that every node has and keeps, or remove it: the nodes' own `source` \
-         counts"
+        "cluster: service[web].source: \"192.0.2.100\" is virtual (vip www): a failover would break every \
+         connection to the servers; write an address that every node has and keeps, or remove it to use each node's own `source`"
     );
     let cluster = format!("{CLUSTER}[service.emergency]\naddress = \"192.0.2.100:8080\"\n");
     assert!(
@@ -321,8 +320,8 @@ fn keys_come_from_the_files_of_the_node_or_the_reason_why_not() {
     let problems = vip_settings(&node, &cluster, NO_FILES).unwrap_err();
     assert_eq!(
         printed(&problems),
-        "cluster: vip[www].auth.keys[7].file: /keys/7: no such file; each node needs the same key in this file, readable \
-         by the user of Cygnet alone"
+        "cluster: vip[www].auth.keys[7].file: /keys/7: no such file; each node needs the same key in this file, \
+         readable only by the user that runs Cygnet"
     );
     let with = |text: &'static str| {
         let settings = vip_settings(&node, &cluster, &move |_| Ok(text.to_owned()));

@@ -11,14 +11,14 @@ pub struct Direct {
     /// The service port; `None` for all ports.
     pub port: Option<u16>,
     /// The node and interface that reply to ARP requests for the address.
-    pub place: Place,
+    pub binding: DsrBinding,
     /// The access list of unused addresses on which a tarpit runs.
     pub tarpit: Option<String>,
 }
 
 /// Selects the node and interface that serve a DSR address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum DsrBinding {
     /// The holder of this virtual address, on the interface of that address.
     Vip(String),
     /// A standalone node, on this interface.

@@ -9,18 +9,17 @@ use super::cluster::ACL_ENTRIES_MAX;
 use super::keys::{ACL, names};
 use super::model::{Acl, AclEntry, AclMatch};
 use super::problem::{Fault, Report};
-use super::section::{Section, Taken, shortened};
+use super::section::{Section, UniqueValues, shortened};
 use super::values;
 
 /// `[[acl]]`.
-pub(super) fn acl(section: &Section<'_>, report: &mut Report<'_>, taken: &mut Taken) -> Option<Acl> {
+pub(super) fn acl(section: &Section<'_>, report: &mut Report<'_>, taken: &mut UniqueValues) -> Option<Acl> {
     section.refuse_unknown(report, &names(ACL));
     let name = section.required(report, "name", "\"office\"", values::name);
     taken.claim(section, report, "name", name.as_deref().unwrap_or_default());
     let elements = section.list("entries");
     if elements.is_empty() {
-        let remedy =
-            "add entries = [\"permit 10.0.0.0/8\"]; clients that match no entry get the opposite of the last entry";
+        let remedy = "add entries = [\"permit 10.0.0.0/8\"]; clients that match no entry get the opposite of the last entry";
         section.fault(report, "entries", Fault::new("the list is empty", remedy));
     }
     if elements.len() > ACL_ENTRIES_MAX {
@@ -43,13 +42,13 @@ fn bad_entry(what: impl Into<String>) -> Fault {
 fn entry(line: &str) -> Result<AclEntry, Fault> {
     let bad = || bad_entry(format!("\"{}\" is not an entry", shortened(line)));
     let words: Vec<&str> = line.split_ascii_whitespace().collect();
-    let (verdict, whom) = words.split_first().ok_or_else(bad)?;
+    let (verdict, subject) = words.split_first().ok_or_else(bad)?;
     let permit = match *verdict {
         "permit" => true,
         "deny" => false,
         _ => return Err(bad()),
     };
-    let who = match whom {
+    let who = match subject {
         ["country", code] => country(code).ok_or_else(bad)?,
         [network] => self::network(network, line)?,
         [address, mask] => {

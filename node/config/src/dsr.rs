@@ -3,18 +3,18 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::cluster::{DIRECT_SERVERS_MAX, SERVERS_MAX};
-use super::cross::{Named, all_servers};
 use super::keys::{self, DSR};
-use super::model::{Algorithm, ClusterConfig, Direct, Endpoint, Place, Service};
+use super::model::{Algorithm, ClusterConfig, Direct, DsrBinding, Endpoint, Service};
 use super::problem::{Fault, Report};
 use super::section::Section;
+use super::validate::{References, all_servers};
 use super::values;
 
 /// Reads `[service.dsr]`, if present.
 pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Direct>> {
     let Some(section) = section.optional_table(report, "dsr")? else { return Some(None) };
-    let mut direct = nowhere();
-    let is_whole = keys::read(DSR, &section, report, &mut direct);
+    let mut direct = default_dsr();
+    let is_valid = keys::read(DSR, &section, report, &mut direct);
     if section.has("vip") == section.has("interface") {
         let what = if section.has("vip") {
             "`vip` and `interface` are both set"
@@ -26,13 +26,13 @@ pub(super) fn direct(section: &Section<'_>, report: &mut Report<'_>) -> Option<O
         section.fault(report, "interface", Fault::new(what, remedy));
         return None;
     }
-    is_whole.then_some(Some(direct))
+    is_valid.then_some(Some(direct))
 }
 
 /// The default values, without an address or interface.
-pub(super) fn nowhere() -> Direct {
-    let place = Place::Interface(String::new());
-    Direct { address: Ipv4Addr::UNSPECIFIED, port: None, place, tarpit: None }
+pub(super) fn default_dsr() -> Direct {
+    let binding = DsrBinding::Interface(String::new());
+    Direct { address: Ipv4Addr::UNSPECIFIED, port: None, binding, tarpit: None }
 }
 
 /// Reports settings that direct server return does not support, and unknown references.
@@ -40,14 +40,15 @@ pub(super) fn refuse_contradictions(
     section: &Section<'_>,
     service: &Service,
     report: &mut Report<'_>,
-    named: &Named,
+    named: &References,
 ) {
     let Some(direct) = &service.dsr else { return };
     // Faults were reported when the tables were first read.
     let mut quiet = Report::new("", "");
     let is_hash = matches!(service.algorithm, Algorithm::SourceHash { .. });
     if section.has("algorithm") && !is_hash {
-        let what = "direct server return hashes the client's address, so that all nodes select the same server";
+        let what =
+            "direct server return hashes the client's address, so that all nodes select the same server";
         let remedy = "write \"source-hash\" or \"source-port-hash\", or remove it";
         section.fault(report, "algorithm", Fault::new(what, remedy));
     }
@@ -65,9 +66,9 @@ pub(super) fn refuse_contradictions(
         section.fault(report, "server", Fault::new(what, "split the service"));
     }
     if let Some(inner) = section.table(&mut quiet, "dsr") {
-        let vip = match &direct.place {
-            Place::Vip(name) => named.vip(name),
-            Place::Interface(_) => None,
+        let vip = match &direct.binding {
+            DsrBinding::Vip(name) => named.vip(name),
+            DsrBinding::Interface(_) => None,
         };
         let tarpit = direct.tarpit.as_ref().and_then(|list| named.acl(list));
         for (key, fault) in [("vip", vip), ("tarpit", tarpit)] {
@@ -85,17 +86,24 @@ fn unreachable(direct: &Direct, server: &Endpoint) -> Option<Fault> {
         return Some(Fault::new(what, "write the server's IPv4 address and port"));
     }
     let Some(address) = server.inet() else {
-        return Some(Fault::new("direct server return does not support Unix sockets", "write the server's IPv4 address and port"));
+        return Some(Fault::new(
+            "direct server return does not support Unix sockets",
+            "write the server's IPv4 address and port",
+        ));
     };
     if address.is_ipv6() {
-        return Some(Fault::new("direct server return needs ARP, and so an IPv4 address", "write the server's IPv4 address and port"));
+        return Some(Fault::new(
+            "direct server return needs ARP, and so an IPv4 address",
+            "write the server's IPv4 address and port",
+        ));
     }
     if address.ip() == IpAddr::V4(direct.address) {
         let what = "that is the service's address, which every server has";
         return Some(Fault::new(what, "write the server's own address, by which ARP finds it"));
     }
     let port = direct.port.filter(|port| *port != address.port())?;
-    let what = format!("frames are forwarded unchanged, so they arrive at port {port}, not at {}", address.port());
+    let what =
+        format!("frames are forwarded unchanged, so they arrive at port {port}, not at {}", address.port());
     Some(Fault::new(what, format!("write port {port}; to check another port, use `check_port`")))
 }
 
@@ -105,7 +113,7 @@ pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>]
     let mut quiet = Report::new("", "");
     for (position, service) in cluster.services.iter().enumerate() {
         let Some(direct) = &service.dsr else { continue };
-        let Some(what) = owner(cluster, position, service, direct) else { continue };
+        let Some(what) = other_use(cluster, position, service, direct) else { continue };
         let mut name = |section: &Section<'_>| section.given(&mut quiet, "name", values::name).flatten();
         let own = sections.iter().find(|section| name(section).as_ref() == Some(&service.name));
         if let Some(inner) = own.and_then(|own| own.table(&mut quiet, "dsr")) {
@@ -116,7 +124,7 @@ pub(super) fn refuse_conflicts(cluster: &ClusterConfig, sections: &[Section<'_>]
 }
 
 /// Describes another use of the address: as a virtual address, by a listener, by an earlier service, or by a server.
-fn owner(cluster: &ClusterConfig, position: usize, service: &Service, direct: &Direct) -> Option<String> {
+fn other_use(cluster: &ClusterConfig, position: usize, service: &Service, direct: &Direct) -> Option<String> {
     let address = IpAddr::V4(direct.address);
     if let Some(vip) = cluster.vips.iter().find(|vip| vip.addresses.contains(&address)) {
         return Some(format!("{address} is put on an interface by vip {}", vip.name));
@@ -131,7 +139,7 @@ fn owner(cluster: &ClusterConfig, position: usize, service: &Service, direct: &D
         other.dsr.as_ref().is_some_and(|twin| {
             let overlap = twin.port.is_none() || direct.port.is_none() || twin.port == direct.port;
             let same = overlap && other.transport == service.transport;
-            twin.address == direct.address && (twin.place != direct.place || same)
+            twin.address == direct.address && (twin.binding != direct.binding || same)
         })
     });
     if let Some(other) = twin {

@@ -1,13 +1,13 @@
 //! Parses and validates the host names of servers, and `[dns]`.
 
 use super::CLUSTER_FILE;
-use super::cross::all_servers;
 use super::keys::{self, DNS};
 use super::locate::locate;
 use super::model::{ClusterConfig, Dns, HostName, Resolve, Server};
 use super::problem::{Fault, Problem, Report};
 use super::resolved::host_names;
 use super::section::Section;
+use super::validate::all_servers;
 use super::values::{host_text, quoted};
 
 /// Parses `given` as a host name. Returns `None` if it does not look like one, because it may be an address.
@@ -92,7 +92,7 @@ pub(super) fn dns(root: &Section<'_>, report: &mut Report<'_>) -> Dns {
 }
 
 /// Reports `[dns]` in a file without host names. Older nodes would not notice the table there.
-pub(super) fn refuse_idle(cluster: &ClusterConfig, root: &Section<'_>, report: &mut Report<'_>) {
+pub(super) fn refuse_unused(cluster: &ClusterConfig, root: &Section<'_>, report: &mut Report<'_>) {
     if root.has("dns") && report.is_clean() && host_names(cluster).is_empty() {
         let fault =
             Fault::new("no server has a host name", "remove it, or write one in `address` of a server");
@@ -114,14 +114,15 @@ pub(super) fn complete(section: &Section<'_>, report: &mut Report<'_>, server: &
 }
 
 /// Reports server names that collide with the numbered names (`NAME-1`, `NAME-2`) of an expanding host name.
-pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Report<'_>) {
-    for several in servers.iter().map(|(_, server)| server).filter(|server| is_several(server)) {
-        let is_theirs = |name: &str| {
-            let number = name.strip_prefix(several.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
+pub(super) fn refuse_reserved_names(servers: &[(&Section<'_>, Server)], report: &mut Report<'_>) {
+    for expanding in servers.iter().map(|(_, server)| server).filter(|server| expands_to_many(server)) {
+        let is_reserved = |name: &str| {
+            let number = name.strip_prefix(expanding.name.as_str()).and_then(|rest| rest.strip_prefix('-'));
             number.is_some_and(|number| !number.is_empty() && number.chars().all(|c| c.is_ascii_digit()))
         };
-        for (section, other) in servers.iter().filter(|(_, other)| is_theirs(&other.name)) {
-            let what = format!("this name is reserved for the numbered addresses of server {}", several.name);
+        for (section, other) in servers.iter().filter(|(_, other)| is_reserved(&other.name)) {
+            let what =
+                format!("this name is reserved for the numbered addresses of server {}", expanding.name);
             section.fault(
                 report,
                 "name",
@@ -133,7 +134,7 @@ pub(super) fn refuse_taken(servers: &[(&Section<'_>, Server)], report: &mut Repo
 
 /// Whether the entry expands to one server for each address of its host name.
 #[must_use]
-pub fn is_several(server: &Server) -> bool {
+pub fn expands_to_many(server: &Server) -> bool {
     let is_service = || server.address.named().is_some_and(|host| host.port.is_none());
     server.resolve == Resolve::All || is_service()
 }

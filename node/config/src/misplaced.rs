@@ -3,7 +3,7 @@
 use super::keys::{CHECK, HOOK, HTTP, NODE, SERVER, SERVICE, TLS, VIP, names};
 
 /// The table that has this key, if exactly one does. `known` has the keys of the table in which it was found.
-pub(super) fn of(key: &str, known: &[&str]) -> Option<&'static str> {
+pub(super) fn right_table(key: &str, known: &[&str]) -> Option<&'static str> {
     let tables = [
         ("[[service.server]]", names(SERVER)),
         ("[[service]]", names(SERVICE)),

@@ -2,7 +2,7 @@
 
 /// Behaviour switches that no configuration key sets. The defaults are the behaviour of services from a cluster file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Conduct {
+pub struct Quirks {
     /// A listener on `::` takes IPv4 clients too.
     pub dual_stack: bool,
     /// Enables TCP keepalive towards clients even without `keepalive`.
@@ -20,7 +20,7 @@ pub struct Conduct {
     pub numbered_servers: bool,
 }
 
-impl Conduct {
+impl Quirks {
     /// Pen's behaviour.
     pub const PEN: Self = Self {
         dual_stack: true,

@@ -8,7 +8,7 @@ use crate::problem::Fault;
 use crate::values::boolean;
 
 pub(super) fn version(server: &mut Server, value: &DeValue<'_>) -> Result<(), Fault> {
-    let (is_told, as_text) = match value.as_str() {
+    let (enabled, is_v1) = match value.as_str() {
         Some("v1") => (true, true),
         Some("v2") => (true, false),
         Some(other) => {
@@ -17,7 +17,7 @@ pub(super) fn version(server: &mut Server, value: &DeValue<'_>) -> Result<(), Fa
         }
         None => (boolean(value)?, false),
     };
-    (server.proxy_protocol, server.proxy_v1) = (is_told, as_text);
+    (server.proxy_protocol, server.proxy_v1) = (enabled, is_v1);
     Ok(())
 }
 

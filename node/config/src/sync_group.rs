@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use cygnet_ha::vip::Mode;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 
+use super::combined::{NODE_FILE, is_witness, priority};
 use super::model::{ClusterConfig, NodeConfig, Vip};
-use super::pair::{NODE_FILE, is_witness, priority};
 use super::problem::{Fault, Problem, Report};
 use super::section::Section;
 
@@ -14,7 +14,7 @@ const KEY: &str = "sync_group";
 
 /// Reports groups with one member, and members with different preemption settings. `read` has the result of parsing each
 /// section.
-pub(super) fn refuse_unlike(sections: &[Section<'_>], read: &[Option<Vip>], report: &mut Report<'_>) {
+pub(super) fn refuse_mismatches(sections: &[Section<'_>], read: &[Option<Vip>], report: &mut Report<'_>) {
     if read.iter().any(Option::is_none) {
         // The fault has been reported, and the invalid table may be the missing member.
         return;
@@ -63,8 +63,10 @@ pub(super) fn differing_priorities(node: &NodeConfig, cluster: &ClusterConfig) -
         let (first, of_first) = *firsts.entry(group).or_insert((&vip.name, own));
         let key = || format!("vip[{}].priority", vip.name);
         if own == PRIORITY_OWNER {
-            let what =
-                format!("the owner of {} (priority 255) would take it at once, regardless of its group {group}", vip.name);
+            let what = format!(
+                "the owner of {} (priority 255) would take it at once, regardless of its group {group}",
+                vip.name
+            );
             problems.push(Problem::new(NODE_FILE, key(), what, "write 1 to 254"));
         } else if own != of_first {
             let what = format!(
