@@ -274,7 +274,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// Values: an IP address.
     ///
     /// For a proxied service, the address must exist on every node, and must not be virtual. With kernel forwarding, it must be a virtual
-    /// address in the servers' network, and in the same `sync_group` as the addresses in `listen`.
+    /// address in the servers' network, and in the same `sync_group` as the addresses in `listen` (unless all have `mode = "watch"`).
     ///
     ///     source = "10.1.0.1"
     source = address, default: Some("the node's `source`");
