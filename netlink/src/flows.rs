@@ -178,7 +178,7 @@ fn read(socket: &Socket, mut each: impl FnMut(&[u8])) -> io::Result<()> {
         buffer.clear();
         let length = socket.recv(&mut buffer, 0)?;
         if length > buffer.len() {
-            return Err(io::Error::other("an answer of sock_diag is longer than expected"));
+            return Err(io::Error::other("a response of sock_diag is longer than expected"));
         }
         if dump::messages(&buffer, &mut |_, body| each(body))? {
             return Ok(());

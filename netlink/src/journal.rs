@@ -36,8 +36,7 @@ pub fn prioritised(priority: Priority, text: &str) -> String {
     text.lines().flat_map(|line| [&prefix, line, "\n"]).collect()
 }
 
-/// Writes `text` to standard error, with its priority if that is the journal. Without a panic if nobody reads
-/// it.
+/// Writes `text` to standard error, with its priority if that is the journal. Does not panic if the stream is closed.
 pub fn tell(priority: Priority, text: &str) {
     let text = if is_stderr() { prioritised(priority, text) } else { format!("{text}\n") };
     // If this fails, there is no other place to report to.

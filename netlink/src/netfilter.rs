@@ -68,7 +68,7 @@ impl Netfilter {
         Ok(())
     }
 
-    /// Sends messages. `answer` gets the sequence number of each that the kernel answers, and 0 or its error.
+    /// Sends messages. `answer` gets the sequence number of each acknowledged one, and 0 or its error.
     pub(crate) fn ask(&self, messages: &[u8], mut answer: impl FnMut(u32, i32)) -> io::Result<()> {
         self.exchange(messages, |message| {
             if let Some(code) = message.answer() {

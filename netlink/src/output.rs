@@ -47,7 +47,7 @@ impl Output {
         // No holder of the lock blocks.
         let file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let lost = self.lost.load(Ordering::Relaxed);
-        let note = || format!("({lost} lines are missing here: nobody read them in time)\n");
+        let note = || format!("({lost} lines are missing here: they were not read in time)\n");
         if lost > 0 && try_write(&file, note().as_bytes())? {
             self.lost.fetch_sub(lost, Ordering::Relaxed);
         }
@@ -113,7 +113,7 @@ mod tests {
         let lost = LINES - kept;
         assert_eq!(
             read(&mut reader, 1 << 20),
-            format!("({lost} lines are missing here: nobody read them in time)\nafter\n")
+            format!("({lost} lines are missing here: they were not read in time)\nafter\n")
         );
         (&output).write_all(b"and on\n").expect("no error");
         assert_eq!(read(&mut reader, 1 << 20), "and on\n", "told once");

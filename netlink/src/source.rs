@@ -40,7 +40,7 @@ pub enum NoSource {
         target: IpAddr,
     },
     /// The kernel did not answer the route look-up.
-    #[error("the kernel does not tell its route to {target} ({reason}); set source = \"ADDRESS\"")]
+    #[error("cannot query the kernel's route to {target} ({reason}); set source = \"ADDRESS\"")]
     Unknown {
         /// The server.
         target: IpAddr,

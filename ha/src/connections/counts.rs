@@ -1,4 +1,4 @@
-//! Connections by server, for those who look at a node.
+//! Connection counts per server, for the status and the metrics.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -9,7 +9,7 @@ use super::Connections;
 use super::endpoints::Endpoint;
 
 impl Connections {
-    /// How many of this node's connections lead from an address of a service (the first) to a server (the second).
+    /// This node's number of connections for each pair of service address and server address.
     #[must_use]
     pub fn by_server(&self) -> Vec<((Transport, SocketAddr, SocketAddr), u64)> {
         let mut counts: HashMap<(u16, u16), u64> = HashMap::new();

@@ -1,12 +1,12 @@
-//! Addresses that many connections share: services, servers, and what servers see. Each has a number here, so that a connection takes
-//! 28 bytes instead of 132.
+//! Interns the addresses that many connections share: services, servers and NAT sources. With an index for each, a
+//! connection takes 28 bytes instead of 132.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use cygnet_netlink::conntrack::{Connection, Transport};
 
-/// In place of the number of an address: the server sees the client itself.
+/// Replaces the index of a source address if the server sees the client's own address.
 pub(super) const CLIENT: u16 = u16::MAX;
 
 /// An address that many connections share.
@@ -17,28 +17,28 @@ pub(super) struct Endpoint {
     pub(super) port: u16,
 }
 
-/// What the kernel finds a connection by: there is one with these addresses at a time.
+/// Identifies a connection in the kernel: only one with these addresses exists at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Key {
-    /// IPv4 as `::ffff:a.b.c.d`; the service tells which it is.
+    /// IPv4 is stored as `::ffff:a.b.c.d`; the service determines the family.
     pub(super) client: [u8; 16],
     pub(super) port: u16,
-    /// Number of the virtual address and port.
+    /// Index of the virtual address and port.
     pub(super) service: u16,
 }
 
-/// Where a connection leads.
+/// The server and the NAT source of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Route {
-    /// Number of the server.
+    /// Index of the server.
     pub(super) server: u16,
-    /// Number of the address that the server sees, or [`CLIENT`].
+    /// Index of the source address that the server sees, or [`CLIENT`].
     pub(super) source: u16,
     /// The port that the server sees; 0 with [`CLIENT`].
     pub(super) source_port: u16,
 }
 
-/// The numbers.
+/// The interned addresses.
 #[derive(Debug, Default)]
 pub(super) struct Endpoints {
     known: Vec<(Endpoint, u64)>,
@@ -47,17 +47,17 @@ pub(super) struct Endpoints {
 }
 
 impl Endpoints {
-    /// How many numbers were given; all are below.
+    /// An upper bound of all assigned indices.
     pub(super) fn len(&self) -> usize {
         self.known.len()
     }
 
-    /// No address gets a number any more.
+    /// Whether all indices are taken.
     pub(super) fn is_full(&self) -> bool {
         self.free.is_empty() && self.known.len() >= usize::from(CLIENT)
     }
 
-    /// The number of an address; `None` if all numbers are taken.
+    /// The index of an address; `None` if all indices are taken.
     pub(super) fn number(&mut self, endpoint: Endpoint) -> Option<u16> {
         if let Some(number) = self.numbers.get(&endpoint) {
             return Some(*number);
@@ -79,19 +79,19 @@ impl Endpoints {
         self.known.get(usize::from(number)).map(|(endpoint, _)| endpoint)
     }
 
-    /// The same on every node.
+    /// A hash of the address that is the same on every node.
     pub(super) fn hash(&self, number: u16) -> u64 {
         self.known.get(usize::from(number)).map_or(1, |(_, hash)| *hash)
     }
 
-    /// Numbers that are not `used` are given anew.
+    /// Frees the indices that are not `used`.
     pub(super) fn keep(&mut self, used: &[bool]) {
         self.numbers.retain(|_, number| used.get(usize::from(*number)).copied().unwrap_or(false));
         let free = used.iter().zip(0u16..).filter(|(used, _)| !**used);
         self.free = free.map(|(_, number)| number).collect();
     }
 
-    /// A connection by numbers; `None` if these are all taken, or its addresses are of different families.
+    /// Converts a connection to indices; `None` if all are taken, or its addresses are of different families.
     pub(super) fn pack(&mut self, connection: &Connection) -> Option<(Key, Route)> {
         let Connection { transport, client, service, server, source } = *connection;
         if [service, server, source].iter().any(|address| address.is_ipv4() != client.is_ipv4()) {
@@ -112,7 +112,7 @@ impl Endpoints {
         Some((key, Route { server, source: self.number(seen)?, source_port: source.port() }))
     }
 
-    /// The connection in words of the kernel.
+    /// Converts indices back to the kernel's form of a connection.
     pub(super) fn unpack(&self, key: &Key, route: &Route) -> Option<Connection> {
         let (service, server) = (self.get(key.service)?, self.get(route.server)?);
         let address = Ipv6Addr::from(key.client);
@@ -142,7 +142,7 @@ pub(super) fn octets(address: IpAddr) -> [u8; 16] {
     }
 }
 
-/// Both factors matter in every bit of the result.
+/// Mixes two values so that both affect every bit of the result.
 pub(super) fn mix(one: u64, other: u64) -> u64 {
     let product = u128::from(one ^ 0x9e37_79b9_7f4a_7c15) * u128::from(other ^ 0xe703_7ed1_a0b4_28db);
     (product >> 64) as u64 ^ product as u64

@@ -1,4 +1,4 @@
-//! What another node has told.
+//! The receiving side of the sync with one peer.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,31 +6,31 @@ use std::net::IpAddr;
 use super::table::{Buckets, Table};
 use super::wire::{Head, Heard};
 
-/// The connections that another node vouches for, and how much of what it said has come here.
+/// The connections that a peer claims, and how complete this copy is.
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) table: Table,
-    /// The virtual addresses that it holds.
+    /// The virtual addresses that the peer holds.
     pub(super) held: BTreeSet<IpAddr>,
-    /// It has said something since it is connected.
+    /// A frame has arrived since the peer connected.
     heard: bool,
     session: u32,
     sequence: u32,
     missed: u32,
-    /// Buckets that differ from those of the other node.
+    /// Buckets that differ from the peer's.
     wrong: Buckets,
-    /// Nothing but the last changes is missing.
+    /// The copy is in sync, except for the latest changes.
     pub(super) level: bool,
-    /// The list is whole; every other node has it, too.
+    /// The copy is complete; and every other node has it too.
     pub(super) whole: bool,
     pub(super) everywhere: bool,
-    /// Its kernel refuses some of the copies.
+    /// The peer's kernel refuses some of the copies.
     pub(super) lacking: bool,
     /// The node has restarted, and has not yet reported its addresses.
     pub(super) has_restarted: bool,
-    /// Something came that is to be acknowledged.
+    /// An acknowledgement is due.
     pub(super) acknowledge: bool,
-    /// Connections that found no room here.
+    /// The number of connections dropped here for lack of room.
     pub(super) refused: u32,
 }
 
@@ -54,14 +54,14 @@ impl Incoming {
         }
     }
 
-    /// The node is gone; what it has told stays.
+    /// Marks the peer as disconnected, and keeps its connections.
     pub(super) fn disconnect(&mut self) {
         (self.heard, self.acknowledge) = (false, false);
         (self.level, self.whole, self.everywhere) = (false, false, false);
         self.held.clear();
     }
 
-    /// Whether the parts of a frame count: it is not older than what came before.
+    /// Whether to apply the parts of a frame: false if it is older than an earlier one.
     pub(super) fn accept(&mut self, head: &Head) -> bool {
         if !self.heard || (self.table.seed(), self.session) != (head.seed, head.session) {
             self.heard = true;
@@ -79,7 +79,7 @@ impl Incoming {
         true
     }
 
-    /// A frame was read to its end.
+    /// Updates the sync state after the last part of a frame.
     pub(super) fn conclude(&mut self, head: &Head) {
         let complete = head.missed == self.missed && !self.wrong.any();
         self.level = complete && head.level;
@@ -88,19 +88,19 @@ impl Incoming {
         self.lacking = head.lacking;
     }
 
-    /// These are the digests of the other node.
+    /// Compares the peer's digests with those of the copy.
     pub(super) fn compare(&mut self, first: usize, digests: &[u32]) {
         for (bucket, digest) in (first..).zip(digests) {
             self.wrong.set(bucket, self.table.short_digest(bucket) != *digest);
         }
     }
 
-    /// The bucket was told anew.
+    /// Records that the peer has sent the whole bucket again.
     pub(super) fn mended(&mut self, bucket: usize) {
         self.wrong.set(bucket, false);
     }
 
-    /// The acknowledgement. `missing`: the copies that this node's kernel refuses.
+    /// Builds the acknowledgement. `missing`: the copies that this node's kernel refuses.
     pub(super) fn heard(&self, missing: usize) -> Option<Heard> {
         self.heard.then(|| Heard {
             seed: self.table.seed(),

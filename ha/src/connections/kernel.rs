@@ -1,4 +1,4 @@
-//! What the kernel says, and what it is to have.
+//! Tracks the kernel's connection table, and computes the changes that it needs.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use super::machine::Connections;
 use super::{CONNECTIONS_MAX, Step};
 use crate::time::Time;
 
-/// A connection that the kernel has given up, and that lives on another node, is put back after so long.
+/// Delay before reinserting a connection that the kernel has dropped but another node still has.
 const AGAIN: Duration = Duration::from_secs(1);
 /// Each refused copy delays the next attempt by this much, so that a full table does not keep the driver busy.
 const AGAIN_PER_REFUSAL: Duration = Duration::from_micros(100);
 
-/// For so long after an address has gone new connections may still come through this node.
+/// New connections may still come through this node for this long after it has lost an address.
 const AFTERMATH: Duration = Duration::from_secs(30);
 
-/// What is known of the kernel's table.
+/// The known state of the kernel's table.
 #[derive(Debug, Default)]
 pub(super) struct Kernel {
-    /// Connections that the kernel may have to change, with what it has; `true`: by its own word.
+    /// Connections that may need a change, with the kernel's current route; `true` if the kernel reported that route.
     touched: Vec<(Key, Option<Route>, bool)>,
-    /// Connections to be put back, and when.
+    /// When to reinsert connections, and which.
     again: (Option<Time>, Vec<Key>),
-    /// While the kernel lists what it has: what has ended since, though the list may still name it.
+    /// During a dump: the connections that have ended since it began, which it may still contain.
     ended: Option<HashSet<Key>>,
     /// The copies that were refused since the last retry began, and before that.
     refused: [HashSet<Key>; 2],
@@ -43,12 +43,12 @@ impl Kernel {
         if self.touched.is_empty() { self.again.0 } else { Some(Time::ZERO) }
     }
 
-    /// Something else may be wanted now; `has` was wanted before, so that the kernel has it.
+    /// Marks a connection for review. The kernel is assumed to have `has`, the route that was wanted so far.
     pub(super) fn assume(&mut self, key: Key, has: Option<Route>) {
         self.touched.push((key, has, false));
     }
 
-    /// The kernel says what it has.
+    /// Marks a connection for review, with the route that the kernel has reported.
     fn says(&mut self, key: Key, has: Option<Route>) {
         self.touched.push((key, has, true));
     }
@@ -63,7 +63,7 @@ impl Kernel {
 }
 
 impl Connections {
-    /// The kernel has a connection. Returns whether it is a new one, which no node had before.
+    /// Handles the kernel's event for a new connection. Returns true if no node had it before.
     pub fn begun(&mut self, now: Time, connection: &Connection) -> bool {
         let Some((key, route)) = self.pack(now, connection) else {
             self.refused += 1;
@@ -83,11 +83,11 @@ impl Connections {
         known != Some(route)
     }
 
-    /// The kernel has given up a connection.
+    /// Handles the kernel's event for a destroyed connection.
     pub fn ended(&mut self, now: Time, connection: &Connection) {
         let Some((key, route)) = self.pack(now, connection) else { return };
         self.kernel.has_ended(&key);
-        // Another one may have its addresses by now.
+        // A newer connection may have the same addresses by now.
         if self.own.get(&self.endpoints, &key) == Some(route) {
             self.disown(now, key);
         }
@@ -96,7 +96,7 @@ impl Connections {
         }
     }
 
-    /// The kernel lacks a connection that lives on another node, perhaps because no packet came for long.
+    /// Schedules the reinsertion of a connection that another node still has. The kernel's copy may have timed out.
     fn reinsert_later(&mut self, due: Time, key: Key) {
         let (at, keys) = &mut self.kernel.again;
         if keys.len() < CONNECTIONS_MAX {
@@ -138,14 +138,14 @@ impl Connections {
         }
     }
 
-    /// The kernel is about to list what it has. All steps must have been done before.
+    /// Call before a dump of the kernel's table, when all steps have been applied.
     pub fn list_begins(&mut self) {
         self.own.unmark();
         self.nodes.values_mut().for_each(|node| node.incoming.table.unmark());
         self.kernel.ended = Some(HashSet::new());
     }
 
-    /// This is what the kernel has listed; events that came meanwhile may have been told before.
+    /// Handles a dump of the kernel's table. Events that came during the dump may have been handled already.
     pub fn listed(&mut self, now: Time, connections: &[Connection]) {
         self.listed = true;
         let ended = self.kernel.ended.take().unwrap_or_default();
@@ -172,7 +172,7 @@ impl Connections {
         }
     }
 
-    /// The kernel has this connection.
+    /// Handles one connection of a dump.
     fn has(&mut self, now: Time, key: Key, route: Route) {
         for node in self.nodes.values_mut() {
             node.incoming.table.mark(&self.endpoints, &key);
@@ -188,7 +188,7 @@ impl Connections {
         }
         let Some(address) = self.address(&key) else { return };
         if self.lost.get(&address).is_some_and(|lost| now.since(*lost) < AFTERMATH) {
-            // Its beginning was not heard of.
+            // The event for its start was missed.
             self.vouch(now, key, route);
             self.review(now);
         } else if self.nodes.values().any(|node| node.incoming.whole && node.incoming.held.contains(&address))
@@ -197,7 +197,7 @@ impl Connections {
         }
     }
 
-    /// What the kernel has to change, in as few steps as possible: each is a request.
+    /// The changes for the kernel, in as few steps as possible, because each step is a request.
     pub(super) fn steps(&mut self) -> Vec<Step> {
         let mut touched = std::mem::take(&mut self.kernel.touched);
         touched.sort_by_key(|(key, ..)| *key);

@@ -1,4 +1,4 @@
-//! The inputs and outputs, and who vouches for what.
+//! The state machine's inputs and outputs, and which node claims which connection.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,43 +15,43 @@ use super::table::{Change, Table};
 use super::{CONNECTIONS_MAX, Figures, NodeFigures, Output};
 use crate::time::Time;
 
-/// Numbers of addresses that nobody uses any more are looked for at most so often.
+/// Minimum interval between two sweeps for unused address indices.
 const SWEEP: Duration = Duration::from_secs(10);
 
-/// The connections that this node and the others lead to servers.
+/// The connections that this node and its peers forward to servers.
 #[derive(Debug)]
 pub struct Connections {
     pub(super) endpoints: Endpoints,
-    /// What this node vouches for.
+    /// The connections that this node claims.
     pub(super) own: Table,
-    /// The virtual addresses that it holds.
+    /// The virtual addresses that this node holds.
     pub(super) held: BTreeSet<IpAddr>,
-    /// Those that it has lost, and when.
+    /// The virtual addresses that this node has lost, and when.
     pub(super) lost: BTreeMap<IpAddr, Time>,
     pub(super) nodes: BTreeMap<u64, Node>,
-    /// The kernel has listed its connections once.
+    /// The first dump of the kernel's table has arrived.
     pub(super) listed: bool,
     pub(super) kernel: Kernel,
     pub(super) refused: u64,
-    /// [`CONNECTIONS_MAX`], but in tests.
+    /// [`CONNECTIONS_MAX`], except in tests.
     pub(super) limit: usize,
     swept: Option<Time>,
-    /// Counts the sessions with all nodes: what is left of an older one is not mistaken for the next.
+    /// Numbers the sessions with all peers, so that a late frame of an old session is recognised.
     pub(super) sessions: u32,
 }
 
-/// Another node.
+/// A peer.
 #[derive(Debug)]
 pub(super) struct Node {
     pub(super) connected: bool,
     pub(super) outgoing: Outgoing,
     pub(super) incoming: Incoming,
-    /// Since when this node may vouch for connections of addresses that the other one holds.
+    /// Since when this node may be claiming connections of addresses that the peer holds.
     pub(super) review: Option<Time>,
 }
 
 impl Connections {
-    /// Knows nothing. `seed` is a random number, another one at each start.
+    /// Starts empty. `seed` must be random, and different at each start.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self {
@@ -69,8 +69,8 @@ impl Connections {
         }
     }
 
-    /// These nodes can be reached now. A witness is not among them, for it is told nothing. Before the kernel has listed what it has, nobody
-    /// is told anything: after a new start of the program others would take the little that is known for all.
+    /// Sets the reachable peers, without witnesses. Nothing is sent before the first dump of the kernel's table: after
+    /// a restart, peers would take the partial list for the complete one.
     pub fn connected(&mut self, now: Time, nodes: &BTreeSet<u64>) {
         if !self.listed {
             return;
@@ -105,12 +105,12 @@ impl Connections {
             self.inherit(now, id);
             self.review(now);
         }
-        // A node that was removed leaves nothing behind.
+        // Forgets disconnected peers that have no connections left.
         self.nodes.retain(|_, node| node.connected || node.incoming.table.len() > 0);
     }
 
-    /// This node holds these virtual addresses now. A new one need not wait for this call: with 100,000 connections it takes some
-    /// 50 ms.
+    /// Sets the virtual addresses that this node holds. Do not delay a takeover for this call: with 100,000 connections
+    /// it takes some 50 ms.
     pub fn hold(&mut self, now: Time, addresses: &BTreeSet<IpAddr>) {
         if *addresses == self.held {
             return;
@@ -136,7 +136,7 @@ impl Connections {
         self.review(now);
     }
 
-    /// Connections of these addresses that only other nodes vouch for.
+    /// The connections of these addresses that only peers claim.
     fn told_of(&self, addresses: &BTreeSet<IpAddr>) -> Vec<Key> {
         if addresses.is_empty() {
             return Vec::new();
@@ -150,7 +150,7 @@ impl Connections {
         keys
     }
 
-    /// What a node has told that is gone now belongs to this one, if it holds the address.
+    /// Claims the connections of a disconnected peer whose addresses this node holds.
     fn inherit(&mut self, now: Time, id: u64) {
         let Some(node) = self.nodes.get(&id) else { return };
         let items: Vec<_> =
@@ -166,12 +166,12 @@ impl Connections {
         }
     }
 
-    /// The lists of other nodes are to be looked through for what they have taken over.
+    /// Schedules a check of the peers' lists for connections that they have taken over.
     pub(super) fn review(&mut self, now: Time) {
         self.nodes.values_mut().for_each(|node| _ = node.review.get_or_insert(now));
     }
 
-    /// What has to be done now. To be called after each input, and at the time that [`Connections::due`] says.
+    /// Returns the pending frames and kernel changes. Call it after each input, and at [`Connections::due`].
     pub fn poll(&mut self, now: Time) -> Output {
         // Before the refused copies are tried again.
         let missing = self.kernel.missing();
@@ -200,7 +200,7 @@ impl Connections {
         Output { frames, steps: self.steps() }
     }
 
-    /// When [`Connections::poll`] is to be called, if nothing comes in before.
+    /// When to call [`Connections::poll`] if no input comes earlier.
     #[must_use]
     pub fn due(&self) -> Time {
         let nodes = self.nodes.values().filter(|node| node.connected);
@@ -208,7 +208,7 @@ impl Connections {
         frames.chain(self.kernel.due()).min().unwrap_or(Time(u64::MAX))
     }
 
-    /// Every node that can be reached knows all that this one vouches for, and has said so.
+    /// Whether every reachable peer has acknowledged all connections that this node claims.
     #[must_use]
     pub fn all_know(&self) -> bool {
         let mut told = self.nodes.values().filter(|node| node.connected && node.outgoing.answers);
@@ -232,7 +232,7 @@ impl Connections {
         addresses.iter().all(|address| self.nodes.values().any(|node| node.incoming.held.contains(address)))
     }
 
-    /// For `status`.
+    /// The figures for `status`.
     #[must_use]
     pub fn figures(&self, now: Time) -> Figures {
         let nodes = self.nodes.iter().map(|(id, node)| {
@@ -273,7 +273,7 @@ impl Connections {
         self.address(key).is_some_and(|address| self.held.contains(&address))
     }
 
-    /// Where the kernel is to lead a connection.
+    /// The route that the kernel should have for a connection.
     pub(super) fn wanted(&self, key: &Key) -> Option<Route> {
         let own = self.own.get(&self.endpoints, key);
         if own.is_some() || self.holds(key) {
@@ -287,7 +287,7 @@ impl Connections {
         told.max_by_key(|(rank, _)| *rank).map(|(_, route)| route)
     }
 
-    /// This node vouches for a connection. What does not fit is counted.
+    /// Adds a connection to this node's list, or counts it as refused if there is no room.
     pub(super) fn vouch(&mut self, now: Time, key: Key, route: Route) {
         let room = self.own.len() < self.limit;
         match self.own.set(&self.endpoints, key, route, room) {
@@ -297,7 +297,7 @@ impl Connections {
         }
     }
 
-    /// This node does not vouch for a connection any more.
+    /// Removes a connection from this node's list.
     pub(super) fn disown(&mut self, now: Time, key: Key) -> Option<Route> {
         let (route, bucket) = self.own.unset(&self.endpoints, &key)?;
         self.tell(now, key, bucket);
@@ -309,7 +309,7 @@ impl Connections {
         nodes.for_each(|node| node.outgoing.change(key, bucket, now));
     }
 
-    /// The connection by numbers of addresses; `None` if it has no sense, or there are too many addresses.
+    /// Converts a connection to indices; `None` if it is invalid, or there are too many addresses.
     pub(super) fn pack(&mut self, now: Time, connection: &Connection) -> Option<(Key, Route)> {
         if self.endpoints.is_full() {
             self.sweep(now);
@@ -317,7 +317,7 @@ impl Connections {
         self.endpoints.pack(connection)
     }
 
-    /// Gives numbers free that no connection uses.
+    /// Frees the indices that no connection uses.
     pub(super) fn sweep(&mut self, now: Time) {
         if self.swept.is_some_and(|swept| now.since(swept) < SWEEP) {
             return;

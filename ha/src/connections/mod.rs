@@ -1,18 +1,18 @@
-//! Each node tells the others which connections its kernel leads to servers, so that they can go on with them when it dies.
+//! Replicates the connections that the kernel forwards, so that another node can continue them when this one dies.
 //!
 //! ```text
 //!   kernel ── begun, ended ──> own list ──> frames ──> lists of the other nodes ──> their kernels
 //!                                 └── compared by digests, an eighth every few seconds ──┘
 //! ```
-//! A node vouches for what its own kernel has seen (`own`), and keeps a copy of what each other node vouches for. The kernel of a node
-//! that does not hold an address has what the others say; that of the holder only what it has itself, and what it takes over:
+//! A node *claims* the connections that its own kernel has seen (`own`), and keeps a copy of each peer's list. On a
+//! standby, the kernel gets the peers' connections. On the holder, it has only its own and those that it takes over:
 //!
-//! - Who gets an address vouches from then on for all that it was told of it.
-//! - Who has lost one vouches for its connections until the new holder has them all.
-//! - What ends on one node is never taken from the kernel of another that holds the address, too.
+//! - A node that gains an address claims all connections of that address that it has received.
+//! - A node that loses an address claims its connections until the new holder has them all.
+//! - A connection that ends on one node is never deleted from the kernel of another that also holds the address.
 //!
-//! All this is pure: inputs and `now` go in, frames and changes for the kernel come out. Nothing is waited for; what does not fit or is
-//! lost makes a difference between two lists, which the next comparison finds.
+//! The module is pure: inputs and `now` go in, frames and changes for the kernel come out. Nothing blocks. A change
+//! that is dropped or lost leaves a difference between two lists, which the next comparison finds.
 
 mod counts;
 mod endpoints;
@@ -31,34 +31,34 @@ use serde::{Deserialize, Serialize};
 
 pub use machine::Connections;
 
-/// Connections that a node vouches for, and that it is told by others: so many each, some 30 bytes for one. As many as a kernel
-/// tracks by default.
+/// Maximum number of own connections, and of the peers' connections, at some 30 bytes each. The kernel tracks as many
+/// by default.
 pub const CONNECTIONS_MAX: usize = 262_144;
 
-/// What has to be done to the kernel's table, one after the other.
+/// A change to the kernel's table. Steps must be applied in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// These are to be in it.
+    /// Insert these connections.
     Insert(Vec<Connection>),
-    /// These are not.
+    /// Delete these connections.
     Delete(Vec<Connection>),
 }
 
-/// What has to be done.
+/// The work for the driver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Output {
-    /// Bytes for nodes. What cannot be sent is dropped.
+    /// Frames by recipient. A frame that cannot be sent is dropped.
     pub frames: Vec<(u64, Vec<u8>)>,
-    /// For this node's kernel.
+    /// Changes for this node's kernel.
     pub steps: Vec<Step>,
 }
 
-/// What this node knows of connections, and what the others know of its own.
+/// The state of the replication, in both directions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Figures {
-    /// Connections that this node vouches for.
+    /// Connections that this node claims.
     pub own: u64,
-    /// Connections that the others have told.
+    /// Connections received from the peers.
     pub told: u64,
     /// Connections for which there was no room, here or in the kernel, since the start.
     pub refused: u64,
@@ -69,30 +69,30 @@ pub struct Figures {
     pub nodes: Vec<NodeFigures>,
 }
 
-/// The same of another node.
+/// The state of the replication with one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeFigures {
-    /// Its number.
+    /// The peer's node ID.
     pub node: u64,
-    /// It can be reached.
+    /// The peer is reachable.
     pub connected: bool,
-    /// It has answered. An older version never does, and is told nothing.
+    /// The peer has responded. An older version never does, and is sent no connections.
     pub answers: bool,
-    /// How many of this node's connections it knows.
+    /// How many of this node's connections the peer has.
     pub knows: u64,
-    /// It knows them all, but perhaps for what has changed in the last moments (`behind_ms`).
+    /// The peer has them all, except perhaps the latest changes (`behind_ms`).
     pub knows_all: bool,
-    /// Its kernel refuses some of them, for example because its table is full.
+    /// The peer's kernel refuses some of them, for example because its table is full.
     #[serde(default)]
     pub kernel_refuses: bool,
-    /// For how long the oldest change has been on its way to it, ms.
+    /// Age of the oldest change that the peer has not acknowledged, ms.
     pub behind_ms: u64,
-    /// Frames to it that were lost; what was in them was sent again.
+    /// Frames to the peer that were lost; their contents were sent again.
     pub lost: u64,
-    /// Connections for which it had no room.
+    /// Connections for which the peer had no room.
     pub refused: u64,
-    /// How many connections it has told.
+    /// Connections received from the peer.
     pub told: u64,
-    /// It has told them all, but for the same.
+    /// All of the peer's connections were received, except perhaps the latest changes.
     pub told_all: bool,
 }

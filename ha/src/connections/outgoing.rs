@@ -1,4 +1,4 @@
-//! What another node has still to be told.
+//! The sending side of the sync with one peer.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
@@ -9,22 +9,23 @@ use super::table::{BUCKETS, Buckets, Table};
 use super::wire::{Head, Heard, Writer};
 use crate::time::Time;
 
-/// Frames on the way to a node: 64 KiB, for what the sockets hold delays the messages of the log. 50 ms at 10 Mbit/s.
+/// Maximum frames in flight to a peer: 64 KiB, or 50 ms at 10 Mbit/s. Data in the socket buffers delays Raft's
+/// messages.
 const WINDOW: u32 = 8;
 
-/// Single changes that wait for a node. Beyond that whole buckets are sent again.
+/// Maximum single changes queued for a peer. Beyond that, whole buckets are sent again.
 const CHANGES_MAX: usize = 4096;
 
-/// Changes wait so long for others: a frame costs both nodes some 50 us, whatever is in it.
+/// Delay for batching changes: a frame costs both nodes some 50 us, regardless of its size.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// So many changes wait no longer: they fill a frame.
+/// This many changes fill a frame, and are sent without delay.
 const GATHERED: usize = 600;
 
-/// A node with nothing to say says so this often. Who has not answered yet is asked as often.
+/// Heartbeat interval when idle, and towards a peer that has not responded yet.
 const PULSE: Duration = Duration::from_secs(1);
 
-/// The same while an acknowledgement is missing: the last frame may be lost.
+/// Heartbeat interval while an acknowledgement is missing, because the last frame may be lost.
 const PULSE_WAITING: Duration = Duration::from_millis(200);
 
 /// An eighth of the list is compared this often, all of it in a minute.
@@ -36,30 +37,30 @@ const SEQUENCE_MAX: u32 = u32::MAX - 1_000_000;
 const CHUNKS: usize = 8;
 const CHUNK: usize = BUCKETS / CHUNKS;
 
-/// What a node has to tell.
+/// This node's state, from which frames are built.
 pub(super) struct View<'n> {
     pub(super) own: &'n Table,
     pub(super) endpoints: &'n Endpoints,
     pub(super) held: &'n BTreeSet<IpAddr>,
-    /// Every node knows all of it.
+    /// Every peer has the whole list.
     pub(super) everywhere: bool,
-    /// Its kernel refuses some of the other nodes' connections.
+    /// This node's kernel refuses some of the peers' connections.
     pub(super) lacking: bool,
 }
 
-/// What another node is told, and how far that is.
+/// The queue for one peer, and the progress of the sync.
 #[derive(Debug)]
 pub(super) struct Outgoing {
     session: u32,
-    /// It has said something in this session: it understands us.
+    /// The peer has responded in this session, so it supports the protocol.
     pub(super) answers: bool,
     sequence: u32,
     acknowledged: u32,
-    /// Frames that it has missed.
+    /// The number of frames that the peer has missed.
     missed: u32,
     /// Connections that have changed, and when.
     changed: VecDeque<(Key, Time)>,
-    /// Buckets that it has to be told as a whole.
+    /// Buckets that must be sent as a whole.
     stale: Buckets,
     /// In which frame each bucket was sent last.
     sent_in: Vec<u32>,
@@ -67,7 +68,7 @@ pub(super) struct Outgoing {
     compare: u8,
     compared_in: u32,
     next_comparison: (Time, usize),
-    /// Since when its list may differ from ours.
+    /// Since when the peer's copy may differ from our list.
     differs_since: Option<Time>,
     held_due: bool,
     said_whole: bool,
@@ -80,7 +81,7 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    /// `session`: one that this node has not had before.
+    /// `session` must be one that this node has not used before.
     pub(super) fn new(session: u32, now: Time) -> Self {
         Self {
             session,
@@ -105,18 +106,18 @@ impl Outgoing {
         }
     }
 
-    /// Begins anew with a node that may know something else than was thought.
+    /// Starts a new session, because the state of the peer's copy is unknown.
     pub(super) fn renew(&mut self, session: u32, now: Time) {
         let (lost, answers) = (self.lost, self.answers);
         *self = Self { lost, answers, ..Self::new(session, now) };
     }
 
-    /// The numbers of the frames will not last much longer.
+    /// Whether the sequence numbers are nearly exhausted.
     pub(super) fn is_worn(&self) -> bool {
         self.sequence >= SEQUENCE_MAX
     }
 
-    /// A connection has begun or ended. Who has not answered yet is told all later.
+    /// Queues a connection that has begun or ended. A peer that has not responded yet gets the whole list later.
     pub(super) fn change(&mut self, key: Key, bucket: usize, now: Time) {
         if self.answers && self.changed.len() < CHANGES_MAX {
             self.changed.push_back((key, now));
@@ -126,38 +127,38 @@ impl Outgoing {
         }
     }
 
-    /// This node holds other addresses now.
+    /// Queues the changed set of addresses that this node holds.
     pub(super) fn held_changed(&mut self) {
         self.held_due = true;
     }
 
-    /// The other node knows the list, but perhaps for the changes of the last moments.
+    /// Whether the peer is in sync, except perhaps for the latest changes.
     pub(super) fn is_level(&self) -> bool {
         self.answers && self.differs_since.is_none() && !self.held_due
     }
 
-    /// It knows the whole list, once it has what was sent.
+    /// Whether the peer is in sync once the frames in flight arrive.
     pub(super) fn is_whole(&self) -> bool {
         self.is_level() && self.changed.is_empty()
     }
 
-    /// ... and it has.
+    /// Whether the peer is in sync, with no frames in flight.
     pub(super) fn is_settled(&self) -> bool {
         self.is_whole() && self.acknowledged == self.sequence
     }
 
-    /// When the oldest change came that was not sent yet.
+    /// The time of the oldest unsent change.
     fn unsent_since(&self) -> Option<Time> {
         self.differs_since.into_iter().chain(self.changed.front().map(|(_, since)| *since)).min()
     }
 
-    /// For how long the oldest change has been waiting that the node may not know yet.
+    /// The age of the oldest change that the peer has not acknowledged.
     pub(super) fn behind(&self, now: Time) -> Duration {
         let sent = self.flight.front().map(|(_, since)| *since);
         self.unsent_since().into_iter().chain(sent).min().map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    /// The node has answered.
+    /// Handles the peer's acknowledgement.
     pub(super) fn acknowledge(&mut self, heard: &Heard, now: Time) {
         let news = self.acknowledged..=self.sequence;
         if heard.session != self.session || !news.contains(&heard.sequence) {
@@ -171,12 +172,12 @@ impl Outgoing {
         if heard.missed != self.missed {
             self.lost += u64::from(heard.missed.wrapping_sub(self.missed));
             self.missed = heard.missed;
-            // What was in them is not known any more; the comparison finds it.
+            // The contents of the lost frames are not kept; a full comparison finds the difference.
             (self.compare, self.held_due) = (u8::MAX, true);
             self.differs_since.get_or_insert(now);
         }
         let wrong = heard.wrong.iter().flat_map(|wrong| wrong.iter());
-        // Those that were sent after the answer may be right by now.
+        // A bucket that was sent after the acknowledged frame may be correct by now.
         for bucket in wrong.filter(|bucket| self.sent_in[*bucket] <= heard.sequence) {
             self.stale.set(bucket, true);
             self.differs_since.get_or_insert(now);
@@ -187,7 +188,7 @@ impl Outgoing {
         }
     }
 
-    /// When there is something to say; `None`: not before an answer.
+    /// When the next frame is due.
     pub(super) fn due(&self, acknowledge: bool) -> Time {
         let Some(last) = self.last_sent else { return Time::ZERO };
         if acknowledge {
@@ -207,7 +208,7 @@ impl Outgoing {
         gathered.min(pulse).min(self.next_comparison.0)
     }
 
-    /// The next frame. To be had when it is due.
+    /// Builds the next frame. Call it when one is due.
     pub(super) fn frame(&mut self, now: Time, node: &View<'_>, heard: Option<Heard>) -> Vec<u8> {
         let mut writer = Writer::new(node.endpoints);
         let mut counted = false;

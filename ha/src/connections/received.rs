@@ -1,4 +1,4 @@
-//! What other nodes say.
+//! Applies the frames of peers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use super::table::{Change, Item};
 use super::wire::{Frame, Part, read};
 use crate::time::Time;
 
-/// A new holder may take so long to tell every other node what it has taken over.
+/// Time that a new holder has to send the connections that it has taken over to all other nodes.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 impl Connections {
-    /// A node has sent these bytes. What cannot be read is dropped, as if it had been lost.
+    /// Handles a peer's frame. A malformed one is dropped, as if it had been lost.
     pub fn received(&mut self, now: Time, from: u64, bytes: &[u8]) {
         let Some(node) = self.nodes.get_mut(&from).filter(|node| node.connected) else { return };
         let Some(Frame { head, addresses, parts }) = read(bytes) else { return };
@@ -41,7 +41,7 @@ impl Connections {
         self.settle(now, from);
     }
 
-    /// The numbers that the addresses of a frame have here.
+    /// Maps the addresses of a frame to local indices.
     fn numbers(&mut self, now: Time, addresses: &[Endpoint]) -> Vec<Option<u16>> {
         if self.endpoints.is_full() {
             self.sweep(now);
@@ -92,7 +92,7 @@ impl Connections {
         }
     }
 
-    /// Vouches for the connections that a node had before its restart, if their address has no holder. After a quick reboot
+    /// Claims the connections that a peer had before its restart, if their address has no holder. After a quick reboot
     /// its empty list would otherwise delete the only copies, before this node has taken over.
     fn rescue(&mut self, now: Time, id: u64) {
         let Some(node) = self.nodes.get(&id) else { return };
@@ -109,7 +109,7 @@ impl Connections {
         self.review(now);
     }
 
-    /// These are all connections in a bucket of another node.
+    /// Replaces one bucket of a peer's list.
     fn told_bucket(&mut self, now: Time, from: u64, bucket: usize, items: Vec<(Key, Route)>) {
         let Some(node) = self.nodes.get_mut(&from) else { return };
         node.incoming.mended(bucket);
@@ -120,7 +120,7 @@ impl Connections {
         items.into_iter().for_each(|(key, route)| self.told(now, from, key, Some(route)));
     }
 
-    /// A node vouches for a connection, or does so no more.
+    /// Adds a connection to a peer's list, or removes it if `route` is `None`.
     fn told(&mut self, now: Time, from: u64, key: Key, route: Option<Route>) {
         let before = self.wanted(&key);
         let room = self.told_len() < self.limit;
@@ -148,8 +148,8 @@ impl Connections {
         }
     }
 
-    /// A holder that has all that this node vouches for has taken it over. What a third node has told that is gone, and what the holder does
-    /// not know, this node vouches for first.
+    /// Hands connections over to a holder once it has all that this node claims. First, this node claims those of a
+    /// disconnected third node that the holder lacks.
     fn settle(&mut self, now: Time, holder: u64) {
         let Some(node) = self.nodes.get(&holder) else { return };
         let Some(since) = node.review else { return };
@@ -186,7 +186,7 @@ impl Connections {
         }
     }
 
-    /// Whether a node other than `id`, or this one, vouches for a connection.
+    /// Whether this node, or a peer other than `id`, claims a connection.
     fn vouched_by_others(&self, id: u64, key: &Key) -> bool {
         let others = self.nodes.iter().filter(|(other, _)| **other != id);
         let told = others.map(|(_, node)| &node.incoming.table);

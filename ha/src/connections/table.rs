@@ -1,11 +1,11 @@
-//! A list of connections in buckets, each with a digest: two nodes compare their lists by these.
+//! A hash table of connections. Each bucket has a digest, by which two nodes compare their lists.
 
 use super::endpoints::{CLIENT, Endpoints, Key, Route, halves, mix};
 
-/// With the most of connections there are 64 in a bucket: that is what one difference costs.
+/// A full table has 64 connections per bucket, which is what one difference costs to repair.
 pub(super) const BUCKETS: usize = 4096;
 
-/// Nobody can choose addresses so that a bucket gets more: the seed is secret. 64 are usual, 130 never happen by chance.
+/// The seed is secret, so clients cannot overfill a bucket on purpose. 64 are usual; 130 never happen by chance.
 pub(super) const BUCKET_MAX: usize = 256;
 
 /// A connection in a list.
@@ -13,23 +13,23 @@ pub(super) const BUCKET_MAX: usize = 256;
 pub(super) struct Item {
     pub(super) key: Key,
     pub(super) route: Route,
-    /// The kernel has named it since it began to list.
+    /// The kernel has reported this connection since the current dump began.
     pub(super) seen: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Bucket {
-    /// By key.
+    /// Sorted by key.
     items: Vec<Item>,
     digest: u64,
 }
 
-/// What has become of a connection that was put into a list.
+/// The result of inserting a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// It was there.
+    /// The connection was present already.
     None,
-    /// This bucket has it now.
+    /// The connection is now in this bucket.
     Done(usize),
     /// There is no room.
     Refused,
@@ -62,7 +62,7 @@ impl Table {
         mix(client, self.seed ^ endpoints.hash(key.service))
     }
 
-    /// What is compared of a connection.
+    /// A connection's share of its bucket's digest.
     fn digest(endpoints: &Endpoints, hash: u64, route: &Route) -> u64 {
         let source = if route.source == CLIENT { 1 } else { endpoints.hash(route.source) };
         mix(hash ^ endpoints.hash(route.server), source ^ u64::from(route.source_port))
@@ -73,7 +73,7 @@ impl Table {
         items.binary_search_by(|item| item.key.cmp(key)).ok().map(|at| items[at].route)
     }
 
-    /// Puts a connection in, in place of one with the same key. `room`: also if there is none.
+    /// Inserts a connection, or replaces the one with the same key. A new key is refused unless `room` is true.
     pub(super) fn set(&mut self, endpoints: &Endpoints, key: Key, route: Route, room: bool) -> Change {
         let hash = self.hash(endpoints, &key);
         let number = bucket_of(hash);
@@ -99,7 +99,7 @@ impl Table {
         Change::Done(number)
     }
 
-    /// Takes a connection out. Returns it with its bucket.
+    /// Removes a connection. Returns its route and its bucket.
     pub(super) fn unset(&mut self, endpoints: &Endpoints, key: &Key) -> Option<(Route, usize)> {
         let hash = self.hash(endpoints, key);
         let number = bucket_of(hash);
@@ -114,7 +114,7 @@ impl Table {
         Some((route, number))
     }
 
-    /// The kernel has named it. False if it is not here.
+    /// Marks a connection as reported by the kernel. False if it is not in the table.
     pub(super) fn mark(&mut self, endpoints: &Endpoints, key: &Key) -> bool {
         let number = bucket_of(self.hash(endpoints, key));
         let items = &mut self.buckets[number].items;
@@ -123,7 +123,7 @@ impl Table {
         true
     }
 
-    /// None was named by the kernel.
+    /// Clears all marks.
     pub(super) fn unmark(&mut self) {
         self.buckets.iter_mut().flat_map(|bucket| &mut bucket.items).for_each(|item| item.seen = false);
     }
@@ -136,12 +136,12 @@ impl Table {
         self.buckets.iter().flat_map(|bucket| &bucket.items)
     }
 
-    /// What is compared of a bucket.
+    /// The digest of a bucket as it is sent.
     pub(super) fn short_digest(&self, bucket: usize) -> u32 {
         (self.buckets[bucket].digest >> 32) as u32
     }
 
-    /// The same list under another seed.
+    /// Rehashes the table with another seed.
     pub(super) fn reseed(&mut self, endpoints: &Endpoints, seed: u64) {
         let old = std::mem::replace(self, Self::new(seed));
         for item in old.iter() {

@@ -1,9 +1,9 @@
-//! What the nodes say to each other about connections, as bytes.
+//! The wire format of the connection sync.
 //!
 //! ```text
 //!   version | head | addresses | parts ...
 //! ```
-//! A frame names each address that many connections share once, and by its number afterwards: an IPv4 connection takes some 12 bytes.
+//! A frame lists each shared address once, and then refers to it by index: an IPv4 connection takes some 12 bytes.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -15,10 +15,11 @@ use super::table::{BUCKET_MAX, BUCKETS, Buckets, Item};
 
 const VERSION: u8 = 1;
 
-/// A frame is sent when it has so many bytes. A full bucket with addresses that nothing else shares may come on top.
+/// A frame is sent when it reaches this size. It may exceed it by one full bucket with addresses that nothing else
+/// shares.
 pub(super) const FRAME_FULL: usize = 8 * 1024;
 
-/// Virtual addresses that a node may hold.
+/// Maximum number of virtual addresses that a node may hold.
 const HELD_MAX: usize = 1024;
 
 const WHOLE: u8 = 1;
@@ -36,26 +37,26 @@ const BUCKET: u8 = 3;
 const SET: u8 = 4;
 const UNSET: u8 = 5;
 
-/// Begins each frame.
+/// The header of a frame.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Head {
-    /// Seed of the sender's list: another one, another life of the sender.
+    /// Seed of the sender's table. A new seed means that the sender has restarted.
     pub(super) seed: u64,
     /// Counts the connections between the two nodes.
     pub(super) session: u32,
-    /// Of the last frame with parts: this one, if `counted`.
+    /// Sequence number of the last frame with parts: this one, if `counted`.
     pub(super) sequence: u32,
     pub(super) counted: bool,
-    /// The receiver has the list, but perhaps for the last changes, under the same condition.
+    /// Like `whole`, but the latest changes may be missing.
     pub(super) level: bool,
     /// With this frame the receiver has the whole list, if it has missed no more frames than `missed`.
     pub(super) whole: bool,
-    /// So has every node.
+    /// Every node has the whole list.
     pub(super) everywhere: bool,
     /// The sender's kernel refuses some of the copies.
     pub(super) lacking: bool,
     pub(super) missed: u32,
-    /// What the sender has heard from the receiver.
+    /// The sender's acknowledgement of the receiver's frames.
     pub(super) heard: Option<Heard>,
 }
 
@@ -64,19 +65,19 @@ pub(super) struct Head {
 pub(super) struct Heard {
     pub(super) seed: u64,
     pub(super) session: u32,
-    /// The last frame that came.
+    /// The last frame received.
     pub(super) sequence: u32,
-    /// How many did not.
+    /// The number of frames missed.
     pub(super) missed: u32,
-    /// How many connections it knows now.
+    /// The number of connections in the copy.
     pub(super) known: u32,
-    /// How many it had no room for.
+    /// The number of connections dropped for lack of room.
     pub(super) refused: u32,
-    /// Buckets that are not as they should be.
+    /// Buckets whose digests differ.
     pub(super) wrong: Option<Box<Buckets>>,
 }
 
-/// What a frame says. Addresses have numbers of the frame.
+/// One part of a frame. Addresses are indices into the frame's list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Part {
     /// The virtual addresses that the sender holds.
@@ -85,16 +86,16 @@ pub(super) enum Part {
     Digests(usize, Vec<u32>),
     /// All connections in a bucket.
     Bucket(usize, Vec<Item>),
-    /// There is this connection.
+    /// Adds or replaces a connection.
     Set(Key, Route),
-    /// There is none with these addresses.
+    /// Removes a connection.
     Unset(Key),
 }
 
 /// Writes a frame.
 pub(super) struct Writer<'e> {
     endpoints: &'e Endpoints,
-    /// Number in the frame plus one, by number here.
+    /// Maps a local index to the index in the frame plus one.
     numbers: Vec<u16>,
     named: u16,
     addresses: Vec<u8>,
@@ -138,7 +139,7 @@ impl<'e> Writer<'e> {
         items.iter().for_each(|item| self.connection(&item.key, Some(&item.route)));
     }
 
-    /// What is known of a connection now.
+    /// Writes the current state of a connection.
     pub(super) fn change(&mut self, key: &Key, route: Option<&Route>) {
         self.parts.push(if route.is_some() { SET } else { UNSET });
         self.connection(key, route);
@@ -166,7 +167,7 @@ impl<'e> Writer<'e> {
         self.parts.extend_from_slice(&key.port.to_le_bytes());
     }
 
-    /// The number of an address in this frame.
+    /// The index of an address in this frame.
     fn name(&mut self, number: u16) -> u32 {
         let Some(named) = self.numbers.get_mut(usize::from(number)) else { return 0 };
         if *named == 0
@@ -226,7 +227,7 @@ fn put_address(bytes: &mut Vec<u8>, address: IpAddr) {
     }
 }
 
-/// A frame as it was read.
+/// A parsed frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) head: Head,
@@ -234,7 +235,7 @@ pub(super) struct Frame {
     pub(super) parts: Vec<Part>,
 }
 
-/// Reads a frame; `None` if it is none that this version understands. What it allocates is a small multiple of the frame.
+/// Parses a frame; `None` if it is malformed or of an unknown version. Allocates only a small multiple of its size.
 pub(super) fn read(bytes: &[u8]) -> Option<Frame> {
     let mut reader = Reader { bytes };
     if reader.byte()? != VERSION {

@@ -197,7 +197,7 @@ pub fn key_hash(public_der: &[u8]) -> [u8; 32] {
     sha256(public_der)
 }
 
-/// Whose certificate it is, if `authority` has signed it and it counts now.
+/// Verifies that `authority` has signed the certificate and that it is valid now. Returns its owner.
 ///
 /// # Errors
 /// Says why it does not count.

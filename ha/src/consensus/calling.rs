@@ -150,7 +150,7 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
             shared.input(Input::Removed);
             denied("this node was removed from the cluster")
         }
-        _ => Err(io::Error::other("it did not answer the hello")),
+        _ => Err(io::Error::other("no response to the hello")),
     }
 }
 

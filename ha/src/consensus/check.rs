@@ -64,7 +64,7 @@ pub(super) fn check(
         MessageType::MsgReadIndex if message.term == 0 && carries_a_question(message) => Ok((kind, None)),
         MessageType::MsgReadIndexResp if message.term != 0 && carries_a_question(message) => Ok((kind, None)),
         MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
-            reject("no question, or no answer to one")
+            reject("neither a read request nor a response to one")
         }
         _ => reject("a type that nodes do not send each other"),
     }

@@ -158,7 +158,7 @@ impl<S: LogStore> Core<S> {
             return Ok(());
         }
         if !self.may_answer(kind) {
-            return Err(Rejected("asks a node that does not lead".to_owned()));
+            return Err(Rejected("a request for a node that is not the leader".to_owned()));
         }
         self.compare(from, kind, &message, state.as_ref())?;
         let log = &self.node.raft.raft_log;

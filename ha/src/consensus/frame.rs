@@ -47,7 +47,7 @@ pub const REPORT_MAX: usize = 16 * 1024;
 const JOIN_MAX: usize = 4 * 1024;
 /// Its answer: certificates, a key, and the members.
 const JOINED_MAX: usize = 64 * 1024;
-/// The longest word between the elections of two nodes: some 60 bytes for each of 256 virtual addresses, and as much again.
+/// Maximum size of an election message: some 60 bytes for each of 256 virtual addresses, doubled.
 pub const WORD_MAX: usize = 32 * 1024;
 /// The longest frame about connections that the kernel forwards: a version that does not know them passes over no longer one.
 pub const CONNECTIONS_MAX: usize = UNKNOWN_MAX;
@@ -121,7 +121,7 @@ pub struct JoinAsk {
     pub cluster: String,
 }
 
-/// What it gets.
+/// The response to a join request.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct JoinAnswer {
     /// Why not, if not; all else is empty then.

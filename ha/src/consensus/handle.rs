@@ -88,7 +88,7 @@ pub struct RecoveryOutlook {
     pub may_lose_more: bool,
 }
 
-/// Node and word.
+/// Election messages, each with its sender.
 type Words = mpsc::Receiver<(u64, Vec<u8>)>;
 
 /// Consensus on this node. Cloning shares it; [`Handle::stop`] ends it for all.
@@ -400,8 +400,8 @@ impl Handle {
         self.shared.peers().iter().filter_map(read).collect()
     }
 
-    /// Says something to the elections of another node (`None`: of all that can be reached). Never waits. False if it could
-    /// not be queued for one of them: no connection, or longer than [`WORD_MAX`].
+    /// Sends an election message to a node, or with `None` to all reachable ones. Never blocks. False if it could not
+    /// be queued for one of them: no connection, or longer than [`WORD_MAX`].
     pub fn say(&self, to: Option<u64>, word: &[u8]) -> bool {
         let fits = word.len() <= WORD_MAX;
         let send = |id: &u64| fits && self.shared.send(*id, Frame::Word(word.to_vec()));
@@ -412,19 +412,19 @@ impl Handle {
         }
     }
 
-    /// What other nodes' elections say: node and word. To be had once.
+    /// Takes the receiver of the peers' election messages, each with its sender. `None` after the first call.
     #[must_use]
     pub fn words(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
         self.words.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Tells another node of connections that the kernel forwards ([`crate::connections`]), after all else that waits for it. Never waits.
-    /// False if it could not be queued: no connection, no room, or longer than [`CONNECTIONS_MAX`].
+    /// Sends a frame of the connection sync ([`crate::connections`]), at the lowest priority. Never blocks. False if it
+    /// could not be queued: no connection, no room, or longer than [`CONNECTIONS_MAX`].
     pub fn tell_connections(&self, node: u64, frame: Vec<u8>) -> bool {
         frame.len() <= CONNECTIONS_MAX && self.shared.send(node, Frame::Connections(frame))
     }
 
-    /// What other nodes tell of connections: node and frame. To be had once.
+    /// Takes the receiver of the peers' connection sync frames, each with its sender. `None` after the first call.
     #[must_use]
     pub fn told_connections(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).take()

@@ -65,7 +65,7 @@ pub struct Newcomer {
 pub enum JoinError {
     /// It is one already.
     #[error(
-        "this node is {name} of the cluster {cluster} already; to begin anew, stop it and clear {directory}"
+        "this node is {name} of the cluster {cluster} already; to start over, stop it and clear {directory}"
     )]
     Member {
         /// Its name there.
@@ -76,7 +76,7 @@ pub enum JoinError {
         directory: String,
     },
     /// There is a log of a cluster with a list of members.
-    #[error("there is the log of a cluster in {0} already; move it away to begin anew")]
+    #[error("there is the log of a cluster in {0} already; move it away to start over")]
     Log(String),
     /// The files.
     #[error(transparent)]
@@ -313,7 +313,7 @@ async fn let_in(shared: &Arc<Shared>, ask: &JoinAsk) -> Result<JoinAnswer, Strin
     let security = shared.settings.security.as_ref().ok_or("the links of this cluster are not encrypted")?;
     let current = security.current();
     let signer = current.credentials.signer.as_ref();
-    let signer = signer.ok_or("a witness lets nobody in; ask a node with traffic")?;
+    let signer = signer.ok_or("a witness cannot admit nodes; join through a node with traffic")?;
     let public = PKey::public_key_from_der(&ask.key).map_err(|error| error.to_string())?;
     let id = add(shared, ask).await?;
     let who = Who { cluster: ask.cluster.clone(), id, name: ask.name.clone() };

@@ -96,7 +96,7 @@ pub(super) fn sign_for(shared: &Shared, peer: &Peer, key: &[u8]) {
     }
 }
 
-/// A certificate that a peer has signed for us.
+/// Handles a certificate that a peer has signed for this node.
 pub(super) fn answered(shared: &Shared, pem: &[u8]) {
     let Some(security) = &shared.settings.security else { return };
     let Ok(certificate) = X509::from_pem(pem) else { return };

@@ -85,7 +85,7 @@ pub const EVENT_COSTS: Duration = Duration::from_millis(50);
 /// So many events may come at once before that counts: more than a start, a move and an operator make together.
 pub const EVENTS_AT_ONCE: u32 = 128;
 
-/// A node that stops waits so long until the others know what happened on it.
+/// How long a stopping node waits for its events to reach the others.
 pub const EVENTS_PATIENCE: Duration = Duration::from_millis(300);
 
 /// Frames that wait for one peer; beyond that the oldest raft message goes, for raft repeats what matters.
@@ -149,8 +149,7 @@ pub const READS_MAX: usize = 256;
 /// A hard proposal, or a confirmed read, is given up after so long, whatever happens.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whoever asked for a change hears after so long that the raft thread does not answer; longer than
-/// [`PROPOSE_TIMEOUT`], within which a thread that lives answers.
+/// Timeout for a reply of the raft thread. Longer than [`PROPOSE_TIMEOUT`], within which a working thread replies.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A raft thread that has not finished a turn for so long is stuck, most likely in a write to a dying disk; this node
@@ -161,10 +160,10 @@ pub const STUCK: Duration = Duration::from_secs(3);
 /// taken for dead.
 pub const SLOW_TURN: Duration = Duration::from_millis(250);
 
-/// Nobody leads for a moment whenever leadership moves, and for up to a second when a leader has died. What lasts longer is told.
+/// A missing leader is reported after this time. An election after a leader's death takes up to a second.
 pub const LEADERLESS_TOLD: Duration = Duration::from_secs(2);
 
-/// ... at most so often.
+/// Minimum interval between two reports of a slow disk.
 pub const SLOW_TOLD_EVERY: Duration = Duration::from_secs(60);
 
 /// A node that stops waits so long for its raft thread.
@@ -198,6 +197,6 @@ pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// found missing.
 pub const CONNECTIONS_WAITING: usize = 128;
 
-/// Words between elections that wait to be read, of all peers together: they come a few a second, so this many wait only for a
-/// reader that is stuck. What comes then is dropped; what matters is said again.
+/// Maximum queued election messages, of all peers together. A few come each second, so the queue fills only if its
+/// reader is stuck. Further messages are dropped; senders repeat the important ones.
 pub const WORDS_WAITING: usize = 64;

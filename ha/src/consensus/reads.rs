@@ -6,8 +6,8 @@
 //! Whoever reads waits until this node has applied all that was committed when it asked. Nothing is written for it, and one
 //! question serves all that wait when it is put.
 
-/// A question without an answer is put again after so many ticks: it is lost with a frame, or with a leader that has not
-/// committed anything in its term yet. Twice a heartbeat.
+/// Ticks until a read request is repeated, twice a heartbeat. It can be lost with a frame, or at a leader that has not
+/// committed in its term yet.
 const ASK_AGAIN_TICKS: u64 = 4;
 
 /// One read.
@@ -57,12 +57,12 @@ impl<R> Reads<R> {
         Some(self.asked)
     }
 
-    /// There is another leader, which has to be asked anew.
+    /// Repeats pending requests, because the leader has changed.
     pub(crate) fn ask_again(&mut self) {
         self.asked_at = None;
     }
 
-    /// The leader says what was committed when this question came.
+    /// Handles the leader's commit index for request `number`.
     pub(crate) fn answered(&mut self, number: u64, index: u64) {
         let open = self.waiting.iter_mut().filter(|reading| reading.index.is_none());
         for reading in open.filter(|reading| reading.since <= number && number <= self.asked) {

@@ -317,7 +317,7 @@ impl Shared {
         self.ask(Input::Read { reply }, result, false).await.map(|known| known.index)
     }
 
-    /// Hands something to the raft thread, and waits for its answer.
+    /// Sends a request to the raft thread, and waits for its reply.
     pub(super) async fn ask(
         &self,
         input: Input,

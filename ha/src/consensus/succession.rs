@@ -67,7 +67,7 @@ impl Handle {
         Ok(())
     }
 
-    /// Waits until the raft thread has done something.
+    /// Sends an order to the raft thread, and waits until it is done.
     async fn told(&self, order: impl Fn(oneshot::Sender<()>) -> Order) -> Result<(), String> {
         let done = async {
             loop {

@@ -69,7 +69,7 @@ impl fmt::Display for OwnKeys {
             Self::PlainLinks => "the links between the nodes are not encrypted",
             Self::Locked => "this node lacks the key of the cluster's authority",
             Self::Unwanted => "no service here ends TLS",
-            Self::OlderMember => "a member runs an older version, or was not heard yet",
+            Self::OlderMember => "a member runs an older version, or has not reported yet",
             Self::NotYet => "the nodes have not agreed on one yet",
         })
     }

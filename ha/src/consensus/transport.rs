@@ -173,7 +173,7 @@ fn greet(
         Some(Ok(who)) if who.id != hello.node || who.cluster != hello.cluster => {
             let named = format!("node {} of {:?}", who.id, who.cluster);
             return refuse(format!(
-                "it says to be node {}, and its certificate is that of {named}",
+                "it claims to be node {}, but its certificate is that of {named}",
                 hello.node
             ));
         }
@@ -193,7 +193,7 @@ fn greet(
             shared,
             Severity::Warning,
             format!("{} was removed and came back", hello.name),
-            "it was told so",
+            "it was notified of its removal",
         );
         return Err(Frame::Removed);
     }

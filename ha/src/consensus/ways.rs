@@ -68,12 +68,12 @@ impl Ways {
         self.lock().agreed = member.addresses().collect();
     }
 
-    /// It says them itself.
+    /// Stores the addresses that the peer advertises.
     pub(super) fn hear(&self, said: Vec<SocketAddr>) {
         self.lock().said = said;
     }
 
-    /// By its own word; empty if it has not said any.
+    /// The addresses that the peer advertises, if any.
     pub(super) fn said(&self) -> Vec<SocketAddr> {
         self.lock().said.clone()
     }

@@ -14,7 +14,7 @@ use crate::vip::holder::Presence;
 use crate::vip::station::{Change, Input, Listed, Order, RouterId};
 use crate::vip::transfer::{Hand, Wanted};
 
-/// The driver waits so long for an answer.
+/// The driver's timeout for a request to the kernel.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// Connections of an address when it is listed for a move, and how long they last: they end at different times.
@@ -170,7 +170,7 @@ fn which(address: IpAddr) -> usize {
     ADDRESSES.iter().position(|known| IpAddr::from(*known) == address).unwrap_or(0)
 }
 
-/// A change that was asked for.
+/// A requested change.
 #[derive(Debug)]
 struct Asked {
     order: Order,
@@ -239,7 +239,7 @@ impl Lane {
                 continue;
             }
             let early = mutation == Some(Mutation::AnswerEarly);
-            let answer = if early { Ok(true) } else { Err("the kernel did not answer".to_owned()) };
+            let answer = if early { Ok(true) } else { Err("the request to the kernel timed out".to_owned()) };
             answers.extend(match asked.order {
                 Order::AddAddress { router, address } => Some(Input::Added { router, address, answer }),
                 Order::RemoveAddress { router, address } => Some(Input::Removed { router, address, answer }),

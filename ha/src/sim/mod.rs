@@ -76,7 +76,7 @@ const LEADS_WITHIN: Duration = Duration::from_secs(2);
 /// The last change is asked for at this time, and is to be everywhere at the end.
 const LAST_CHANGE: Time = Time(56_000_000_000);
 
-/// How often it is looked whether the cluster has converged.
+/// Interval between checks whether the cluster has converged.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What a run came to.

@@ -28,7 +28,7 @@ const TICKET_TIMES: Times = Times { life: 6000, before: 1500, settled: 300, late
 /// A node that does not lead waits so much longer before it makes one.
 const FOLLOWER_WAITS: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// An operator who waits for an answer.
+/// An operator who waits for a response.
 #[derive(Clone, Debug)]
 pub(super) enum Asker {
     /// He wants this change.

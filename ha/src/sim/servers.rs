@@ -19,7 +19,7 @@ const NOTICE_MS: u64 = 2500;
 /// ... and within this one where its kernel says that the link is down.
 const NOTICE_AT_ONCE_MS: u64 = 100;
 
-/// A word needs so long to another node.
+/// Latency of an election message.
 const WORD_TAKES: Duration = Duration::from_micros(300);
 
 /// When nothing has changed for so long, the address is on a node that serves as much as any. It takes [`NOTICE_MS`], 2 s until the words of
@@ -116,7 +116,7 @@ impl World {
         self.change_views();
     }
 
-    /// Words go the way of the log's frames. One that is lost is said again.
+    /// Sends election messages over the same links as the log's frames. Senders repeat lost ones.
     pub(super) fn send_words(&mut self, from: u64, words: Vec<(Option<u64>, Vec<u8>)>) {
         for (only, bytes) in words {
             for to in (1..=self.plan.nodes).filter(|to| *to != from && only.is_none_or(|only| only == *to)) {
@@ -127,7 +127,7 @@ impl World {
         }
     }
 
-    /// The guard of a process tells the other nodes that it has died, and that its addresses are gone.
+    /// Sends the guard's death notice to the other nodes.
     pub(super) fn say_last_word(&mut self, from: u64, seal: Seal) {
         for to in (1..=self.plan.nodes).filter(|to| *to != from) {
             if self.network.is_whole(from, to) {

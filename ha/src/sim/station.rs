@@ -23,7 +23,7 @@ use crate::vip::{Role, VipSettings};
 /// IP protocol number of VRRP and CARP (RFC 9568 section 5.1.1.4).
 const PROTOCOL: u8 = 112;
 
-/// Frames that wait in the kernel while the process does not run, and words; more are dropped.
+/// Maximum packets, and messages, queued while the process does not run; more are dropped.
 const HEARD_MAX: usize = 256;
 
 /// A thread that turns so often without anything having happened keeps a processor busy.
@@ -55,7 +55,7 @@ pub(super) struct Station {
     mutation: Option<Mutation>,
 }
 
-/// What comes of a turn.
+/// The output of one turn.
 #[derive(Debug, Default)]
 pub(super) struct Said {
     /// IP packets for everybody on the segment.
@@ -186,21 +186,21 @@ impl Station {
         Duration::from_millis(self.core.routers().iter().filter_map(age).max().unwrap_or_default())
     }
 
-    /// A packet has come to the socket.
+    /// Queues a packet at the socket.
     pub(super) fn hear(&mut self, mac: Mac, packet: Vec<u8>) {
         if self.heard.len() < HEARD_MAX {
             self.heard.push_back((mac, packet));
         }
     }
 
-    /// A word has come.
+    /// Queues an election message.
     pub(super) fn hear_word(&mut self, from: u64, bytes: Vec<u8>) {
         if self.words.len() < HEARD_MAX {
             self.words.push_back((from, bytes));
         }
     }
 
-    /// The guard of another process has said that it is dead.
+    /// Handles the death notice of another process.
     pub(super) fn hear_last_word(&mut self, local: Time, seal: Seal) {
         self.input(local, Input::LastWord(seal));
     }
@@ -313,7 +313,7 @@ impl Station {
         answers.into_iter().for_each(|answer| self.input(local, answer));
     }
 
-    /// What the kernel has.
+    /// Reads the kernel's addresses.
     fn look(&mut self, local: Time, kernel: &mut Kernel) {
         let presences = kernel.look();
         for (router, presence) in self.ids().into_iter().zip(presences) {

@@ -414,7 +414,7 @@ impl World {
         Ok(())
     }
 
-    /// What the thread of the virtual addresses wants done.
+    /// Applies the output of the thread of the virtual addresses.
     pub(super) fn say(&mut self, node: u64, said: Said) -> Result<(), Violation> {
         let now = self.now;
         if said.added {

@@ -84,7 +84,7 @@ pub(super) struct WireRemembered {
     event: Option<WireEvent>,
 }
 
-/// What was heard of a node, in a snapshot.
+/// The position of a node's last recorded event, in a snapshot.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct WireHeard {
     #[prost(uint64, tag = "1")]

@@ -83,7 +83,7 @@ impl Slot {
     }
 }
 
-/// What a name leads to. Cheap to share.
+/// The addresses that a name resolves to. Cheap to share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Places {
     /// By number, from 0.
@@ -185,7 +185,7 @@ impl Renewal<'_> {
     }
 }
 
-/// What was found for a name.
+/// The result of resolving a name.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct NameAnswer {
     /// The name, in ASCII.

@@ -86,7 +86,7 @@ pub struct DriverSettings {
     pub succeeds: Option<BTreeSet<String>>,
 }
 
-/// A question with the way back for its answer.
+/// A request, with the channel for its reply.
 enum Asked {
     HandOver { what: HandOver, reply: oneshot::Sender<HandOverReply> },
     Left { limit: usize, reply: oneshot::Sender<Vec<Leftover>> },
@@ -162,7 +162,7 @@ impl VipHandle {
         Ok(handle)
     }
 
-    /// The handle, the thread's ends of it, and what the thread drops at its end.
+    /// Creates the handle, the thread's ends of its channels, and a sender that the thread drops when it ends.
     fn door() -> (Self, Outputs, watch::Sender<()>) {
         let (vips, vips_seen) = watch::channel(Arc::new(Vec::new()));
         let (ready, ready_seen) =
@@ -242,7 +242,8 @@ impl VipHandle {
         });
     }
 
-    /// A word of another node's elections. Never waits; when the thread does not read it is lost, and said again.
+    /// Queues a peer's election message. Never blocks: if the queue is full the message is dropped, and the peer
+    /// repeats it.
     pub fn hear(&self, from: u64, word: Vec<u8>) {
         let _ = self.inputs.words.try_send((from, word));
     }

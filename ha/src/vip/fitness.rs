@@ -66,7 +66,7 @@ pub enum Change {
     Recovers(String),
 }
 
-/// The comparison over time.
+/// Compares this node's fitness with its peers' over time.
 #[derive(Clone, Debug, Default)]
 pub struct Judge {
     yields: Option<Yield>,
@@ -87,7 +87,7 @@ impl Judge {
         self.yields.as_ref().map_or(base, |yields| base.min(yields.priority))
     }
 
-    /// Compares. `holds`: some address is held here. To be called on every change, and every now and then.
+    /// Compares the fitness. `holds`: this node holds an address. Call it on every change, and periodically.
     pub fn look(&mut self, now: Time, own: &Fitness, holds: bool, rivals: &[Rival]) -> Option<Change> {
         let better = rivals.iter().filter(|rival| rival.fitness.lost.len() < own.lost.len());
         let best = better.min_by_key(|rival| (rival.fitness.lost.len(), u8::MAX - rival.priority));

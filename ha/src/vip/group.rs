@@ -32,7 +32,7 @@ use super::Role;
 use super::holder::Holder;
 use crate::time::Time;
 
-/// In a group with two roles the last one may come along for so long, beside [`PATIENCE_INTERVALS`].
+/// How long the members of a group may have different roles, beside [`PATIENCE_INTERVALS`].
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Twice the time after which a silent holder counts as gone (three intervals and a skew), in intervals.
@@ -78,7 +78,7 @@ impl Group {
         due.filter(|due| *due > self.looked).min()
     }
 
-    /// How long two roles may be there.
+    /// How long these members may have different roles.
     #[must_use]
     pub fn patience(members: &[&Holder]) -> Duration {
         let longest = members.iter().map(|member| member.settings().interval).max();

@@ -293,7 +293,7 @@ impl Holder {
         self.follow(now, said)
     }
 
-    /// While it stands by, and hears nothing, somebody must look at the clock so often: see [`Holder::kept_waiting`].
+    /// The interval at which a standby without adverts must be polled: see [`Holder::kept_waiting`].
     #[must_use]
     pub fn look_every(&self) -> Option<Duration> {
         let follows = self.settings.mode == Mode::Hold && self.role == Role::Standby;
@@ -352,7 +352,7 @@ impl Holder {
         let mut actions = self.follow(now, said);
         if self.lacks_address() && self.readd_not_before <= now {
             actions.extend(
-                self.add_again(now, "somebody else removed it; this node is active and adds it again"),
+                self.add_again(now, "another program removed it; this node is active and adds it again"),
             );
         }
         actions
@@ -452,7 +452,7 @@ impl Holder {
 fn frozen_meanwhile(time: Duration) -> String {
     let ms = time.as_millis();
     format!(
-        "the guard took it away because this process did not run for {ms} ms; nobody else claims it, so it is added again"
+        "the guard took it away because this process did not run for {ms} ms; no other node claims it, so it is added again"
     )
 }
 

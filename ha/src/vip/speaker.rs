@@ -23,15 +23,15 @@ use crate::time::Time;
 /// less.
 pub const STALL_MIN: Duration = Duration::from_millis(200);
 
-/// At least so long between two answers to foreign claims: the shortest interval that VRRP knows. A flood of claims makes
-/// us send 100 adverts and announcements a second, no more; a claim within the pause is answered at its end.
+/// Minimum time between two responses to foreign claims: the shortest interval of VRRP. A flood of claims causes at
+/// most 100 adverts and announcements a second; the response to a claim within the pause is sent at its end.
 pub const ANSWER_SPACING: Duration = Duration::from_millis(10);
 
 /// Whoever hands over to us advertises until it hears us: for so long, or an interval if that is less, its adverts may have crossed
 /// ours. Its elections may be late by some tens of milliseconds on a busy machine, hardly by more.
 pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
-/// Who has handed over to us, and until when its adverts are from before.
+/// The router that has handed over to us, and until when its adverts count as stale.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Giver {
     from: IpAddr,
@@ -64,8 +64,8 @@ pub enum Action {
     BecomeDown(Reason),
 }
 
-/// How long a worse holder has been heard, and nobody else: it is replaced after a delay (keepalived's preempt_delay), so that a
-/// node that has just come back does not take the address before it has settled.
+/// Measures how long only a worse holder has advertised. It is preempted after a delay (keepalived's preempt_delay), so
+/// that a node that has just come back does not take the address before it has settled.
 #[derive(Clone, Copy, Debug, Default)]
 struct Forbearance {
     since: Option<Time>,
@@ -91,7 +91,7 @@ impl Forbearance {
     }
 }
 
-/// A Backup would take over, and asks first: it is of a group that moves as one ([`crate::vip::group`]).
+/// A Backup's takeover that waits for consent, because its group moves as one ([`crate::vip::group`]).
 #[derive(Clone, Debug)]
 struct Wish {
     reason: Reason,
@@ -467,7 +467,8 @@ impl Speaker {
         Some(std::iter::once(Action::BecomeStandby(reason)).chain(last_word).collect())
     }
 
-    /// A worse router claims the address, or lets go of it: our advert tells it, and the announcement heals what hosts have learnt.
+    /// Responds to a worse router that claims or releases the address: the advert corrects that router, and the
+    /// announcement the hosts' caches.
     fn answer_claim(&mut self, now: Time, restart: bool) -> Vec<Action> {
         let next = now + self.interval();
         let State::Active(active) = &mut self.state else { return Vec::new() };

@@ -119,7 +119,7 @@ fn finish(mut batch: Batch, parts: &[(u32, &str)]) -> io::Result<()> {
             );
             Err(io::Error::new(io::ErrorKind::Unsupported, what))
         }
-        None => Err(io::Error::other("nf_tables did not answer")),
+        None => Err(io::Error::other("no response from nf_tables")),
     }
 }
 

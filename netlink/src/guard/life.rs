@@ -198,11 +198,11 @@ impl Watch {
         }
     }
 
-    /// Sends the last word, once no address of the dead node answers any more.
+    /// Sends the death notice, once all addresses of the dead node are gone.
     fn send_last_word(&self) {
         let Some(Word { word: last, own, peers }) = &self.state.word else { return };
         if let Err(error) = word::send(last, *own, peers) {
-            tell(Priority::Error, &format!("the peers are not told of the death: {error}"));
+            tell(Priority::Error, &format!("cannot notify the peers of the node's death: {error}"));
         }
     }
 

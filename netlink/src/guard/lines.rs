@@ -114,7 +114,7 @@ fn octets(digits: &str) -> Option<Vec<u8>> {
     (0..digits.len() / 2).map(byte).collect()
 }
 
-/// The last word, which the guard sends when the node has died and its addresses are gone.
+/// The death notice, which the guard sends when the node has died and its addresses are gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Word {
     pub(super) word: LastWord,

@@ -170,9 +170,9 @@ impl Guard {
         self.write(&lines::lease(time))
     }
 
-    /// Has the guard send this word from `own` to the peers when the node has died and its addresses are
-    /// gone, so that they take over without waiting. Replaces an earlier word. Peers beyond [`PEERS_MAX`] are
-    /// left out. Never blocks. Errors as in [`Guard::hold`].
+    /// Has the guard send this notice from `own` to the peers when the node has died and its addresses are gone, so
+    /// that they take over without waiting. Replaces an earlier notice. Peers beyond [`PEERS_MAX`] are left out. Never
+    /// blocks. Errors as in [`Guard::hold`].
     pub fn last_word(&mut self, word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
         let line = lines::word(word, own, peers);
         self.word = Some(line.clone());

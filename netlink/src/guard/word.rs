@@ -1,14 +1,13 @@
-//! The last word of a dead node: a secret that only its guard sends, and only when the node is dead and its
-//! addresses are gone.
+//! The death notice: a secret that only a node's guard sends, and only when the node is dead and its addresses are
+//! gone.
 //!
 //! ```text
 //!   node ── SHA-256(secret) ──> peers      over the nodes' own connection, while it lives
 //!   node ── secret ───────────> guard      over the guard's pipe
 //!   guard ─ secret ───────────> peers      one datagram, when the node has died and the addresses are gone
 //! ```
-//! Nobody who has not seen the secret can forge the word. A replay does no harm, because it repeats the
-//! truth: the process that it declares dead never returns, and the next one has another secret. If the word
-//! is lost, the peers wait as long as the protocol demands.
+//! The notice cannot be forged without the secret. A replay does no harm: the process that it declares dead never
+//! returns, and the next one has another secret. If the notice is lost, the peers wait as long as the protocol demands.
 
 use std::io;
 use std::net::{SocketAddr, UdpSocket};

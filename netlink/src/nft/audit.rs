@@ -34,7 +34,7 @@ pub(crate) enum Finding {
     Intact,
     /// Another program has changed the tables.
     Changed,
-    /// There is no digest to compare with, so the tables must be written anew.
+    /// There is no digest to compare with, so the tables must be written again.
     #[default]
     Unknown,
 }

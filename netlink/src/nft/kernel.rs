@@ -20,10 +20,10 @@ pub(crate) struct Kernel {
     commits: Cell<u32>,
 }
 
-/// What the kernel says to a transaction.
+/// The kernel's response to a transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
-    /// It has been applied.
+    /// The transaction was applied.
     done: bool,
     /// The sequence number and the error of the first message that the kernel refused.
     pub(crate) refused: Option<(u32, i32)>,
@@ -95,11 +95,11 @@ impl Kernel {
                 self.commits.set(self.commits.get().wrapping_add(1));
                 Ok(())
             }
-            None => Err(io::Error::other("nf_tables did not answer")),
+            None => Err(io::Error::other("no response from nf_tables")),
         }
     }
 
-    /// Sends a batch and reads the answers.
+    /// Sends a batch and reads the responses.
     pub(crate) fn ask(&self, (bytes, awaited): &(Vec<u8>, u32)) -> io::Result<Answer> {
         let mut all = Answer::default();
         self.netfilter.ask(bytes, |sequence, code| {

@@ -1,4 +1,4 @@
-//! Parses the list of tables, with the comment that tells ours from others.
+//! Parses the list of tables, with the comment that identifies ours.
 
 use std::io;
 

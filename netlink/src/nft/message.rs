@@ -88,7 +88,8 @@ impl Batch {
         self.table
     }
 
-    /// What follows is about the table of this family, whatever the family of its packets is. `None`: about that of the same family.
+    /// Directs the following messages to the table of this family, whatever the family of their packets. `None`: to the
+    /// packets' own family.
     pub(crate) fn within(&mut self, family: Option<Family>) {
         self.within = family;
     }

@@ -1,10 +1,8 @@
-//! Tables of nf_tables: writes rules, sends them to the kernel as transactions, and tells our tables from
-//! those of others. Tables differ by their name and their comment: one of our name without our comment belongs
-//! to somebody else, and is never changed.
+//! Tables of nf_tables: encodes rules, and sends them to the kernel as transactions. Our tables are identified by name
+//! and comment: a table with our name but without our comment belongs to another program, and is never changed.
 //!
-//! [`message`] has the transaction, [`objects`] what is in a table, [`rule`] the expressions of a rule,
-//! [`set`] the sets in it, [`list`] reads what the kernel has, [`kernel`] is the connection to it, and [`audit`] detects
-//! changes by other programs.
+//! [`message`] encodes transactions, [`objects`] tables and chains, [`rule`] expressions, and [`set`] sets. [`list`]
+//! parses the kernel's tables, [`kernel`] is the netlink connection, and [`audit`] detects changes by other programs.
 
 pub(crate) mod audit;
 pub(crate) mod kernel;

@@ -4,7 +4,7 @@ use super::list::{TABLE_DATA, comment};
 use super::rule::Rule;
 use super::{Batch, Family, MessageType, Verdict};
 
-/// Where packets pass a chain: the number of the hook, and the order among the chains there.
+/// A base chain's netfilter hook, and its priority there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hook {
     /// `filter` or `nat`.
@@ -32,7 +32,7 @@ pub(crate) fn delete_table(batch: &mut Batch, family: Family) {
     batch.ask(MessageType::DeleteTable, family, |_| {});
 }
 
-/// Creates a chain. Without a hook, only rules lead packets to it.
+/// Creates a chain. Without a hook, packets reach it only from other rules.
 pub(crate) fn new_chain(batch: &mut Batch, family: Family, name: &str, hook: Option<Hook>) {
     batch.ask(MessageType::NewChain, family, |it| {
         it.text(3, name);

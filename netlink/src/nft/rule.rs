@@ -64,7 +64,7 @@ pub(crate) fn octets(address: IpAddr) -> Vec<u8> {
     }
 }
 
-/// Writes the verdict that leads to a chain, and not back.
+/// Writes a `goto` verdict.
 pub(crate) fn go_to(data: &mut Attributes<'_>, chain: &str) {
     /// NFT_GOTO.
     const GOTO: i32 = -4;
@@ -136,7 +136,7 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
-    /// Leads packets to another chain, and not back.
+    /// Adds a `goto` to another chain.
     pub(crate) fn go_to(&mut self, chain: &str) -> &mut Self {
         self.expression("immediate", |it| {
             it.number(1, VERDICT);
@@ -144,7 +144,7 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
-    /// Looks up what is in `from` in a set. `inverted`: matches what is not in it.
+    /// Matches if register `from` is in a set, or with `inverted` if it is not.
     pub(crate) fn lookup(&mut self, set: Anonymous, from: u32, inverted: bool) -> &mut Self {
         const INVERTED: u32 = 1;
         self.expression("lookup", |it| {
@@ -157,7 +157,7 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
-    /// Looks up what is in `from` in a map, and loads the value into `to`.
+    /// Looks up register `from` in a map, and loads the value into `to`.
     pub(crate) fn map(&mut self, map: Anonymous, from: u32, to: u32) -> &mut Self {
         self.expression("lookup", |it| {
             it.text(1, map.name);
@@ -178,7 +178,7 @@ impl<'a, 'b> Rule<'a, 'b> {
         })
     }
 
-    /// Loads what connection tracking knows of the packet's connection. `original`: of its first packet.
+    /// Loads a conntrack key of the packet's connection. `original`: in the original direction.
     pub(crate) fn connection(&mut self, key: u32, original: bool) -> &mut Self {
         self.connection_to(FIRST, key, original)
     }

@@ -1,4 +1,4 @@
-//! Sets and maps. Most belong to one rule: they have no names of their own, and go with their rule.
+//! Sets and maps. Most are anonymous: they belong to one rule, and are deleted with it.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const ELEMENTS_IN_MESSAGE: usize = 300;
 /// The length of the longest name of a chain that fits.
 pub(crate) const NAME_MAX: usize = 100;
 
-/// What a key or a value is. The numbers are nft's, which needs them to list the set.
+/// The type of a key or a value. The numbers are nft's, which needs them to list the set.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Type {
     /// A number in the host's byte order.
@@ -97,7 +97,7 @@ pub(crate) fn new_intervals(
 ) -> Anonymous {
     let mut edges: Vec<(&[u8], bool)> = Vec::with_capacity(intervals.len() * 2 + 1);
     let zero = vec![0; key.layout(family).1 as usize];
-    // As nft does it: what is before the first interval is marked too.
+    // As nft does, marks the gap before the first interval too.
     if intervals.first().is_none_or(|(first, _)| *first != zero) {
         edges.push((&zero, true));
     }
@@ -182,7 +182,7 @@ fn create(
     size: usize,
 ) -> Anonymous {
     let name = if data.is_some() { "__map%d" } else { "__set%d" };
-    // Any number will do that no other set of the transaction has.
+    // The ID only has to be unique within the transaction.
     let set = Anonymous { name, id: batch.sequence() };
     let (kind, length) = key.layout(family);
     batch.ask(MessageType::NewSet, family, |it| {

@@ -26,8 +26,7 @@ const SOURCE: u16 = 7;
 const VIA: u16 = 18;
 /// RTN_BLACKHOLE, RTN_UNREACHABLE, RTN_PROHIBIT.
 const REJECTS: [u8; 3] = [6, 7, 8];
-/// Buffer for an answer, bytes. Only a route with very many next hops may be longer, and it leads to
-/// gateways.
+/// Buffer for a response, bytes. Only a route with very many next hops may be longer, and it leads to gateways.
 const ANSWER: usize = 8 * 1024;
 
 /// The kernel's route to a target.
@@ -92,7 +91,7 @@ fn ask(socket: &Socket, target: IpAddr, flags: u32) -> Result<ResolvedRoute, Rou
     socket.send(&request(target, flags), 0)?;
     let mut answer = Vec::with_capacity(ANSWER);
     socket.recv(&mut answer, 0)?;
-    let mut found = Err(RouteError::Unknown("the kernel's answer makes no sense".to_owned()));
+    let mut found = Err(RouteError::Unknown("malformed response from the kernel".to_owned()));
     dump::messages(&answer, &mut |_, body| {
         if let Some(understood) = understood(target, body) {
             found = understood;

@@ -71,9 +71,8 @@ const HANDED_MAX: u32 = 65_536;
 /// How long these are remembered after their first packet: an ARP entry is valid for a minute or two.
 const HANDED_FOR: Duration = Duration::from_secs(120);
 
-/// Maximum number of flows that their clients have begun anew with this host, while the old holder still has
-/// the previous connection. The old holder is told, or learns it from its kernel, long before there are so
-/// many.
+/// Maximum number of flows whose clients have reconnected to this host while the old holder still has the previous
+/// connection. The old holder is notified, or learns it from its kernel, long before there are so many.
 const ANEW_MAX: u32 = 16_384;
 
 /// How long these are remembered: long enough for several reports to the old holder, as one may be lost.

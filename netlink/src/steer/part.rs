@@ -58,7 +58,7 @@ fn named(what: &str, address: IpAddr) -> String {
     format!("{what}_{address}").replace(':', "_")
 }
 
-/// The name of the set of flows that their clients have begun anew with this host.
+/// The name of the set of flows whose clients have reconnected to this host.
 pub(super) fn anew(address: IpAddr) -> String {
     named("anew", address)
 }

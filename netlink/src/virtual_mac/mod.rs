@@ -165,7 +165,7 @@ impl VirtualMac {
     fn check_arp_filter(&self) -> io::Result<()> {
         let is_on = || std::fs::read_to_string(ARP_FILTER).is_ok_and(|value| value.trim() != "0");
         if self.is_ipv4 && is_on() {
-            let why = "net.ipv4.conf.all.arp_filter is on: nobody would answer ARP for the virtual MAC; switch it \
+            let why = "net.ipv4.conf.all.arp_filter is on: ARP requests for the virtual MAC would get no reply; switch it \
                        off (sysctl -w net.ipv4.conf.all.arp_filter=0)";
             return Err(io::Error::new(io::ErrorKind::Unsupported, why));
         }

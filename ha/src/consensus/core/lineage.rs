@@ -24,10 +24,10 @@ use crate::consensus::store::mirror::Mirror;
 use crate::consensus::store::{LogStore, Stored};
 use crate::state::{Command, Kind, Origin, State};
 
-/// A node whose log contradicts the leader's says so this often, ticks: once a second.
+/// Ticks between two reports of a node whose log contradicts the leader's: one second.
 const TOLD_EVERY: u64 = 20;
 
-/// What it said counts for so long, ticks: 5 s.
+/// Ticks for which such a report is valid: 5 s.
 const TOLD_COUNTS: u64 = 100;
 
 /// A state that was refused is not asked for again, nor sent again, for so long, ticks: 10 s. It may be some MiB.
@@ -51,7 +51,7 @@ pub struct Contradiction {
     pub index: u64,
 }
 
-/// What such a node tells all members.
+/// The report that such a node sends to all members.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 struct Told {
     #[prost(uint64, tag = "1")]
@@ -222,7 +222,8 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// Forgets the log, as if the disk were lost: the leader's state is at hand. The disk keeps the old log until that is written.
+    /// Discards the log, as if the disk were lost, to adopt the leader's state. The disk keeps the old log until that
+    /// is written.
     fn begin_anew(&mut self) -> Result<(), CoreError> {
         let (term, vote) = (self.term(), self.node.raft.vote);
         let hard_state = HardState { term, vote, commit: 0 };
@@ -240,7 +241,7 @@ impl<S: LogStore> Core<S> {
         self.lineage.refused = Some((self.ticks + STATE_AGAIN, reason.clone()));
     }
 
-    /// Another node says that its log contradicts a leader's.
+    /// Handles a peer's report that its log contradicts a leader's.
     pub(super) fn hear_contradiction(&mut self, from: u64, message: &Message) {
         let Some(Told { leader, index, wants_state }) = told(message) else { return };
         self.lineage.others.insert(from, (Contradiction { node: from, leader, index }, self.ticks));
@@ -263,7 +264,7 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// What has to be told at this tick.
+    /// The reports that are due at this tick.
     pub(super) fn tell_contradiction(&mut self) -> Vec<Message> {
         let Some(own) = self.lineage.own.filter(|_| self.ticks.is_multiple_of(TOLD_EVERY)) else {
             return Vec::new();

@@ -9,8 +9,8 @@ use super::{Core, LogStore, ReadPoint};
 const QUESTION_LEN: usize = 16;
 
 impl<S: LogStore> Core<S> {
-    /// Asks for the last entry that is committed now. The answer comes in a later [`super::Output`], or never: without
-    /// a leader, and with one that has committed nothing in its term, the question is lost; ask again then.
+    /// Requests the current commit index. The response comes in a later [`super::Output`]. Without a leader that has
+    /// committed in its term the request is lost, and must be repeated.
     pub fn ask_read(&mut self, number: u64) {
         let mut question = self.settings.id.to_be_bytes().to_vec();
         question.extend(number.to_be_bytes());
@@ -27,7 +27,7 @@ impl<S: LogStore> Core<S> {
         })
     }
 
-    /// A question for a leader that leads no more goes nowhere: raft would hand it on in the name of another.
+    /// A read request for a former leader is dropped, because raft would forward it in another node's name.
     pub(super) fn may_answer(&self, kind: MessageType) -> bool {
         kind != MessageType::MsgReadIndex || self.is_leader()
     }

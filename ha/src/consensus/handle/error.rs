@@ -60,7 +60,7 @@ pub enum ProposeError {
     },
     /// Tokens need an authority.
     #[error(
-        "the links of this cluster are not encrypted, so nobody can join by a token; add the node to the list \
+        "the links of this cluster are not encrypted, so no node can join by a token; add the node to the list \
              of members in all node files, or begin the cluster with `cygnet cluster init`"
     )]
     Insecure,

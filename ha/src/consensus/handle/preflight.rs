@@ -34,7 +34,7 @@ impl Handle {
     }
 }
 
-/// Asks once more when the connection has been replaced meanwhile: the question, or its answer, may have been lost with it.
+/// Retries once if the connection was replaced meanwhile, because the request or the response may have been lost.
 async fn ask(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result<(), String> {
     let (sender, mut answer) = oneshot::channel();
     shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);

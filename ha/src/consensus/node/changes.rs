@@ -28,7 +28,7 @@ impl<R> Change<R> {
         self.handed_out = self.handed_out.saturating_sub(1);
     }
 
-    /// There is another leader, which has to be asked anew.
+    /// Repeats pending requests, because the leader has changed.
     pub(super) fn ask_again(&mut self) {
         self.sent = None;
     }
@@ -39,7 +39,7 @@ impl<R> Change<R> {
     }
 }
 
-/// An operator waits not long while no quorum is in sight, and never for ever.
+/// The deadline of an operator's request, which is shorter without a quorum.
 pub(super) struct Patience {
     since: Time,
     /// Since when no quorum is in sight.

@@ -43,13 +43,13 @@ impl Reporter {
         }
     }
 
-    /// Another node leads, or nobody: what is on its way may never come.
+    /// Repeats pending proposals, which may be lost when the leader changes.
     pub(super) fn ask_again(&mut self, now: Time) {
         self.flight = None;
         self.not_before = now + TICK;
     }
 
-    /// The log is another one, and may not have what the one before had.
+    /// Starts over, because the new log may lack entries of the old one.
     pub(super) fn begin_anew(&mut self) {
         (self.known, self.flight) = (None, None);
     }
@@ -70,7 +70,7 @@ impl Reporter {
 }
 
 impl<S: LogStore, R> Node<S, R> {
-    /// Asks what happened here since the last time, when it is time and somebody could take it.
+    /// Requests the new local events, when they are due and can be proposed.
     pub(super) fn ask_for_events(&mut self, now: Time) {
         let Some(core) = self.core.as_ref().filter(|core| !core.is_waiting()) else { return };
         if self.reporter.is_due(now) {
@@ -81,7 +81,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// Proposes what happened.
+    /// Proposes local events for the shared history.
     pub(super) fn tell_events(&mut self, events: &[Event], now: Time) {
         let Some(last) = events.last().map(|event| event.sequence) else { return };
         let batch =

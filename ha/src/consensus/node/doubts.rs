@@ -101,7 +101,7 @@ impl<S: LogStore, R> Node<S, R> {
         let Some(core) = &mut self.core else { return };
         let (given_up, contradictions) = (core.take_given_up(), core.contradictions());
         if let Some(entries) = given_up {
-            let what = "this node's log contradicted the leader's, and begins anew from its state";
+            let what = "this node's log contradicted the leader's, and is replaced by the leader's state";
             let why = format!("{entries} entries were given up; no operator has changed anything with them");
             self.tell(Severity::Warning, what, why);
         }

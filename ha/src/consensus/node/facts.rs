@@ -47,7 +47,7 @@ impl Facts {
         }
     }
 
-    /// Another node leads, or nobody: what is on its way may never come.
+    /// Repeats pending proposals, which may be lost when the leader changes.
     pub(super) fn ask_again(&mut self, now: Time) {
         self.land(now, |_| true);
         self.not_before = now;

@@ -65,7 +65,7 @@ impl<S: LogStore, R> Node<S, R> {
         })
     }
 
-    /// That node holds the address. It may lead, unless we hold one too.
+    /// Lets a node that holds an address lead, unless this node holds one too.
     pub(super) fn lead_wish(&mut self, from: u64) {
         if !self.active {
             self.tell_core(|core| core.hand_over_to(Some(from)));

@@ -142,7 +142,7 @@ impl<S: LogStore, R> Node<S, R> {
         self.unless_failed(begun);
     }
 
-    /// What the node sees around it from now on.
+    /// Updates the node's view of its surroundings.
     pub(crate) fn look(&mut self, around: Surroundings) {
         self.around = around;
     }
@@ -320,7 +320,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// A frame without which nothing is lost.
+    /// Sends a frame whose loss does no harm.
     fn say(&mut self, to: u64, frame: Frame) {
         self.out.frames.push(Outgoing { to, frame, if_lost: None });
     }

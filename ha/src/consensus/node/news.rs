@@ -55,7 +55,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// What an operator may want to know of an entry: the end of a trial, and keys that somebody asked for.
+    /// Reports the outcomes that matter to operators: the end of a trial, and requested keys.
     pub(super) fn tell_outcome(&mut self, outcome: &Outcome) {
         let (subject, severity, what, why) = match outcome {
             Outcome::Confirmed { version, author } => {
@@ -65,7 +65,7 @@ impl<S: LogStore, R> Node<S, R> {
             Outcome::Returned { version, back_to, unasked } => {
                 let (severity, how, why) = match unasked {
                     true => {
-                        (Severity::Warning, "was not confirmed in time", "nobody ran `cygnet config confirm`")
+                        (Severity::Warning, "was not confirmed in time", "`cygnet config confirm` was not run")
                     }
                     false => (Severity::Info, "was taken back", "see `cygnet config history`"),
                 };

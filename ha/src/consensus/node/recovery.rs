@@ -73,7 +73,7 @@ impl<S: LogStore, R> Node<S, R> {
         self.out.events.push(Told { severity, subject, what, why, given_up });
     }
 
-    /// The state was replaced as a whole, and `had` ran here before. Whether it is part of the new one shows only now.
+    /// Reports if `had`, the configuration that ran here, is not part of the state that has replaced this node's.
     pub(super) fn tell_lost_configuration(&mut self, had: Option<Version>) {
         let (Some(had), Some(core)) = (had, &self.core) else { return };
         let now = core.state().configuration();

@@ -207,14 +207,14 @@ pub(crate) struct Outgoing<R> {
     pub(crate) if_lost: Option<Input<R>>,
 }
 
-/// The answer to whoever waited: the version of the configuration, and the entry that was waited for.
+/// The response to a waiting request: the version of the configuration, and the awaited entry.
 #[derive(Debug)]
 pub(crate) struct Answer<R> {
     pub(crate) to: R,
     pub(crate) result: Result<Committed, ProposeError>,
 }
 
-/// An event that people are to hear of.
+/// An event for operators.
 #[derive(Debug)]
 pub(crate) struct Told {
     pub(crate) severity: Severity,

@@ -19,7 +19,7 @@ use super::run::Driver;
 use crate::events::Severity;
 use crate::vip::station::{Input, RouterId};
 
-/// The kernel answers within microseconds, unless its routing lock is taken; after this time the change has failed.
+/// Timeout of an address change. The kernel responds within microseconds, unless its routing lock is taken.
 pub(super) const KERNEL_PATIENCE: Duration = Duration::from_secs(1);
 
 /// What is to be changed.
@@ -145,13 +145,13 @@ impl Driver {
         })
     }
 
-    /// Begins at once, on the kernel's thread.
+    /// Starts a change on the kernel thread at once.
     fn ask(&self, change: impl Future<Output = io::Result<bool>> + Send + 'static) -> Doing {
         let task = self.kernel_thread.spawn(change);
         Box::pin(async move {
             Done::Changed(match timeout(KERNEL_PATIENCE, task).await {
                 Ok(answer) => answer.unwrap_or_else(|error| Err(error.into())),
-                Err(_) => Err(io::Error::other("the kernel did not answer")),
+                Err(_) => Err(io::Error::other("the request to the kernel timed out")),
             })
         })
     }
@@ -185,7 +185,7 @@ impl Driver {
         }
     }
 
-    /// Closes an exchange with the kernel.
+    /// Completes an exchange with the kernel.
     pub(super) fn kernel_answer(&mut self, answer: io::Result<bool>) -> Result<bool, String> {
         answer.map_err(|error| {
             // Not the kernel's refusal but the connection: a new one for the next try.

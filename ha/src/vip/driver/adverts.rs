@@ -13,7 +13,7 @@ use crate::vip::station::{Input, Router, RouterId};
 use crate::vip::watch::WatchEvent;
 
 impl Driver {
-    /// A frame off the wire: to the watcher, and what it finds valid to the election.
+    /// Passes a received frame to the watcher, and a valid advert on to the election.
     pub(super) fn hear(&mut self, frame: Frame) {
         let now = self.now();
         let Some(port) = self.ports.get_mut(&*frame.interface) else { return };
@@ -44,7 +44,7 @@ impl Driver {
         known.map(|(id, _)| *id).find(on)
     }
 
-    /// What the watcher has to say.
+    /// Records the watcher's events.
     fn tell(&mut self, interface: &str, events: Vec<WatchEvent>) {
         for event in events {
             let router = event.router().and_then(|watched| self.find(interface, watched));
@@ -52,7 +52,7 @@ impl Driver {
         }
     }
 
-    /// Sockets that are to be opened again, and what a watcher has waited for.
+    /// Reopens failed sockets, and runs the watchers' timers.
     pub(super) fn look_after_the_ports(&mut self) {
         let now = self.now();
         let mut events = Vec::new();

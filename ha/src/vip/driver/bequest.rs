@@ -1,11 +1,11 @@
-//! What the guard says on the wire for this node when its process is gone: that it holds the address no more. Routers that are
-//! no nodes of the cluster (keepalived, ucarp) do not hear the guard's other word, and would wait for three intervals.
+//! The resignation advert that the guard sends for this node when its process has died. Routers outside the cluster
+//! (keepalived, ucarp) do not get the death notice, and would otherwise wait for three intervals.
 //!
-//! The guard knows of it only while it is true. It is taken back before an address is given up, so that a death in between says
-//! nothing rather than something wrong.
+//! The guard has the advert only while this node holds the address. It is withdrawn before the address is released, so
+//! that a crash in between sends nothing rather than something wrong.
 //!
-//! A signed one must be later than the last advert, and not too old when it is heard: it is made anew after each advert, but not
-//! more often than every [`SPACING`]. A death in between leaves one that is taken for a replay, and the others wait for the
+//! A signed resignation must be newer than the last advert, and recent when it arrives. So it is renewed after each
+//! advert, at most every [`SPACING`]. After a crash in between it is rejected as a replay, and the others wait for the
 //! usual three intervals.
 
 use std::net::IpAddr;
@@ -24,10 +24,10 @@ use crate::vip::station::RouterId;
 /// them are not long.
 const SPACING: Duration = Duration::from_millis(100);
 
-/// Its sources, what it says, and its stamp and the identifier of its key if it is signed.
+/// The source addresses and the advert, with its stamp and key ID if it is signed.
 type Told = (Vec<IpAddr>, Message, Option<(u8, Stamp)>);
 
-/// What the guard knows of one virtual router.
+/// The resignation that the guard has for one virtual router.
 #[derive(Default)]
 pub(super) struct Bequest {
     /// What it was made of.
@@ -55,7 +55,7 @@ fn is_all_but_stamp(one: &Option<Told>, other: &Option<Told>) -> bool {
 }
 
 impl Driver {
-    /// Tells the guard what is true now.
+    /// Updates the guard's resignation for this virtual router.
     pub(super) fn bequeath(&mut self, id: RouterId) {
         let Some(router) = self.station.router(id) else { return };
         let outlet = self.outlets.entry(id).or_default();

@@ -20,8 +20,8 @@ use crate::vip::peers::PeerNode;
 use crate::vip::peers::word::{Standing, Word};
 use crate::vip::station::Input;
 
-/// Words, last words and orders that wait for the loop. A few come a second; what does not fit is said again, or is lost as a
-/// datagram may be.
+/// Maximum queued messages, death notices and orders. A few come each second; on overflow they are repeated, or lost
+/// like a datagram.
 pub(super) const WORDS_WAITING: usize = 64;
 
 /// Last words that are read within [`WINDOW`]; the rest waits in the kernel. The thread is scheduled before the data path, and a
@@ -31,7 +31,7 @@ const BUDGET: u32 = 20;
 /// See [`BUDGET`].
 const WINDOW: Duration = Duration::from_millis(10);
 
-/// Says a word to one of the other nodes, or to all; false if it could not be queued. Never waits.
+/// Sends a message to one peer or to all; false if it could not be queued. Never blocks.
 pub type Say = Box<dyn Fn(Option<u64>, &[u8]) -> bool + Send>;
 
 /// The other nodes, and where last words are said and heard.
@@ -77,7 +77,7 @@ impl Link {
         Self { say, word: None, clock, listener: None, deaths, death_sender, own }
     }
 
-    /// Says a word, with the time of day if it says how this node is. It is given back if it could not be queued.
+    /// Sends a message, with the time of day if it is a standing. Returns it as an input if it could not be queued.
     pub(super) fn say(&self, to: Option<u64>, mut word: Box<Word>) -> Option<Input> {
         if let Some(standing) = &mut word.standing {
             standing.utc_ms = u64::try_from(utc().as_millis()).unwrap_or(0);
@@ -127,7 +127,7 @@ impl Driver {
         Ok(())
     }
 
-    /// A word of another node. One that makes no sense is passed over.
+    /// Handles a peer's message, and ignores a malformed one.
     pub(super) fn word(&mut self, from: u64, bytes: &[u8]) {
         let Some(word) = Word::decode(bytes) else { return };
         if let Some(standing) = &word.standing {
@@ -136,7 +136,7 @@ impl Driver {
         self.input(Input::Word { from, word: Box::new(word) });
     }
 
-    /// Whether the kernel says that the link with our address in the cluster is down: no other node hears this one then, nor is heard.
+    /// Checks whether the interface with our cluster address is down, which cuts this node off from all peers.
     pub(super) fn look_for_the_others(&mut self) {
         let Some((_, snapshot)) = &self.snapshot else { return };
         let is_down = |own: &IpAddr| {
@@ -196,7 +196,7 @@ async fn hear_last_words(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
     }
 }
 
-/// What the handle gives to the loop.
+/// A peer's ID and its message.
 pub(super) type Heard = (u64, Vec<u8>);
 
 /// The cluster as the handle sets it.

@@ -138,7 +138,7 @@ impl Guardian {
         }
     }
 
-    /// What the guard says to the peers should this process die.
+    /// Sets the notice that the guard sends to the peers if this process dies.
     pub(super) fn last_word(&mut self, word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) {
         if let Some(guard) = &mut self.guard {
             self.broken |= guard.last_word(word, own, peers).is_err();

@@ -1,8 +1,8 @@
-//! The virtual addresses that were ever heard, remembered for the choice of sources; pure.
+//! Remembers the virtual addresses seen in adverts, so that none is chosen as a source address; pure.
 //!
-//! An address that another node advertises may be on one of our interfaces a moment later, put there by a daemon that is not
-//! ours. The watcher cannot call it virtual any more then, for our own addresses in a stranger's list prove nothing: whoever
-//! wanted could forbid us any source. What was heard before it came to us stays virtual as long as it is here.
+//! An address that another node advertises may be on one of our interfaces a moment later, added by another daemon. The
+//! watcher then no longer reports it as virtual, because a forged advert that lists our own addresses could deny us
+//! every source. An address that was seen before it came here stays virtual while it is here.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Addresses at most, at some 50 bytes each; beyond that the one that was not heard for longest is forgotten.
 const KEPT_MAX: usize = 4096;
 
-/// The memory.
+/// The virtual addresses seen in adverts.
 #[derive(Debug, Default)]
 pub(super) struct Heard {
     /// When it was heard, or was last here after it had been heard.
@@ -24,7 +24,7 @@ pub(super) struct Heard {
 }
 
 impl Heard {
-    /// These were heard, each at its time. Who tells of them may tell the same again and again.
+    /// Records addresses with the time at which each was seen. Repetitions are harmless.
     pub(super) fn hear(&mut self, addresses: impl Iterator<Item = (IpAddr, Time)>) {
         for (address, heard) in addresses {
             let last = self.last.entry(address).or_insert(heard);

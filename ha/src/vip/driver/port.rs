@@ -142,11 +142,11 @@ impl Port {
         }
     }
 
-    /// Who says that it has one of the addresses is heard too. Without it everything else works.
+    /// Also captures ARP and NDP claims for the addresses. A failure affects nothing else.
     fn hear_neighbours(&self, capture: &Capture) {
         let addresses = self.watched.1.iter().flat_map(|router| router.addresses.iter().copied());
         if let Err(error) = capture.hear_neighbours(&addresses.collect::<Vec<_>>()) {
-            tracing::warn!(%error, interface = &*self.name, "who answers for the addresses is not heard");
+            tracing::warn!(%error, interface = &*self.name, "cannot watch ARP and NDP for the addresses");
         }
     }
 

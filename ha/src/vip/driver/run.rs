@@ -38,7 +38,7 @@ const FRAMES_WAITING: usize = 1024;
 /// Lists of connections that wait for the loop: one is made at a time for each part of a transfer.
 const LISTS_WAITING: usize = 16;
 
-/// Frames that are dealt with before a timer acts; a flood must not keep the timers waiting.
+/// Maximum frames handled before the timers run, so that a flood cannot delay them.
 const HEAR_BURST: usize = 256;
 
 /// Turns of the runtime that are given to the capture tasks before a timer acts: one in which the sockets are found to be
@@ -295,7 +295,7 @@ impl Driver {
         None
     }
 
-    /// A question of the handle.
+    /// Handles a request from the handle.
     fn asked(&mut self, asked: Asked) {
         match asked {
             Asked::HandOver { what, reply } => {
@@ -335,7 +335,7 @@ impl Driver {
         self.input(Input::Ready(readiness));
     }
 
-    /// Frames that wait, at most so many.
+    /// Handles up to `most` queued frames.
     fn hear_waiting(&mut self, most: usize) {
         for _ in 0..most {
             let Ok(frame) = self.frames.try_recv() else { return };
@@ -370,7 +370,7 @@ impl Driver {
         self.publish();
     }
 
-    /// Comes after the timers: a process that was frozen gives way before it claims to be well.
+    /// Runs after the timers, so that a process that was frozen gives way before it renews its lease.
     fn look_after_the_guard(&mut self) {
         let held = self.station.routers().iter().filter(|router| router.holder().is_ours());
         let interval = held.map(|router| router.settings().interval).max();

@@ -1,4 +1,4 @@
-//! The scout: pictures of the kernel, one at a time, whenever something changed. It works on the kernel's thread
+//! Monitors links and addresses: sends a snapshot, one at a time, after each change. Runs on the kernel thread
 //! ([`super::kernel`]), and leaves routes out, so that a large routing table delays no advert.
 
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const REST: Duration = Duration::from_millis(20);
 /// After a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// What the scout reports.
+/// A report of the monitor.
 pub(super) enum Scouted {
     /// A picture, without routes.
     Picture {
@@ -39,7 +39,7 @@ pub(super) struct Order {
     pub(super) again: Arc<Notify>,
 }
 
-/// Never ends, except with its reader.
+/// Runs until the receiver of the reports is dropped.
 pub(super) async fn scout(order: Order, report: mpsc::Sender<Scouted>) {
     loop {
         let failed = match (Kernel::connect(), Kernel::watch()) {

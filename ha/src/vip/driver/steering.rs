@@ -24,7 +24,8 @@ use crate::time::Time;
 use crate::vip::station::{Change, Input, Listed, Neighbour as Known, Router, RouterId, Rules as Wish};
 use crate::vip::transfer::{Hand, Wanted};
 
-/// It is looked so often whether our rules are there, which takes some microseconds. Without them two nodes answer for one address.
+/// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
+/// one address.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What the driver keeps for the transfers of all virtual routers.
@@ -227,7 +228,7 @@ impl Driver {
         }
     }
 
-    /// Sees to it that our rules are there.
+    /// Restores our rules if they are missing.
     pub(super) fn look_after_the_rules(&mut self) {
         let now = self.now();
         let Rules::Here(steer) = &self.steering.rules else { return };
@@ -246,7 +247,7 @@ impl Driver {
             && steer.was_restored()
         {
             let what = "another program has deleted our rules, and they were laid again";
-            let why = "a firewall that is loaded anew deletes those of all programs (`nft flush ruleset`); \
+            let why = "reloading a firewall deletes the rules of all programs (`nft flush ruleset`); \
                        connections that went on after a move may have broken";
             self.events.record(Severity::Warning, "vip", what, why);
         }
@@ -314,7 +315,7 @@ impl Driver {
 pub(super) fn drop_flows(mut flows: Vec<Flow>) {
     flows.sort_unstable();
     spawn_blocking(move || {
-        tell_closed(flows::close(&flows), "their clients have begun anew with the new holder");
+        tell_closed(flows::close(&flows), "their clients have reconnected to the new holder");
     });
 }
 
@@ -331,7 +332,7 @@ impl Outcome {
     }
 }
 
-/// Where rules are changed: on a thread that may wait.
+/// Changes the rules, on a thread that may block.
 struct Place {
     addresses: Vec<IpAddr>,
     interface: Option<u32>,
@@ -403,7 +404,7 @@ impl Place {
 
     /// The other node, by its address of the family of what is sent on.
     fn neighbour(&self, known: Known) -> Result<impl Fn(IpAddr) -> Neighbour + use<>, String> {
-        let (address, mac, second) = known.ok_or("the other node has not said where it is")?;
+        let (address, mac, second) = known.ok_or("the other node has not reported its address")?;
         let interface = self.interface.ok_or("the interface is gone")?;
         Ok(move |what: IpAddr| {
             let second = second.filter(|_| what.is_ipv6() && address.is_ipv4());

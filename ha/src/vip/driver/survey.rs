@@ -52,12 +52,12 @@ impl Driver {
         accepted
     }
 
-    /// A new picture of the kernel.
+    /// Applies a report of the kernel monitor.
     pub(super) fn look(&mut self, scouted: Scouted) {
         match scouted {
             Scouted::Failed(error) => {
                 if !std::mem::replace(&mut self.scout_failed, true) {
-                    let what = "the kernel cannot be asked for links and addresses; it is tried again";
+                    let what = "cannot query the kernel for links and addresses; retrying";
                     self.events.record(Severity::Alert, "vip", what, error);
                 }
             }
@@ -137,7 +137,7 @@ impl Driver {
         }
     }
 
-    /// Tells every holder about its interface.
+    /// Notifies every holder of the state of its interface.
     pub(super) fn tell_ground(&mut self) {
         self.reground = false;
         let mut grounds = Vec::new();

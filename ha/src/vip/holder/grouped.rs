@@ -29,7 +29,7 @@ impl Holder {
         self.barred.as_deref()
     }
 
-    /// Why it would take over, if it may.
+    /// The reason for a takeover that waits for the group's consent.
     #[must_use]
     pub fn wish(&self) -> Option<&Reason> {
         self.speaker.wish()

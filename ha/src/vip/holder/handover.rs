@@ -37,7 +37,7 @@ impl Holder {
         self.linger.is_some()
     }
 
-    /// Gives way to the next advert from there, as if that router were better. `None`: not any more.
+    /// Yields to the next advert from this address, as if that router were better. `None` cancels that.
     ///
     /// # Errors
     /// Why that cannot be.
@@ -99,8 +99,8 @@ impl Holder {
         }
     }
 
-    /// The router at `source` holds nothing any more, for certain: it is dead and its guard has said so, or it has let go and
-    /// says so itself. `at_once`: no better node is there to take over.
+    /// Handles proof that the router at `source` no longer holds the address: a death notice, or its own release
+    /// message. `at_once`: there is no better node to take over.
     pub fn bereft(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
         if self.settings.mode == Mode::Watch {
             return Vec::new();

@@ -1,4 +1,4 @@
-//! One of the addresses, and what became of it on our interface.
+//! One address of a virtual router, and its state on our interface.
 
 use std::net::IpAddr;
 

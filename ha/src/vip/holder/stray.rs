@@ -68,7 +68,7 @@ impl Holder {
         self.found.iter().filter(|stray| !is_adopted(stray)).cloned().collect()
     }
 
-    /// The interfaces that the addresses are on, by the last word of the kernel.
+    /// The interfaces on which the kernel last reported the addresses.
     pub(super) fn places_found(&self) -> String {
         let mut names: Vec<&str> = self.found.iter().map(|found| found.interface.as_str()).collect();
         names.sort_unstable();

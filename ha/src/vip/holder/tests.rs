@@ -402,7 +402,7 @@ fn a_lone_holder_whose_address_went_while_it_was_frozen_listens_and_adds_it_agai
         let actions = holder.timeout(due);
         if let Some(Action::Event { what, why, .. }) = actions.first() {
             assert_eq!(what, "192.0.2.100 was gone from eth0");
-            assert!(why.contains("did not run for 60000 ms") && !why.contains("somebody"), "{why}");
+            assert!(why.contains("did not run for 60000 ms") && !why.contains("another program"), "{why}");
         }
         seen.extend(brief(&actions));
         if seen.last().is_some_and(|last| last == "add") {

@@ -107,8 +107,8 @@ impl Peers {
         self.known.get(&id).map_or_else(|| format!("node {id}"), |known| known.name.clone())
     }
 
-    /// A node has said how it is. One that is no peer is not heard. True for the first word of a process of that node: it does not know yet
-    /// how this one is.
+    /// Records a peer's standing, and ignores unknown nodes. True for the first message of a peer's process, which
+    /// still lacks our standing.
     pub fn hear(&mut self, now: Time, from: u64, standing: Standing) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return false };
         let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.seal != standing.seal);
@@ -116,8 +116,8 @@ impl Peers {
         is_new
     }
 
-    /// Somebody has said a last word with this seal. The node that it belongs to, and what it leaves. It counts once: what the
-    /// node said of itself is forgotten, so that saying it again means nothing.
+    /// Handles a death notice. Returns the node with this seal, and the virtual routers that it may have held. The
+    /// node's standing is forgotten, so a replay has no effect.
     pub fn last_word(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Bereft>)> {
         let is_it = |known: &Known| known.heard.as_ref().is_some_and(|(_, standing)| standing.seal == seal);
         let id = self.known.iter().find(|(_, known)| is_it(known)).map(|(id, _)| *id)?;
@@ -319,12 +319,12 @@ impl Peers {
     pub fn heir(&self, now: Time, vip: &str, source: Option<IpAddr>) -> Result<u64, String> {
         let all: Vec<u64> = self.knowing(now, vip).collect();
         let heir = match all[..] {
-            [] => return Err(format!("no other node that knows {vip} is heard")),
+            [] => return Err(format!("no other node that knows {vip} is reachable")),
             [one] => one,
             _ => all
                 .into_iter()
                 .find(|id| source.is_some() && self.source(*id, vip) == source)
-                .ok_or("several other nodes could have it, and none is heard to hold it")?,
+                .ok_or("several other nodes could have it, and none advertises it")?,
         };
         self.keeps(heir).map(|()| heir)
     }
@@ -363,7 +363,7 @@ fn of<'s>(standing: &'s Standing, vip: &str) -> Option<&'s VipStanding> {
 
 /// Its priority, or why it cannot take over.
 fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
-    let Some((heard, standing)) = &known.heard else { return Err("has not been heard".to_owned()) };
+    let Some((heard, standing)) = &known.heard else { return Err("has not reported yet".to_owned()) };
     let age = now.since(*heard);
     if age > STANDING_FRESH {
         return Err(format!(

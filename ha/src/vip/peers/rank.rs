@@ -28,7 +28,7 @@ pub const RANK_LOW: u8 = 10;
 /// Instead of [`WORSE_FOR`] where the kernel itself says that the way to the other nodes is down: they see that in the same moment.
 pub const CERTAIN_FOR: Duration = Duration::from_millis(500);
 
-/// A standby that can serve more than before is taken at its word after this time by a holder that cannot.
+/// A holder that cannot serve trusts a standby's improved fitness after this time.
 pub const MENDED_FOR: Duration = WORSE_FOR;
 
 /// A node that yields, and whose addresses the better one did not take, asks again after this time.
@@ -47,7 +47,7 @@ pub struct Sight {
     pub lowest: u8,
 }
 
-/// What comes of a look.
+/// The result of an update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Looked {
     /// What the comparison has come to, if that has changed.
@@ -104,8 +104,8 @@ impl Ranking {
         self.limit.map(|_| self.why.as_str()).or(yields)
     }
 
-    /// Looks anew. `holds`: some address is held here. `busy`: something is being handed over already. To be called on every change, and
-    /// every now and then.
+    /// Ranks this node again. `holds`: it holds an address. `busy`: a hand-over is in progress. Call it on every
+    /// change, and periodically.
     pub fn look(&mut self, now: Time, own: &Fitness, holds: bool, busy: bool, sight: &Sight) -> Looked {
         let change = self.judge.look(now, own, holds, &sight.rivals);
         if matches!(change, Some(Change::Recovers(_))) {

@@ -86,7 +86,7 @@ fn with_three_nodes_a_survivor_knows_the_better_one() {
 fn a_successor_stands_by_is_ready_and_was_heard_just_now() {
     let mut peers = nodes(2);
     let why = |peers: &Peers, now, to| peers.successor(now, "www", to).expect_err("nobody");
-    assert_eq!(why(&peers, ms(0), Some("lb2")), "lb2 has not been heard");
+    assert_eq!(why(&peers, ms(0), Some("lb2")), "lb2 has not reported yet");
     assert_eq!(why(&peers, ms(0), Some("lb9")), "lb9 is no other node of this cluster");
     assert_eq!(why(&nodes(0), ms(0), None), "there is no other node");
     peers.hear(ms(0), 2, standing(2, true, 100));

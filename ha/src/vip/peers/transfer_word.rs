@@ -1,4 +1,4 @@
-//! What two nodes say to each other about a move that keeps connections ([`crate::vip::transfer`]), as bytes.
+//! The wire format of the messages about a move that keeps connections ([`crate::vip::transfer`]).
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -92,7 +92,7 @@ impl Transfer {
         transfer
     }
 
-    /// What it says; `None` if it makes no sense.
+    /// Decodes the message; `None` if it is invalid.
     #[must_use]
     pub fn said(&self) -> Option<Said> {
         if let Some(Flows { number, last, v6, add, remove }) = &self.flows {

@@ -1,5 +1,5 @@
-//! What the elections of two nodes say to each other over the nodes' own connection, as bytes (protobuf: unknown fields are
-//! passed over, so that nodes of two versions understand each other).
+//! The election messages that two nodes exchange over the cluster link. They are protobuf, which skips unknown fields,
+//! so that nodes of two versions work together.
 
 use prost::Message as _;
 
@@ -12,7 +12,7 @@ const TEXT_MAX: usize = 1024;
 /// Virtual routers in a standing, at most: as many as a node handles.
 const VIPS_MAX: usize = crate::vip::driver::VIPS_MAX;
 
-/// One message; one of its parts is there.
+/// One message, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Word {
     /// How the sender is.

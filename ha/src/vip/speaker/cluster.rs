@@ -61,7 +61,7 @@ impl Speaker {
         self.stands_back = true;
     }
 
-    /// Whether a Backup takes over only when it is told to ([`Speaker::consent`]).
+    /// Sets whether a Backup needs [`Speaker::consent`] to take over.
     pub fn ask_before(&mut self, asks: bool) {
         self.asks = asks;
     }
@@ -109,7 +109,7 @@ impl Speaker {
         actions
     }
 
-    /// An Active router gives way to the next advert from there; `None`: to better ones only, as always.
+    /// Makes an Active router yield to the next advert from this address; with `None`, only to better routers.
     pub fn set_heir(&mut self, heir: Option<IpAddr>) {
         if let State::Active(active) = &mut self.state {
             active.heir = heir;

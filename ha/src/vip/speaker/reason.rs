@@ -149,7 +149,7 @@ impl fmt::Display for Reason {
                 write!(f, "no advertisement from {last} for {} ms", waited.as_millis())
             }
             Self::Silence { last: None, waited } => {
-                write!(f, "nobody advertised within {} ms", waited.as_millis())
+                write!(f, "no advertisement within {} ms", waited.as_millis())
             }
             Self::Resigned(source) => write!(f, "{source} has resigned"),
             Self::Preempts { from, priority } => {
@@ -178,10 +178,10 @@ impl fmt::Display for Reason {
             Self::Died(source) => {
                 write!(
                     f,
-                    "{source} has died: its guard says that its process has ended and the address is gone"
+                    "{source} has died: its guard reports that its process has ended and the address is gone"
                 )
             }
-            Self::Released(source) => write!(f, "{source} has let go of it, and says so"),
+            Self::Released(source) => write!(f, "{source} reports that it has let go of it"),
             Self::Inherits(source) => write!(f, "{source} hands it over"),
             Self::Succeeds => f.write_str("the process before this one held it, and hands over"),
             Self::HandedOver(source) => write!(f, "handed over to {source}"),

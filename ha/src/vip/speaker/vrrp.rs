@@ -63,8 +63,8 @@ const CS_PER_SECOND: u16 = 100;
 /// The longest interval that fits the 12 bits of the field, in centiseconds.
 pub const INTERVAL_CS_MAX: u16 = 4095;
 
-/// A Backup that is kept waiting listens for an interval more, so often for one silence: a host that is always late takes over all the
-/// same.
+/// A Backup whose process was stalled waits one more interval, at most this often per silence, so that a host that is
+/// always late still takes over.
 const PATIENCE: u8 = 3;
 
 /// What the speaker needs to know of its virtual router.

@@ -17,8 +17,8 @@ use crate::vip::{Mode, Role, shown};
 /// Within this time a claim of the same rival is reported once.
 const RIVAL_REPORT: Duration = Duration::from_secs(10);
 
-/// A claim by ARP is answered after this time, or an interval if that is longer, and so not more often either: against
-/// somebody who answers each of our announcements.
+/// Delay of the response to an ARP claim, or one interval if that is longer. It also limits the rate against a host
+/// that responds to each of our announcements.
 const CLAIM_ANSWER_AFTER: Duration = Duration::from_secs(1);
 
 /// Somebody else says by ARP that it has the address.
@@ -120,7 +120,7 @@ impl Router {
         }
     }
 
-    /// Tells of a claim by ARP that has not been explained, and announces the address again: hosts must learn the right place.
+    /// Reports an unexplained ARP claim, and announces the address again to correct the hosts' caches.
     pub(super) fn answer_claim(&mut self, now: Time, node: &mut Node) {
         let Some(claim) = self.claims.claim.take_if(|claim| claim.answer_at <= now) else { return };
         let settled = self.holder.since() + self.settings().interval.max(CLAIM_ANSWER_AFTER) <= now;
@@ -130,7 +130,7 @@ impl Router {
         if self.claims.claim_reported.is_none_or(|last| now.since(last) >= RIVAL_REPORT) {
             self.claims.claim_reported = Some(now);
             let Claim { address, mac, .. } = claim;
-            let what = format!("{mac} says that it has {address}, which is held here");
+            let what = format!("{mac} claims {address}, which is held here");
             let why = "answered with an announcement; an address left behind, or a conflict";
             node.tell_kind(Severity::Alert, &self.subject, "other-answers", what, why);
         }

@@ -8,7 +8,7 @@ use crate::time::Time;
 use crate::vip::holder::LINGER_MAX;
 use crate::vip::transfer::PREPARE_MAX;
 
-/// An end waits so long for addresses that cannot be removed; after that the guard does it.
+/// How long a shutdown waits for addresses that cannot be removed; after that the guard removes them.
 const STOP_PATIENCE: Duration = Duration::from_secs(2);
 
 /// An end waits so long for connections that go on here although the address has moved.

@@ -14,7 +14,7 @@ use crate::vip::holder::Holder;
 const STEPS_MAX: usize = 4;
 
 impl Station {
-    /// Lets each group have one role.
+    /// Brings the members of each group to the same role.
     pub(super) fn look_after_the_groups(&mut self, now: Time) {
         let names: BTreeSet<String> =
             self.staying().filter_map(|router| router.settings().sync_group.clone()).collect();
@@ -121,7 +121,7 @@ impl Router {
             Step::Claim => self.holder.claim(now),
             Step::StepDown(why) => self.holder.step_down(now, &why),
             Step::Tell(why) => {
-                let what = "nobody is heard that holds it, and this node does not take it";
+                let what = "no other router advertises it, and this node does not take it";
                 return node.tell(Severity::Alert, &self.subject, what, why);
             }
         };

@@ -11,7 +11,7 @@ use crate::time::{Time, milliseconds};
 use crate::vip::Role;
 use crate::vip::transfer::PREPARE_MAX;
 
-/// The peer that is asked to take an address over has so long; it needs some milliseconds, and a busy machine some more.
+/// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
 pub(super) const HAND_OVER_PATIENCE: Duration = Duration::from_secs(1);
 
 /// Orders to hand over that run at a time; an operator has few hands.
@@ -150,7 +150,7 @@ impl HandOvers {
 }
 
 impl Station {
-    /// Hands over, or says why not.
+    /// Starts the hand-over, or replies with the reason why it cannot.
     pub(super) fn asked(&mut self, now: Time, ticket: u64, what: &HandOver) {
         if self.node.handovers.0.len() < ORDERS_MAX {
             return self.hand_over(now, what, Some(ticket));

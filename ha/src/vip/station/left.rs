@@ -37,7 +37,7 @@ impl Router {
         }
     }
 
-    /// The address has just moved.
+    /// Reports how many connections remain here, right after a move.
     pub(super) fn tell_kept(&self, count: usize, node: &mut Node) {
         let what = format!("{count} connections go on here, through {}, until they end", self.through(node));
         let unasked = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_unasked());
@@ -48,7 +48,7 @@ impl Router {
         node.tell(Severity::Info, &self.subject, what, why);
     }
 
-    /// What became of them.
+    /// Reports the fate of the remaining connections.
     pub(super) fn tell_left(&self, told: &Told, node: &mut Node) {
         let (severity, what, why) = match told {
             Told::Overdue(count, AtDeadline::Close) => {

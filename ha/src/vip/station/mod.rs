@@ -46,7 +46,7 @@ use super::peers::word::{Standing, Word};
 use crate::events::Severity;
 use crate::time::Time;
 
-/// The station looks around at least so often: what the nodes know of each other gets old without any input.
+/// Maximum time between two updates, because the peers' standings expire without any input.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 /// What all routers of this node have in common.
@@ -185,7 +185,7 @@ impl Station {
         orders
     }
 
-    /// Whatever is due.
+    /// Runs all timers that are due.
     fn look(&mut self, now: Time) {
         self.looked = now;
         self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
@@ -211,7 +211,7 @@ impl Station {
             .fold(self.looked + LOOK_EVERY, Ord::min)
     }
 
-    /// Whoever waits for input must look at the clock so often: see [`Station::kept_waiting`].
+    /// The interval at which the driver must poll while it waits for input: see [`Station::kept_waiting`].
     pub(crate) fn look_every(&self) -> Option<Duration> {
         self.routers.iter().filter_map(|router| router.holder.look_every()).min()
     }

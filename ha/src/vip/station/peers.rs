@@ -26,18 +26,18 @@ impl Node {
 }
 
 impl Station {
-    /// A last word was said.
+    /// Handles a death notice.
     pub(super) fn last_word(&mut self, now: Time, seal: &Seal) {
         let Some((id, bereft)) = self.node.peers.last_word(now, seal) else { return };
         let what = format!("{} has died", self.node.peers.name(id));
-        let why = "its guard says that its process has ended, and that its addresses are gone";
+        let why = "its guard reports that its process has ended, and that its addresses are gone";
         self.node.tell(Severity::Warning, "vip", what, why);
         for one in bereft {
             self.bereft(now, &one.vip, one.source, one.rival, Reason::Died(one.source));
         }
     }
 
-    /// A peer has let go of an address, for certain.
+    /// Handles proof that a peer has released an address.
     fn bereft(&mut self, now: Time, vip: &str, source: IpAddr, rival: Option<(u8, IpAddr)>, reason: Reason) {
         let Some((router, node)) = self.named_mut(vip) else { return };
         let own = router.holder.source().map(|own| (router.settings().priority, own));
@@ -46,7 +46,7 @@ impl Station {
         router.act(now, actions, node);
     }
 
-    /// A word of another node.
+    /// Handles a peer's message.
     pub(super) fn word(&mut self, now: Time, from: u64, word: Word) {
         if let Some(standing) = word.standing {
             for router in &mut self.routers {
@@ -92,7 +92,8 @@ impl Station {
         Ok(())
     }
 
-    /// A word did not go out. What is lost of a transfer is noticed by its number, or by what the standings name.
+    /// Handles a message that could not be queued. A transfer detects the loss by its sequence numbers, or by the
+    /// standings.
     pub(super) fn not_said(&mut self, now: Time, to: Option<u64>, word: &Word) {
         if word.standing.is_some() {
             self.next_standing = self.next_standing.min(now + STANDING_AGAIN);
@@ -103,7 +104,7 @@ impl Station {
         }
     }
 
-    /// Says how we are, and sees how the moves go.
+    /// Sends our standing, and checks the progress of moves.
     pub(super) fn look_after_the_peers(&mut self, now: Time) {
         if self.node.succeeds.is_some() {
             // The process before this one speaks for the node.

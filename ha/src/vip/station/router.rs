@@ -23,7 +23,8 @@ use crate::vip::transfer::CONTEST_MAX;
 use crate::vip::{Role, VipSettings};
 use cygnet_netlink::wire::Message;
 
-/// An address is announced or removed without the rules of a move after this time, for the kernel may keep them waiting for seconds.
+/// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
+/// to apply them.
 const RULES_PATIENCE: Duration = Duration::from_secs(1);
 
 /// For what the next action waits.
@@ -227,7 +228,7 @@ impl Router {
         }
     }
 
-    /// The kernel has made a change, or has not.
+    /// Handles the result of a change in the kernel.
     fn answered(&mut self, now: Time, actions: Vec<Action>, node: &mut Node) {
         node.changed = true;
         self.waits = Waits::Nothing;
@@ -262,8 +263,8 @@ impl Router {
             let Some(action) = self.actions.pop_front() else { return self.acted(now, node) };
             if self.needs_rules(now, &action, node) {
                 self.actions.push_front(action);
-                let patience = if self.is_contested(now) { CONTEST_MAX } else { RULES_PATIENCE };
-                self.waits = Waits::Rules(now + patience);
+                let timeout = if self.is_contested(now) { CONTEST_MAX } else { RULES_PATIENCE };
+                self.waits = Waits::Rules(now + timeout);
                 if self.waits_to_announce() && self.acted_as == Role::Active {
                     // It is no take-over.
                     self.advertise(now, node);
@@ -324,7 +325,7 @@ impl Router {
         self.tell_release(was, node);
     }
 
-    /// Tells the peers of an address that this node does not hold any more, and that nobody has taken: they need not wait.
+    /// Notifies the peers of an address that this node has released and no other has taken, so that they need not wait.
     fn tell_release(&self, was: Role, node: &mut Node) {
         if was != Role::Active || self.holder.role() != Role::Down || self.holder.is_ours() {
             return;

@@ -21,8 +21,8 @@ use crate::vip::transfer::{
 /// What the kernel refused to undo is undone again after this time.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
-/// Changes of the rules that the kernel has not answered for one virtual router; words of the other node beyond that are lost. It has at
-/// most so many on the way.
+/// Maximum pending rule changes for one virtual router; further messages of the peer are dropped. The peer has at most
+/// this many in flight.
 const ASKED_MAX: usize = 2 * WORDS_ON_THE_WAY;
 
 /// One part of a transfer, with what only this node knows of it.
@@ -37,7 +37,7 @@ pub(super) struct Part<M> {
     pub(super) machine: M,
 }
 
-/// A change of the rules that was not answered.
+/// A rule change that the kernel has not confirmed yet.
 enum Asked {
     /// `taker`: what is sent on goes to the old holder of this transfer.
     Wanted {
@@ -86,7 +86,7 @@ impl Transfers {
         Self { patience, ..Self::default() }
     }
 
-    /// The operator has set another one; it counts for connections that go on here too.
+    /// Sets a new policy, which also applies to the connections that remain here.
     pub(super) fn set_patience(&mut self, patience: Patience) {
         self.patience = patience;
         self.giver.iter_mut().for_each(|part| part.machine.set_patience(patience));
@@ -149,7 +149,7 @@ impl Router {
         self.given(now, given, node);
     }
 
-    /// Does what the old holder's part says.
+    /// Carries out the actions of the transfer's source.
     fn given(&mut self, now: Time, given: Vec<Given>, node: &mut Node) {
         self.do_given(now, given, node);
         self.follow(now, node);
@@ -222,7 +222,7 @@ impl Router {
         }
     }
 
-    /// A word about a transfer.
+    /// Handles a peer's message about a transfer.
     pub(super) fn hear_of_transfer(&mut self, now: Time, from: u64, word: &Transfer, node: &mut Node) {
         let Some(said) = word.said() else { return };
         if matches!(said, Said::Prepare | Said::Lost) {
@@ -470,7 +470,7 @@ impl Router {
         self.forget(now, "it does not take part any more", is_gone, node);
     }
 
-    /// Whatever is due, and who is not heard any more.
+    /// Runs the transfers' timers, and ends the transfers with lost peers.
     pub(super) fn look_after_transfers(&mut self, now: Time, node: &mut Node) {
         self.look_after_resets(now, node);
         let due = self.transfers.poll_timeout().is_some_and(|due| due <= now);
@@ -482,7 +482,7 @@ impl Router {
         };
         let lost: Vec<u64> = giver.chain(taker).filter(is_gone).map(|(peer, _)| peer).collect();
         if !lost.is_empty() {
-            self.forget(now, "it is not heard any more", |_, peer| lost.contains(&peer), node);
+            self.forget(now, "it is no longer reachable", |_, peer| lost.contains(&peer), node);
         }
         if due {
             if !self.transfers.is_applying() {

@@ -119,7 +119,7 @@ impl Router {
         }
     }
 
-    /// Has the kernel hold back resets, or send them again, as is right now.
+    /// Makes the kernel suppress or send resets, as the current state requires.
     pub(super) fn look_after_resets(&mut self, now: Time, node: &mut Node) {
         let wanted = self.withholds(now, node);
         let resets = &mut self.transfers.resets;

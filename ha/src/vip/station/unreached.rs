@@ -22,7 +22,7 @@ const SILENT_FOR: Duration = Duration::from_secs(3);
 /// The same for one that has got some: a neighbour behind the same broken switch may say a word now and then.
 const SILENT_AGAIN_FOR: Duration = Duration::from_secs(30);
 
-/// The kernel is asked so often, while two nodes have the address.
+/// Interval between queries to the kernel while two nodes have the address.
 const ASK_EVERY: Duration = Duration::from_millis(500);
 
 /// A node that has given way stays out for so long, unless it hears the other holder's adverts, or that one releases the address. Single packets
@@ -84,7 +84,7 @@ impl Reception {
         }
     }
 
-    /// An advert was heard: there is a way to the other node. Whether it takes part again from now on.
+    /// Handles an advert, which proves a path to the other node. Returns whether this node rejoins the election.
     fn hears(&mut self) -> bool {
         let was_out = self.out.is_some();
         if was_out {
@@ -93,7 +93,7 @@ impl Reception {
         was_out
     }
 
-    /// Whether the kernel is to be asked now.
+    /// Whether a query to the kernel is due.
     fn asks(&mut self, now: Time) -> bool {
         let asks = self.since.is_some() && now.since(self.asked) >= ASK_EVERY;
         if asks {
@@ -138,7 +138,7 @@ impl Reception {
 }
 
 impl Station {
-    /// Compares what comes to the nodes that have the same address.
+    /// Compares the traffic that reaches the nodes that have the same address.
     pub(super) fn look_for_the_unreached(&mut self, now: Time) {
         for router in &mut self.routers {
             router.compare_reception(now, &mut self.node);
@@ -186,7 +186,7 @@ impl Router {
         }
     }
 
-    /// An advert of another router was heard. Who is not reached may be from now on.
+    /// Handles another router's advert, after which an unreachable node may be reachable again.
     pub(super) fn is_heard_again(&mut self, now: Time, node: &mut Node) {
         if self.reception.hears() {
             let what = "takes part in the election again";

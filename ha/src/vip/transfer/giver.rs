@@ -1,4 +1,4 @@
-//! The old holder's part.
+//! The source of a transfer: the state machine of the old holder.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::time::Time;
 
-/// What the driver is to do.
+/// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Given {
     /// List the connections of the address, and call [`Giver::listed`].
@@ -30,7 +30,7 @@ pub enum Given {
     Tell(Told),
 }
 
-/// What there is to tell of connections that go on here after the move.
+/// An event about the connections that remain here after the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
     /// So many are left at their deadline, and what happens to them.
@@ -126,7 +126,7 @@ impl Giver {
         Self::begin_with(now, false, Said::Prepare)
     }
 
-    /// Begins after the fact: another program has taken the address from this node.
+    /// Begins a transfer after another program has taken the address from this node.
     #[must_use]
     pub fn begin_unasked(now: Time) -> (Self, Vec<Given>) {
         Self::begin_with(now, true, Said::Lost)
@@ -191,7 +191,7 @@ impl Giver {
         matches!(self.step, Step::Kept { .. })
     }
 
-    /// Another program has moved the address.
+    /// Whether another program has moved the address.
     #[must_use]
     pub fn is_unasked(&self) -> bool {
         self.unasked
@@ -203,7 +203,7 @@ impl Giver {
         matches!(self.step, Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking)
     }
 
-    /// How long connections may go on here after the move. Another deadline counts from the same moment.
+    /// Sets how long connections may remain after the move. A new deadline also counts from the move.
     pub fn set_patience(&mut self, patience: Patience) {
         if self.patience != patience {
             (self.patience, self.overdue) = (patience, false);
@@ -465,8 +465,8 @@ impl Giver {
         given
     }
 
-    /// The clients of these have begun anew with the new holder. They answer nothing of what they had here, and it would be kept for as
-    /// long as the kernel repeats itself, or for ever.
+    /// Closes flows whose clients have reconnected to the new holder. These clients no longer respond on the old
+    /// connection, which would stay until the kernel stops retransmitting, or for ever.
     pub fn begun_anew(&mut self, flows: &[Flow]) -> Vec<Given> {
         if !self.keeps() {
             return Vec::new();

@@ -1,7 +1,7 @@
 //! A move that keeps connections: what each of the two nodes does, and what it undoes; pure.
 //!
 //! ```text
-//!   old holder (Giver)                                   new holder (Taker)
+//!   old holder (TransferSource)                          new holder (TransferTarget)
 //!   lists its flows ------- prepare, flows ----------->  forwards them; has the address on its loopback
 //!   hands new connections over  <----- each confirmed -
 //!   waits, lists again ---- the difference ----------->  forwards that too
@@ -18,7 +18,7 @@
 //! Where another program moves the address, the old holder is not asked, and the steps are the same but the first and the last:
 //!
 //! ```text
-//!   old holder (Giver)                                   new holder (Taker)
+//!   old holder (TransferSource)                          new holder (TransferTarget)
 //!   has lost the address: keeps it on its loopback       withholds resets, in case it comes here (withholds)
 //!   lists its flows ------- lost, flows -------------->  forwards them
 //!   hands new connections over  <----- each confirmed -  ... the last when it has the address
@@ -64,20 +64,20 @@ pub const CONTEST_MAX: Duration = Duration::from_secs(3);
 /// there yet.
 pub const PREPARE_AGAIN: Duration = Duration::from_millis(100);
 
-/// The old holder looks so often which of its connections have ended.
+/// Interval at which the old holder checks which of its connections have ended.
 pub const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Neighbours may believe the old holder for so long although all of its connections have ended: the address is announced again
 /// after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STRAGGLERS: Duration = Duration::from_secs(3);
 
-/// Flows in one message: 36 bytes each over IPv6, below the bound of a word between nodes (32 KiB).
+/// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
 pub const FLOWS_IN_WORD: usize = 800;
 
-/// Messages with flows that are on the way without a confirmation: a quarter of the queue between the nodes' threads.
+/// Maximum unconfirmed messages with flows: a quarter of the queue between the nodes' threads.
 pub const WORDS_ON_THE_WAY: usize = 16;
 
-/// What one node says to the other about a transfer.
+/// A message between the two nodes of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Said {
     /// The old holder is about to move the address.

@@ -1,4 +1,4 @@
-//! The new holder's part.
+//! The target of a transfer: the state machine of the new holder.
 
 use std::net::IpAddr;
 
@@ -19,7 +19,7 @@ enum Step {
     Ended,
 }
 
-/// What the driver is to do.
+/// An action for the new holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Taking {
     /// Answer.
@@ -66,7 +66,7 @@ impl Taker {
         }
     }
 
-    /// Another program has taken the address from the old holder, and gives it to this node, or has already.
+    /// Begins a transfer for an address that another program moves, or has moved, to this node.
     #[must_use]
     pub fn begin_unasked(now: Time) -> Self {
         Self { unasked: true, next_look: Some(now + TAKE_MAX), ..Self::begin() }
@@ -95,7 +95,7 @@ impl Taker {
         self.unasked && self.step == Step::Taken && self.lists >= LISTS
     }
 
-    /// Another program has moved the address, or will.
+    /// Whether another program moves the address.
     #[must_use]
     pub fn is_unasked(&self) -> bool {
         self.unasked
@@ -147,7 +147,7 @@ impl Taker {
         }
     }
 
-    /// The old holder has said something. `addresses`: of the virtual router; flows of another are refused.
+    /// Handles a message of the old holder. Flows that are not for the virtual router's `addresses` are refused.
     pub fn hear(&mut self, now: Time, said: Said, addresses: &[IpAddr]) -> Vec<Taking> {
         let learns = self.learns();
         match (said, self.step) {

@@ -290,7 +290,7 @@ impl fmt::Display for WatchEvent {
         match self {
             Self::Appeared { holder, priority, gap: Some(gap), .. } => {
                 let ms = gap.as_millis();
-                write!(f, "{holder} ({priority}) holds the address, {ms} ms after the last word of the former holder")
+                write!(f, "{holder} ({priority}) holds the address, {ms} ms after the former holder's last advertisement")
             }
             Self::Appeared { holder, priority, gap: None, .. } => write!(f, "{holder} ({priority}) holds the address"),
             Self::Changed { from, to, priority, change, .. } => {
@@ -301,10 +301,10 @@ impl fmt::Display for WatchEvent {
                 };
                 write!(f, "{to} ({priority}) holds the address instead of {from}, {how}")
             }
-            Self::Resigned { holder, .. } => write!(f, "{holder} resigned; nobody holds the address"),
+            Self::Resigned { holder, .. } => write!(f, "{holder} resigned; the address has no holder"),
             Self::TimedOut { holder, silent, .. } => {
                 let ms = silent.as_millis();
-                write!(f, "{holder} is silent for {ms} ms (crash or cut, no resignation); nobody holds the address")
+                write!(f, "{holder} is silent for {ms} ms (crash or cut, no resignation); the address has no holder")
             }
             Self::SecondHolder { holder, rival, .. } => write!(f, "two nodes claim the address: {holder}, and {rival} as well"),
             Self::SecondHolderGone { rival, .. } => write!(f, "{rival} no longer claims the address"),
@@ -313,7 +313,7 @@ impl fmt::Display for WatchEvent {
                 write!(f, "the address moved {changes} times in {} s", window.as_secs())
             }
             Self::NothingHeard { .. } => f.write_str(
-                "no valid advertisement heard: nobody holds the address, or its speakers use unicast, which cannot \
+                "no valid advertisement received: the address has no holder, or its speakers use unicast, which cannot \
                  be observed here",
             ),
             Self::Anomaly { source, anomaly, suppressed, .. } => {
@@ -344,11 +344,11 @@ impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Discarded(reason) => write!(f, "discarded: {reason}"),
-            Self::Unproven(reason) => write!(f, "heard all the same, mode enforce would discard it: {reason}"),
+            Self::Unproven(reason) => write!(f, "accepted, but mode enforce would discard it: {reason}"),
             Self::ClockDrift { ahead_s, window_s } if is_far(*ahead_s, *window_s) => write!(
                 f,
                 "a node's clock is {} this node's, and {window_s} s are allowed: one of the clocks is wrong (NTP puts it right). Its \
-                 advertisements count only because it has told its time over the cluster's own connection",
+                 advertisements count only because it has reported its time over the cluster's own connection",
                 apart(*ahead_s)
             ),
             Self::ClockDrift { ahead_s, window_s } => write!(
@@ -387,7 +387,7 @@ impl fmt::Display for Anomaly {
             }
             Self::OtherAnswers(mac) => write!(
                 f,
-                "{mac} says that it has the address, beside the holder: hosts may reach the wrong node (an address left \
+                "{mac} claims the address, beside the holder: hosts may reach the wrong node (an address left \
                  behind, or a conflict)"
             ),
             Self::OwnAddressClaimed(address) => {

@@ -129,7 +129,7 @@ pub struct ValidAdvert {
     pub message: Message,
 }
 
-/// What came of a packet.
+/// The result of inspecting a packet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
     /// To be reported.
@@ -512,8 +512,8 @@ impl Watcher {
         self.get(index).unwrap_or_else(|| &self.routers[index].view)
     }
 
-    /// Every address that was heard to be virtual, and when that was last: those of configured virtual routers that somebody
-    /// else held, and those of the others on the segment, without this node's own. One may be there more than once.
+    /// Every address seen as virtual, and when it was last seen: those of configured virtual routers that another node
+    /// held, and those of other routers on the segment, without this node's own. There may be duplicates.
     pub fn heard_addresses(&self) -> impl Iterator<Item = (IpAddr, Time)> {
         let routers = self.routers.iter().chain(self.second.values());
         let known =

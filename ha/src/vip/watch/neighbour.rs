@@ -15,10 +15,10 @@ use cygnet_netlink::wire::{Error, Mac, arp, ip, ndp};
 
 use crate::time::Time;
 
-/// How many MACs are remembered for one virtual router; with more, the one heard longest ago is forgotten.
+/// Maximum MACs remembered for one virtual router; the least recently seen is evicted.
 pub const ANSWERS_KEPT: usize = 8;
 
-/// Somebody who says that it has the address.
+/// A host that claims the address by ARP or NDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Where the address is, by its word.

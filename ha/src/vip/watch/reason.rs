@@ -117,7 +117,7 @@ impl std::fmt::Display for Reason {
                 "no authentication trailer: the sender has no keys, or is set to receive only (or it is forged)",
             ),
             Self::AuthReplay => {
-                f.write_str("signed under a key of ours, but heard before: an old advertisement was sent again (replay)")
+                f.write_str("signed under a key of ours, but seen before: an old advertisement was sent again (replay)")
             }
             Self::AuthType => f.write_str("another type of authentication than is configured here"),
             Self::AuthUnknownKey { id } => {
@@ -128,7 +128,7 @@ impl std::fmt::Display for Reason {
             }
             Self::IntervalMismatch => f.write_str("another advertisement interval than is configured here"),
             Self::NotAPeer => f.write_str("the sender is none of the configured `peers`"),
-            Self::OwnSource => f.write_str("somebody else sends with an address of this node as source"),
+            Self::OwnSource => f.write_str("another host sends with an address of this node as source"),
             Self::Password => f.write_str("wrong password"),
             Self::PeerTtl => f.write_str("the TTL is below `min_ttl`: it comes from too far away"),
             Self::Replay => f.write_str("an old advertisement was sent again (replay)"),

@@ -35,7 +35,7 @@ pub const SENDERS_KEPT: usize = 16;
 pub const FLAPPING_CHANGES: usize = 4;
 /// ... within this time are reported as flapping.
 pub const FLAPPING_WINDOW: Duration = Duration::from_secs(30);
-/// After so many intervals without any valid advertisement since the start it is said that nothing is heard.
+/// Silence is reported after this many intervals without a valid advertisement since the start.
 const NOTHING_HEARD_INTERVALS: u32 = 4;
 
 /// Who holds a virtual address.
@@ -130,7 +130,7 @@ impl Router {
         self.senders.iter().filter_map(Sender::last_counter)
     }
 
-    /// Something valid was heard over the other family.
+    /// Records a valid advertisement over the other address family.
     pub(super) fn hear_beside(&mut self) {
         self.view.valid += 1;
         self.nothing_heard_at = None;
@@ -244,7 +244,7 @@ impl Router {
         anomalies
     }
 
-    /// Somebody says by ARP or neighbour advertisement that it has the address.
+    /// Handles a claim for the address by ARP or neighbour advertisement.
     pub(super) fn answered(&mut self, now: Time, mac: Mac) -> Option<Anomaly> {
         neighbour::note(&mut self.view.answers, now, mac);
         let speakers = || self.senders.iter().filter(|sender| sender.active);

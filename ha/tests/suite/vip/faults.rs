@@ -18,7 +18,7 @@ fn a_deleted_address_comes_back_and_a_foreign_claim_is_answered() {
 
         lab.ip("-n a addr del 192.0.2.100/32 dev eth0");
         wait("it is added again", || lab.has("a"));
-        wait("a says so", || lab.says("a", "somebody else removed it"));
+        wait("a says so", || lab.says("a", "another program removed it"));
 
         // A host that believes another node: the claim of a worse one heals it.
         wait("the announcements of the take-over are out", || lab.view("a").role_age_ms > 1_500);
@@ -94,7 +94,7 @@ fn a_lone_node_that_was_frozen_puts_the_address_back_and_says_why_it_was_gone() 
         wait("it is back", || lab.has("a"));
         println!("back {} ms after it woke", begin.elapsed().as_millis());
         wait("the operator is told", || lab.says("a", "because this process did not run for"));
-        assert!(!lab.says("a", "somebody else"), "{:?}", lab.events("a"));
+        assert!(!lab.says("a", "another program"), "{:?}", lab.events("a"));
         assert!(!lab.says("a", "gives up"), "{:?}", lab.events("a"));
         wait("hosts know it", || {
             lab.ask();
@@ -170,9 +170,9 @@ fn a_process_that_takes_over_and_dies_leaves_the_address_until_its_guard_is_arme
             wait("its guard has ended", || guard.iter().all(is_gone));
         };
         die(&mut lab, false);
-        assert!(lab.has("a") && !lab.says("a", "somebody else removed it"), "{:?}", lab.events("a"));
+        assert!(lab.has("a") && !lab.says("a", "another program removed it"), "{:?}", lab.events("a"));
         die(&mut lab, true);
-        wait("its guard took the address away", || lab.says("a", "somebody else removed it"));
+        wait("its guard took the address away", || lab.says("a", "another program removed it"));
     });
 }
 
