@@ -8,9 +8,9 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::Protocol;
 use cygnet_ha::vip::auth::{AuthMode, AuthSettings, Freshness};
-use cygnet_ha::vip::peers::word::Word;
+use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::watch::{
-    ANSWERS_KEPT, PROVEN_KEPT, SENDERS_KEPT, STRANGERS_KEPT, WatchSettings, Watcher,
+    CLAIMANTS_MAX, PROVEN_KEPT, SENDERS_KEPT, STRANGERS_KEPT, WatchSettings, Watcher,
 };
 use cygnet_netlink::wire::trailer::{Key, Stamp};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
@@ -153,7 +153,7 @@ pub fn watch(bytes: &[u8]) {
             assert!(view.holder.is_some() || view.rivals.is_empty(), "a claim without a holder");
             assert!(view.holder.is_none_or(|holder| !view.rivals.contains(&holder.source)));
             assert!(view.holder.is_none_or(|holder| !own.contains(&holder.source)));
-            assert!(view.answers.len() <= ANSWERS_KEPT);
+            assert!(view.answers.len() <= CLAIMANTS_MAX);
             // Names are words of this program: their number is its, whatever is on the wire.
             assert!(view.anomalies.iter().count() <= NAMES_MAX && view.discarded.len() <= NAMES_MAX);
             assert!(view.rhythm.adverts <= view.valid);
@@ -167,9 +167,9 @@ pub fn watch(bytes: &[u8]) {
 }
 
 /// Any bytes as a word between the elections of two nodes, or as a last word: what is understood means the same again.
-pub fn word(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) {
     let _ = cygnet_netlink::guard::seal_of(bytes);
-    if let Some(word) = Word::decode(bytes) {
-        assert_eq!(Word::decode(&word.encode()), Some(word));
+    if let Some(message) = PeerMessage::decode(bytes) {
+        assert_eq!(PeerMessage::decode(&message.encode()), Some(message));
     }
 }

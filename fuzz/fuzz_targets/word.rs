@@ -4,4 +4,4 @@
 #[allow(dead_code, reason = "shared by two targets")]
 mod watch;
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| watch::word(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| watch::message(bytes));

@@ -92,7 +92,7 @@ impl Capture {
     /// Only the first [`NEIGHBOURS_MAX`] addresses are watched.
     ///
     /// Errors: the kernel refuses the filter (`ENOMEM`); the previous filter stays.
-    pub fn hear_neighbours(&self, addresses: &[IpAddr]) -> io::Result<()> {
+    pub fn watch_neighbours(&self, addresses: &[IpAddr]) -> io::Result<()> {
         SockRef::from(self.socket.get_ref()).attach_filter(&filter::program(addresses))
     }
 

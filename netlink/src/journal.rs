@@ -37,7 +37,7 @@ pub fn prioritised(priority: Priority, text: &str) -> String {
 }
 
 /// Writes `text` to standard error, with its priority if that is the journal. Does not panic if the stream is closed.
-pub fn tell(priority: Priority, text: &str) {
+pub fn log(priority: Priority, text: &str) {
     let text = if is_stderr() { prioritised(priority, text) } else { format!("{text}\n") };
     // If this fails, there is no other place to report to.
     let _ = io::stderr().write_all(text.as_bytes());

@@ -69,7 +69,7 @@ impl Netfilter {
     }
 
     /// Sends messages. `answer` gets the sequence number of each acknowledged one, and 0 or its error.
-    pub(crate) fn ask(&self, messages: &[u8], mut answer: impl FnMut(u32, i32)) -> io::Result<()> {
+    pub(crate) fn request(&self, messages: &[u8], mut answer: impl FnMut(u32, i32)) -> io::Result<()> {
         self.exchange(messages, |message| {
             if let Some(code) = message.answer() {
                 answer(message.sequence, code);

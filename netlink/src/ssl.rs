@@ -27,9 +27,9 @@ use openssl::x509::store::X509StoreBuilderRef;
 use openssl_sys as ffi;
 
 pub use channel::{Channel, Failure, Wire};
-pub use clients::ask_clients;
 #[cfg(not(feature = "fast-tls"))]
 pub use clients::end_with_certificate;
+pub use clients::request_client_certificates;
 pub use memory::{manage_memory, reusing_memory};
 
 /// Length of a ticket key's name, which starts each ticket in clear text (RFC 5077 section 4), bytes.
@@ -126,7 +126,7 @@ impl TicketKeys {
 
 /// Return value of the ticket callback.
 #[derive(Clone, Copy)]
-enum Answer {
+enum TicketStatus {
     Failed = -1,
     Unknown = 0,
     Ready = 1,
@@ -205,17 +205,17 @@ unsafe extern "C" fn ticket_key(
     // SAFETY: the library's own context, not shared during this call.
     let cipher = unsafe { CipherCtxRef::from_ptr_mut(cipher) };
     let Some(keys) = keys_index().ok().and_then(|index| ssl.ssl_context().ex_data(index)) else {
-        return Answer::Failed as c_int;
+        return TicketStatus::Failed as c_int;
     };
     let keys = keys.0.load();
     let found = if seal == 1 { keys.first() } else { keys.iter().find(|key| key.name() == &*name) };
-    let Some(key) = found else { return Answer::Unknown as c_int };
+    let Some(key) = found else { return TicketStatus::Unknown as c_int };
     // SAFETY: `mac` is the library's own context, not shared during this call.
     let prepared = unsafe { prepare(key, name, iv, cipher, mac, seal == 1) };
     match prepared {
-        Err(_) => Answer::Failed as c_int,
-        Ok(()) if keys.first() == Some(key) => Answer::Ready as c_int,
-        Ok(()) => Answer::Renew as c_int,
+        Err(_) => TicketStatus::Failed as c_int,
+        Ok(()) if keys.first() == Some(key) => TicketStatus::Ready as c_int,
+        Ok(()) => TicketStatus::Renew as c_int,
     }
 }
 

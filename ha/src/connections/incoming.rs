@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use super::table::{Buckets, Table};
-use super::wire::{Head, Heard};
+use super::wire::{Ack, Head};
 
 /// The connections that a peer claims, and how complete this copy is.
 #[derive(Debug)]
@@ -13,7 +13,7 @@ pub(super) struct Incoming {
     /// The virtual addresses that the peer holds.
     pub(super) held: BTreeSet<IpAddr>,
     /// A frame has arrived since the peer connected.
-    heard: bool,
+    has_received: bool,
     session: u32,
     sequence: u32,
     missed: u32,
@@ -39,7 +39,7 @@ impl Incoming {
         Self {
             table: Table::new(0),
             held: BTreeSet::new(),
-            heard: false,
+            has_received: false,
             session: 0,
             sequence: 0,
             missed: 0,
@@ -56,15 +56,15 @@ impl Incoming {
 
     /// Marks the peer as disconnected, and keeps its connections.
     pub(super) fn disconnect(&mut self) {
-        (self.heard, self.acknowledge) = (false, false);
+        (self.has_received, self.acknowledge) = (false, false);
         (self.level, self.whole, self.everywhere) = (false, false, false);
         self.held.clear();
     }
 
     /// Whether to apply the parts of a frame: false if it is older than an earlier one.
     pub(super) fn accept(&mut self, head: &Head) -> bool {
-        if !self.heard || (self.table.seed(), self.session) != (head.seed, head.session) {
-            self.heard = true;
+        if !self.has_received || (self.table.seed(), self.session) != (head.seed, head.session) {
+            self.has_received = true;
             self.session = head.session;
             (self.sequence, self.missed) = (0, 0);
             self.wrong = Buckets::default();
@@ -96,13 +96,13 @@ impl Incoming {
     }
 
     /// Records that the peer has sent the whole bucket again.
-    pub(super) fn mended(&mut self, bucket: usize) {
+    pub(super) fn mark_repaired(&mut self, bucket: usize) {
         self.wrong.set(bucket, false);
     }
 
     /// Builds the acknowledgement. `missing`: the copies that this node's kernel refuses.
-    pub(super) fn heard(&self, missing: usize) -> Option<Heard> {
-        self.heard.then(|| Heard {
+    pub(super) fn ack(&self, missing: usize) -> Option<Ack> {
+        self.has_received.then(|| Ack {
             seed: self.table.seed(),
             session: self.session,
             sequence: self.sequence,

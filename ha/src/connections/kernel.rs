@@ -49,7 +49,7 @@ impl Kernel {
     }
 
     /// Marks a connection for review, with the route that the kernel has reported.
-    fn says(&mut self, key: Key, has: Option<Route>) {
+    fn report(&mut self, key: Key, has: Option<Route>) {
         self.touched.push((key, has, true));
     }
 
@@ -73,9 +73,9 @@ impl Connections {
         if let Some(ended) = &mut self.kernel.ended {
             ended.remove(&key);
         }
-        self.vouch(now, key, route);
+        self.claim(now, key, route);
         if !self.kernel.touched.is_empty() {
-            self.kernel.says(key, Some(route));
+            self.kernel.report(key, Some(route));
         }
         if !self.holds(&key) {
             self.review(now);
@@ -114,7 +114,7 @@ impl Connections {
         for key in keys {
             // The kernel has its own connections, unless they are copies that this node has taken over.
             if refused.contains(&key) || self.own.get(&self.endpoints, &key).is_none() {
-                self.kernel.says(key, None);
+                self.kernel.report(key, None);
             }
         }
         (self.kernel.refused[1], self.kernel.missing) = (refused, 0);
@@ -161,13 +161,13 @@ impl Connections {
         let gone: Vec<Key> = self.own.iter().filter(|item| !item.seen).map(|item| item.key).collect();
         for key in gone {
             self.disown(now, key);
-            self.kernel.says(key, None);
+            self.kernel.report(key, None);
         }
         let told = self.nodes.values().flat_map(|node| node.incoming.table.iter());
         let lacking: HashSet<Key> = told.filter(|item| !item.seen).map(|item| item.key).collect();
         for key in lacking {
             if self.own.get(&self.endpoints, &key).is_none() {
-                self.kernel.says(key, None);
+                self.kernel.report(key, None);
             }
         }
     }
@@ -179,21 +179,21 @@ impl Connections {
         }
         let own = self.own.get(&self.endpoints, &key).is_some();
         if own || self.holds(&key) {
-            self.vouch(now, key, route);
+            self.claim(now, key, route);
             return;
         }
         if self.wanted(&key).is_some() {
-            self.kernel.says(key, Some(route));
+            self.kernel.report(key, Some(route));
             return;
         }
         let Some(address) = self.address(&key) else { return };
         if self.lost.get(&address).is_some_and(|lost| now.since(*lost) < AFTERMATH) {
             // The event for its start was missed.
-            self.vouch(now, key, route);
+            self.claim(now, key, route);
             self.review(now);
         } else if self.nodes.values().any(|node| node.incoming.whole && node.incoming.held.contains(&address))
         {
-            self.kernel.says(key, Some(route));
+            self.kernel.report(key, Some(route));
         }
     }
 

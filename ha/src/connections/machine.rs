@@ -118,13 +118,13 @@ impl Connections {
         let gained: BTreeSet<IpAddr> = addresses.difference(&self.held).copied().collect();
         let lost: BTreeSet<IpAddr> = self.held.difference(addresses).copied().collect();
         // The kernel has these already.
-        for key in self.told_of(&gained) {
+        for key in self.remote_keys(&gained) {
             if let Some(route) = self.wanted(&key) {
-                self.vouch(now, key, route);
+                self.claim(now, key, route);
             }
         }
         self.held.clone_from(addresses);
-        for key in self.told_of(&lost) {
+        for key in self.remote_keys(&lost) {
             self.kernel.assume(key, None);
         }
         self.lost.retain(|address, _| !addresses.contains(address));
@@ -137,7 +137,7 @@ impl Connections {
     }
 
     /// The connections of these addresses that only peers claim.
-    fn told_of(&self, addresses: &BTreeSet<IpAddr>) -> Vec<Key> {
+    fn remote_keys(&self, addresses: &BTreeSet<IpAddr>) -> Vec<Key> {
         if addresses.is_empty() {
             return Vec::new();
         }
@@ -157,7 +157,7 @@ impl Connections {
             node.incoming.table.iter().filter(|item| self.holds(&item.key)).copied().collect();
         for item in items {
             if self.own.get(&self.endpoints, &item.key).is_none() {
-                self.vouch(now, item.key, item.route);
+                self.claim(now, item.key, item.route);
                 self.kernel.assume(item.key, None);
             }
             if let Some(node) = self.nodes.get_mut(&id) {
@@ -194,7 +194,7 @@ impl Connections {
             }
             while outgoing.due(incoming.acknowledge) <= now {
                 incoming.acknowledge = false;
-                frames.push((*id, outgoing.frame(now, &view, incoming.heard(missing))));
+                frames.push((*id, outgoing.frame(now, &view, incoming.ack(missing))));
             }
         }
         Output { frames, steps: self.steps() }
@@ -253,14 +253,14 @@ impl Connections {
         });
         Figures {
             own: self.own.len() as u64,
-            told: self.told_len() as u64,
+            told: self.remote_len() as u64,
             refused: self.refused,
             missing: self.kernel.missing() as u64,
             nodes: nodes.collect(),
         }
     }
 
-    pub(super) fn told_len(&self) -> usize {
+    pub(super) fn remote_len(&self) -> usize {
         self.nodes.values().map(|node| node.incoming.table.len()).sum()
     }
 
@@ -288,11 +288,11 @@ impl Connections {
     }
 
     /// Adds a connection to this node's list, or counts it as refused if there is no room.
-    pub(super) fn vouch(&mut self, now: Time, key: Key, route: Route) {
+    pub(super) fn claim(&mut self, now: Time, key: Key, route: Route) {
         let room = self.own.len() < self.limit;
         match self.own.set(&self.endpoints, key, route, room) {
             Change::None => {}
-            Change::Done(bucket) => self.tell(now, key, bucket),
+            Change::Done(bucket) => self.notify_peers(now, key, bucket),
             Change::Refused => self.refused += 1,
         }
     }
@@ -300,11 +300,11 @@ impl Connections {
     /// Removes a connection from this node's list.
     pub(super) fn disown(&mut self, now: Time, key: Key) -> Option<Route> {
         let (route, bucket) = self.own.unset(&self.endpoints, &key)?;
-        self.tell(now, key, bucket);
+        self.notify_peers(now, key, bucket);
         Some(route)
     }
 
-    fn tell(&mut self, now: Time, key: Key, bucket: usize) {
+    fn notify_peers(&mut self, now: Time, key: Key, bucket: usize) {
         let nodes = self.nodes.values_mut().filter(|node| node.connected);
         nodes.for_each(|node| node.outgoing.change(key, bucket, now));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::endpoints::{Endpoints, Key};
 use super::table::{BUCKETS, Buckets, Table};
-use super::wire::{Head, Heard, Writer};
+use super::wire::{Ack, Head, Writer};
 use crate::time::Time;
 
 /// Maximum frames in flight to a peer: 64 KiB, or 50 ms at 10 Mbit/s. Data in the socket buffers delays Raft's
@@ -159,31 +159,31 @@ impl Outgoing {
     }
 
     /// Handles the peer's acknowledgement.
-    pub(super) fn acknowledge(&mut self, heard: &Heard, now: Time) {
+    pub(super) fn acknowledge(&mut self, ack: &Ack, now: Time) {
         let news = self.acknowledged..=self.sequence;
-        if heard.session != self.session || !news.contains(&heard.sequence) {
+        if ack.session != self.session || !news.contains(&ack.sequence) {
             return;
         }
-        self.acknowledged = heard.sequence;
-        (self.known, self.refused) = (heard.known, heard.refused);
-        while self.flight.front().is_some_and(|(sequence, _)| *sequence <= heard.sequence) {
+        self.acknowledged = ack.sequence;
+        (self.known, self.refused) = (ack.known, ack.refused);
+        while self.flight.front().is_some_and(|(sequence, _)| *sequence <= ack.sequence) {
             self.flight.pop_front();
         }
-        if heard.missed != self.missed {
-            self.lost += u64::from(heard.missed.wrapping_sub(self.missed));
-            self.missed = heard.missed;
+        if ack.missed != self.missed {
+            self.lost += u64::from(ack.missed.wrapping_sub(self.missed));
+            self.missed = ack.missed;
             // The contents of the lost frames are not kept; a full comparison finds the difference.
             (self.compare, self.held_due) = (u8::MAX, true);
             self.differs_since.get_or_insert(now);
         }
-        let wrong = heard.wrong.iter().flat_map(|wrong| wrong.iter());
+        let wrong = ack.wrong.iter().flat_map(|wrong| wrong.iter());
         // A bucket that was sent after the acknowledged frame may be correct by now.
-        for bucket in wrong.filter(|bucket| self.sent_in[*bucket] <= heard.sequence) {
+        for bucket in wrong.filter(|bucket| self.sent_in[*bucket] <= ack.sequence) {
             self.stale.set(bucket, true);
             self.differs_since.get_or_insert(now);
         }
-        let compared = self.compare == 0 && self.compared_in <= heard.sequence;
-        if compared && heard.wrong.is_none() && !self.stale.any() {
+        let compared = self.compare == 0 && self.compared_in <= ack.sequence;
+        if compared && ack.wrong.is_none() && !self.stale.any() {
             self.differs_since = None;
         }
     }
@@ -209,7 +209,7 @@ impl Outgoing {
     }
 
     /// Builds the next frame. Call it when one is due.
-    pub(super) fn frame(&mut self, now: Time, node: &View<'_>, heard: Option<Heard>) -> Vec<u8> {
+    pub(super) fn frame(&mut self, now: Time, node: &View<'_>, ack: Option<Ack>) -> Vec<u8> {
         let mut writer = Writer::new(node.endpoints);
         let mut counted = false;
         if self.answers && self.sequence - self.acknowledged < WINDOW {
@@ -234,7 +234,7 @@ impl Outgoing {
             everywhere: node.everywhere,
             lacking: node.lacking,
             missed: self.missed,
-            heard,
+            ack,
         })
     }
 

@@ -10,7 +10,7 @@ use super::wire::{Frame, Part, read};
 use crate::time::Time;
 
 /// Time that a new holder has to send the connections that it has taken over to all other nodes.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TAKEOVER_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Connections {
     /// Handles a peer's frame. A malformed one is dropped, as if it had been lost.
@@ -25,8 +25,8 @@ impl Connections {
             node.outgoing.renew(self.sessions, now);
         }
         node.outgoing.answers = true;
-        if let Some(heard) = head.heard.as_ref().filter(|heard| heard.seed == self.own.seed()) {
-            node.outgoing.acknowledge(heard, now);
+        if let Some(ack) = head.ack.as_ref().filter(|ack| ack.seed == self.own.seed()) {
+            node.outgoing.acknowledge(ack, now);
         }
         if !node.incoming.accept(&head) {
             return;
@@ -75,18 +75,18 @@ impl Connections {
             }
             Part::Bucket(bucket, items) => {
                 let items = items.into_iter().filter_map(|item| Some((key(item.key)?, route(item.route)?)));
-                self.told_bucket(now, from, bucket, items.collect());
+                self.apply_bucket(now, from, bucket, items.collect());
             }
             Part::Set(changed, new) => {
                 if let (Some(key), Some(route)) = (key(changed), route(new)) {
-                    self.told(now, from, key, Some(route));
+                    self.apply_change(now, from, key, Some(route));
                 } else {
                     self.refuse(from);
                 }
             }
             Part::Unset(changed) => {
                 if let Some(key) = key(changed) {
-                    self.told(now, from, key, None);
+                    self.apply_change(now, from, key, None);
                 }
             }
         }
@@ -105,25 +105,25 @@ impl Connections {
                 && self.own.get(&self.endpoints, &item.key).is_none()
         };
         let orphans: Vec<Item> = node.incoming.table.iter().filter(is_orphan).copied().collect();
-        orphans.into_iter().for_each(|item| self.vouch(now, item.key, item.route));
+        orphans.into_iter().for_each(|item| self.claim(now, item.key, item.route));
         self.review(now);
     }
 
     /// Replaces one bucket of a peer's list.
-    fn told_bucket(&mut self, now: Time, from: u64, bucket: usize, items: Vec<(Key, Route)>) {
+    fn apply_bucket(&mut self, now: Time, from: u64, bucket: usize, items: Vec<(Key, Route)>) {
         let Some(node) = self.nodes.get_mut(&from) else { return };
-        node.incoming.mended(bucket);
+        node.incoming.mark_repaired(bucket);
         let keys: BTreeSet<Key> = items.iter().map(|(key, _)| *key).collect();
         let known = node.incoming.table.items(bucket).iter().map(|item: &Item| item.key);
         let gone: Vec<Key> = known.filter(|key| !keys.contains(key)).collect();
-        gone.into_iter().for_each(|key| self.told(now, from, key, None));
-        items.into_iter().for_each(|(key, route)| self.told(now, from, key, Some(route)));
+        gone.into_iter().for_each(|key| self.apply_change(now, from, key, None));
+        items.into_iter().for_each(|(key, route)| self.apply_change(now, from, key, Some(route)));
     }
 
     /// Adds a connection to a peer's list, or removes it if `route` is `None`.
-    fn told(&mut self, now: Time, from: u64, key: Key, route: Option<Route>) {
+    fn apply_change(&mut self, now: Time, from: u64, key: Key, route: Option<Route>) {
         let before = self.wanted(&key);
-        let room = self.told_len() < self.limit;
+        let room = self.remote_len() < self.limit;
         let Some(node) = self.nodes.get_mut(&from) else { return };
         let table = &mut node.incoming.table;
         if let Some(route) = route {
@@ -133,7 +133,7 @@ impl Connections {
                 Change::Refused => return self.refuse(from),
             }
             if before.is_none() && self.holds(&key) {
-                self.vouch(now, key, route);
+                self.claim(now, key, route);
             }
         } else if table.unset(&self.endpoints, &key).is_none() {
             return;
@@ -153,7 +153,7 @@ impl Connections {
     fn settle(&mut self, now: Time, holder: u64) {
         let Some(node) = self.nodes.get(&holder) else { return };
         let Some(since) = node.review else { return };
-        let all = node.incoming.everywhere || now.since(since) >= PATIENCE;
+        let all = node.incoming.everywhere || now.since(since) >= TAKEOVER_SYNC_TIMEOUT;
         if !(node.incoming.whole && all && node.outgoing.is_settled()) {
             return;
         }
@@ -177,8 +177,8 @@ impl Connections {
             return;
         }
         for (id, item) in left {
-            if self.wanted(&item.key).is_some() && !self.vouched_by_others(id, &item.key) {
-                self.vouch(now, item.key, item.route);
+            if self.wanted(&item.key).is_some() && !self.is_claimed_by_others(id, &item.key) {
+                self.claim(now, item.key, item.route);
             }
             if let Some(node) = self.nodes.get_mut(&id) {
                 node.incoming.table.unset(&self.endpoints, &item.key);
@@ -187,7 +187,7 @@ impl Connections {
     }
 
     /// Whether this node, or a peer other than `id`, claims a connection.
-    fn vouched_by_others(&self, id: u64, key: &Key) -> bool {
+    fn is_claimed_by_others(&self, id: u64, key: &Key) -> bool {
         let others = self.nodes.iter().filter(|(other, _)| **other != id);
         let told = others.map(|(_, node)| &node.incoming.table);
         std::iter::once(&self.own).chain(told).any(|table| table.get(&self.endpoints, key).is_some())

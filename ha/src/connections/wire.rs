@@ -24,7 +24,7 @@ const HELD_MAX: usize = 1024;
 
 const WHOLE: u8 = 1;
 const COUNTED: u8 = 2;
-const HEARD: u8 = 4;
+const ACK: u8 = 4;
 const WRONG: u8 = 8;
 const EVERYWHERE: u8 = 16;
 const LEVEL: u8 = 32;
@@ -57,12 +57,12 @@ pub(super) struct Head {
     pub(super) lacking: bool,
     pub(super) missed: u32,
     /// The sender's acknowledgement of the receiver's frames.
-    pub(super) heard: Option<Heard>,
+    pub(super) ack: Option<Ack>,
 }
 
 /// An acknowledgement.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Heard {
+pub(super) struct Ack {
     pub(super) seed: u64,
     pub(super) session: u32,
     /// The last frame received.
@@ -185,23 +185,23 @@ impl<'e> Writer<'e> {
 
     pub(super) fn finish(self, head: &Head) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(80 + self.addresses.len() + self.parts.len());
-        let wrong = head.heard.as_ref().and_then(|heard| heard.wrong.as_ref());
+        let wrong = head.ack.as_ref().and_then(|ack| ack.wrong.as_ref());
         let flag = |on: bool, flag: u8| if on { flag } else { 0 };
         bytes.push(VERSION);
         bytes.push(
             flag(head.whole, WHOLE)
                 | flag(head.level, LEVEL)
                 | flag(head.counted, COUNTED)
-                | flag(head.heard.is_some(), HEARD)
+                | flag(head.ack.is_some(), ACK)
                 | flag(wrong.is_some(), WRONG)
                 | flag(head.everywhere, EVERYWHERE)
                 | flag(head.lacking, LACKING),
         );
         bytes.extend_from_slice(&head.seed.to_le_bytes());
         [head.session, head.sequence, head.missed].iter().for_each(|number| put(&mut bytes, *number));
-        if let Some(heard) = &head.heard {
-            bytes.extend_from_slice(&heard.seed.to_le_bytes());
-            let numbers = [heard.session, heard.sequence, heard.missed, heard.known, heard.refused];
+        if let Some(ack) = &head.ack {
+            bytes.extend_from_slice(&ack.seed.to_le_bytes());
+            let numbers = [ack.session, ack.sequence, ack.missed, ack.known, ack.refused];
             numbers.iter().for_each(|number| put(&mut bytes, *number));
             wrong.iter().for_each(|wrong| bytes.extend(wrong.bytes()));
         }
@@ -307,10 +307,10 @@ impl Reader<'_> {
             whole: has(WHOLE),
             everywhere: has(EVERYWHERE),
             lacking: has(LACKING),
-            heard: None,
+            ack: None,
         };
-        if has(HEARD) {
-            let mut heard = Heard {
+        if has(ACK) {
+            let mut ack = Ack {
                 seed: u64::from_le_bytes(self.take()?),
                 session: self.number()?,
                 sequence: self.number()?,
@@ -321,9 +321,9 @@ impl Reader<'_> {
             };
             if has(WRONG) {
                 let wrong = self.take::<{ Buckets::BYTES }>()?;
-                heard.wrong = Buckets::read(&wrong).map(Box::new);
+                ack.wrong = Buckets::read(&wrong).map(Box::new);
             }
-            head.heard = Some(heard);
+            head.ack = Some(ack);
         }
         Some(head)
     }

@@ -201,7 +201,7 @@ pub fn key_hash(public_der: &[u8]) -> [u8; 32] {
 ///
 /// # Errors
 /// Says why it does not count.
-pub fn judge(certificate: &X509Ref, authority: &X509Ref) -> Result<Who, String> {
+pub fn verify_peer(certificate: &X509Ref, authority: &X509Ref) -> Result<Who, String> {
     let internal = |error: ErrorStack| error.to_string();
     let key = authority.public_key().map_err(internal)?;
     if !certificate.verify(&key).unwrap_or(false) {
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn a_certificate_tells_whose_it_is() {
         let authority = Authority::create("demo").unwrap();
-        let who = judge(&node(&authority, CERTIFICATE_DAYS), &authority.certificate).unwrap();
+        let who = verify_peer(&node(&authority, CERTIFICATE_DAYS), &authority.certificate).unwrap();
         assert_eq!(who, Who { cluster: "demo".into(), id: 2, name: "lb2".into() });
     }
 
@@ -279,7 +279,7 @@ mod tests {
         let public = PKey::public_key_from_der(&new_key().unwrap().public_key_to_der().unwrap()).unwrap();
         let anna = authority.sign_user(&public, "demo", "anna", 90).unwrap();
         assert_eq!(user(&anna).as_deref(), Some("anna"));
-        let reason = judge(&anna, &authority.certificate).unwrap_err();
+        let reason = verify_peer(&anna, &authority.certificate).unwrap_err();
         assert!(reason.contains("names no node"), "{reason}");
         assert_eq!(user(&node(&authority, 10)), None);
         assert_eq!(user(&authority.certificate), None);
@@ -289,9 +289,9 @@ mod tests {
     fn a_certificate_of_another_authority_or_of_yesterday_does_not_count() {
         let authority = Authority::create("demo").unwrap();
         let other = Authority::create("demo").unwrap();
-        let reason = judge(&node(&other, 10), &authority.certificate).unwrap_err();
+        let reason = verify_peer(&node(&other, 10), &authority.certificate).unwrap_err();
         assert!(reason.contains("not from this cluster's authority"), "{reason}");
-        let reason = judge(&node(&authority, -1), &authority.certificate).unwrap_err();
+        let reason = verify_peer(&node(&authority, -1), &authority.certificate).unwrap_err();
         assert!(reason.contains("has ended on"), "{reason}");
     }
 
@@ -328,7 +328,7 @@ mod tests {
         // Whatever the clock of the node says that signs: it counts at once.
         let signed = node(&authority, CERTIFICATE_DAYS);
         assert!(signed.not_before() == authority.certificate.not_before());
-        assert!(judge(&signed, &authority.certificate).is_ok());
+        assert!(verify_peer(&signed, &authority.certificate).is_ok());
     }
 
     #[test]
@@ -336,7 +336,7 @@ mod tests {
         let authority = Authority::create("demo").unwrap();
         let pem = authority.certificate.to_pem().unwrap();
         let back = Authority::from_pem(&pem, &authority.key_pem().unwrap()).unwrap();
-        assert!(judge(&node(&back, 10), &authority.certificate).is_ok());
+        assert!(verify_peer(&node(&back, 10), &authority.certificate).is_ok());
         let other = Authority::create("demo").unwrap();
         assert!(Authority::from_pem(&pem, &other.key_pem().unwrap()).is_err());
     }

@@ -127,7 +127,7 @@ impl<S: LogStore> Core<S> {
         self.stand_aside();
         self.lengthen_term_alone();
         self.node.tick();
-        let telling = self.tell_contradiction();
+        let telling = self.report_contradiction();
         self.telling.extend(telling);
         if self.ticks.is_multiple_of(HAND_OVER_TICKS) {
             self.hand_over();
@@ -154,10 +154,10 @@ impl<S: LogStore> Core<S> {
         let (kind, state) = checked?;
         self.may_speak(from, kind)?;
         if kind == MessageType::MsgUnreachable {
-            self.hear_contradiction(from, &message);
+            self.on_contradiction(from, &message);
             return Ok(());
         }
-        if !self.may_answer(kind) {
+        if !self.may_serve_read(kind) {
             return Err(Rejected("a request for a node that is not the leader".to_owned()));
         }
         self.compare(from, kind, &message, state.as_ref())?;

@@ -22,7 +22,7 @@ use super::core::{AppliedEntry, Core};
 use super::credentials;
 use super::handle::Applied;
 use super::keeper::remember_members;
-use super::node::{Answer, Effects, Node, NodeSettings, Outgoing, Told};
+use super::node::{Effects, Node, NodeSettings, Notification, Outgoing, Response};
 use super::shared::{Input, Member, Order, Published, Reply, Shared};
 use super::store::redb::RedbStore;
 use crate::state::chronicle::BATCH_EVENTS_MAX;
@@ -91,7 +91,7 @@ impl Driver {
                 Err(RecvTimeoutError::Disconnected) => return,
             };
             let began = Instant::now();
-            self.node.look(self.shared.surroundings());
+            self.node.update(self.shared.surroundings());
             let mut taken = 0;
             while let Some((size, order)) = next {
                 self.shared.inbox_taken(size);
@@ -108,7 +108,7 @@ impl Driver {
     }
 
     fn begin(&mut self) {
-        self.node.look(self.shared.surroundings());
+        self.node.update(self.shared.surroundings());
         self.guarded(|driver| driver.node.begin(driver.shared.now()));
         self.turn();
     }
@@ -180,7 +180,7 @@ impl Driver {
             self.shared.last.store(view.last, Ordering::Relaxed);
             self.shared.view.store(view);
         }
-        for Answer { to, result } in self.effects.answers.drain(..) {
+        for Response { to, result } in self.effects.answers.drain(..) {
             // Who asked may have gone away.
             let _ = to.send(result);
         }
@@ -232,8 +232,8 @@ impl Driver {
         }
     }
 
-    fn record(&self, told: Told) {
-        let Told { severity, subject, what, mut why, given_up } = told;
+    fn record(&self, told: Notification) {
+        let Notification { severity, subject, what, mut why, given_up } = told;
         let directory = &self.shared.settings.state_dir;
         let kept = given_up.filter(|given_up| {
             credentials::write(directory, DISCARDED_FILE, given_up.text.as_bytes()).is_ok()

@@ -48,7 +48,7 @@ const JOIN_MAX: usize = 4 * 1024;
 /// Its answer: certificates, a key, and the members.
 const JOINED_MAX: usize = 64 * 1024;
 /// Maximum size of an election message: some 60 bytes for each of 256 virtual addresses, doubled.
-pub const WORD_MAX: usize = 32 * 1024;
+pub const ELECTION_MESSAGE_MAX: usize = 32 * 1024;
 /// The longest frame about connections that the kernel forwards: a version that does not know them passes over no longer one.
 pub const CONNECTIONS_MAX: usize = UNKNOWN_MAX;
 /// A frame of a kind that this version does not know.
@@ -91,7 +91,7 @@ pub struct Hello {
 
 /// The first frame of a node that has a token and wants to become a member.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct JoinAsk {
+pub struct JoinRequest {
     /// [`PROTOCOL`].
     #[prost(uint32, tag = "1")]
     pub protocol: u32,
@@ -123,7 +123,7 @@ pub struct JoinAsk {
 
 /// The response to a join request.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct JoinAnswer {
+pub struct JoinResponse {
     /// Why not, if not; all else is empty then.
     #[prost(string, optional, tag = "1")]
     pub refused: Option<String>,
@@ -180,14 +180,14 @@ pub enum Frame {
         to: u64,
     },
     /// Would this configuration work on your node?
-    PreflightAsk {
+    PreflightRequest {
         /// Comes back in the answer.
         id: u64,
         /// The configuration.
         text: String,
     },
     /// The answer.
-    PreflightAnswer {
+    PreflightResponse {
         /// Of the question.
         id: u64,
         /// Why not, if not.
@@ -201,9 +201,9 @@ pub enum Frame {
         bytes: Vec<u8>,
     },
     /// A node without a certificate wants to become a member.
-    JoinAsk(Box<JoinAsk>),
+    JoinRequest(Box<JoinRequest>),
     /// The answer.
-    JoinAnswer(Box<JoinAnswer>),
+    JoinResponse(Box<JoinResponse>),
     /// The sender holds the address, and would rather lead.
     Lead,
     /// Answers a hello: the cluster lives in a later epoch, follow it.
@@ -211,11 +211,11 @@ pub enum Frame {
     /// Answers a hello: the node was removed from the cluster.
     Removed,
     /// A member without the authority's key asks for a new certificate for its public key (DER).
-    CertificateAsk(Vec<u8>),
+    CertificateRequest(Vec<u8>),
     /// The certificate, PEM.
-    CertificateAnswer(Vec<u8>),
+    CertificateResponse(Vec<u8>),
     /// What the elections of two nodes have to say to each other; for their own code to read.
-    Word(Vec<u8>),
+    Election(Vec<u8>),
     /// What the nodes tell each other of connections that their kernels forward; for [`crate::connections`] to read.
     Connections(Vec<u8>),
     /// Nothing to say, still here.
@@ -257,18 +257,18 @@ const PROPOSE: u8 = 6;
 const SOFT: u8 = 7;
 const NOT_PROPOSED: u8 = 8;
 const TRANSFER: u8 = 9;
-const PREFLIGHT_ASK: u8 = 10;
-const PREFLIGHT_ANSWER: u8 = 11;
+const PREFLIGHT_REQUEST: u8 = 10;
+const PREFLIGHT_RESPONSE: u8 = 11;
 const REPORT: u8 = 12;
 const PING: u8 = 13;
-const JOIN_ASK: u8 = 20;
-const JOIN_ANSWER: u8 = 21;
+const JOIN_REQUEST: u8 = 20;
+const JOIN_RESPONSE: u8 = 21;
 const LEAD: u8 = 22;
 const BEHIND: u8 = 23;
 const REMOVED: u8 = 24;
-const CERTIFICATE_ASK: u8 = 25;
-const CERTIFICATE_ANSWER: u8 = 26;
-const WORD: u8 = 32;
+const CERTIFICATE_REQUEST: u8 = 25;
+const CERTIFICATE_RESPONSE: u8 = 26;
+const ELECTION: u8 = 32;
 const CONNECTIONS: u8 = 33;
 
 /// Kind and length of the body, if a frame of this kind may be so long.
@@ -280,13 +280,13 @@ pub fn decode_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     let length = u32::from_be_bytes(length) as usize;
     let limit = match kind {
         HELLO | WELCOME | NOT_PROPOSED | TRANSFER | PING | LEAD | BEHIND | REMOVED => HELLO_MAX,
-        JOIN_ASK | CERTIFICATE_ASK => JOIN_MAX,
-        JOIN_ANSWER | CERTIFICATE_ANSWER => JOINED_MAX,
-        REFUSED | PREFLIGHT_ANSWER | REPORT => REPORT_MAX + 64,
+        JOIN_REQUEST | CERTIFICATE_REQUEST => JOIN_MAX,
+        JOIN_RESPONSE | CERTIFICATE_RESPONSE => JOINED_MAX,
+        REFUSED | PREFLIGHT_RESPONSE | REPORT => REPORT_MAX + 64,
         RAFT => RAFT_MAX,
         SNAPSHOT => SNAPSHOT_MAX,
-        PROPOSE | SOFT | PREFLIGHT_ASK => PROPOSAL_MAX,
-        WORD => WORD_MAX,
+        PROPOSE | SOFT | PREFLIGHT_REQUEST => PROPOSAL_MAX,
+        ELECTION => ELECTION_MESSAGE_MAX,
         CONNECTIONS => CONNECTIONS_MAX,
         _ => UNKNOWN_MAX,
     };
@@ -301,7 +301,7 @@ pub fn decode_first_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameErr
     let (kind, length) = decode_header(header)?;
     let limit = match kind {
         HELLO => HELLO_MAX,
-        JOIN_ASK => JOIN_MAX,
+        JOIN_REQUEST => JOIN_MAX,
         _ => 0,
     };
     within(kind, length, limit)
@@ -328,32 +328,32 @@ pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Frame>, FrameError> {
         SOFT => Frame::Soft(body.to_vec()),
         NOT_PROPOSED => Frame::NotProposed { sequence: small()?.number },
         TRANSFER => Frame::Transfer { to: small()?.number },
-        PREFLIGHT_ASK => {
+        PREFLIGHT_REQUEST => {
             let Small { number, text, .. } = small()?;
-            Frame::PreflightAsk { id: number, text: text.unwrap_or_default() }
+            Frame::PreflightRequest { id: number, text: text.unwrap_or_default() }
         }
-        PREFLIGHT_ANSWER => {
+        PREFLIGHT_RESPONSE => {
             let Small { number, text, .. } = small()?;
-            Frame::PreflightAnswer { id: number, problem: text }
+            Frame::PreflightResponse { id: number, problem: text }
         }
         REPORT => {
             let Small { number, bytes, .. } = small()?;
             Frame::Report { age_ms: number, bytes }
         }
         PING => Frame::Ping { mute: small()?.number != 0 },
-        JOIN_ASK => {
-            Frame::JoinAsk(Box::new(JoinAsk::decode(body).map_err(|error| garbled(error.to_string()))?))
-        }
-        JOIN_ANSWER => {
-            let answer = JoinAnswer::decode(body).map_err(|error| garbled(error.to_string()))?;
-            Frame::JoinAnswer(Box::new(answer))
+        JOIN_REQUEST => Frame::JoinRequest(Box::new(
+            JoinRequest::decode(body).map_err(|error| garbled(error.to_string()))?,
+        )),
+        JOIN_RESPONSE => {
+            let answer = JoinResponse::decode(body).map_err(|error| garbled(error.to_string()))?;
+            Frame::JoinResponse(Box::new(answer))
         }
         LEAD => Frame::Lead,
         BEHIND => Frame::Behind(Epoch::decode(body).map_err(|error| garbled(error.to_string()))?),
         REMOVED => Frame::Removed,
-        CERTIFICATE_ASK => Frame::CertificateAsk(body.to_vec()),
-        CERTIFICATE_ANSWER => Frame::CertificateAnswer(body.to_vec()),
-        WORD => Frame::Word(body.to_vec()),
+        CERTIFICATE_REQUEST => Frame::CertificateRequest(body.to_vec()),
+        CERTIFICATE_RESPONSE => Frame::CertificateResponse(body.to_vec()),
+        ELECTION => Frame::Election(body.to_vec()),
         CONNECTIONS => Frame::Connections(body.to_vec()),
         _ => return Ok(None),
     };
@@ -392,11 +392,11 @@ impl Frame {
                 Self::Raft(message) | Self::Snapshot(message) => message.encoded_len(),
                 Self::Propose(bytes)
                 | Self::Soft(bytes)
-                | Self::Word(bytes)
+                | Self::Election(bytes)
                 | Self::Connections(bytes)
                 | Self::Report { bytes, .. } => bytes.len(),
-                Self::PreflightAsk { text, .. } | Self::Refused(text) => text.len(),
-                Self::PreflightAnswer { problem, .. } => problem.as_ref().map_or(0, String::len),
+                Self::PreflightRequest { text, .. } | Self::Refused(text) => text.len(),
+                Self::PreflightResponse { problem, .. } => problem.as_ref().map_or(0, String::len),
                 _ => 64,
             }
     }
@@ -412,18 +412,18 @@ impl Frame {
             Self::Soft(_) => SOFT,
             Self::NotProposed { .. } => NOT_PROPOSED,
             Self::Transfer { .. } => TRANSFER,
-            Self::PreflightAsk { .. } => PREFLIGHT_ASK,
-            Self::PreflightAnswer { .. } => PREFLIGHT_ANSWER,
+            Self::PreflightRequest { .. } => PREFLIGHT_REQUEST,
+            Self::PreflightResponse { .. } => PREFLIGHT_RESPONSE,
             Self::Report { .. } => REPORT,
             Self::Ping { .. } => PING,
-            Self::JoinAsk(_) => JOIN_ASK,
-            Self::JoinAnswer(_) => JOIN_ANSWER,
+            Self::JoinRequest(_) => JOIN_REQUEST,
+            Self::JoinResponse(_) => JOIN_RESPONSE,
             Self::Lead => LEAD,
             Self::Behind(_) => BEHIND,
             Self::Removed => REMOVED,
-            Self::CertificateAsk(_) => CERTIFICATE_ASK,
-            Self::CertificateAnswer(_) => CERTIFICATE_ANSWER,
-            Self::Word(_) => WORD,
+            Self::CertificateRequest(_) => CERTIFICATE_REQUEST,
+            Self::CertificateResponse(_) => CERTIFICATE_RESPONSE,
+            Self::Election(_) => ELECTION,
             Self::Connections(_) => CONNECTIONS,
         }
     }
@@ -434,11 +434,11 @@ impl Frame {
         };
         let body = match self {
             Self::Welcome | Self::Lead | Self::Removed => return,
-            Self::JoinAsk(ask) => ask.encode_to_vec(),
-            Self::JoinAnswer(answer) => answer.encode_to_vec(),
+            Self::JoinRequest(ask) => ask.encode_to_vec(),
+            Self::JoinResponse(answer) => answer.encode_to_vec(),
             Self::Behind(epoch) => epoch.encode_to_vec(),
-            Self::CertificateAsk(key) => key.clone(),
-            Self::CertificateAnswer(pem) => pem.clone(),
+            Self::CertificateRequest(key) => key.clone(),
+            Self::CertificateResponse(pem) => pem.clone(),
             Self::Ping { mute } => small(u64::from(*mute), None, Vec::new()),
             Self::Hello(hello) => hello.encode_to_vec(),
             Self::Refused(reason) => small(0, Some(reason.clone()), Vec::new()),
@@ -446,14 +446,14 @@ impl Frame {
             Self::Snapshot(message) => return encode_snapshot(message, bytes),
             Self::Propose(content)
             | Self::Soft(content)
-            | Self::Word(content)
+            | Self::Election(content)
             | Self::Connections(content) => {
                 return bytes.extend_from_slice(content);
             }
             Self::NotProposed { sequence } => small(*sequence, None, Vec::new()),
             Self::Transfer { to } => small(*to, None, Vec::new()),
-            Self::PreflightAsk { id, text } => small(*id, Some(text.clone()), Vec::new()),
-            Self::PreflightAnswer { id, problem } => small(*id, problem.clone(), Vec::new()),
+            Self::PreflightRequest { id, text } => small(*id, Some(text.clone()), Vec::new()),
+            Self::PreflightResponse { id, problem } => small(*id, problem.clone(), Vec::new()),
             Self::Report { age_ms, bytes } => small(*age_ms, None, bytes.clone()),
         };
         bytes.extend_from_slice(&body);
@@ -509,22 +509,28 @@ mod tests {
                 }
             ),
             (any::<u64>(), ".{0,9}", bytes(), any::<bool>()).prop_map(|(token, name, secret, witness)| {
-                Frame::JoinAsk(Box::new(JoinAsk { token, name, secret, witness, ..JoinAsk::default() }))
+                Frame::JoinRequest(Box::new(JoinRequest {
+                    token,
+                    name,
+                    secret,
+                    witness,
+                    ..JoinRequest::default()
+                }))
             }),
             (option::of(".{0,9}"), any::<u64>(), bytes()).prop_map(|(refused, id, certificate)| {
                 let members = vec![WireMember { id, ..WireMember::default() }];
-                Frame::JoinAnswer(Box::new(JoinAnswer {
+                Frame::JoinResponse(Box::new(JoinResponse {
                     refused,
                     id,
                     certificate,
                     members,
-                    ..JoinAnswer::default()
+                    ..JoinResponse::default()
                 }))
             }),
             prop_oneof![Just(Frame::Lead), Just(Frame::Removed)],
             any::<u64>().prop_map(|number| Frame::Behind(Epoch { number, ..Epoch::default() })),
-            bytes().prop_map(Frame::CertificateAsk),
-            bytes().prop_map(Frame::CertificateAnswer),
+            bytes().prop_map(Frame::CertificateRequest),
+            bytes().prop_map(Frame::CertificateResponse),
             Just(Frame::Welcome),
             any::<bool>().prop_map(|mute| Frame::Ping { mute }),
             ".{0,9}".prop_map(Frame::Refused),
@@ -538,13 +544,13 @@ mod tests {
             }),
             bytes().prop_map(Frame::Propose),
             bytes().prop_map(Frame::Soft),
-            bytes().prop_map(Frame::Word),
+            bytes().prop_map(Frame::Election),
             bytes().prop_map(Frame::Connections),
             any::<u64>().prop_map(|sequence| Frame::NotProposed { sequence }),
             any::<u64>().prop_map(|to| Frame::Transfer { to }),
-            (any::<u64>(), ".{0,9}").prop_map(|(id, text)| Frame::PreflightAsk { id, text }),
+            (any::<u64>(), ".{0,9}").prop_map(|(id, text)| Frame::PreflightRequest { id, text }),
             (any::<u64>(), option::of(".{0,9}"))
-                .prop_map(|(id, problem)| Frame::PreflightAnswer { id, problem }),
+                .prop_map(|(id, problem)| Frame::PreflightResponse { id, problem }),
             (any::<u64>(), bytes()).prop_map(|(age_ms, bytes)| Frame::Report { age_ms, bytes }),
         ]
     }

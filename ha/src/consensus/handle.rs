@@ -20,10 +20,12 @@ use super::authority::fingerprint;
 use super::certificates::CertificateSet;
 use super::core::{Core, CoreError, CoreSettings};
 use super::driver::{Driver, spawn};
-use super::frame::{CONNECTIONS_MAX, Frame, REPORT_MAX, WORD_MAX};
+use super::frame::{CONNECTIONS_MAX, ELECTION_MESSAGE_MAX, Frame, REPORT_MAX};
 use super::join::new_token;
 use super::keeper::keep;
-use super::limits::{CONNECTIONS_WAITING, INBOX_INPUTS, NO_QUORUM_WAIT, STOP_TIMEOUT, TICK, WORDS_WAITING};
+use super::limits::{
+    CONNECTIONS_WAITING, INBOX_INPUTS, MESSAGE_QUEUE_MAX, NO_QUORUM_WAIT, STOP_TIMEOUT, TICK,
+};
 use super::shared::{Input, Member, Order, Peer, Preflight, Settings, Shared};
 use super::status::{MemberStatus, Status};
 use super::store::redb::RedbStore;
@@ -89,15 +91,15 @@ pub struct RecoveryOutlook {
 }
 
 /// Election messages, each with its sender.
-type Words = mpsc::Receiver<(u64, Vec<u8>)>;
+type ElectionMessages = mpsc::Receiver<(u64, Vec<u8>)>;
 
 /// Consensus on this node. Cloning shares it; [`Handle::stop`] ends it for all.
 #[derive(Clone)]
 pub struct Handle {
     pub(super) shared: Arc<Shared>,
     pub(super) running: Arc<Mutex<Option<Running>>>,
-    words: Arc<Mutex<Option<Words>>>,
-    connections: Arc<Mutex<Option<Words>>>,
+    words: Arc<Mutex<Option<ElectionMessages>>>,
+    connections: Arc<Mutex<Option<ElectionMessages>>>,
 }
 
 pub(super) struct Running {
@@ -145,7 +147,7 @@ impl Handle {
         let what = format!("listening for the other nodes on {}", addresses.join(" and "));
         settings.events.record(severity, "cluster", what, why);
         let (inbox, inputs) = sync_channel(INBOX_INPUTS);
-        let (words_in, words) = mpsc::channel(WORDS_WAITING);
+        let (words_in, words) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (connections_in, connections) = mpsc::channel(CONNECTIONS_WAITING);
         let shared = Arc::new(Shared::new(settings, preflight, inbox, words_in, connections_in));
         let driver = Driver::new(Arc::clone(&shared), core, applied);
@@ -288,7 +290,7 @@ impl Handle {
             return Err(ProposeError::Stopped(reason.to_owned()));
         }
         let (reply, result) = oneshot::channel();
-        self.shared.ask(Input::Recover { reply }, result, true).await?;
+        self.shared.request(Input::Recover { reply }, result, true).await?;
         Ok(self.shared.epoch_number())
     }
 
@@ -401,10 +403,10 @@ impl Handle {
     }
 
     /// Sends an election message to a node, or with `None` to all reachable ones. Never blocks. False if it could not
-    /// be queued for one of them: no connection, or longer than [`WORD_MAX`].
-    pub fn say(&self, to: Option<u64>, word: &[u8]) -> bool {
-        let fits = word.len() <= WORD_MAX;
-        let send = |id: &u64| fits && self.shared.send(*id, Frame::Word(word.to_vec()));
+    /// be queued for one of them: no connection, or longer than [`ELECTION_MESSAGE_MAX`].
+    pub fn send_election(&self, to: Option<u64>, message: &[u8]) -> bool {
+        let fits = message.len() <= ELECTION_MESSAGE_MAX;
+        let send = |id: &u64| fits && self.shared.send(*id, Frame::Election(message.to_vec()));
         match to {
             Some(id) => send(&id),
             // Every one, also after one that cannot be reached.
@@ -414,19 +416,19 @@ impl Handle {
 
     /// Takes the receiver of the peers' election messages, each with its sender. `None` after the first call.
     #[must_use]
-    pub fn words(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
+    pub fn election_messages(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
         self.words.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Sends a frame of the connection sync ([`crate::connections`]), at the lowest priority. Never blocks. False if it
     /// could not be queued: no connection, no room, or longer than [`CONNECTIONS_MAX`].
-    pub fn tell_connections(&self, node: u64, frame: Vec<u8>) -> bool {
+    pub fn send_connections(&self, node: u64, frame: Vec<u8>) -> bool {
         frame.len() <= CONNECTIONS_MAX && self.shared.send(node, Frame::Connections(frame))
     }
 
     /// Takes the receiver of the peers' connection sync frames, each with its sender. `None` after the first call.
     #[must_use]
-    pub fn told_connections(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
+    pub fn connection_frames(&self) -> Option<mpsc::Receiver<(u64, Vec<u8>)>> {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 

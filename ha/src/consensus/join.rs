@@ -18,10 +18,10 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, judge, key_hash};
+use super::authority::{Authority, CERTIFICATE_DAYS, Who, fingerprint, key_hash, verify_peer};
 use super::core::{Begin, Core, CoreSettings};
 use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner};
-use super::frame::{Frame, JoinAnswer, JoinAsk, PROTOCOL, decode_header};
+use super::frame::{Frame, JoinRequest, JoinResponse, PROTOCOL, decode_header};
 use super::handle::ProposeError;
 use super::limits::GREETING;
 use super::link::connect_pinned;
@@ -210,7 +210,7 @@ pub async fn join(
     refuse_a_second_time(directory)?;
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
-    let ask = JoinAsk {
+    let ask = JoinRequest {
         protocol: PROTOCOL,
         level: FEATURE_LEVEL,
         token: token.id,
@@ -225,7 +225,7 @@ pub async fn join(
     let work = async {
         let stream = timeout(GREETING, TcpStream::connect(address)).await??;
         let (mut link, authority) = connect_pinned(token.authority, stream).await?;
-        link.bytes.write_all(&Frame::JoinAsk(Box::new(ask)).encode()).await?;
+        link.bytes.write_all(&Frame::JoinRequest(Box::new(ask)).encode()).await?;
         link.bytes.flush().await?;
         Ok((read_frame(&mut link.bytes, decode_header, JOIN_TIME).await?, authority))
     };
@@ -235,7 +235,7 @@ pub async fn join(
         _ => unreachable(error),
     })?;
     let answer = match answer {
-        Some(Frame::JoinAnswer(answer)) => *answer,
+        Some(Frame::JoinResponse(answer)) => *answer,
         Some(Frame::Refused(reason)) => return Err(JoinError::Refused(reason)),
         _ => {
             return Err(JoinError::Refused(
@@ -255,10 +255,10 @@ fn settle(
     new: &Newcomer,
     key: PKey<openssl::pkey::Private>,
     authority: X509,
-    answer: &JoinAnswer,
+    answer: &JoinResponse,
 ) -> Result<IdentityFile, JoinError> {
     let certificate = X509::from_pem(&answer.certificate).map_err(internal)?;
-    let who = judge(&certificate, &authority).map_err(JoinError::Refused)?;
+    let who = verify_peer(&certificate, &authority).map_err(JoinError::Refused)?;
     if who != (Who { cluster: new.cluster.clone(), id: answer.id, name: new.name.clone() }) {
         return Err(JoinError::Refused("the certificate is for another node".to_owned()));
     }
@@ -277,7 +277,7 @@ fn settle(
 }
 
 /// The cluster's side: lets a node in, or says why not; both are remembered.
-pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinAsk) -> JoinAnswer {
+pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinRequest) -> JoinResponse {
     let events = &shared.settings.events;
     match let_in(shared, ask).await {
         Ok(answer) => {
@@ -288,12 +288,12 @@ pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinAsk)
         Err(reason) => {
             let what = format!("refused to let {:?} in from {from}", ask.name);
             events.record(Severity::Warning, SUBJECT, what, reason.as_str());
-            JoinAnswer { refused: Some(reason), ..JoinAnswer::default() }
+            JoinResponse { refused: Some(reason), ..JoinResponse::default() }
         }
     }
 }
 
-async fn let_in(shared: &Arc<Shared>, ask: &JoinAsk) -> Result<JoinAnswer, String> {
+async fn let_in(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinResponse, String> {
     if ask.protocol != PROTOCOL {
         return Err(format!(
             "protocol {PROTOCOL} is spoken here, not {}; update the older node",
@@ -319,7 +319,7 @@ async fn let_in(shared: &Arc<Shared>, ask: &JoinAsk) -> Result<JoinAnswer, Strin
     let who = Who { cluster: ask.cluster.clone(), id, name: ask.name.clone() };
     let certificate = signer.sign(&public, &who, CERTIFICATE_DAYS).and_then(|signed| signed.to_pem());
     let authority_key = if ask.witness { Ok(Vec::new()) } else { signer.key_pem() };
-    Ok(JoinAnswer {
+    Ok(JoinResponse {
         refused: None,
         id,
         certificate: certificate.map_err(|error| error.to_string())?,
@@ -329,7 +329,7 @@ async fn let_in(shared: &Arc<Shared>, ask: &JoinAsk) -> Result<JoinAnswer, Strin
 }
 
 /// Uses the token up, and gives the new member's number.
-async fn add(shared: &Arc<Shared>, ask: &JoinAsk) -> Result<u64, String> {
+async fn add(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<u64, String> {
     let key = key_hash(&ask.key).to_vec();
     for _ in 0..ATTEMPTS {
         let members = shared.published.load().members.clone();

@@ -8,7 +8,7 @@ use openssl::x509::X509;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
-use super::authority::{CERTIFICATE_DAYS, Who, is_due, judge, key_hash};
+use super::authority::{CERTIFICATE_DAYS, Who, is_due, key_hash, verify_peer};
 use super::calling::connect_forever;
 use super::credentials::{Credentials, IdentityFile};
 use super::frame::Frame;
@@ -63,7 +63,7 @@ fn renew(shared: &Shared) {
     let Ok(key) = credentials.key.public_key_to_der() else { return };
     let Some(signer) = &credentials.signer else {
         for peer in shared.peers().values().filter(|peer| shared.is_reachable(peer)) {
-            peer.outbox.push(Frame::CertificateAsk(key.clone()));
+            peer.outbox.push(Frame::CertificateRequest(key.clone()));
         }
         return;
     };
@@ -92,17 +92,17 @@ pub(super) fn sign_for(shared: &Shared, peer: &Peer, key: &[u8]) {
         Who { cluster: shared.settings.cluster.clone(), id: peer.member.id, name: peer.member.name.clone() };
     let signed = PKey::public_key_from_der(key).and_then(|key| signer.sign(&key, &who, CERTIFICATE_DAYS));
     if let (true, Ok(pem)) = (known, signed.and_then(|certificate| certificate.to_pem())) {
-        peer.outbox.push(Frame::CertificateAnswer(pem));
+        peer.outbox.push(Frame::CertificateResponse(pem));
     }
 }
 
 /// Handles a certificate that a peer has signed for this node.
-pub(super) fn answered(shared: &Shared, pem: &[u8]) {
+pub(super) fn on_certificate(shared: &Shared, pem: &[u8]) {
     let Some(security) = &shared.settings.security else { return };
     let Ok(certificate) = X509::from_pem(pem) else { return };
     let current = security.current();
     let fits = certificate.public_key().is_ok_and(|key| key.public_eq(&current.credentials.key));
-    let ours = judge(&certificate, &current.credentials.authority).is_ok_and(|who| who == own(shared));
+    let ours = verify_peer(&certificate, &current.credentials.authority).is_ok_and(|who| who == own(shared));
     // Two peers may have answered.
     if fits && ours && is_due(&current.credentials.certificate) {
         take(shared, certificate);

@@ -86,7 +86,7 @@ pub const EVENT_COSTS: Duration = Duration::from_millis(50);
 pub const EVENTS_AT_ONCE: u32 = 128;
 
 /// How long a stopping node waits for its events to reach the others.
-pub const EVENTS_PATIENCE: Duration = Duration::from_millis(300);
+pub const EVENTS_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Frames that wait for one peer; beyond that the oldest raft message goes, for raft repeats what matters.
 pub const OUTBOX_FRAMES: usize = 1024;
@@ -150,7 +150,7 @@ pub const READS_MAX: usize = 256;
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a reply of the raft thread. Longer than [`PROPOSE_TIMEOUT`], within which a working thread replies.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(6);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// A raft thread that has not finished a turn for so long is stuck, most likely in a write to a dying disk; this node
 /// then counts neither for itself nor for the others. Ten times what a slow disk needs for a write.
@@ -161,10 +161,10 @@ pub const STUCK: Duration = Duration::from_secs(3);
 pub const SLOW_TURN: Duration = Duration::from_millis(250);
 
 /// A missing leader is reported after this time. An election after a leader's death takes up to a second.
-pub const LEADERLESS_TOLD: Duration = Duration::from_secs(2);
+pub const LEADERLESS_REPORT_DELAY: Duration = Duration::from_secs(2);
 
 /// Minimum interval between two reports of a slow disk.
-pub const SLOW_TOLD_EVERY: Duration = Duration::from_secs(60);
+pub const SLOW_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A node that stops waits so long for its raft thread.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
@@ -199,4 +199,4 @@ pub const CONNECTIONS_WAITING: usize = 128;
 
 /// Maximum queued election messages, of all peers together. A few come each second, so the queue fills only if its
 /// reader is stuck. Further messages are dropped; senders repeat the important ones.
-pub const WORDS_WAITING: usize = 64;
+pub const MESSAGE_QUEUE_MAX: usize = 64;

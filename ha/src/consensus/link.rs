@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-use super::authority::{Who, judge};
+use super::authority::{Who, verify_peer};
 use super::credentials::Credentials;
 use super::limits::GREETING;
 
@@ -93,7 +93,7 @@ pub(super) async fn accept(security: Option<&Security>, stream: TcpStream) -> io
     let current = security.current();
     let mut stream = SslStream::new(Ssl::new(&current.context)?, stream)?;
     timeout(GREETING, Pin::new(&mut stream).accept()).await?.map_err(io::Error::other)?;
-    Ok(judged(stream, &current.credentials.authority))
+    Ok(verified(stream, &current.credentials.authority))
 }
 
 /// The side that calls.
@@ -102,12 +102,12 @@ pub(super) async fn connect(security: Option<&Security>, stream: TcpStream) -> i
     let current = security.current();
     let mut stream = SslStream::new(Ssl::new(&current.context)?, stream)?;
     timeout(GREETING, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
-    Ok(judged(stream, &current.credentials.authority))
+    Ok(verified(stream, &current.credentials.authority))
 }
 
-fn judged(stream: SslStream<TcpStream>, authority: &X509) -> Link {
+fn verified(stream: SslStream<TcpStream>, authority: &X509) -> Link {
     let who = match stream.ssl().peer_certificate() {
-        Some(certificate) => judge(&certificate, authority),
+        Some(certificate) => verify_peer(&certificate, authority),
         None => Err("it shows no certificate".to_owned()),
     };
     Link { bytes: Box::new(stream), who: Some(who), epoch: 0 }
@@ -129,6 +129,6 @@ pub(super) async fn connect_pinned(fingerprint: [u8; 32], stream: TcpStream) -> 
             "the node there does not belong to the cluster that made this token; check the address and the token",
         ));
     };
-    let link = judged(stream, &authority);
+    let link = verified(stream, &authority);
     Ok((link, authority))
 }

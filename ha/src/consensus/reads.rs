@@ -8,7 +8,7 @@
 
 /// Ticks until a read request is repeated, twice a heartbeat. It can be lost with a frame, or at a leader that has not
 /// committed in its term yet.
-const ASK_AGAIN_TICKS: u64 = 4;
+const RETRY_TICKS: u64 = 4;
 
 /// One read.
 struct Reading<R> {
@@ -48,7 +48,7 @@ impl<R> Reads<R> {
 
     /// The question that is to be put now, if one is.
     pub(crate) fn question(&mut self, tick: u64) -> Option<u64> {
-        let recent = self.asked_at.is_some_and(|at| tick.saturating_sub(at) < ASK_AGAIN_TICKS);
+        let recent = self.asked_at.is_some_and(|at| tick.saturating_sub(at) < RETRY_TICKS);
         if recent || self.waiting.iter().all(|reading| reading.index.is_some()) {
             return None;
         }
@@ -58,12 +58,12 @@ impl<R> Reads<R> {
     }
 
     /// Repeats pending requests, because the leader has changed.
-    pub(crate) fn ask_again(&mut self) {
+    pub(crate) fn retry_pending(&mut self) {
         self.asked_at = None;
     }
 
     /// Handles the leader's commit index for request `number`.
-    pub(crate) fn answered(&mut self, number: u64, index: u64) {
+    pub(crate) fn on_response(&mut self, number: u64, index: u64) {
         let open = self.waiting.iter_mut().filter(|reading| reading.index.is_none());
         for reading in open.filter(|reading| reading.since <= number && number <= self.asked) {
             reading.index = Some(index);
@@ -100,14 +100,14 @@ mod tests {
         reads.add("a");
         assert_eq!(reads.question(0), Some(101));
         reads.add("b");
-        reads.answered(100, 1);
-        reads.answered(7_000, 1);
+        reads.on_response(100, 1);
+        reads.on_response(7_000, 1);
         assert_eq!(reads.take_ready(u64::MAX), [""; 0]);
-        reads.answered(101, 5);
+        reads.on_response(101, 5);
         assert_eq!(reads.take_ready(4), [""; 0], "what is agreed is not applied here yet");
         assert_eq!(reads.take_ready(5), ["a"], "b came after that question");
         assert_eq!(reads.question(0), Some(102));
-        reads.answered(102, 5);
+        reads.on_response(102, 5);
         assert_eq!((reads.take_ready(5), reads.len()), (vec!["b"], 0));
     }
 
@@ -117,11 +117,11 @@ mod tests {
         assert_eq!(reads.question(0), None, "nobody reads");
         reads.add(());
         assert_eq!(reads.question(1), Some(1));
-        assert_eq!(reads.question(ASK_AGAIN_TICKS), None);
-        assert_eq!(reads.question(1 + ASK_AGAIN_TICKS), Some(2));
-        reads.ask_again();
-        assert_eq!(reads.question(1 + ASK_AGAIN_TICKS), Some(3));
-        reads.answered(1, 9);
+        assert_eq!(reads.question(RETRY_TICKS), None);
+        assert_eq!(reads.question(1 + RETRY_TICKS), Some(2));
+        reads.retry_pending();
+        assert_eq!(reads.question(1 + RETRY_TICKS), Some(3));
+        reads.on_response(1, 9);
         assert_eq!(reads.question(100), None, "the first answer was good enough");
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{ANSWER_TIMEOUT, INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS, STUCK, TICK};
+use super::limits::{INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS, REPLY_TIMEOUT, STUCK, TICK};
 use super::link::Security;
 use super::node::{self, Surroundings};
 use super::outbox::Outbox;
@@ -308,17 +308,17 @@ impl Shared {
     /// Asks the raft thread for a change and waits for what comes of it.
     pub(super) async fn propose(&self, kind: Kind) -> Result<Committed, ProposeError> {
         let (reply, result) = oneshot::channel();
-        self.ask(Input::Propose { kind: Box::new(kind), reply }, result, true).await
+        self.request(Input::Propose { kind: Box::new(kind), reply }, result, true).await
     }
 
     /// Waits until this node has applied all that was agreed when it was asked; says up to which entry.
     pub(super) async fn read(&self) -> Result<u64, ProposeError> {
         let (reply, result) = oneshot::channel();
-        self.ask(Input::Read { reply }, result, false).await.map(|known| known.index)
+        self.request(Input::Read { reply }, result, false).await.map(|known| known.index)
     }
 
     /// Sends a request to the raft thread, and waits for its reply.
-    pub(super) async fn ask(
+    pub(super) async fn request(
         &self,
         input: Input,
         result: oneshot::Receiver<Result<Committed, ProposeError>>,
@@ -327,11 +327,11 @@ impl Shared {
         if !self.input(input) {
             return Err(ProposeError::Busy);
         }
-        match tokio::time::timeout(ANSWER_TIMEOUT, result).await {
+        match tokio::time::timeout(REPLY_TIMEOUT, result).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ProposeError::Stopped("it is stopping".to_owned())),
             // The thread may have taken it before it got stuck.
-            Err(_) => Err(ProposeError::Timeout { seconds: ANSWER_TIMEOUT, undecided }),
+            Err(_) => Err(ProposeError::Timeout { seconds: REPLY_TIMEOUT, undecided }),
         }
     }
 
@@ -409,7 +409,7 @@ impl Shared {
         self.now().ms()
     }
 
-    pub(super) fn heard(&self, peer: &Peer) {
+    pub(super) fn mark_seen(&self, peer: &Peer) {
         peer.heard.store(self.now_ms() + 1, Ordering::Relaxed);
     }
 
@@ -462,7 +462,7 @@ impl Shared {
         let peers = self.peers();
         let seen = |(id, peer): (&u64, &Arc<Peer>)| {
             let level = u32::try_from(peer.level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-            let (name, listens_on) = (peer.member.name.clone(), peer.ways.said());
+            let (name, listens_on) = (peer.member.name.clone(), peer.ways.advertised());
             (*id, node::Peer { name, has_voice: self.has_voice(peer), level, listens_on })
         };
         Surroundings {

@@ -42,7 +42,7 @@ impl Handle {
         for task in tasks {
             let _ = task.await;
         }
-        self.told(|reply| Order::Suspend { reply }).await
+        self.run_order(|reply| Order::Suspend { reply }).await
     }
 
     /// Goes on after [`Handle::suspend`]: nobody else may have the log open.
@@ -68,7 +68,7 @@ impl Handle {
     }
 
     /// Sends an order to the raft thread, and waits until it is done.
-    async fn told(&self, order: impl Fn(oneshot::Sender<()>) -> Order) -> Result<(), String> {
+    async fn run_order(&self, order: impl Fn(oneshot::Sender<()>) -> Order) -> Result<(), String> {
         let done = async {
             loop {
                 let (reply, done) = oneshot::channel();

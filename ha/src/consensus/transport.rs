@@ -87,9 +87,9 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
     let greeting = timeout(GREETING, read_frame(&mut link.bytes, decode_first_header, READ_IDLE)).await??;
     let hello = match greeting {
         Some(Frame::Hello(hello)) => hello,
-        Some(Frame::JoinAsk(ask)) => {
+        Some(Frame::JoinRequest(ask)) => {
             let answer = admit(shared, from, &ask).await;
-            return reply(&mut link, &Frame::JoinAnswer(Box::new(answer))).await;
+            return reply(&mut link, &Frame::JoinResponse(Box::new(answer))).await;
         }
         _ => return Err(io::Error::other("it did not begin with a hello")),
     };
@@ -105,13 +105,13 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         }
     };
     if !hello.addresses.is_empty() {
-        peer.ways.hear(addresses_of(&hello));
+        peer.ways.set_advertised(addresses_of(&hello));
     }
     reply(&mut link, &Frame::Welcome).await?;
     peer.ways.called.notify_one();
     peer.last.fetch_max(hello.last, Ordering::Relaxed);
     peer.mute.store(false, Ordering::Relaxed);
-    shared.heard(&peer);
+    shared.mark_seen(&peer);
     shared.input_surely(|| Input::Connected { peer: hello.node, last: hello.last }).await;
     loop {
         let frame = read_frame(&mut link.bytes, decode_header, READ_IDLE).await?;
@@ -124,7 +124,7 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         if let Some(reason) = shared.outdated(&peer) {
             return Err(io::Error::other(reason));
         }
-        shared.heard(&peer);
+        shared.mark_seen(&peer);
         if let Some(frame) = frame {
             receive(shared, &peer, frame, epoch.number);
         }
@@ -255,16 +255,16 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
         Err(frame) => frame,
     };
     match frame {
-        Frame::PreflightAsk { id, text } => answer_preflight(shared, from, id, text),
-        Frame::PreflightAnswer { id, problem } => {
+        Frame::PreflightRequest { id, text } => serve_preflight(shared, from, id, text),
+        Frame::PreflightResponse { id, problem } => {
             let asked = shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
             if let Some(asked) = asked {
                 // The asker may have given up.
                 let _ = asked.send(problem);
             }
         }
-        Frame::CertificateAsk(key) => keeper::sign_for(shared, peer, &key),
-        Frame::CertificateAnswer(pem) => keeper::answered(shared, &pem),
+        Frame::CertificateRequest(key) => keeper::sign_for(shared, peer, &key),
+        Frame::CertificateResponse(pem) => keeper::on_certificate(shared, &pem),
         Frame::Ping { mute } => {
             if mute && !peer.mute.swap(mute, Ordering::Relaxed) {
                 let what = format!("{} takes no part in the cluster any more", peer.member.name);
@@ -281,7 +281,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
             let age_when_received = Duration::from_millis(age_ms);
             *lock_report() = Some(Report { bytes, age_when_received, received: Instant::now() });
         }
-        Frame::Word(bytes) => {
+        Frame::Election(bytes) => {
             // A full queue loses it: see WORDS_WAITING.
             let _ = shared.words.try_send((from, bytes));
         }
@@ -293,10 +293,10 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
     }
 }
 
-fn answer_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
+fn serve_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
     let busy = || Some("the node is busy with other checks; try again".to_owned());
     let Ok(permit) = Arc::clone(&shared.preflights).try_acquire_owned() else {
-        shared.send(from, Frame::PreflightAnswer { id, problem: busy() });
+        shared.send(from, Frame::PreflightResponse { id, problem: busy() });
         return;
     };
     let shared = Arc::clone(shared);
@@ -306,7 +306,7 @@ fn answer_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
         if let Some(problem) = &mut problem {
             problem.truncate(problem.floor_char_boundary(REPORT_MAX));
         }
-        shared.send(from, Frame::PreflightAnswer { id, problem });
+        shared.send(from, Frame::PreflightResponse { id, problem });
         drop(permit);
     });
 }

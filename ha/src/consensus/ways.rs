@@ -69,12 +69,12 @@ impl Ways {
     }
 
     /// Stores the addresses that the peer advertises.
-    pub(super) fn hear(&self, said: Vec<SocketAddr>) {
+    pub(super) fn set_advertised(&self, said: Vec<SocketAddr>) {
         self.lock().said = said;
     }
 
     /// The addresses that the peer advertises, if any.
-    pub(super) fn said(&self) -> Vec<SocketAddr> {
+    pub(super) fn advertised(&self) -> Vec<SocketAddr> {
         self.lock().said.clone()
     }
 
@@ -234,9 +234,9 @@ mod tests {
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             ..Hello::default()
         };
-        ways.hear(addresses_of(&hello(&["10.5.0.2:7300", "lb2"])));
+        ways.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "lb2"])));
         assert_eq!(ways.all().len(), 3, "what makes no sense does not count");
-        ways.hear(addresses_of(&hello(&["10.5.0.2:7300", "10.6.0.2:7300"])));
+        ways.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "10.6.0.2:7300"])));
         assert_eq!(ways.all(), [at("10.5.0.2:7300"), at("10.6.0.2:7300")]);
         assert!(ways.has([10, 6, 0, 2].into()) && !ways.has([10, 0, 0, 2].into()));
     }

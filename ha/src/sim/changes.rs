@@ -32,14 +32,14 @@ impl World {
             5 => self.read(node),
             _ => self.fact(),
         };
-        self.tell(node, input);
+        self.send_input(node, input);
     }
 
     pub(super) fn burst(&mut self, node: u64) {
         let changes = self.random.between(10, 120);
         for _ in 0..changes {
             let input = if self.random.per_mille(300) { self.put() } else { self.fact() };
-            self.tell(node, input);
+            self.send_input(node, input);
         }
     }
 
@@ -94,13 +94,13 @@ impl World {
     }
 
     /// When all is well again, a change must be possible.
-    pub(super) fn ask_last_change(&mut self) {
+    pub(super) fn propose_last_change(&mut self) {
         let able: Vec<u64> =
             self.machines.iter().map(|machine| machine.id).filter(|id| self.core(*id).is_some()).collect();
         let node = self.random.pick(&able).copied().unwrap_or(1);
         self.trace.note(self.now, node, format_args!("is asked for the last change"));
         let text = "the last change".to_owned();
         self.last_change = Some(text.clone());
-        self.tell(node, change(Kind::PutConfig(PutConfig { text, ..PutConfig::default() })));
+        self.send_input(node, change(Kind::PutConfig(PutConfig { text, ..PutConfig::default() })));
     }
 }

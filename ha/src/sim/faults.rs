@@ -85,7 +85,7 @@ impl World {
             Class::Back => self.unplug(node),
             Class::Transfer => {
                 let to = self.any_node();
-                self.tell(node, Input::Transfer { to });
+                self.send_input(node, Input::Transfer { to });
             }
             Class::Burst => self.burst(node),
             Class::Join => self.invite(),
@@ -308,14 +308,14 @@ impl World {
         let time = self.ms(100, 4000);
         let priority = u8::try_from(self.random.between(1, 254)).unwrap_or(1);
         let wish = match self.random.below(2) {
-            0 => super::machine::Wish { ready: false, priority: None },
-            _ => super::machine::Wish { ready: true, priority: Some(priority) },
+            0 => super::machine::Intent { ready: false, priority: None },
+            _ => super::machine::Intent { ready: true, priority: Some(priority) },
         };
         self.after(time, Event::End(Ending::Ready { node }));
         self.want(node, wish)
     }
 
-    fn want(&mut self, node: u64, wish: super::machine::Wish) -> Result<(), Violation> {
+    fn want(&mut self, node: u64, wish: super::machine::Intent) -> Result<(), Violation> {
         let now = self.now;
         let usual = self.plan.vips(node).first().map_or(100, |vip| vip.priority);
         self.disturb();
@@ -377,7 +377,7 @@ impl World {
             Ending::Back { node, pairs } => self.plug_in(node, &pairs),
             Ending::Notice { node } => self.notice(node),
             Ending::Ready { node } => {
-                return self.want(node, super::machine::Wish { ready: true, priority: None });
+                return self.want(node, super::machine::Intent { ready: true, priority: None });
             }
             Ending::Restart { node, life } => {
                 let machine = self.machine(node);
@@ -424,7 +424,7 @@ impl World {
             self.thaw(node, life);
             self.end_fault(Ending::Restart { node, life })?;
             self.start(node)?;
-            self.want(node, super::machine::Wish { ready: true, priority: None })?;
+            self.want(node, super::machine::Intent { ready: true, priority: None })?;
         }
         Ok(())
     }

@@ -15,7 +15,7 @@ use crate::vip::station::{Change, Input, Listed, Order, RouterId};
 use crate::vip::transfer::{Hand, Wanted};
 
 /// The driver's timeout for a request to the kernel.
-const PATIENCE: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connections of an address when it is listed for a move, and how long they last: they end at different times.
 const CONNECTIONS: u16 = 4;
@@ -83,7 +83,7 @@ impl Kernel {
         self.seen != Some(self.here())
     }
 
-    pub(super) fn look(&mut self) -> [Presence; ADDRESSES.len()] {
+    pub(super) fn presence(&mut self) -> [Presence; ADDRESSES.len()] {
         self.seen = Some(self.here());
         self.here().map(|here| Presence { exact: here, marked: here, shorter: None })
     }
@@ -134,7 +134,7 @@ impl Kernel {
                 held.forwards.extend(add);
                 remove.iter().for_each(|flow| _ = held.forwards.remove(flow));
             }
-            Change::Flows { .. } | Change::Anew | Change::Resets { .. } => {}
+            Change::Flows { .. } | Change::Reconnected | Change::Resets { .. } => {}
         }
     }
 
@@ -172,7 +172,7 @@ fn which(address: IpAddr) -> usize {
 
 /// A requested change.
 #[derive(Debug)]
-struct Asked {
+struct PendingChange {
     order: Order,
     /// The address that it is about.
     which: usize,
@@ -184,9 +184,9 @@ struct Asked {
 /// What one process has asked of its kernel: of addresses or of rules, one after the other.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
-    asked: VecDeque<Asked>,
+    asked: VecDeque<PendingChange>,
     /// Given up, and still to be made.
-    late: VecDeque<Asked>,
+    late: VecDeque<PendingChange>,
 }
 
 impl Lane {
@@ -214,10 +214,10 @@ impl Lane {
             Order::AddAddress { .. } if mutation == Some(Mutation::AnswerEarly) => Duration::ZERO,
             // Whoever wants a rule waits for it.
             Order::Rules { .. } => kernel.takes,
-            _ => PATIENCE,
+            _ => REQUEST_TIMEOUT,
         };
         let (made, answered) = (begins + kernel.takes, begins + kernel.takes.min(patience));
-        self.asked.push_back(Asked { order, which, made, answered });
+        self.asked.push_back(PendingChange { order, which, made, answered });
     }
 
     /// What has been answered by now.

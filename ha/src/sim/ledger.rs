@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::disk::Disk;
 use super::mutation::REPEAT;
-use super::process::{Answer, Asker};
+use super::process::{Requester, Response};
 use crate::consensus::ProposeError;
 use crate::consensus::core::{AppliedEntry, Core};
 use crate::state::{Kind, Outcome, State};
@@ -85,12 +85,12 @@ impl Ledgers {
         &mut self,
         node: u64,
         core: Option<&Core<Disk>>,
-        answer: &Answer,
+        answer: &Response,
         stream: bool,
     ) -> Checked {
         let Some(core) = core else { return Ok(()) };
         match (&answer.to, &answer.result) {
-            (Asker::Change(kind), result) => {
+            (Requester::Change(kind), result) => {
                 self.answers += 1;
                 if let (Kind::PutConfig(put), Err(error)) = (&**kind, result)
                     && stream
@@ -100,7 +100,7 @@ impl Ledgers {
                 }
                 result.as_ref().map_or(Ok(()), |made| self.of(core).promised(node, kind, made.version))
             }
-            (Asker::Read { floor, epoch }, Ok(known)) if *epoch == core.epoch().number => {
+            (Requester::Read { floor, epoch }, Ok(known)) if *epoch == core.epoch().number => {
                 self.looks += 1;
                 self.of(core).looked(node, *floor, known.version)
             }

@@ -6,7 +6,7 @@ use super::machine::Pause;
 use super::members::record;
 use super::mutation::Mutation;
 use super::network::Sent;
-use super::process::{Asker, Effects, FACTS_WAITING, Input};
+use super::process::{Effects, FACTS_WAITING, Input, Requester};
 use super::world::{Event, World};
 use crate::consensus::frame::{self, Frame, HEADER};
 use crate::consensus::limits::{INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
@@ -155,7 +155,7 @@ impl World {
         }
         for answer in &effects.answers {
             match (&answer.to, &answer.result) {
-                (Asker::Read { .. }, Ok(known)) => {
+                (Requester::Read { .. }, Ok(known)) => {
                     self.trace.note(self.now, node, format_args!("shows version {}", known.version));
                 }
                 (_, result) => self.trace.note(self.now, node, format_args!("answers {result:?}")),
@@ -187,7 +187,7 @@ impl World {
         self.fly(from, to, life, pumped.sent);
         if pumped.snapshot {
             self.trace.note(self.now, from, format_args!("sends a snapshot to {to}"));
-            self.tell(from, Input::SnapshotSent { peer: to, sent: true });
+            self.send_input(from, Input::SnapshotSent { peer: to, sent: true });
         }
     }
 
@@ -198,7 +198,7 @@ impl World {
     }
 
     /// Something for the raft thread of a node in its present life.
-    pub(super) fn tell(&mut self, node: u64, input: Input) {
+    pub(super) fn send_input(&mut self, node: u64, input: Input) {
         let life = self.machine(node).life;
         self.input(node, life, input);
     }
@@ -228,7 +228,7 @@ impl World {
         self.trace.mix(to, &[from, bytes.len() as u64]);
         let epoch = self.machine(to).epoch.number;
         if let Ok(input) = Input::of(from, epoch, frame) {
-            self.tell(to, input);
+            self.send_input(to, input);
         }
     }
 
@@ -236,9 +236,9 @@ impl World {
     fn live_alike(&mut self, from: u64, to: u64) -> bool {
         let (ours, theirs) = (self.machine(from).epoch, self.machine(to).epoch);
         if ours.number < theirs.number {
-            self.tell(from, Input::Adopt { from: to, epoch: theirs });
+            self.send_input(from, Input::Adopt { from: to, epoch: theirs });
         } else if ours.number > theirs.number {
-            self.tell(to, Input::Adopt { from, epoch: ours });
+            self.send_input(to, Input::Adopt { from, epoch: ours });
         }
         ours == theirs || self.mutation == Some(Mutation::IgnoreEpoch)
     }
@@ -253,7 +253,7 @@ impl World {
         let pause = link.next_pause();
         if ready && self.is_expelled(from, to) {
             self.trace.note(self.now, from, format_args!("is told by {to} that it was removed"));
-            return self.tell(from, Input::Removed);
+            return self.send_input(from, Input::Removed);
         }
         if !ready || !self.live_alike(from, to) {
             if self.machine(from).process.is_some() {
@@ -267,7 +267,7 @@ impl World {
         if let Some(process) = &mut self.machine(to).process {
             process.heard.entry(from).or_default();
         }
-        self.tell(to, Input::Connected { peer: from, last });
+        self.send_input(to, Input::Connected { peer: from, last });
     }
 
     /// The connection from `from` to `to` ends.
@@ -277,16 +277,16 @@ impl World {
         let pause = link.next_pause();
         self.trace.note(self.now, from, format_args!("has lost {to}"));
         if snapshot_lost {
-            self.tell(from, Input::SnapshotSent { peer: to, sent: false });
+            self.send_input(from, Input::SnapshotSent { peer: to, sent: false });
         }
-        self.tell(from, Input::Unreachable { peer: to });
+        self.send_input(from, Input::Unreachable { peer: to });
         self.after(pause, Event::Connect { from, to });
     }
 
     /// An operator asks for the configuration.
     pub(super) fn read(&mut self, node: u64) -> Input {
         let epoch = self.machine(node).epoch.number;
-        Input::Read { reply: Asker::Read { floor: self.ledgers.seen(epoch), epoch } }
+        Input::Read { reply: Requester::Read { floor: self.ledgers.seen(epoch), epoch } }
     }
 }
 

@@ -24,7 +24,7 @@ pub(super) enum Pause {
 
 /// Readiness and priority, as the operator and the data path want them.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Wish {
+pub(super) struct Intent {
     pub(super) ready: bool,
     pub(super) priority: Option<u8>,
 }
@@ -35,7 +35,7 @@ pub(super) struct Machine {
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) kernel: Kernel,
-    pub(super) wish: Wish,
+    pub(super) wish: Intent,
     /// Services whose servers it does not reach.
     pub(super) lost: usize,
     /// Its link towards servers and other nodes is down, and its kernel says so.
@@ -75,7 +75,7 @@ impl Machine {
             clock: Clock::default(),
             disk: Disk::new(mutation),
             kernel: Kernel::default(),
-            wish: Wish { ready: true, priority: None },
+            wish: Intent { ready: true, priority: None },
             lost: 0,
             unplugged: false,
             powered: true,

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::process::{Answer, Asker, change};
+use super::process::{Requester, Response, change};
 use super::world::{Event, World};
 use crate::consensus::core::{Begin, Core};
 use crate::state::{
@@ -55,7 +55,7 @@ impl World {
         if id <= self.plan.nodes {
             let member = Some(WireMember::from(&record(id, false)));
             let add = AddMember { member, token: id, unix_ms: self.now.0 / 1_000_000 };
-            self.tell(node, change(Kind::AddMember(add)));
+            self.send_input(node, change(Kind::AddMember(add)));
         }
     }
 
@@ -71,13 +71,13 @@ impl World {
         let down: Vec<u64> = all.iter().copied().filter(|id| !self.machine(*id).runs()).collect();
         let among = if !down.is_empty() && self.random.per_mille(500) { down } else { all };
         if let Some(id) = self.random.pick(&among).copied() {
-            self.tell(node, change(Kind::RemoveMember(MemberId { id })));
+            self.send_input(node, change(Kind::RemoveMember(MemberId { id })));
         }
     }
 
     /// He is told what came of it, and goes to the machine.
-    pub(super) fn go_to_the_machine(&mut self, asked: u64, answer: &Answer) {
-        let (Asker::Change(kind), Ok(_)) = (&answer.to, &answer.result) else { return };
+    pub(super) fn go_to_the_machine(&mut self, asked: u64, answer: &Response) {
+        let (Requester::Change(kind), Ok(_)) = (&answer.to, &answer.result) else { return };
         let pause = Duration::from_millis(self.random.below(3000));
         match &**kind {
             Kind::AddMember(add) => {

@@ -77,7 +77,7 @@ const LEADS_WITHIN: Duration = Duration::from_secs(2);
 const LAST_CHANGE: Time = Time(56_000_000_000);
 
 /// Interval between checks whether the cluster has converged.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What a run came to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -132,7 +132,7 @@ fn live(world: &mut World, converged: &mut Duration) -> Result<(), Violation> {
     world.at(LAST_CHANGE, Event::LastChange);
     let mut trouble = None;
     while world.now < RUN_ENDS {
-        world.run_until(world.now + LOOK_EVERY)?;
+        world.run_until(world.now + POLL_INTERVAL)?;
         // The last change takes a moment.
         let settling = world.last_change.is_some() && world.now < RUN_ENDS;
         world.follow_the_list();

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use raft::eraftpb::{Message, MessageType};
 
 use super::disk::{Disk, Written};
-use super::process::{Asker, Effects, Input};
+use super::process::{Effects, Input, Requester};
 use crate::consensus::core::Core;
 use crate::consensus::frame::Frame;
 use crate::consensus::{Committed, ProposeError};
@@ -185,7 +185,7 @@ impl Mutation {
             };
             match (self, core) {
                 (Self::DenyTooEarly, _) => *undecided = false,
-                (Self::AnswerGivenUp, Some(core)) if matches!(answer.to, Asker::Change(_)) => {
+                (Self::AnswerGivenUp, Some(core)) if matches!(answer.to, Requester::Change(_)) => {
                     let (version, index) = (core.state().version(), core.state().index());
                     answer.result = Ok(Committed { version, index });
                 }

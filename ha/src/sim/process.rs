@@ -30,7 +30,7 @@ const FOLLOWER_WAITS: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// An operator who waits for a response.
 #[derive(Clone, Debug)]
-pub(super) enum Asker {
+pub(super) enum Requester {
     /// He wants this change.
     Change(Box<Kind>),
     /// He asked for the configuration when somebody had seen this version in this epoch.
@@ -39,27 +39,27 @@ pub(super) enum Asker {
     Recover,
 }
 
-pub(super) type Input = node::Input<Asker>;
-pub(super) type Answer = node::Answer<Asker>;
+pub(super) type Input = node::Input<Requester>;
+pub(super) type Response = node::Response<Requester>;
 
 /// An operator asks for a change.
 pub(super) fn change(kind: Kind) -> Input {
     let kind = Box::new(kind);
-    Input::Propose { reply: Asker::Change(kind.clone()), kind }
+    Input::Propose { reply: Requester::Change(kind.clone()), kind }
 }
 
 /// What a turn wants to happen when all that it wrote is on the disk.
 #[derive(Default)]
 pub(super) struct Effects {
     pub(super) epoch: Option<Epoch>,
-    pub(super) frames: Vec<Outgoing<Asker>>,
-    pub(super) answers: Vec<Answer>,
+    pub(super) frames: Vec<Outgoing<Requester>>,
+    pub(super) answers: Vec<Response>,
 }
 
 /// One life of the process.
 pub(super) struct Process {
     id: u64,
-    node: Node<Disk, Asker>,
+    node: Node<Disk, Requester>,
     /// What was applied since it was last asked.
     pub(super) applied: Vec<AppliedEntry>,
     pub(super) restored: bool,
@@ -72,7 +72,7 @@ pub(super) struct Process {
     /// Proposals that were sent to a leader once.
     sent: BTreeSet<u64>,
     /// Readers who do not wait: see [`Mutation::ReadHere`].
-    hasty: Vec<Asker>,
+    hasty: Vec<Requester>,
 }
 
 impl Process {
@@ -98,7 +98,7 @@ impl Process {
             ..NodeSettings::new(id, listed, drawn >> 1, drawn)
         };
         let mut node = Node::new(settings, core, local);
-        node.look(Surroundings { unix_ms: local.ms(), ..Surroundings::default() });
+        node.update(Surroundings { unix_ms: local.ms(), ..Surroundings::default() });
         node.begin(local);
         // One that was removed lives on without a part in the log.
         if let Some(reason) = node.stopped.take_if(|reason| reason.contains("(simulated)")) {
@@ -167,7 +167,7 @@ impl Process {
 
     /// One turn, as the driver does it.
     pub(super) fn turn(&mut self, local: Time, around: Surroundings) -> Effects {
-        self.node.look(around);
+        self.node.update(around);
         for _ in 0..INPUTS_PER_TURN {
             let Some(input) = self.inbox.pop_front() else { break };
             self.take(input, local);
@@ -205,7 +205,7 @@ impl Process {
         }
         if let Some(core) = &self.node.core {
             let result = Ok(Committed { version: core.state().version(), index: core.state().index() });
-            let hasty = self.hasty.drain(..).map(|to| Answer { to, result: result.clone() });
+            let hasty = self.hasty.drain(..).map(|to| Response { to, result: result.clone() });
             all.answers.extend(hasty);
         }
         if let Some(mutation) = self.mutation {

@@ -1,7 +1,7 @@
 //! All nodes but one seem to be lost for good. The operator makes the survivor the only voter, and the others come back all the same.
 
 use super::faults::Ending;
-use super::process::{Asker, Input};
+use super::process::{Input, Requester};
 use super::world::{Event, World};
 
 impl World {
@@ -31,7 +31,7 @@ impl World {
             // Nobody else has its log until they have fetched it.
             self.machines.iter_mut().for_each(|machine| machine.catching_up = machine.id != node);
             self.trace.note(self.now, node, format_args!("is made the only voter"));
-            self.tell(node, Input::Recover { reply: Asker::Recover });
+            self.send_input(node, Input::Recover { reply: Requester::Recover });
         }
     }
 }

@@ -20,7 +20,7 @@ const NOTICE_MS: u64 = 2500;
 const NOTICE_AT_ONCE_MS: u64 = 100;
 
 /// Latency of an election message.
-const WORD_TAKES: Duration = Duration::from_micros(300);
+const MESSAGE_LATENCY: Duration = Duration::from_micros(300);
 
 /// When nothing has changed for so long, the address is on a node that serves as much as any. It takes [`NOTICE_MS`], 2 s until the words of
 /// another node are old, 3 s of patience or 5 s until a standby is settled, and some intervals.
@@ -117,39 +117,39 @@ impl World {
     }
 
     /// Sends election messages over the same links as the log's frames. Senders repeat lost ones.
-    pub(super) fn send_words(&mut self, from: u64, words: Vec<(Option<u64>, Vec<u8>)>) {
+    pub(super) fn send_messages(&mut self, from: u64, words: Vec<(Option<u64>, Vec<u8>)>) {
         for (only, bytes) in words {
             for to in (1..=self.plan.nodes).filter(|to| *to != from && only.is_none_or(|only| only == *to)) {
                 if self.network.is_whole(from, to) {
-                    self.after(WORD_TAKES, Event::Word { from, to, bytes: bytes.clone() });
+                    self.after(MESSAGE_LATENCY, Event::PeerMessage { from, to, bytes: bytes.clone() });
                 }
             }
         }
     }
 
     /// Sends the guard's death notice to the other nodes.
-    pub(super) fn say_last_word(&mut self, from: u64, seal: Seal) {
+    pub(super) fn send_death_notice(&mut self, from: u64, seal: Seal) {
         for to in (1..=self.plan.nodes).filter(|to| *to != from) {
             if self.network.is_whole(from, to) {
-                self.after(WORD_TAKES, Event::LastWord { to, seal });
+                self.after(MESSAGE_LATENCY, Event::DeathNotice { to, seal });
             }
         }
     }
 
-    pub(super) fn hear_last_word(&mut self, to: u64, seal: Seal) {
+    pub(super) fn on_death_notice(&mut self, to: u64, seal: Seal) {
         let now = self.now;
         let machine = self.machine(to);
         let local = machine.clock.at(now);
         if let Some(station) = machine.station.as_mut().filter(|_| machine.paused.is_none()) {
-            station.hear_last_word(local, seal);
+            station.on_death_notice(local, seal);
             self.wake_vip(to);
         }
     }
 
-    pub(super) fn word(&mut self, from: u64, to: u64, bytes: Vec<u8>) {
+    pub(super) fn on_message(&mut self, from: u64, to: u64, bytes: Vec<u8>) {
         let machine = self.machine(to);
         if let Some(station) = machine.station.as_mut().filter(|_| machine.powered) {
-            station.hear_word(from, bytes);
+            station.receive_message(from, bytes);
             self.wake_vip(to);
         }
     }

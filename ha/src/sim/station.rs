@@ -14,7 +14,7 @@ use crate::time::Time;
 use crate::vip::fitness::Fitness;
 use crate::vip::holder::{self, Holder, Link};
 use crate::vip::peers::PeerNode;
-use crate::vip::peers::word::Word;
+use crate::vip::peers::message::PeerMessage;
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::station::{self, Ground, HandOver, Input, Order, Readiness, Router, RouterId};
 use crate::vip::watch::{WatchSettings, Watcher};
@@ -24,7 +24,7 @@ use crate::vip::{Role, VipSettings};
 const PROTOCOL: u8 = 112;
 
 /// Maximum packets, and messages, queued while the process does not run; more are dropped.
-const HEARD_MAX: usize = 256;
+const RECEIVE_QUEUE_MAX: usize = 256;
 
 /// A thread that turns so often without anything having happened keeps a processor busy.
 const SPINS_MAX: u32 = 500;
@@ -57,7 +57,7 @@ pub(super) struct Station {
 
 /// The output of one turn.
 #[derive(Debug, Default)]
-pub(super) struct Said {
+pub(super) struct TurnOutput {
     /// IP packets for everybody on the segment.
     pub(super) packets: Vec<Vec<u8>>,
     /// The address was announced to the hosts.
@@ -109,8 +109,8 @@ impl Station {
     }
 
     /// The process has just started: what is configured, what the interface is like, and what is on it.
-    pub(super) fn begin(&mut self, local: Time, kernel: &mut Kernel, ready: bool) -> Said {
-        let mut said = Said::default();
+    pub(super) fn begin(&mut self, local: Time, kernel: &mut Kernel, ready: bool) -> TurnOutput {
+        let mut said = TurnOutput::default();
         let mut seal = Seal::default();
         seal.iter_mut().zip(self.salt.to_be_bytes()).for_each(|(seal, salt)| *seal = salt);
         kernel.meets_another(seal);
@@ -122,7 +122,7 @@ impl Station {
         for router in self.ids() {
             self.input(local, Input::Ground { router, ground: ground.clone() });
         }
-        self.look(local, kernel);
+        self.update(local, kernel);
         self.ready(local, ready);
         self.carry_out(local, kernel, &mut said);
         said
@@ -187,22 +187,22 @@ impl Station {
     }
 
     /// Queues a packet at the socket.
-    pub(super) fn hear(&mut self, mac: Mac, packet: Vec<u8>) {
-        if self.heard.len() < HEARD_MAX {
+    pub(super) fn receive(&mut self, mac: Mac, packet: Vec<u8>) {
+        if self.heard.len() < RECEIVE_QUEUE_MAX {
             self.heard.push_back((mac, packet));
         }
     }
 
     /// Queues an election message.
-    pub(super) fn hear_word(&mut self, from: u64, bytes: Vec<u8>) {
-        if self.words.len() < HEARD_MAX {
+    pub(super) fn receive_message(&mut self, from: u64, bytes: Vec<u8>) {
+        if self.words.len() < RECEIVE_QUEUE_MAX {
             self.words.push_back((from, bytes));
         }
     }
 
     /// Handles the death notice of another process.
-    pub(super) fn hear_last_word(&mut self, local: Time, seal: Seal) {
-        self.input(local, Input::LastWord(seal));
+    pub(super) fn on_death_notice(&mut self, local: Time, seal: Seal) {
+        self.input(local, Input::DeathNotice(seal));
     }
 
     pub(super) fn waiting(&self) -> usize {
@@ -257,8 +257,8 @@ impl Station {
     }
 
     /// One turn, in the order of the driver: the freeze, the kernel's answers, what was heard, then the timers.
-    pub(super) fn turn(&mut self, local: Time, kernel: &mut Kernel) -> Said {
-        let mut said = Said::default();
+    pub(super) fn turn(&mut self, local: Time, kernel: &mut Kernel) -> TurnOutput {
+        let mut said = TurnOutput::default();
         let priority = self.holder().map(|holder| holder.settings().priority);
         let silent = local.since(self.told);
         if silent >= self.lease() && self.holder().is_some_and(Holder::is_ours) {
@@ -267,15 +267,15 @@ impl Station {
         self.answer(local, kernel);
         self.carry_out(local, kernel, &mut said);
         if self.addresses.is_idle() && self.mutation != Some(Mutation::IgnoreKernel) && kernel.is_news() {
-            self.look(local, kernel);
+            self.update(local, kernel);
         }
         while let Some((mac, packet)) = self.heard.pop_front() {
-            self.hear_packet(local, mac, &packet);
+            self.on_packet(local, mac, &packet);
             self.carry_out(local, kernel, &mut said);
         }
         while let Some((from, bytes)) = self.words.pop_front() {
-            if let Some(word) = Word::decode(&bytes) {
-                self.input(local, Input::Word { from, word: Box::new(word) });
+            if let Some(message) = PeerMessage::decode(&bytes) {
+                self.input(local, Input::PeerMessage { from, message: Box::new(message) });
                 self.carry_out(local, kernel, &mut said);
             }
         }
@@ -296,7 +296,7 @@ impl Station {
         said
     }
 
-    fn hear_packet(&mut self, local: Time, mac: Mac, packet: &[u8]) {
+    fn on_packet(&mut self, local: Time, mac: Mac, packet: &[u8]) {
         let Some(valid) = self.watcher.packet(local, mac, packet).valid else { return };
         let Some(router) = self.core.routers().get(valid.router) else { return };
         let is_active = router.holder().role() == Role::Active;
@@ -314,15 +314,15 @@ impl Station {
     }
 
     /// Reads the kernel's addresses.
-    fn look(&mut self, local: Time, kernel: &mut Kernel) {
-        let presences = kernel.look();
+    fn update(&mut self, local: Time, kernel: &mut Kernel) {
+        let presences = kernel.presence();
         for (router, presence) in self.ids().into_iter().zip(presences) {
             let (presences, found, packets) = (vec![presence], Vec::new(), kernel.received);
             self.input(local, Input::Seen { router, presences, found, packets });
         }
     }
 
-    fn carry_out(&mut self, local: Time, kernel: &mut Kernel, said: &mut Said) {
+    fn carry_out(&mut self, local: Time, kernel: &mut Kernel, said: &mut TurnOutput) {
         while let Some(order) = self.orders.pop_front() {
             match order {
                 Order::AddAddress { router, .. } | Order::RemoveAddress { router, .. } => {
@@ -350,11 +350,11 @@ impl Station {
                     said.packets.extend(self.packet(&advert));
                     self.input(local, Input::Sent(router));
                 }
-                Order::Look => self.look(local, kernel),
-                Order::Say { to, word } => {
-                    said.stirred |= word.take.is_some();
-                    let twice = self.mutation == Some(Mutation::GiveTwice) && word.take.is_some();
-                    said.words.push((to.filter(|_| !twice), word.encode()));
+                Order::Look => self.update(local, kernel),
+                Order::SendMessage { to, message } => {
+                    said.stirred |= message.take.is_some();
+                    let twice = self.mutation == Some(Mutation::GiveTwice) && message.take.is_some();
+                    said.words.push((to.filter(|_| !twice), message.encode()));
                 }
                 _ => {}
             }

@@ -16,7 +16,7 @@ use super::network::{Network, Quality};
 use super::plan::Plan;
 use super::process::{Effects, Input, Process};
 use super::random::Random;
-use super::station::{Said, Station};
+use super::station::{Station, TurnOutput};
 use super::trace::Trace;
 use crate::consensus::core::{Begin, Core};
 use crate::consensus::limits::TICK;
@@ -45,9 +45,9 @@ pub(super) enum Event {
     /// A packet on the segment reaches a node.
     Packet { to: u64, mac: Mac, bytes: Vec<u8> },
     /// A word of another node's elections.
-    Word { from: u64, to: u64, bytes: Vec<u8> },
+    PeerMessage { from: u64, to: u64, bytes: Vec<u8> },
     /// The guard of a process that has died says so.
-    LastWord { to: u64, seal: Seal },
+    DeathNotice { to: u64, seal: Seal },
     /// The guard of this life acts.
     Guard { node: u64, life: u64 },
     /// A process is started, unless it runs or the machine has no power.
@@ -215,8 +215,8 @@ impl World {
             }
             Event::Input { node, life, input } => self.input(node, life, input),
             Event::Packet { to, mac, bytes } => self.packet(to, mac, bytes),
-            Event::Word { from, to, bytes } => self.word(from, to, bytes),
-            Event::LastWord { to, seal } => self.hear_last_word(to, seal),
+            Event::PeerMessage { from, to, bytes } => self.on_message(from, to, bytes),
+            Event::DeathNotice { to, seal } => self.on_death_notice(to, seal),
             Event::Guard { node, life } => self.guard(node, life),
             Event::Retire { node } => {
                 self.machine(node).admitted = false;
@@ -227,7 +227,7 @@ impl World {
             }
             Event::Recover { node } => self.recover(node),
             Event::Change => self.next_change(),
-            Event::LastChange => self.ask_last_change(),
+            Event::LastChange => self.propose_last_change(),
             // The caller has dealt with the others.
             Event::Raft { .. }
             | Event::Vip { .. }
@@ -272,7 +272,7 @@ impl World {
         machine.station = (!vips.is_empty()).then(|| Station::new(local, node, vips, salt, mutation));
         (machine.raft_due, machine.vip_due) = (Time::ZERO, Time::ZERO);
         machine.busy_until = machine.disk.busy_until();
-        let mut said = Said::default();
+        let mut said = TurnOutput::default();
         if let Some(station) = &mut machine.station {
             said = station.begin(local, &mut machine.kernel, wish.ready);
             if let Some(priority) = wish.priority.take() {
@@ -284,7 +284,7 @@ impl World {
         self.disturb();
         self.introduce();
         self.notice_later(node, false);
-        self.say(node, said)?;
+        self.apply_output(node, said)?;
         self.wake_raft(node);
         self.wake_vip(node);
         for (from, to) in self.network.pairs() {
@@ -354,7 +354,7 @@ impl World {
             let (held, seal) = (machine.kernel.has(0), machine.kernel.last_word);
             machine.kernel.clear(ended);
             if ended {
-                self.say_last_word(node, seal);
+                self.send_death_notice(node, seal);
             }
             if !held {
                 return;
@@ -409,13 +409,13 @@ impl World {
         let said = station.turn(local, &mut machine.kernel);
         let oldest = station.oldest_move(local);
         self.check_move(node, oldest)?;
-        self.say(node, said)?;
+        self.apply_output(node, said)?;
         self.wake_vip(node);
         Ok(())
     }
 
     /// Applies the output of the thread of the virtual addresses.
-    pub(super) fn say(&mut self, node: u64, said: Said) -> Result<(), Violation> {
+    pub(super) fn apply_output(&mut self, node: u64, said: TurnOutput) -> Result<(), Violation> {
         let now = self.now;
         if said.added {
             self.trace.note(now, node, format_args!("adds the address"));
@@ -431,13 +431,13 @@ impl World {
         if said.stirred {
             self.stir();
         }
-        self.send_words(node, said.words);
+        self.send_messages(node, said.words);
         let role = self.machine(node).station.as_ref().map(Station::role);
         if let Some(role) = role {
             let active = role == Role::Active;
             if self.machine(node).active.is_some() != active {
                 self.machine(node).active = active.then_some(now);
-                self.tell(node, Input::Active(active));
+                self.send_input(node, Input::Active(active));
             }
             self.trace.role(now, node + 100, format_args!("{role:?}"));
         }
@@ -470,7 +470,7 @@ impl World {
             return;
         }
         if let Some(station) = &mut machine.station {
-            station.hear(mac, bytes);
+            station.receive(mac, bytes);
             self.wake_vip(to);
         }
     }

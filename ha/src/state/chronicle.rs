@@ -86,7 +86,7 @@ pub(super) struct WireRemembered {
 
 /// The position of a node's last recorded event, in a snapshot.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(super) struct WireHeard {
+pub(super) struct WireCursor {
     #[prost(uint64, tag = "1")]
     node: u64,
     #[prost(uint64, tag = "2")]
@@ -103,7 +103,7 @@ pub(super) struct WireChronicle {
     #[prost(message, repeated, tag = "2")]
     events: Vec<WireRemembered>,
     #[prost(message, repeated, tag = "3")]
-    heard: Vec<WireHeard>,
+    heard: Vec<WireCursor>,
 }
 
 impl Chronicle {
@@ -183,7 +183,7 @@ impl Chronicle {
             let Remembered { number, node, life, event } = event.as_ref();
             WireRemembered { number: *number, node: *node, life: *life, event: Some(WireEvent::of(event)) }
         };
-        let heard = |(node, (life, sequence)): (&u64, &(u64, u64))| WireHeard {
+        let heard = |(node, (life, sequence)): (&u64, &(u64, u64))| WireCursor {
             node: *node,
             life: *life,
             sequence: *sequence,

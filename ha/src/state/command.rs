@@ -47,7 +47,7 @@ pub const NAMES_LEVEL: u32 = 10;
 /// From this level on a machine can be drained in all services at once.
 pub const MACHINES_LEVEL: u32 = 11;
 
-/// From this level on a host name may have more than [`names::PLACES_MAX`] addresses.
+/// From this level on a host name may have more than [`names::ADDRESSES_PER_NAME_MAX`] addresses.
 pub const LARGE_POOLS_LEVEL: u32 = 12;
 
 /// The longest cluster configuration, bytes. Thousands of servers fit into a tenth of it; an entry has to travel

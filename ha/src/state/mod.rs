@@ -35,7 +35,7 @@ pub use configuration::{Configuration, Unconfirmed, Version};
 pub use keys::{SealedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
-pub use names::{Names, Place, Places, SetNames, Slot};
+pub use names::{Names, ResolvedAddress, ResolvedAddresses, SetNames, Slot};
 pub use servers::{Admin, Servers};
 pub use snapshot::SnapshotError;
 

@@ -1,9 +1,9 @@
 //! The addresses of host names that servers have in the configuration, as the nodes agreed on them. One node looks names up and
 //! proposes what is new; all others take it from here, so that each has the same servers.
 //!
-//! Each machine of a name has a number, from which its server is named: see [`Places::renewed`].
+//! Each machine of a name has a number, from which its server is named: see [`ResolvedAddresses::renewed`].
 //!
-//! `former` and `target` of [`WirePlace`] are hints for the next renewal and for display. No entry is applied differently because of
+//! `former` and `target` of [`WireResolvedAddress`] are hints for the next renewal and for display. No entry is applied differently because of
 //! them, so a version that drops them has the same servers, and they need no feature level.
 
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ use super::command::{CommandError, LARGE_POOLS_LEVEL, NAMES_LEVEL, within};
 pub const NAMES_MAX: usize = 1024;
 
 /// The most addresses of one name at [`NAMES_LEVEL`].
-pub const PLACES_MAX: usize = 128;
+pub const ADDRESSES_PER_NAME_MAX: usize = 128;
 
 /// The most addresses of one name from [`LARGE_POOLS_LEVEL`] on.
 pub const LARGE_POOL_MAX: usize = 1024;
@@ -35,7 +35,7 @@ pub const NAMES_KEPT: usize = 2 * NAMES_MAX;
 
 /// An address of a name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Place {
+pub struct ResolvedAddress {
     /// The priority of the SRV record: the lowest comes first.
     pub priority: u16,
     /// The address.
@@ -48,7 +48,7 @@ pub struct Place {
     pub target: Option<Arc<str>>,
 }
 
-impl From<IpAddr> for Place {
+impl From<IpAddr> for ResolvedAddress {
     fn from(address: IpAddr) -> Self {
         Self { address, port: 0, priority: 0, weight: 0, target: None }
     }
@@ -58,15 +58,15 @@ impl From<IpAddr> for Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Slot {
     /// The machine is in the response.
-    Present(Place),
+    Present(ResolvedAddress),
     /// The machine has left the response, and gets this number again when it returns.
-    Absent(Place),
+    Absent(ResolvedAddress),
     /// No machine is known.
     Empty,
 }
 
 impl Slot {
-    fn present(&self) -> Option<&Place> {
+    fn present(&self) -> Option<&ResolvedAddress> {
         match self {
             Self::Present(place) => Some(place),
             Self::Absent(_) | Self::Empty => None,
@@ -75,7 +75,7 @@ impl Slot {
 
     /// The machine that has the number, or had it last.
     #[must_use]
-    pub fn owner(&self) -> Option<&Place> {
+    pub fn owner(&self) -> Option<&ResolvedAddress> {
         match self {
             Self::Present(place) | Self::Absent(place) => Some(place),
             Self::Empty => None,
@@ -85,22 +85,22 @@ impl Slot {
 
 /// The addresses that a name resolves to. Cheap to share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Places {
+pub struct ResolvedAddresses {
     /// By number, from 0.
     pub numbered: Arc<[Slot]>,
     /// The number of the address that counts where one is wanted.
     pub first: usize,
 }
 
-impl Places {
+impl ResolvedAddresses {
     /// The address that counts where one is wanted.
     #[must_use]
-    pub fn first(&self) -> Option<&Place> {
+    pub fn first(&self) -> Option<&ResolvedAddress> {
         self.numbered.get(self.first)?.present()
     }
 
     /// The addresses in the last response, with their numbers.
-    pub fn iter(&self) -> impl Iterator<Item = (usize, &Place)> {
+    pub fn iter(&self) -> impl Iterator<Item = (usize, &ResolvedAddress)> {
         self.numbered.iter().enumerate().filter_map(|(number, slot)| Some((number, slot.present()?)))
     }
 
@@ -109,7 +109,7 @@ impl Places {
     /// A known address keeps its number, whatever else has changed in its record, also after an absence. A new address takes the number
     /// of its SRV target, or else the lowest free one, but never a reserved one: a drain is kept by the number.
     #[must_use]
-    pub fn renewed(&self, response: &[Place], is_reserved: impl Fn(usize) -> bool) -> Self {
+    pub fn renewed(&self, response: &[ResolvedAddress], is_reserved: impl Fn(usize) -> bool) -> Self {
         let mut renewal = Renewal {
             numbered: self
                 .numbered
@@ -141,18 +141,22 @@ impl Places {
 
 /// The feature level that a name with so many numbers needs.
 fn level(numbers: usize) -> u32 {
-    if numbers > PLACES_MAX { LARGE_POOLS_LEVEL } else { NAMES_LEVEL }
+    if numbers > ADDRESSES_PER_NAME_MAX { LARGE_POOLS_LEVEL } else { NAMES_LEVEL }
 }
 
 /// A response while its records get their numbers.
 struct Renewal<'r> {
     numbered: Vec<Slot>,
-    unnumbered: Vec<&'r Place>,
+    unnumbered: Vec<&'r ResolvedAddress>,
 }
 
 impl Renewal<'_> {
     /// Gives records the eligible numbers whose last owner has the same key.
-    fn match_by<K: Ord>(&mut self, key: impl Fn(&Place) -> Option<K>, is_eligible: impl Fn(usize) -> bool) {
+    fn match_by<K: Ord>(
+        &mut self,
+        key: impl Fn(&ResolvedAddress) -> Option<K>,
+        is_eligible: impl Fn(usize) -> bool,
+    ) {
         let mut free: BTreeMap<K, Vec<usize>> = BTreeMap::new();
         for (number, slot) in self.numbered.iter().enumerate().rev() {
             if let Slot::Absent(owner) = slot
@@ -187,13 +191,13 @@ impl Renewal<'_> {
 
 /// The result of resolving a name.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct NameAnswer {
+pub struct NameResolution {
     /// The name, in ASCII.
     #[prost(string, tag = "1")]
     pub name: String,
     /// Its addresses by number.
     #[prost(message, repeated, tag = "2")]
-    pub places: Vec<WirePlace>,
+    pub places: Vec<WireResolvedAddress>,
     /// The number of the address that counts where one is wanted.
     #[prost(uint32, tag = "3")]
     pub first: u32,
@@ -201,7 +205,7 @@ pub struct NameAnswer {
 
 /// An address of a name on the wire.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct WirePlace {
+pub struct WireResolvedAddress {
     /// 4 or 16 bytes; none: no machine has this number now.
     #[prost(bytes = "vec", tag = "1")]
     pub address: Vec<u8>,
@@ -222,9 +226,9 @@ pub struct WirePlace {
     pub target: String,
 }
 
-impl WirePlace {
+impl WireResolvedAddress {
     fn new(slot: &Slot) -> Self {
-        let Some(Place { address, port, priority, weight, target }) = slot.owner() else {
+        let Some(ResolvedAddress { address, port, priority, weight, target }) = slot.owner() else {
             return Self::default();
         };
         let octets = match address {
@@ -251,14 +255,14 @@ impl WirePlace {
         self.place(&self.address).map(Slot::Present)
     }
 
-    fn place(&self, octets: &[u8]) -> Option<Place> {
+    fn place(&self, octets: &[u8]) -> Option<ResolvedAddress> {
         let address = match octets.len() {
             4 => Ipv4Addr::from(<[u8; 4]>::try_from(octets).ok()?).into(),
             _ => Ipv6Addr::from(<[u8; 16]>::try_from(octets).ok()?).into(),
         };
         let small = |number: u32| u16::try_from(number).ok();
         let target = (1..=HOST_MAX).contains(&self.target.len()).then(|| Arc::from(self.target.as_str()));
-        Some(Place {
+        Some(ResolvedAddress {
             address,
             port: small(self.port)?,
             priority: small(self.priority)?,
@@ -273,7 +277,7 @@ impl WirePlace {
 pub struct SetNames {
     /// Each name once.
     #[prost(message, repeated, tag = "1")]
-    pub answers: Vec<NameAnswer>,
+    pub answers: Vec<NameResolution>,
 }
 
 /// The names of a configuration.
@@ -284,8 +288,10 @@ pub(super) fn check(names: &[String]) -> Result<(), CommandError> {
 
 impl SetNames {
     /// For the log; the caller keeps to [`BATCH_NAMES_MAX`].
-    pub fn new<'n>(answers: impl IntoIterator<Item = (&'n str, &'n Places)>) -> Self {
-        Self { answers: answers.into_iter().map(|(name, places)| NameAnswer::new(name, places)).collect() }
+    pub fn new<'n>(answers: impl IntoIterator<Item = (&'n str, &'n ResolvedAddresses)>) -> Self {
+        Self {
+            answers: answers.into_iter().map(|(name, places)| NameResolution::new(name, places)).collect(),
+        }
     }
 
     pub(super) fn level(&self) -> u32 {
@@ -302,16 +308,20 @@ impl SetNames {
     }
 }
 
-impl NameAnswer {
-    fn new(name: &str, places: &Places) -> Self {
+impl NameResolution {
+    fn new(name: &str, places: &ResolvedAddresses) -> Self {
         let first = u32::try_from(places.first).unwrap_or(u32::MAX);
-        Self { name: name.to_owned(), places: places.numbered.iter().map(WirePlace::new).collect(), first }
+        Self {
+            name: name.to_owned(),
+            places: places.numbered.iter().map(WireResolvedAddress::new).collect(),
+            first,
+        }
     }
 
     /// `None`: it makes no sense, on every node alike.
-    fn places(&self) -> Option<Places> {
-        let numbered = self.places.iter().map(WirePlace::slot).collect::<Option<_>>()?;
-        let places = Places { numbered, first: usize::try_from(self.first).ok()? };
+    fn places(&self) -> Option<ResolvedAddresses> {
+        let numbered = self.places.iter().map(WireResolvedAddress::slot).collect::<Option<_>>()?;
+        let places = ResolvedAddresses { numbered, first: usize::try_from(self.first).ok()? };
         places.first().is_some().then_some(places)
     }
 }
@@ -319,7 +329,7 @@ impl NameAnswer {
 /// What the nodes know of names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
-    known: BTreeMap<Arc<str>, Places>,
+    known: BTreeMap<Arc<str>, ResolvedAddresses>,
 }
 
 impl Names {
@@ -331,12 +341,12 @@ impl Names {
 
     /// The feature level that its largest name needs.
     pub(super) fn level(&self) -> u32 {
-        self.known.values().map(Places::level).max().unwrap_or(NAMES_LEVEL)
+        self.known.values().map(ResolvedAddresses::level).max().unwrap_or(NAMES_LEVEL)
     }
 
     /// What a name leads to.
     #[must_use]
-    pub fn get(&self, name: &str) -> Option<&Places> {
+    pub fn get(&self, name: &str) -> Option<&ResolvedAddresses> {
         self.known.get(name)
     }
 
@@ -353,13 +363,13 @@ impl Names {
         }
     }
 
-    pub(super) fn to_wire(&self) -> Vec<NameAnswer> {
-        self.known.iter().map(|(name, places)| NameAnswer::new(name, places)).collect()
+    pub(super) fn to_wire(&self) -> Vec<NameResolution> {
+        self.known.iter().map(|(name, places)| NameResolution::new(name, places)).collect()
     }
 
     /// `None`: an answer that makes no sense.
-    pub(super) fn from_wire(answers: &[NameAnswer]) -> Option<Self> {
-        let entry = |answer: &NameAnswer| Some((Arc::from(answer.name.as_str()), answer.places()?));
+    pub(super) fn from_wire(answers: &[NameResolution]) -> Option<Self> {
+        let entry = |answer: &NameResolution| Some((Arc::from(answer.name.as_str()), answer.places()?));
         Some(Self { known: answers.iter().map(entry).collect::<Option<_>>()? })
     }
 }

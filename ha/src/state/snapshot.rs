@@ -16,7 +16,7 @@ use super::command::{Dictionary, Origin, WireFact};
 use super::keys::{SealedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
-use super::names::{NameAnswer, Names};
+use super::names::{NameResolution, Names};
 use super::{Admin, Clients, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
@@ -100,7 +100,7 @@ struct Content {
     certificates: Option<WireCertificates>,
     /// Format 7.
     #[prost(message, repeated, tag = "15")]
-    host_names: Vec<NameAnswer>,
+    host_names: Vec<NameResolution>,
     /// Format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,

@@ -81,8 +81,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             })
         ),
         "[ab]".prop_map(|name| {
-            let places =
-                Places::default().renewed(&[Place::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
+            let places = ResolvedAddresses::default()
+                .renewed(&[ResolvedAddress::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
             Kind::SetNames(SetNames::new([(name.as_str(), &places)]))
         }),
         ("[ab]", any::<bool>(), vec(any::<u8>(), 0..9)).prop_map(|(name, replace, sealed)| {

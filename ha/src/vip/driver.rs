@@ -13,16 +13,16 @@
 
 mod addresses;
 mod adverts;
-mod bequest;
 mod cluster;
 mod facts;
 mod guardian;
-mod heard;
 mod home;
 mod kernel;
+mod monitor;
 mod port;
+mod resignation;
 mod run;
-mod scout;
+mod seen;
 mod steering;
 mod survey;
 mod views;
@@ -43,9 +43,9 @@ use cygnet_netlink::wire::vrrp::{Version, addresses_within};
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use super::station::{HandOver, HandOverReply, Kept, Leftover, Moved};
-pub use cluster::{Cluster, Say};
+pub use cluster::{Cluster, SendMessage};
 
-use cluster::WORDS_WAITING;
+use cluster::MESSAGE_QUEUE_MAX;
 
 use super::fitness::Fitness;
 use super::speaker::vrrp::PRIORITY_OWNER;
@@ -78,7 +78,7 @@ pub struct DriverSettings {
     /// Addresses of this node that the operator has named as its own (`source`): preferred as the source of adverts.
     pub own_fixed: Vec<IpAddr>,
     /// How a word is said to the other nodes; `None`: there are none.
-    pub say: Option<Say>,
+    pub say: Option<SendMessage>,
     /// Another process of this node holds these addresses, by their names in the configuration, and hands over: they are no
     /// leftovers, and this one begins as Active. Until [`VipHandle::settle`] it has no part in what the nodes say to each other, and
     /// until [`VipHandle::arm`] its guard touches nothing.
@@ -87,7 +87,7 @@ pub struct DriverSettings {
 }
 
 /// A request, with the channel for its reply.
-enum Asked {
+enum Request {
     HandOver { what: HandOver, reply: oneshot::Sender<HandOverReply> },
     Left { limit: usize, reply: oneshot::Sender<Vec<Leftover>> },
     Arm { reply: oneshot::Sender<()> },
@@ -110,8 +110,8 @@ struct Inputs {
     ready: watch::Sender<Readiness>,
     stop: watch::Sender<Option<End>>,
     cluster: watch::Sender<cluster::Known>,
-    words: mpsc::Sender<cluster::Heard>,
-    asked: mpsc::Sender<Asked>,
+    words: mpsc::Sender<cluster::Inbound>,
+    asked: mpsc::Sender<Request>,
     fitness: watch::Sender<Fitness>,
 }
 
@@ -130,8 +130,8 @@ struct Outputs {
     ready: watch::Receiver<Readiness>,
     stop: watch::Receiver<Option<End>>,
     cluster: watch::Receiver<cluster::Known>,
-    words: mpsc::Receiver<cluster::Heard>,
-    asked: mpsc::Receiver<Asked>,
+    words: mpsc::Receiver<cluster::Inbound>,
+    asked: mpsc::Receiver<Request>,
     fitness: watch::Receiver<Fitness>,
     views: watch::Sender<Arc<Vec<VipView>>>,
     known: Arc<ArcSwap<BTreeSet<IpAddr>>>,
@@ -144,7 +144,7 @@ impl VipHandle {
     /// # Errors
     /// No thread, no runtime, no connection to the kernel.
     pub fn start(settings: DriverSettings) -> io::Result<Self> {
-        let (handle, outputs, alive) = Self::door();
+        let (handle, outputs, alive) = Self::channel();
         let (started, start) = std::sync::mpsc::sync_channel(1);
         std::thread::Builder::new().name("vip".to_owned()).spawn(move || {
             let events = settings.events.clone();
@@ -163,15 +163,15 @@ impl VipHandle {
     }
 
     /// Creates the handle, the thread's ends of its channels, and a sender that the thread drops when it ends.
-    fn door() -> (Self, Outputs, watch::Sender<()>) {
+    fn channel() -> (Self, Outputs, watch::Sender<()>) {
         let (vips, vips_seen) = watch::channel(Arc::new(Vec::new()));
         let (ready, ready_seen) =
             watch::channel(Readiness { reason: "starting".to_owned(), ..Readiness::default() });
         let (stop, stop_seen) = watch::channel(None);
         let (cluster, cluster_seen) = watch::channel(None);
         let (fitness, fitness_seen) = watch::channel(Fitness::default());
-        let (words, words_heard) = mpsc::channel(WORDS_WAITING);
-        let (asked, asked_heard) = mpsc::channel(WORDS_WAITING);
+        let (words, words_heard) = mpsc::channel(MESSAGE_QUEUE_MAX);
+        let (asked, asked_heard) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (publish, views) = watch::channel(Arc::new(Vec::new()));
         let (alive, ended) = watch::channel(());
         let known = Arc::new(ArcSwap::from_pointee(BTreeSet::new()));
@@ -225,7 +225,7 @@ impl VipHandle {
     /// Announces the held addresses once more (gratuitous ARP, neighbour advertisement).
     pub fn announce(&self) {
         // The next periodic announcement makes up for a full queue.
-        let _ = self.inputs.asked.try_send(Asked::Announce);
+        let _ = self.inputs.asked.try_send(Request::Announce);
     }
 
     /// Names the other nodes, and the address on which their last words are heard.
@@ -244,8 +244,8 @@ impl VipHandle {
 
     /// Queues a peer's election message. Never blocks: if the queue is full the message is dropped, and the peer
     /// repeats it.
-    pub fn hear(&self, from: u64, word: Vec<u8>) {
-        let _ = self.inputs.words.try_send((from, word));
+    pub fn receive(&self, from: u64, message: Vec<u8>) {
+        let _ = self.inputs.words.try_send((from, message));
     }
 
     /// Hands addresses over to another node of the cluster: that one takes each, announces it, and only then this one lets go.
@@ -255,7 +255,7 @@ impl VipHandle {
         let refused = |vip: &String| Kept { vip: vip.clone(), why: "the elections have ended".to_owned() };
         let ended =
             HandOverReply { refused: what.vips.iter().map(refused).collect(), ..HandOverReply::default() };
-        if self.inputs.asked.send(Asked::HandOver { what, reply }).await.is_err() {
+        if self.inputs.asked.send(Request::HandOver { what, reply }).await.is_err() {
             return ended;
         }
         answer.await.unwrap_or(ended)
@@ -264,7 +264,7 @@ impl VipHandle {
     /// The connections that go on here although their address was moved: of all addresses at most `limit` one by one.
     pub async fn left(&self, limit: usize) -> Vec<Leftover> {
         let (reply, answer) = oneshot::channel();
-        if self.inputs.asked.send(Asked::Left { limit, reply }).await.is_err() {
+        if self.inputs.asked.send(Request::Left { limit, reply }).await.is_err() {
             return Vec::new();
         }
         answer.await.unwrap_or_default()
@@ -298,7 +298,7 @@ impl VipHandle {
     /// called before that one lets go, for its guard ends then. Returns when the guard was told.
     pub async fn arm(&self) {
         let (reply, armed) = oneshot::channel();
-        if self.inputs.asked.send(Asked::Arm { reply }).await.is_ok() {
+        if self.inputs.asked.send(Request::Arm { reply }).await.is_ok() {
             // The thread may have ended.
             let _ = armed.await;
         }
@@ -307,7 +307,7 @@ impl VipHandle {
     /// The process before this one has let go ([`DriverSettings::succeeds`]), or has died.
     pub async fn settle(&self) {
         // The thread may have ended.
-        let _ = self.inputs.asked.send(Asked::Settle).await;
+        let _ = self.inputs.asked.send(Request::Settle).await;
     }
 
     async fn end(&self, how: End) {

@@ -68,13 +68,13 @@ pub enum Change {
 
 /// Compares this node's fitness with its peers' over time.
 #[derive(Clone, Debug, Default)]
-pub struct Judge {
+pub struct FitnessMonitor {
     yields: Option<Yield>,
     /// Since when the next change is due, if nothing intervenes.
     since: Option<Time>,
 }
 
-impl Judge {
+impl FitnessMonitor {
     /// To whom this node yields at this moment.
     #[must_use]
     pub fn yields(&self) -> Option<&Yield> {
@@ -88,7 +88,7 @@ impl Judge {
     }
 
     /// Compares the fitness. `holds`: this node holds an address. Call it on every change, and periodically.
-    pub fn look(&mut self, now: Time, own: &Fitness, holds: bool, rivals: &[Rival]) -> Option<Change> {
+    pub fn update(&mut self, now: Time, own: &Fitness, holds: bool, rivals: &[Rival]) -> Option<Change> {
         let better = rivals.iter().filter(|rival| rival.fitness.lost.len() < own.lost.len());
         let best = better.min_by_key(|rival| (rival.fitness.lost.len(), u8::MAX - rival.priority));
         match (best, self.yields.is_some()) {
@@ -158,41 +158,41 @@ mod tests {
 
     #[test]
     fn what_is_broken_for_both_moves_nothing_although_one_notices_it_first() {
-        let mut judge = Judge::default();
-        assert_eq!(judge.look(s(0), &lost(&["web"]), true, &[rival(100, &[])]), None);
-        assert_eq!(judge.look(s(2), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
-        assert_eq!(judge.look(s(20), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
+        let mut judge = FitnessMonitor::default();
+        assert_eq!(judge.update(s(0), &lost(&["web"]), true, &[rival(100, &[])]), None);
+        assert_eq!(judge.update(s(2), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
+        assert_eq!(judge.update(s(20), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
         assert_eq!(judge.priority(150), 150);
         // Nobody to compare with.
-        assert_eq!(judge.look(s(30), &lost(&["web"]), true, &[]), None);
-        assert_eq!(judge.look(s(90), &lost(&["web"]), true, &[]), None);
+        assert_eq!(judge.update(s(30), &lost(&["web"]), true, &[]), None);
+        assert_eq!(judge.update(s(90), &lost(&["web"]), true, &[]), None);
     }
 
     #[test]
     fn a_holder_that_is_worse_yields_after_a_while_with_its_reason_and_takes_back_after_a_longer_one() {
-        let mut judge = Judge::default();
+        let mut judge = FitnessMonitor::default();
         let (own, other) = (lost(&["web"]), [rival(100, &[])]);
-        assert_eq!(judge.look(s(0), &own, true, &other), None);
-        assert_eq!(judge.look(s(2), &own, true, &other), None);
-        let Some(Change::Yields(yields)) = judge.look(s(3), &own, true, &other) else {
+        assert_eq!(judge.update(s(0), &own, true, &other), None);
+        assert_eq!(judge.update(s(2), &own, true, &other), None);
+        let Some(Change::Yields(yields)) = judge.update(s(3), &own, true, &other) else {
             panic!("it is worse")
         };
         assert_eq!((yields.to, yields.why.as_str()), (2, "web cannot be served from here, but from lb2"));
         assert_eq!((judge.priority(150), judge.priority(50)), (99, 50));
         let well = lost(&[]);
-        assert_eq!(judge.look(s(4), &well, false, &other), None);
-        assert_eq!(judge.look(s(9), &own, false, &other), None, "it flaps");
-        assert_eq!(judge.look(s(10), &well, false, &other), None);
-        assert_eq!(judge.look(s(19), &well, false, &other), None);
+        assert_eq!(judge.update(s(4), &well, false, &other), None);
+        assert_eq!(judge.update(s(9), &own, false, &other), None, "it flaps");
+        assert_eq!(judge.update(s(10), &well, false, &other), None);
+        assert_eq!(judge.update(s(19), &well, false, &other), None);
         let recovers = Change::Recovers("everything can be served from here again".into());
-        assert_eq!(judge.look(s(20), &well, false, &other), Some(recovers));
+        assert_eq!(judge.update(s(20), &well, false, &other), Some(recovers));
         assert_eq!(judge.priority(150), 150);
     }
 
     #[test]
     fn a_standby_that_is_worse_yields_at_once_so_that_it_does_not_preempt() {
-        let mut judge = Judge::default();
-        let change = judge.look(s(0), &lost(&["web"]), false, &[rival(100, &[])]);
+        let mut judge = FitnessMonitor::default();
+        let change = judge.update(s(0), &lost(&["web"]), false, &[rival(100, &[])]);
         assert!(matches!(change, Some(Change::Yields(_))), "{change:?}");
         assert_eq!(judge.priority(150), 99);
     }
@@ -219,11 +219,11 @@ mod tests {
         /// configured nor lowered to nothing, and does not change back within [`BETTER_FOR`].
         #[test]
         fn it_never_yields_to_a_node_that_is_no_better_and_does_not_flap(steps in prop::collection::vec(step(), 1..60)) {
-            let mut judge = Judge::default();
+            let mut judge = FitnessMonitor::default();
             let (mut now, mut yielded) = (Time::ZERO, None::<Time>);
             for (wait_ms, own, holds, rivals) in steps {
                 now = now + Duration::from_millis(wait_ms);
-                match judge.look(now, &own, holds, &rivals) {
+                match judge.update(now, &own, holds, &rivals) {
                     Some(Change::Yields(yields)) => {
                         let to: Vec<_> = rivals.iter().filter(|rival| rival.node == yields.to).collect();
                         prop_assert!(to.iter().any(|rival| rival.fitness.lost.len() < own.lost.len()));

@@ -23,7 +23,7 @@
 //! others takes over only with them.
 //!
 //! Two roles at once are there only for a while: when a planned move, which goes router by router, is under way; and when a router is new
-//! in its group. Whoever has not come along by [`Group::patience`] takes the others with it.
+//! in its group. Whoever has not come along by [`Group::split_timeout`] takes the others with it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,11 +32,11 @@ use super::Role;
 use super::holder::Holder;
 use crate::time::Time;
 
-/// How long the members of a group may have different roles, beside [`PATIENCE_INTERVALS`].
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long the members of a group may have different roles, beside [`SPLIT_TIMEOUT_INTERVALS`].
+const SPLIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Twice the time after which a silent holder counts as gone (three intervals and a skew), in intervals.
-const PATIENCE_INTERVALS: u32 = 8;
+const SPLIT_TIMEOUT_INTERVALS: u32 = 8;
 
 /// What is to be done with a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub enum Step {
     /// [`Holder::step_down`].
     StepDown(String),
     /// Tell the operator that nobody holds it, and why this node does not.
-    Tell(String),
+    Report(String),
 }
 
 /// What one group remembers.
@@ -74,15 +74,15 @@ impl Group {
     #[must_use]
     pub fn poll_timeout(&self, members: &[&Holder]) -> Option<Time> {
         let told = self.waits.filter(|_| !self.told);
-        let due = self.mixed.into_iter().chain(told).map(|since| since + Self::patience(members));
+        let due = self.mixed.into_iter().chain(told).map(|since| since + Self::split_timeout(members));
         due.filter(|due| *due > self.looked).min()
     }
 
     /// How long these members may have different roles.
     #[must_use]
-    pub fn patience(members: &[&Holder]) -> Duration {
+    pub fn split_timeout(members: &[&Holder]) -> Duration {
         let longest = members.iter().map(|member| member.settings().interval).max();
-        PATIENCE + longest.unwrap_or_default() * PATIENCE_INTERVALS
+        SPLIT_TIMEOUT + longest.unwrap_or_default() * SPLIT_TIMEOUT_INTERVALS
     }
 
     /// The next step, with the member that it is for; to be called again when it is done, until there is none. `moving`: some
@@ -94,7 +94,7 @@ impl Group {
         members: &[&Holder],
         moving: bool,
     ) -> Option<(usize, Step)> {
-        self.look(now, members);
+        self.update(now, members);
         if let Some(step) = bar(name, members) {
             return Some(step);
         }
@@ -108,7 +108,7 @@ impl Group {
             let claims = members.iter().position(|member| member.waits_to_claim());
             return claims.map(|which| (which, Step::Claim));
         }
-        let behind = members.iter().find(|member| is_standby(member) && member.wish().is_none());
+        let behind = members.iter().find(|member| is_standby(member) && member.takeover_request().is_none());
         match (members.iter().position(|member| is_active(&member)), behind) {
             (_, None) if self.gave_way.is_none() || moving => consent(members),
             (Some(active), behind) => {
@@ -120,7 +120,7 @@ impl Group {
         }
     }
 
-    fn look(&mut self, now: Time, members: &[&Holder]) {
+    fn update(&mut self, now: Time, members: &[&Holder]) {
         self.looked = now;
         for member in members {
             let before = self.roles.get(&member.settings().name);
@@ -138,7 +138,7 @@ impl Group {
         }
         if first != Some(Role::Standby)
             || self.mixed.is_some()
-            || members.iter().all(|member| member.wish().is_none())
+            || members.iter().all(|member| member.takeover_request().is_none())
         {
             (self.waits, self.told) = (None, false);
         }
@@ -159,7 +159,7 @@ impl Group {
             return Some(format!("{who}: {why}"));
         }
         let behind = behind?;
-        let over = self.mixed.is_some_and(|since| now.since(since) >= Self::patience(members));
+        let over = self.mixed.is_some_and(|since| now.since(since) >= Self::split_timeout(members));
         let late = over || members.iter().any(|member| member.waits_to_claim());
         late.then(|| format!("{} has not come along: {}", behind.settings().name, behind.reason()))
     }
@@ -173,17 +173,19 @@ impl Group {
         members: &[&Holder],
         behind: &Holder,
     ) -> Option<(usize, Step)> {
-        let (which, wish) =
-            members.iter().enumerate().find_map(|(which, member)| Some((which, member.wish()?)))?;
+        let (which, wish) = members
+            .iter()
+            .enumerate()
+            .find_map(|(which, member)| Some((which, member.takeover_request()?)))?;
         let since = *self.waits.get_or_insert(now);
-        if self.told || now.since(since) < Self::patience(members) {
+        if self.told || now.since(since) < Self::split_timeout(members) {
             return None;
         }
         self.told = true;
         let other = &behind.settings().name;
         Some((
             which,
-            Step::Tell(format!(
+            Step::Report(format!(
                 "{wish}; but its group {name} moves as one, and {other} follows another router"
             )),
         ))
@@ -203,7 +205,7 @@ fn bar(name: &str, members: &[&Holder]) -> Option<(usize, Step)> {
 
 /// The next that takes over: one whose addresses could not be added the last time comes first.
 fn consent(members: &[&Holder]) -> Option<(usize, Step)> {
-    let wishes = || members.iter().enumerate().filter(|(_, member)| member.wish().is_some());
+    let wishes = || members.iter().enumerate().filter(|(_, member)| member.takeover_request().is_some());
     let next = wishes().find(|(_, member)| member.is_troubled()).or_else(|| wishes().next());
     next.map(|(which, _)| (which, Step::Consent))
 }

@@ -26,9 +26,9 @@ mod election;
 mod grouped;
 mod handover;
 mod obstacle;
-mod place;
 mod retry;
 mod retune;
+mod slot;
 mod stray;
 mod succession;
 mod types;
@@ -48,8 +48,8 @@ pub use types::{Action, Ground, Link, Presence};
 use adding::Pending;
 use election::spoken;
 use handover::Linger;
-use place::Place;
 use retry::Retry;
+use slot::AddressSlot;
 
 use super::speaker::{self, Reason, Speaker};
 use super::{Mode, Role, VipSettings, shown};
@@ -77,7 +77,7 @@ pub struct Holder {
     holds_back: bool,
     /// Why this holder takes part no more.
     stopped: Option<&'static str>,
-    places: Vec<Place>,
+    places: Vec<AddressSlot>,
     /// Where else on this node the addresses are.
     found: Vec<Stray>,
     adding: Option<Pending>,
@@ -102,9 +102,9 @@ impl Holder {
     #[must_use]
     pub fn new(now: Time, settings: VipSettings, salt: u64) -> Self {
         let mut speaker = Speaker::new(spoken(&settings, salt));
-        speaker.ask_before(settings.sync_group.is_some());
+        speaker.require_consent(settings.sync_group.is_some());
         Self {
-            places: Place::of(&settings),
+            places: AddressSlot::of(&settings),
             found: Vec::new(),
             settings,
             speaker,
@@ -205,7 +205,7 @@ impl Holder {
             self.speaker.set_source(source);
         }
         if ground.link == Link::Missing {
-            self.places.iter_mut().for_each(Place::vanish);
+            self.places.iter_mut().for_each(AddressSlot::vanish);
         }
         self.ground = ground;
         self.settle(now)
@@ -216,13 +216,13 @@ impl Holder {
     pub fn presence_seen(&mut self, now: Time, presences: &[Presence]) -> Vec<Action> {
         let mut actions = Vec::new();
         for (which, presence) in presences.iter().enumerate().take(self.places.len()) {
-            self.place_seen(which, *presence, &mut actions);
+            self.on_presence(which, *presence, &mut actions);
         }
         actions.extend(self.settle(now));
         actions
     }
 
-    fn place_seen(&mut self, which: usize, presence: Presence, actions: &mut Vec<Action>) {
+    fn on_presence(&mut self, which: usize, presence: Presence, actions: &mut Vec<Action>) {
         let Some(place) = self.places.get_mut(which) else { return };
         place.presence = presence;
         if self.role == Role::Active || self.succeeds {
@@ -295,7 +295,7 @@ impl Holder {
 
     /// The interval at which a standby without adverts must be polled: see [`Holder::kept_waiting`].
     #[must_use]
-    pub fn look_every(&self) -> Option<Duration> {
+    pub fn poll_interval(&self) -> Option<Duration> {
         let follows = self.settings.mode == Mode::Hold && self.role == Role::Standby;
         follows.then(|| self.settings.interval * 3 / 2)
     }
@@ -419,7 +419,7 @@ impl Holder {
         let lingers = held && self.is_ours() && reason.has_successor();
         self.linger = lingers.then(|| self.begin_linger(now, reason));
         if !lingers {
-            actions.extend(self.places.iter().filter(|place| place.ours).map(Place::remove));
+            actions.extend(self.places.iter().filter(|place| place.ours).map(AddressSlot::remove));
         }
         let severity = match role {
             Role::Down if held && self.stopped.is_none() => Severity::Alert,

@@ -22,8 +22,8 @@ use cygnet_netlink::wire::vrrp::ChecksumForm;
 use serde::{Deserialize, Serialize};
 
 use auth::AuthSettings;
-use transfer::{AtDeadline, Patience};
-pub use wire_view::{AnomalyView, AnswerView, WireView};
+use transfer::{AtDeadline, DrainPolicy};
+pub use wire_view::{AnomalyView, ClaimantView, WireView};
 
 /// A node's priority, unless it is told another (RFC 9568 section 5.2.4).
 pub const DEFAULT_PRIORITY: u8 = 100;
@@ -93,7 +93,7 @@ pub struct VipSettings {
     /// Adverts of a peer with a lower TTL or hop limit are discarded; 1: none.
     pub min_ttl: u8,
     /// How long connections may go on through this node after the address was moved.
-    pub patience: Patience,
+    pub drain_policy: DrainPolicy,
     /// The group whose members have one role on a node, whatever becomes of one of them; `None`: it moves alone.
     pub sync_group: Option<String>,
     /// Whether it has the MAC of the virtual router (RFC 9568 section 7.3), on a link of its own, and not that of the interface.
@@ -125,7 +125,7 @@ impl VipSettings {
             checksum: None,
             peers: Vec::new(),
             min_ttl: MIN_TTL,
-            patience: Patience::default(),
+            drain_policy: DrainPolicy::default(),
             sync_group: None,
             virtual_mac: false,
         }

@@ -25,7 +25,7 @@ pub const STALL_MIN: Duration = Duration::from_millis(200);
 
 /// Minimum time between two responses to foreign claims: the shortest interval of VRRP. A flood of claims causes at
 /// most 100 adverts and announcements a second; the response to a claim within the pause is sent at its end.
-pub const ANSWER_SPACING: Duration = Duration::from_millis(10);
+pub const CLAIM_RESPONSE_SPACING: Duration = Duration::from_millis(10);
 
 /// Whoever hands over to us advertises until it hears us: for so long, or an interval if that is less, its adverts may have crossed
 /// ours. Its elections may be late by some tens of milliseconds on a busy machine, hardly by more.
@@ -33,12 +33,12 @@ pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
 /// The router that has handed over to us, and until when its adverts count as stale.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Giver {
+pub(crate) struct Predecessor {
     from: IpAddr,
     until: Time,
 }
 
-impl Giver {
+impl Predecessor {
     fn new(now: Time, from: IpAddr, interval: Duration) -> Self {
         Self { from, until: now + interval.min(CROSSING_MAX) }
     }
@@ -67,7 +67,7 @@ pub enum Action {
 /// Measures how long only a worse holder has advertised. It is preempted after a delay (keepalived's preempt_delay), so
 /// that a node that has just come back does not take the address before it has settled.
 #[derive(Clone, Copy, Debug, Default)]
-struct Forbearance {
+struct PreemptTimer {
     since: Option<Time>,
     /// So much longer: the holder knows that it is worse, and hands over by itself.
     grace: Duration,
@@ -75,7 +75,7 @@ struct Forbearance {
     is_deferred: bool,
 }
 
-impl Forbearance {
+impl PreemptTimer {
     /// A worse holder is heard: whether it is still to be left alone.
     fn lasts(&mut self, now: Time, delay: Duration) -> bool {
         if self.is_deferred {
@@ -93,7 +93,7 @@ impl Forbearance {
 
 /// A Backup's takeover that waits for consent, because its group moves as one ([`crate::vip::group`]).
 #[derive(Clone, Debug)]
-struct Wish {
+struct TakeoverRequest {
     reason: Reason,
     /// The timer runs on, so that a freeze is noticed.
     again: Time,
@@ -142,7 +142,7 @@ struct Backup {
     /// The Active router resigned: the timer runs for the skew only.
     resigned: Option<IpAddr>,
     /// It would take over, but has to ask.
-    wish: Option<Wish>,
+    wish: Option<TakeoverRequest>,
     /// VRRP: the last advert that was ignored because its priority is lower than ours.
     lower: Option<(IpAddr, u8)>,
     /// VRRP: it was kept waiting, and listens until then before it acts; so often since the timer was set.
@@ -169,9 +169,9 @@ struct Active {
     /// We were frozen, by so much, and listen until `advert_due` whether somebody has taken over.
     frozen: Option<Duration>,
     /// Whom we have asked to take over.
-    heir: Option<IpAddr>,
+    successor: Option<IpAddr>,
     /// Who has asked us.
-    giver: Option<Giver>,
+    giver: Option<Predecessor>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
     /// CARP: an equal that does not give way to us.
@@ -194,7 +194,7 @@ pub struct Speaker {
     state: State,
     /// We have handed over on purpose, or could not keep it: who has it now is not preempted.
     stands_back: bool,
-    forbearance: Forbearance,
+    preempt_timer: PreemptTimer,
     /// It does not take over before it is told to.
     asks: bool,
 }
@@ -207,8 +207,8 @@ impl Speaker {
             Spoken::Vrrp(settings) => Rules::Vrrp(vrrp::Router::new(settings)),
             Spoken::Carp(settings) => Rules::Carp(carp::Host::new(settings)),
         };
-        let forbearance = Forbearance::default();
-        Self { rules, state: State::Down, stands_back: false, forbearance, asks: false }
+        let preempt_timer = PreemptTimer::default();
+        Self { rules, state: State::Down, stands_back: false, preempt_timer, asks: false }
     }
 
     /// The role, in this program's terms.
@@ -253,7 +253,7 @@ impl Speaker {
         }
         self.forget_interval();
         // Whoever was away has heard nobody meanwhile.
-        self.forbearance.end();
+        self.preempt_timer.end();
         self.state = State::Backup(Backup::new(now, None));
         vec![Action::BecomeStandby(Reason::Started)]
     }
@@ -322,11 +322,11 @@ impl Speaker {
         {
             *backup = Backup::new(now, Some(source));
         }
-        self.tell_rank(now)
+        self.advertise_rank(now)
     }
 
     /// An Active router advertises at once, unless it was frozen and claims nothing yet.
-    fn tell_rank(&mut self, now: Time) -> Vec<Action> {
+    fn advertise_rank(&mut self, now: Time) -> Vec<Action> {
         let next = now + self.interval();
         match &mut self.state {
             State::Active(active) if active.frozen.is_none() => {
@@ -361,7 +361,7 @@ impl Speaker {
             )
         });
         if !preempt {
-            self.forbearance.end();
+            self.preempt_timer.end();
         }
         let patient = (before && !preempt) || delay > delay_before;
         // Whoever is about to preempt goes on as a Backup of the one that it would have preempted.
@@ -426,7 +426,7 @@ impl Speaker {
             State::Down => Vec::new(),
             State::Backup(backup) => {
                 *backup = Backup::new(now, None);
-                self.forbearance.end();
+                self.preempt_timer.end();
                 vec![Action::BecomeStandby(Reason::Stalled { late })]
             }
             State::Active(active) => {
@@ -446,9 +446,11 @@ impl Speaker {
 
     /// What an Active router does because of an advert that is no claim. `None`: it is one.
     fn unless_claim(&mut self, now: Time, source: IpAddr, resigns: bool) -> Option<Vec<Action>> {
-        let State::Active(Active { frozen, giver, heir, .. }) = self.state else { return Some(Vec::new()) };
+        let State::Active(Active { frozen, giver, successor, .. }) = self.state else {
+            return Some(Vec::new());
+        };
         if resigns {
-            return Some(self.answer_claim(now, true));
+            return Some(self.respond_to_claim(now, true));
         }
         if frozen.is_none() && giver.is_some_and(|giver| giver.is_from_before(now, source)) {
             return Some(Vec::new());
@@ -457,7 +459,7 @@ impl Speaker {
             // Somebody holds the address since then. Our kernel answered ARP for it all the while: the new holder announces again when it
             // hears that we resign.
             Some(late) => (Reason::Stalled { late }, self.resigns()),
-            None if heir == Some(source) => {
+            None if successor == Some(source) => {
                 self.stands_back = true;
                 (Reason::HandedOver(source), None)
             }
@@ -469,14 +471,14 @@ impl Speaker {
 
     /// Responds to a worse router that claims or releases the address: the advert corrects that router, and the
     /// announcement the hosts' caches.
-    fn answer_claim(&mut self, now: Time, restart: bool) -> Vec<Action> {
+    fn respond_to_claim(&mut self, now: Time, restart: bool) -> Vec<Action> {
         let next = now + self.interval();
         let State::Active(active) = &mut self.state else { return Vec::new() };
         if now < active.answer_not_before {
             active.answer_owed = true;
             return Vec::new();
         }
-        (active.answer_not_before, active.answer_owed) = (now + ANSWER_SPACING, false);
+        (active.answer_not_before, active.answer_owed) = (now + CLAIM_RESPONSE_SPACING, false);
         if restart {
             active.advert_due = next;
         }
@@ -490,14 +492,14 @@ impl Speaker {
         }
         let again = now + self.down_interval();
         if let State::Backup(backup) = &mut self.state {
-            backup.wish = Some(Wish { reason, again });
+            backup.wish = Some(TakeoverRequest { reason, again });
         }
         Vec::new()
     }
 
     fn become_active(&mut self, now: Time, reason: Reason) -> Vec<Action> {
         self.stands_back = false;
-        self.forbearance.end();
+        self.preempt_timer.end();
         self.forget_interval();
         let advert_due = now + self.interval();
         self.state = State::Active(Active { advert_due, answer_not_before: now, ..Active::default() });
@@ -512,7 +514,7 @@ impl Speaker {
         let State::Active(active) = &mut self.state else { return Vec::new() };
         let mut announces = active.answer_owed && active.answer_not_before <= now;
         if announces {
-            (active.answer_not_before, active.answer_owed) = (now + ANSWER_SPACING, false);
+            (active.answer_not_before, active.answer_owed) = (now + CLAIM_RESPONSE_SPACING, false);
         }
         if active.advert_due <= now {
             // From the time that it was due, so that small delays do not add up; unless one is missed altogether.

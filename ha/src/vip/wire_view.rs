@@ -22,7 +22,7 @@ pub struct WireView {
     /// Its advertisements that did not come in time since it holds the address.
     pub missed: u64,
     /// Who said by ARP or neighbour advertisement that it has the address.
-    pub answers: Vec<AnswerView>,
+    pub answers: Vec<ClaimantView>,
     /// What was wrong with it since it is watched, by name.
     pub anomalies: Vec<AnomalyView>,
     /// What was wrong on its interface besides, and is about no virtual address of ours.
@@ -31,7 +31,7 @@ pub struct WireView {
 
 /// A MAC that says it has the address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AnswerView {
+pub struct ClaimantView {
     /// The MAC.
     pub mac: String,
     /// When it said so last, ms ago.
@@ -69,7 +69,7 @@ impl WireView {
             answers: router
                 .answers
                 .iter()
-                .map(|answer| AnswerView {
+                .map(|answer| ClaimantView {
                     mac: answer.mac.to_string(),
                     heard_ms: ms(now, answer.heard),
                     count: answer.count,

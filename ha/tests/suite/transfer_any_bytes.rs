@@ -4,8 +4,8 @@
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
 mod transfer_word;
 
-use cygnet_ha::vip::peers::transfer_word::Flows;
-use cygnet_ha::vip::peers::word::{Transfer, Word};
+use cygnet_ha::vip::peers::message::{PeerMessage, Transfer};
+use cygnet_ha::vip::peers::transfer_message::Flows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -25,7 +25,7 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
         |(flows, ((prepare, lost, abort), confirm, refuse), (at, flip))| {
             let (vip, source, mac) = ("www".to_owned(), "192.0.2.1".to_owned(), vec![2; 6]);
             let transfer = Transfer { vip, id: 7, source, mac, prepare, flows, abort, confirm, refuse, lost };
-            let mut bytes = Word::transfer(transfer).encode();
+            let mut bytes = PeerMessage::transfer(transfer).encode();
             let at = at.index(bytes.len());
             bytes[at] ^= flip;
             bytes

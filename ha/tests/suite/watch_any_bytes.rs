@@ -18,7 +18,7 @@ proptest! {
 
     #[test]
     fn any_bytes_are_a_word_of_another_node_or_none(bytes in vec(any::<u8>(), 0..300)) {
-        watch::word(&bytes);
+        watch::message(&bytes);
     }
 
     /// Few senders that speak often: more elections, fewer accidents.

@@ -41,20 +41,20 @@ impl Program {
         self.0.push(op(code, 0, 0, at));
     }
 
-    fn answer(&mut self, value: u32) {
+    fn ret(&mut self, value: u32) {
         self.0.push(op(libc::BPF_RET | libc::BPF_K, 0, 0, value));
     }
 
     /// Returns `answer` if the test is true.
     fn ends_if(&mut self, test: u32, value: u32, answer: u32) {
         self.0.push(op(libc::BPF_JMP | test | libc::BPF_K, 0, 1, value));
-        self.answer(answer);
+        self.ret(answer);
     }
 
     /// Returns 0 unless the loaded value equals `value`.
     fn needs(&mut self, value: u32) {
         self.0.push(op(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, 0, value));
-        self.answer(0);
+        self.ret(0);
     }
 
     /// Runs `then`, which must end with a return, if the loaded value equals `value`; continues after it
@@ -87,7 +87,7 @@ pub(super) fn program(addresses: &[IpAddr]) -> Vec<SockFilter> {
     program.when(libc::ETH_P_IP as u32, ipv4());
     program.when(libc::ETH_P_ARP as u32, arp(of_v4));
     program.when(libc::ETH_P_IPV6 as u32, ipv6(of_v6));
-    program.answer(0);
+    program.ret(0);
     program.0
 }
 
@@ -95,7 +95,7 @@ fn ipv4() -> Program {
     let mut program = Program::default();
     program.load(load_byte(V4_PROTOCOL_AT));
     program.needs(PROTOCOL_VRRP);
-    program.answer(TAKE);
+    program.ret(TAKE);
     program
 }
 
@@ -105,7 +105,7 @@ fn arp(addresses: impl Iterator<Item = Ipv4Addr>) -> Program {
     for address in addresses {
         program.ends_if(libc::BPF_JEQ, address.into(), TAKE);
     }
-    program.answer(0);
+    program.ret(0);
     program
 }
 
@@ -127,8 +127,8 @@ fn ipv6(addresses: impl Iterator<Item = Ipv6Addr>) -> Program {
             let equal = libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K;
             program.0.push(op(equal, 0, rest as u8, u32::from_be_bytes(*word)));
         }
-        program.answer(TAKE);
+        program.ret(TAKE);
     }
-    program.answer(0);
+    program.ret(0);
     program
 }

@@ -110,9 +110,9 @@ fn who_says_that_it_has_a_watched_address_is_heard_and_nobody_else() {
                 let [.., high, low] = at.to_be_bytes();
                 if at % 2 == 0 { IpAddr::from([10, 0, high, low]) } else { IpAddr::from([high; 16]) }
             });
-            capture.hear_neighbours(&many.collect::<Vec<_>>()).expect("the largest filter");
+            capture.watch_neighbours(&many.collect::<Vec<_>>()).expect("the largest filter");
             let watched = [[192, 0, 2, 100].into(), [0xfd; 16].into(), last.into(), [192, 0, 2, 101].into()];
-            capture.hear_neighbours(&watched).expect("a filter");
+            capture.watch_neighbours(&watched).expect("a filter");
             send(&other, &frame(&ARP, &arp_of([192, 0, 2, 100], 1)));
             send(&other, &frame(&ARP, &arp_of([192, 0, 2, 101], 2)));
             send(&other, &frame(&ARP, &arp_of([192, 0, 2, 102], 3)));
@@ -126,7 +126,7 @@ fn who_says_that_it_has_a_watched_address_is_heard_and_nobody_else() {
             send(&frames("eth0", 0), &frame(&ARP, &arp_of([192, 0, 2, 100], 9)));
             send(&other, &frame(&[0x08, 0x00], &v4(112, 99)));
             assert_eq!(marks(&capture).await, [1, 2, 4, 5, 8, 99]);
-            capture.hear_neighbours(&[]).expect("a filter");
+            capture.watch_neighbours(&[]).expect("a filter");
             send(&other, &frame(&ARP, &arp_of([192, 0, 2, 100], 1)));
             send(&other, &frame(&[0x08, 0x00], &v4(112, 99)));
             assert_eq!(marks(&capture).await, [99]);

@@ -187,7 +187,7 @@ impl Table {
         for batch in connections.chunks(BATCH) {
             bytes.clear();
             (0..).zip(batch).for_each(|(sequence, connection)| write(&mut bytes, sequence, connection));
-            self.netfilter.ask(&bytes, |sequence, code| {
+            self.netfilter.request(&bytes, |sequence, code| {
                 refused.extend(batch.get(sequence as usize).filter(|_| code != 0).map(|it| (*it, code)));
             })?;
             if let Some((_, libc::EPERM)) = refused.last() {

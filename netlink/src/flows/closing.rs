@@ -17,7 +17,7 @@ const UNCONFIRMED: [u8; 3] = [4, 9, 11];
 /// FIN-WAIT-2: the peer has confirmed it, but has not closed its own end.
 const HALF_CLOSED: u8 = 5;
 /// Time limit for a connection of this host to itself. If it takes longer, a firewall forbids it.
-const OWN_PATIENCE: Duration = Duration::from_secs(1);
+const LOOPBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// Bytes per write while the trial connection is filled until it accepts no more.
 const FILL: usize = 64 * 1024;
 
@@ -97,7 +97,7 @@ pub(super) fn closes_orphans() -> bool {
 fn try_an_orphan() -> io::Result<bool> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let client = listener.local_addr()?;
-    let mut own = TcpStream::connect_timeout(&client, OWN_PATIENCE)?;
+    let mut own = TcpStream::connect_timeout(&client, LOOPBACK_TIMEOUT)?;
     let flow_of_own = Flow { client, service: own.local_addr()? };
     // Nobody reads, so unsent data remains. Should the connection still exist at the end, closing the
     // listener resets it.

@@ -113,7 +113,7 @@ pub(super) fn write(batch: &mut Batch, wanted: &Wanted) -> io::Result<()> {
             }
         }
         let from = format!("from_{index}");
-        batch.ask(MessageType::NewChain, Family::Netdev, |it| {
+        batch.push(MessageType::NewChain, Family::Netdev, |it| {
             it.text(3, &from);
             // NFTA_HOOK_HOOKNUM (ingress), NFTA_HOOK_PRIORITY and NFTA_HOOK_DEV.
             it.nest(4, |at| {

@@ -36,7 +36,7 @@ pub(super) fn write_all(batch: &mut Batch, family: Family, plan: &Plan) {
 }
 
 pub(super) fn new_counter(batch: &mut Batch, family: Family, name: &str) {
-    batch.ask(MessageType::NewObject, family, |it| {
+    batch.push(MessageType::NewObject, family, |it| {
         it.text(2, name);
         it.number(3, COUNTER);
         it.nest(4, |data| {

@@ -167,7 +167,7 @@ fn bind_log() -> io::Result<(Netfilter, u16)> {
             it.bytes(NFULA_CFG_MODE, &[&SNAP_LENGTH.to_be_bytes()[..], &[NFULNL_COPY_PACKET, 0]].concat());
             it.number(NFULA_CFG_QTHRESH, 1);
         });
-        log.ask(&request, |_, code| refusal = code)?;
+        log.request(&request, |_, code| refusal = code)?;
         if refusal == 0 {
             return Ok((log, group));
         }

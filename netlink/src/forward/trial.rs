@@ -102,7 +102,7 @@ pub fn run_direct() -> io::Result<()> {
 fn finish(mut batch: Batch, parts: &[(u32, &str)]) -> io::Result<()> {
     delete_table(&mut batch, MISSING);
     let last = batch.sequence();
-    let answer = Kernel::connect(TRIAL)?.ask(&batch.finish())?;
+    let answer = Kernel::connect(TRIAL)?.exchange(&batch.finish())?;
     match answer.refused {
         Some((sequence, libc::ENOENT)) if sequence == last => Ok(()),
         Some((_, libc::EPERM | libc::EACCES)) => {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use netlink_packet_route::RouteNetlinkMessage;
 
-use super::lines::{GuardState, Resignation, Word};
-use super::word;
+use super::death_notice;
+use super::lines::{GuardState, Notice, Resignation};
 use crate::advert::AdvertSocket;
 use crate::announce::Announcer;
 use crate::journal::{self, Priority};
@@ -30,7 +30,7 @@ const OWN_DELAY_MAX: Duration = Duration::from_millis(10);
 
 /// While the node is silent, the guard checks this many times per lease. Nodes renew the lease four times in
 /// its duration, so these checks are rare.
-const LOOKS: u32 = 3;
+const CHECKS_PER_LEASE: u32 = 3;
 
 /// Attempts to remove an address, as the kernel may refuse for the moment (out of memory, for instance).
 const ATTEMPTS: usize = 3;
@@ -113,7 +113,7 @@ impl Watch {
             if died {
                 self.remove_all("the node has died", |guard| {
                     guard.resign();
-                    guard.send_last_word();
+                    guard.send_death_notice();
                 });
                 self.remove_links();
                 self.clear_rules();
@@ -136,7 +136,7 @@ impl Watch {
         if sys::wait_readable([self.input.as_fd()], Some(Duration::ZERO))? == [true] {
             return Ok(());
         }
-        self.next_look = now + self.state.lease.unwrap_or_default() / LOOKS;
+        self.next_look = now + self.state.lease.unwrap_or_default() / CHECKS_PER_LEASE;
         let end = if now - due > OWN_DELAY_MAX { end + (now - due) } else { end };
         if now < end {
             self.lease_end = Some(end);
@@ -174,7 +174,7 @@ impl Watch {
         if self.state.leases != leases {
             let now = Instant::now();
             self.lease_end = self.state.lease.map(|time| now + time);
-            self.next_look = now + self.state.lease.unwrap_or_default() / LOOKS;
+            self.next_look = now + self.state.lease.unwrap_or_default() / CHECKS_PER_LEASE;
         }
         if let (None, Some(pid)) = (&self.parent, self.state.parent) {
             self.parent = Some(watch_parent(pid));
@@ -193,16 +193,16 @@ impl Watch {
                     .and_then(|socket| socket.send(*destination, payload)),
             };
             if let Err(error) = sent {
-                tell(Priority::Error, &format!("no resignation on {interface}: {error}"));
+                log(Priority::Error, &format!("no resignation on {interface}: {error}"));
             }
         }
     }
 
     /// Sends the death notice, once all addresses of the dead node are gone.
-    fn send_last_word(&self) {
-        let Some(Word { word: last, own, peers }) = &self.state.word else { return };
-        if let Err(error) = word::send(last, *own, peers) {
-            tell(Priority::Error, &format!("cannot notify the peers of the node's death: {error}"));
+    fn send_death_notice(&self) {
+        let Some(Notice { notice: last, own, peers }) = &self.state.notice else { return };
+        if let Err(error) = death_notice::send(last, *own, peers) {
+            log(Priority::Error, &format!("cannot notify the peers of the node's death: {error}"));
         }
     }
 
@@ -212,7 +212,7 @@ impl Watch {
         let names: Vec<String> = self.state.links.iter().cloned().collect();
         if let Err(error) = virtual_mac::remove(&names, &virtual_mac::Before::new()) {
             let all = names.join(", ");
-            tell(Priority::Error, &format!("links of the dead node stay ({all}): {error}"));
+            log(Priority::Error, &format!("links of the dead node stay ({all}): {error}"));
         }
     }
 
@@ -220,7 +220,7 @@ impl Watch {
     /// would not be lost anyway.
     fn clear_rules(&self) {
         if let Some(Err(error)) = self.state.rules.then(steer::clear) {
-            tell(Priority::Error, &format!("the rules of the dead node stay: {error}"));
+            log(Priority::Error, &format!("the rules of the dead node stay: {error}"));
         }
     }
 
@@ -240,7 +240,7 @@ impl Watch {
         }
         // Written only now, because the addresses come first.
         if let Err(error) = silenced {
-            tell(Priority::Error, &format!("{reason}: a link cannot be switched off: {error}"));
+            log(Priority::Error, &format!("{reason}: a link cannot be switched off: {error}"));
         }
         for (address, result) in results {
             let (priority, what) = match result {
@@ -248,13 +248,13 @@ impl Watch {
                 Ok(false) => (Priority::Warning, format!("{address} is gone already")),
                 Err(error) => (Priority::Error, format!("{address} stays: {error}")),
             };
-            tell(priority, &format!("{reason}: {what}"));
+            log(priority, &format!("{reason}: {what}"));
         }
     }
 }
 
-fn tell(priority: Priority, what: &str) {
-    journal::tell(priority, &format!("cygnet guard: {what}"));
+fn log(priority: Priority, what: &str) {
+    journal::log(priority, &format!("cygnet guard: {what}"));
 }
 
 /// Opens a pidfd of the parent process. Process numbers are reused: if the parent still has this number after
@@ -275,7 +275,7 @@ fn watch_parent(pid: u32) -> Parent {
 fn remove(kernel: &Rtnetlink, interface: u32, address: IpAddr) -> io::Result<bool> {
     let mut last = io::Error::from(io::ErrorKind::TimedOut);
     for _ in 0..ATTEMPTS {
-        match kernel.ask(RouteNetlinkMessage::DelAddress(message::exact_address(interface, address)), 0) {
+        match kernel.request(RouteNetlinkMessage::DelAddress(message::exact_address(interface, address)), 0) {
             Ok(()) => return Ok(true),
             Err(error) if was_absent(&error) => return Ok(false),
             Err(error) => last = error,

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::HELD_MAX;
-use super::word::{LastWord, PEERS_MAX};
+use super::death_notice::{DeathNotice, PEERS_MAX};
 use crate::wire::Mac;
 
 /// The longest advertisement that is accepted, bytes. Whatever fits an Ethernet frame is shorter, and so is
@@ -52,9 +52,9 @@ pub(super) fn lease(time: Duration) -> String {
     format!("lease {}\n", time.as_millis())
 }
 
-pub(super) fn word(word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) -> String {
+pub(super) fn notice(notice: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) -> String {
     let peers: String = peers.iter().take(PEERS_MAX).map(|peer| format!(" {peer}")).collect();
-    format!("word {} {own}{peers}\n", word.to_hex())
+    format!("word {} {own}{peers}\n", notice.to_hex())
 }
 
 pub(super) fn resign(resignation: &Resignation) -> String {
@@ -116,8 +116,8 @@ fn octets(digits: &str) -> Option<Vec<u8>> {
 
 /// The death notice, which the guard sends when the node has died and its addresses are gone.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Word {
-    pub(super) word: LastWord,
+pub(super) struct Notice {
+    pub(super) notice: DeathNotice,
     /// The address of this node.
     pub(super) own: SocketAddr,
     /// At most [`PEERS_MAX`].
@@ -139,7 +139,7 @@ pub(super) struct GuardState {
     /// Number of leases received, so that a new one is noticed.
     pub(super) leases: u64,
     /// The last word; a newer one replaces it.
-    pub(super) word: Option<Word>,
+    pub(super) notice: Option<Notice>,
     /// Advertisements to send if the node dies. At most [`RESIGNATIONS_MAX`].
     pub(super) resignations: BTreeSet<Resignation>,
     /// The node has packet steering rules in the kernel, or may have.
@@ -198,10 +198,10 @@ impl GuardState {
                 self.leases = self.leases.wrapping_add(1);
             }
             "word" => {
-                let word = LastWord::from_hex(words.next()?)?;
+                let notice = DeathNotice::from_hex(words.next()?)?;
                 let own = words.next()?.parse().ok()?;
                 let peers = words.take(PEERS_MAX).map(|word| word.parse().ok()).collect::<Option<_>>()?;
-                self.word = Some(Word { word, own, peers });
+                self.notice = Some(Notice { notice, own, peers });
             }
             "resign" => {
                 let resignation = Resignation::from_words(&mut words)?;

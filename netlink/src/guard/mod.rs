@@ -17,7 +17,7 @@
 //! | `lease MILLISECONDS` | remove the addresses also if no further `lease` follows in time: the node is
 //! frozen |
 //! | `word SECRET OWN PEER...` | send this to the peers when the node has died and its addresses are gone
-//! ([`LastWord`]) |
+//! ([`DeathNotice`]) |
 //! | `resign INTERFACE SOURCE DESTINATION BYTES [MAC]` | send this advertisement, which gives up an address,
 //! when the node has died and its addresses are gone |
 //! | `unresign INTERFACE SOURCE DESTINATION BYTES [MAC]` | no longer: the node has given up the address
@@ -25,13 +25,13 @@
 //! | `rules` | the node steers packets ([`crate::steer`]): delete its rules if it dies |
 //! | `bye` | the node ends in good order: touch nothing |
 
+mod death_notice;
 mod life;
 mod lines;
-mod word;
 
+pub use death_notice::{DeathNotice, NOTICE_LEN, PEERS_MAX, Seal, seal_of};
 pub use life::run;
 pub use lines::{RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation};
-pub use word::{LastWord, PEERS_MAX, Seal, WORD_LEN, seal_of};
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -72,7 +72,7 @@ pub struct Guard {
     /// Names of links.
     links: BTreeSet<String>,
     /// The protocol line of the last word.
-    word: Option<String>,
+    notice: Option<String>,
     resignations: BTreeSet<Resignation>,
     /// Total length of the resignation lines.
     resignation_bytes: usize,
@@ -96,7 +96,7 @@ impl Guard {
             pipe,
             held: BTreeSet::new(),
             links: BTreeSet::new(),
-            word: None,
+            notice: None,
             resignations: BTreeSet::new(),
             resignation_bytes: 0,
             rules: false,
@@ -114,7 +114,7 @@ impl Guard {
     /// Tells the guard everything it has to remove, unless it knows already. Never blocks. Errors as in
     /// [`Guard::hold`].
     pub fn arm(&mut self) -> io::Result<()> {
-        if std::mem::replace(&mut self.armed, true) { Ok(()) } else { self.tell_all() }
+        if std::mem::replace(&mut self.armed, true) { Ok(()) } else { self.write_all_state() }
     }
 
     /// Has the guard remove this address (exactly /32 or /128) when the node dies. Call it before adding the
@@ -128,7 +128,7 @@ impl Guard {
             self.has_room()?;
         }
         self.held.insert((interface, address));
-        self.tell(&lines::hold(interface, address))
+        self.write_line(&lines::hold(interface, address))
     }
 
     fn has_room(&self) -> io::Result<()> {
@@ -146,20 +146,20 @@ impl Guard {
             self.has_room()?;
         }
         self.links.insert(name.to_owned());
-        self.tell(&lines::link(name))
+        self.write_line(&lines::link(name))
     }
 
     /// Tells the guard that the link is gone. Never blocks. Errors as in [`Guard::hold`].
     pub fn unlink(&mut self, name: &str) -> io::Result<()> {
         self.links.remove(name);
-        self.tell(&lines::unlink(name))
+        self.write_line(&lines::unlink(name))
     }
 
     /// Tells the guard that the address is no longer held. Call it after removing the address. Never blocks.
     /// Errors as in [`Guard::hold`].
     pub fn release(&mut self, interface: u32, address: IpAddr) -> io::Result<()> {
         self.held.remove(&(interface, address));
-        self.tell(&lines::release(interface, address))
+        self.write_line(&lines::release(interface, address))
     }
 
     /// Tells the guard that the node is not frozen, and will renew this lease within `time`. If it does not,
@@ -173,10 +173,15 @@ impl Guard {
     /// Has the guard send this notice from `own` to the peers when the node has died and its addresses are gone, so
     /// that they take over without waiting. Replaces an earlier notice. Peers beyond [`PEERS_MAX`] are left out. Never
     /// blocks. Errors as in [`Guard::hold`].
-    pub fn last_word(&mut self, word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
-        let line = lines::word(word, own, peers);
-        self.word = Some(line.clone());
-        self.tell(&line)
+    pub fn set_death_notice(
+        &mut self,
+        notice: &DeathNotice,
+        own: SocketAddr,
+        peers: &[SocketAddr],
+    ) -> io::Result<()> {
+        let line = lines::notice(notice, own, peers);
+        self.notice = Some(line.clone());
+        self.write_line(&line)
     }
 
     /// Has the guard send this advertisement when the node has died and its addresses are gone, so that
@@ -197,7 +202,7 @@ impl Guard {
             self.resignations.insert(resignation);
             self.resignation_bytes += line.len();
         }
-        self.tell(&line)
+        self.write_line(&line)
     }
 
     /// Withdraws it: the node no longer holds the address, or may have lost it. Never blocks. Errors as in
@@ -207,13 +212,13 @@ impl Guard {
             return Ok(());
         }
         self.resignation_bytes -= lines::resign(resignation).len();
-        self.tell(&lines::unresign(resignation))
+        self.write_line(&lines::unresign(resignation))
     }
 
     /// Has the guard delete the rules of [`crate::steer`] when the node dies. Never waits. Errors as in [`Guard::hold`].
     pub fn rules(&mut self) -> io::Result<()> {
         self.rules = true;
-        self.tell(lines::RULES)
+        self.write_line(lines::RULES)
     }
 
     /// Whether the guard runs.
@@ -236,16 +241,16 @@ impl Guard {
         self.child.kill()?;
         self.child.wait()?;
         (self.child, self.pipe) = start(&self.program, &self.args)?;
-        self.tell_all()
+        self.write_all_state()
     }
 
-    fn tell_all(&mut self) -> io::Result<()> {
+    fn write_all_state(&mut self) -> io::Result<()> {
         let held: String =
             self.held.iter().map(|&(interface, address)| lines::hold(interface, address)).collect();
         let links: String = self.links.iter().map(|name| lines::link(name)).collect();
         let rules = if self.rules { lines::RULES } else { "" };
         let resignations: String = self.resignations.iter().map(lines::resign).collect();
-        self.tell(&(held + &links + rules + self.word.as_deref().unwrap_or_default() + &resignations))
+        self.write_line(&(held + &links + rules + self.notice.as_deref().unwrap_or_default() + &resignations))
     }
 
     /// Ends the guard without touching any address: the node ends in good order and has removed its own.
@@ -264,7 +269,7 @@ impl Guard {
     }
 
     /// Writes about things to remove, unless the guard is disarmed.
-    fn tell(&mut self, text: &str) -> io::Result<()> {
+    fn write_line(&mut self, text: &str) -> io::Result<()> {
         if self.armed { self.write(text) } else { Ok(()) }
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use super::{Guard, HELD_MAX, LastWord, RESIGNATION_MAX, Resignation, lines, run, seal_of};
+use super::{DeathNotice, Guard, HELD_MAX, RESIGNATION_MAX, Resignation, lines, run, seal_of};
 use crate::announce::Announcer;
 use crate::capture::{Capture, FRAME_MAX};
 use crate::kernel::Kernel;
@@ -112,10 +112,10 @@ fn helper_a_node() {
 }
 
 fn leave_a_word(guard: &mut Guard) {
-    let last = LastWord::new().expect("random");
+    let last = DeathNotice::new().expect("random");
     let peer = std::env::var(PEER).expect("a peer").parse().expect("an address");
     let own = "10.9.0.1:7300".parse().expect("an address");
-    guard.last_word(&last, own, &[peer]).expect("told");
+    guard.set_death_notice(&last, own, &[peer]).expect("told");
     let seal: String = last.seal().iter().map(|byte| format!("{byte:02x}")).collect();
     println!("\nseal {seal}");
     let hung = guard.pid();

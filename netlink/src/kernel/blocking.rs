@@ -22,7 +22,7 @@ impl Rtnetlink {
     }
 
     /// Sends a request, and returns the kernel's error if it refuses.
-    pub(crate) fn ask(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
+    pub(crate) fn request(&self, what: RouteNetlinkMessage, flags: u16) -> io::Result<()> {
         self.send(what, NLM_F_ACK | flags)?;
         self.receive()?.into_iter().try_for_each(|answer| match answer.payload {
             NetlinkPayload::Error(error) if error.code.is_some() => Err(error.to_io()),

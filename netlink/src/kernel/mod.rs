@@ -31,7 +31,7 @@ pub const LINKS_MAX: usize = 16_384;
 /// How long [`Kernel::add_address`] waits for the local route of a new IPv6 address. It usually takes some
 /// microseconds, on a busy machine milliseconds. After this time the address counts as added, and the route
 /// follows.
-const LOCAL_ROUTE_PATIENCE: Duration = Duration::from_millis(50);
+const LOCAL_ROUTE_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// How often a list is read again because it changed during the dump. The last attempt is used as it is, and
 /// the next change causes a wake-up ([`Changes`]).
@@ -112,7 +112,7 @@ impl Kernel {
         match request.execute().await.map_err(io_error) {
             Ok(()) => {
                 if let IpAddr::V6(address) = address {
-                    let _ = tokio::time::timeout(LOCAL_ROUTE_PATIENCE, self.takes_packets(address)).await;
+                    let _ = tokio::time::timeout(LOCAL_ROUTE_TIMEOUT, self.takes_packets(address)).await;
                 }
                 Ok(true)
             }

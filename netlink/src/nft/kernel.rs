@@ -22,7 +22,7 @@ pub(crate) struct Kernel {
 
 /// The kernel's response to a transaction.
 #[derive(Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct BatchResult {
     /// The transaction was applied.
     done: bool,
     /// The sequence number and the error of the first message that the kernel refused.
@@ -83,7 +83,7 @@ impl Kernel {
 
     /// Applies a finished [`Batch`].
     pub(crate) fn apply(&self, batch: &(Vec<u8>, u32)) -> io::Result<()> {
-        let answer = self.ask(batch)?;
+        let answer = self.exchange(batch)?;
         match answer.refused {
             Some((_, libc::EEXIST)) => {
                 let name = self.table.name;
@@ -100,9 +100,9 @@ impl Kernel {
     }
 
     /// Sends a batch and reads the responses.
-    pub(crate) fn ask(&self, (bytes, awaited): &(Vec<u8>, u32)) -> io::Result<Answer> {
-        let mut all = Answer::default();
-        self.netfilter.ask(bytes, |sequence, code| {
+    pub(crate) fn exchange(&self, (bytes, awaited): &(Vec<u8>, u32)) -> io::Result<BatchResult> {
+        let mut all = BatchResult::default();
+        self.netfilter.request(bytes, |sequence, code| {
             if code != 0 && all.refused.is_none() {
                 all.refused = Some((sequence, code));
             }

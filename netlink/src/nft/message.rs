@@ -100,8 +100,13 @@ impl Batch {
     }
 
     /// Adds a message. Its first attribute is always the table; `fill` writes the others.
-    pub(crate) fn ask(&mut self, ask: MessageType, family: Family, fill: impl FnOnce(&mut Attributes<'_>)) {
-        let more = match ask {
+    pub(crate) fn push(
+        &mut self,
+        message_type: MessageType,
+        family: Family,
+        fill: impl FnOnce(&mut Attributes<'_>),
+    ) {
+        let more = match message_type {
             MessageType::NewTable => CREATE | EXCLUSIVE,
             MessageType::NewChain
             | MessageType::NewSet
@@ -115,7 +120,7 @@ impl Batch {
             | MessageType::DeleteElements => 0,
         };
         let (name, family) = (self.table.name, self.within.unwrap_or(family));
-        self.message(SUBSYSTEM << 8 | ask as u16, REQUEST | more, family as u8, 0, |it| {
+        self.message(SUBSYSTEM << 8 | message_type as u16, REQUEST | more, family as u8, 0, |it| {
             it.text(1, name);
             fill(it);
         });
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn a_batch_is_laid_out_as_the_kernel_reads_it() {
         let mut batch = Batch::new(Table { name: "ab", mark: "" });
-        batch.ask(MessageType::NewTable, Family::Ip, |it| it.nest(9, |inner| inner.number(1, 7)));
+        batch.push(MessageType::NewTable, Family::Ip, |it| it.nest(9, |inner| inner.number(1, 7)));
         let (bytes, awaited) = batch.finish();
         assert_eq!(awaited, 2);
         let begin = [20, 0, 0, 0, 0x10, 0, 1, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 10];

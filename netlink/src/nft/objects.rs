@@ -22,19 +22,19 @@ pub(crate) const POSTROUTING: u32 = 4;
 
 pub(crate) fn new_table(batch: &mut Batch, family: Family) {
     let mark = batch.table().mark;
-    batch.ask(MessageType::NewTable, family, |it| {
+    batch.push(MessageType::NewTable, family, |it| {
         it.number(2, 0);
         it.bytes(TABLE_DATA, &comment(mark));
     });
 }
 
 pub(crate) fn delete_table(batch: &mut Batch, family: Family) {
-    batch.ask(MessageType::DeleteTable, family, |_| {});
+    batch.push(MessageType::DeleteTable, family, |_| {});
 }
 
 /// Creates a chain. Without a hook, packets reach it only from other rules.
 pub(crate) fn new_chain(batch: &mut Batch, family: Family, name: &str, hook: Option<Hook>) {
-    batch.ask(MessageType::NewChain, family, |it| {
+    batch.push(MessageType::NewChain, family, |it| {
         it.text(3, name);
         if let Some(hook) = hook {
             it.nest(4, |at| {
@@ -48,7 +48,7 @@ pub(crate) fn new_chain(batch: &mut Batch, family: Family, name: &str, hook: Opt
 }
 
 pub(crate) fn new_rule(batch: &mut Batch, family: Family, chain: &str, fill: impl FnOnce(&mut Rule<'_, '_>)) {
-    batch.ask(MessageType::NewRule, family, |it| {
+    batch.push(MessageType::NewRule, family, |it| {
         it.text(2, chain);
         it.nest(4, |list| fill(&mut Rule::new(list, family)));
     });
@@ -56,9 +56,9 @@ pub(crate) fn new_rule(batch: &mut Batch, family: Family, chain: &str, fill: imp
 
 /// Deletes all rules of a chain.
 pub(crate) fn delete_rules(batch: &mut Batch, family: Family, chain: &str) {
-    batch.ask(MessageType::DeleteRule, family, |it| it.text(2, chain));
+    batch.push(MessageType::DeleteRule, family, |it| it.text(2, chain));
 }
 
 pub(crate) fn delete_chain(batch: &mut Batch, family: Family, name: &str) {
-    batch.ask(MessageType::DeleteChain, family, |it| it.text(3, name));
+    batch.push(MessageType::DeleteChain, family, |it| it.text(3, name));
 }

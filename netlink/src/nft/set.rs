@@ -156,7 +156,7 @@ pub(crate) fn new_dynamic(
     (size, timeout): (u32, Option<Duration>),
 ) {
     let (id, (kind, length)) = (batch.sequence(), key.layout(family));
-    batch.ask(MessageType::NewSet, family, |it| {
+    batch.push(MessageType::NewSet, family, |it| {
         it.text(2, name);
         it.number(3, DYNAMIC | timeout.map_or(0, |_| TIMEOUT));
         it.number(4, kind);
@@ -185,7 +185,7 @@ fn create(
     // The ID only has to be unique within the transaction.
     let set = Anonymous { name, id: batch.sequence() };
     let (kind, length) = key.layout(family);
-    batch.ask(MessageType::NewSet, family, |it| {
+    batch.push(MessageType::NewSet, family, |it| {
         it.text(2, name);
         it.number(3, ANONYMOUS | flags);
         it.number(4, kind);
@@ -212,7 +212,7 @@ fn fill<T>(
     write: impl Fn(&mut Attributes<'_>, &T),
 ) {
     for some in elements.chunks(ELEMENTS_IN_MESSAGE) {
-        batch.ask(MessageType::NewElements, family, |it| {
+        batch.push(MessageType::NewElements, family, |it| {
             it.text(2, set.name);
             it.number(4, set.id);
             it.nest(3, |list| some.iter().for_each(|one| list.nest(ITEM, |element| write(element, one))));

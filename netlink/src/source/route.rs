@@ -27,7 +27,7 @@ const VIA: u16 = 18;
 /// RTN_BLACKHOLE, RTN_UNREACHABLE, RTN_PROHIBIT.
 const REJECTS: [u8; 3] = [6, 7, 8];
 /// Buffer for a response, bytes. Only a route with very many next hops may be longer, and it leads to gateways.
-const ANSWER: usize = 8 * 1024;
+const RESPONSE_BUFFER: usize = 8 * 1024;
 
 /// The kernel's route to a target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,16 +80,16 @@ pub fn resolve_route(target: IpAddr) -> Result<ResolvedRoute, RouteError> {
     // The answer is there before `send` returns. Nonblocking, so that nobody waits in any case.
     socket.set_non_blocking(true)?;
     socket.connect(&SocketAddr::new(0, 0))?;
-    let mut route = ask(&socket, target, 0)?;
+    let mut route = query_route(&socket, target, 0)?;
     // Without this answer, addresses are judged by their own subnets alone.
-    let subnet = || ask(&socket, target, ROUTE_ITSELF).ok()?.subnet;
+    let subnet = || query_route(&socket, target, ROUTE_ITSELF).ok()?.subnet;
     route.subnet = if route.gateway.is_none() { subnet() } else { None };
     Ok(route)
 }
 
-fn ask(socket: &Socket, target: IpAddr, flags: u32) -> Result<ResolvedRoute, RouteError> {
+fn query_route(socket: &Socket, target: IpAddr, flags: u32) -> Result<ResolvedRoute, RouteError> {
     socket.send(&request(target, flags), 0)?;
-    let mut answer = Vec::with_capacity(ANSWER);
+    let mut answer = Vec::with_capacity(RESPONSE_BUFFER);
     socket.recv(&mut answer, 0)?;
     let mut found = Err(RouteError::Unknown("malformed response from the kernel".to_owned()));
     dump::messages(&answer, &mut |_, body| {

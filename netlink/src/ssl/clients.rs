@@ -17,7 +17,7 @@ const DAY: i64 = 86_400;
 
 /// Requests a certificate from clients, as `mode` says. Their sessions expire with the certificate, or with
 /// an issuer's.
-pub fn ask_clients(context: &mut SslContextBuilder, mode: SslVerifyMode) {
+pub fn request_client_certificates(context: &mut SslContextBuilder, mode: SslVerifyMode) {
     // The `openssl` crate has this call too, but its callback needs the references that `server` leaves out.
     // SAFETY: `context` is alive and not yet shared, and `judged` is a function, so it lives as long as the
     // program.

@@ -47,7 +47,7 @@ use crate::nft::set::{Type, new_dynamic};
 use crate::nft::{Batch, End, Family, Kernel, MessageType, Rule, Table, Verdict};
 use crate::wire::Mac;
 use objects::{element, flows, list_flows};
-use part::{Part, anew, ask};
+use part::{Part, arp_request_chain, reconnected_set};
 use rule::SetChange;
 use upkeep::Installed;
 
@@ -73,10 +73,10 @@ const HANDED_FOR: Duration = Duration::from_secs(120);
 
 /// Maximum number of flows whose clients have reconnected to this host while the old holder still has the previous
 /// connection. The old holder is notified, or learns it from its kernel, long before there are so many.
-const ANEW_MAX: u32 = 16_384;
+const RECONNECTED_MAX: u32 = 16_384;
 
 /// How long these are remembered: long enough for several reports to the old holder, as one may be lost.
-const ANEW_FOR: Duration = Duration::from_secs(10);
+const RECONNECTED_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Flows per message: an attribute is shorter than 64 KiB, and an element takes 28 or 52 bytes.
 const FLOWS_IN_MESSAGE: usize = 1000;
@@ -181,9 +181,10 @@ impl Steer {
     pub fn forward(&mut self, address: IpAddr, to: &Neighbour) -> io::Result<()> {
         let to = *to;
         self.install(Part::Keep, address, move |batch| {
-            let (family, name, anew) = (Family::from(address), Part::Keep.name(address), anew(address));
+            let (family, name, anew) =
+                (Family::from(address), Part::Keep.name(address), reconnected_set(address));
             new_dynamic(batch, family, &name, Type::Flow, (FLOWS_MAX as u32, None));
-            new_dynamic(batch, family, &anew, Type::Flow, (ANEW_MAX, Some(ANEW_FOR)));
+            new_dynamic(batch, family, &anew, Type::Flow, (RECONNECTED_MAX, Some(RECONNECTED_LIFETIME)));
             new_chain(batch, family, &name, Some(filter(PREROUTING, KEEP_PRIORITY)));
             pass_by(batch, &name, address);
             let mut rule = |fill: &dyn Fn(&mut Rule<'_, '_>)| new_rule(batch, family, &name, fill);
@@ -237,7 +238,7 @@ impl Steer {
         }
         let mut both = self.members(address, &Part::Keep.name(address))?;
         both.retain(|flow| own.binary_search(flow).is_ok());
-        self.change(&[(MessageType::NewElements, &anew(address))], address, &both)?;
+        self.change(&[(MessageType::NewElements, &reconnected_set(address))], address, &both)?;
         self.remove_flows(address, &both)
     }
 
@@ -247,7 +248,7 @@ impl Steer {
     /// # Errors
     /// The kernel's.
     pub fn reopened_flows(&mut self, address: IpAddr) -> io::Result<Vec<Flow>> {
-        self.members(address, &anew(address))
+        self.members(address, &reconnected_set(address))
     }
 
     /// Lists the flows in a set.
@@ -337,9 +338,9 @@ impl Steer {
             return Ok(());
         }
         self.install(Part::Quiet, address, move |batch| {
-            let (ask, say) = (ask(address), Part::Quiet.name(address));
+            let (ask, say) = (arp_request_chain(address), Part::Quiet.name(address));
             new_chain(batch, Family::Arp, &ask, Some(filter(ARP_IN, 0)));
-            new_rule(batch, Family::Arp, &ask, |it| _ = it.arp_asks_for(address).verdict(Verdict::Drop));
+            new_rule(batch, Family::Arp, &ask, |it| _ = it.arp_request_for(address).verdict(Verdict::Drop));
             new_chain(batch, Family::Arp, &say, Some(filter(ARP_OUT, 0)));
             new_rule(batch, Family::Arp, &say, |it| _ = it.arp_from(address).arp_as(own));
         })
@@ -418,7 +419,7 @@ fn batches(asks: &[(MessageType, &String)], address: IpAddr, flows: &[Flow]) -> 
         for ((ask, set), some) in
             asks.iter().flat_map(|ask| some.chunks(FLOWS_IN_MESSAGE).map(move |some| (ask, some)))
         {
-            batch.ask(*ask, address.into(), |it| {
+            batch.push(*ask, address.into(), |it| {
                 it.text(2, set);
                 it.nest(3, |list| some.iter().for_each(|flow| element(list, flow)));
             });

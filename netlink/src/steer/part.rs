@@ -31,7 +31,7 @@ impl Part {
     /// The names of all chains.
     pub(super) fn chains(self, address: IpAddr) -> Vec<String> {
         match self {
-            Self::Quiet => vec![ask(address), self.name(address)],
+            Self::Quiet => vec![arp_request_chain(address), self.name(address)],
             Self::Keep | Self::Hand | Self::Still | Self::Reset => vec![self.name(address)],
         }
     }
@@ -39,7 +39,7 @@ impl Part {
     /// The names of all sets.
     fn sets(self, address: IpAddr) -> Vec<String> {
         match self {
-            Self::Keep => vec![self.name(address), anew(address)],
+            Self::Keep => vec![self.name(address), reconnected_set(address)],
             Self::Hand => vec![self.name(address)],
             Self::Still | Self::Reset | Self::Quiet => Vec::new(),
         }
@@ -59,12 +59,12 @@ fn named(what: &str, address: IpAddr) -> String {
 }
 
 /// The name of the set of flows whose clients have reconnected to this host.
-pub(super) fn anew(address: IpAddr) -> String {
+pub(super) fn reconnected_set(address: IpAddr) -> String {
     named("anew", address)
 }
 
 /// The name of the chain for incoming ARP requests.
-pub(super) fn ask(address: IpAddr) -> String {
+pub(super) fn arp_request_chain(address: IpAddr) -> String {
     named("ask", address)
 }
 
@@ -78,6 +78,6 @@ pub(super) fn delete_chains(batch: &mut Batch, part: Part, address: IpAddr) {
 /// Deletes the sets; the chains that use them must be deleted first.
 pub(super) fn delete_sets(batch: &mut Batch, part: Part, address: IpAddr) {
     for set in part.sets(address) {
-        batch.ask(MessageType::DeleteSet, part.family(address), |it| it.text(2, &set));
+        batch.push(MessageType::DeleteSet, part.family(address), |it| it.text(2, &set));
     }
 }

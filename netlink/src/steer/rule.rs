@@ -109,7 +109,7 @@ impl Rule<'_, '_> {
     }
 
     /// Matches ARP requests for this address.
-    pub(super) fn arp_asks_for(&mut self, address: IpAddr) -> &mut Self {
+    pub(super) fn arp_request_for(&mut self, address: IpAddr) -> &mut Self {
         self.load(Base::Network, 6, 2, FIRST).compare(Is::Equal, &[0, 1]);
         self.load(Base::Network, 24, 4, FIRST).compare(Is::Equal, &octets(address))
     }

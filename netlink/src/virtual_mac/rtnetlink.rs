@@ -63,7 +63,7 @@ impl Rtnetlink {
                 LinkInfo::Data(InfoData::MacVlan(vec![InfoMacVlan::Mode(MacVlanMode::Bridge)])),
             ]),
         ];
-        self.ask(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)?;
+        self.request(RouteNetlinkMessage::NewLink(message), NLM_F_CREATE | NLM_F_EXCL)?;
         sys::interface_index(name)
     }
 
@@ -100,20 +100,20 @@ impl Rtnetlink {
         message.header.index = index;
         message.header.flags = if on { LinkFlags::Up } else { LinkFlags::empty() };
         message.header.change_mask = LinkFlags::Up;
-        self.ask(RouteNetlinkMessage::SetLink(message), 0)
+        self.request(RouteNetlinkMessage::SetLink(message), 0)
     }
 
     pub(super) fn delete(&mut self, index: u32) -> io::Result<()> {
         let mut message = LinkMessage::default();
         message.header.index = index;
-        self.ask(RouteNetlinkMessage::DelLink(message), 0)
+        self.request(RouteNetlinkMessage::DelLink(message), 0)
     }
 
     fn set(&mut self, index: u32, attributes: Vec<LinkAttribute>) -> io::Result<()> {
         let mut message = LinkMessage::default();
         message.header.index = index;
         message.attributes = attributes;
-        self.ask(RouteNetlinkMessage::SetLink(message), 0)
+        self.request(RouteNetlinkMessage::SetLink(message), 0)
     }
 }
 

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use cygnet_ha::vip::speaker::carp::ADVSKEW_MAX;
 use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
-use cygnet_ha::vip::transfer::Patience;
+use cygnet_ha::vip::transfer::DrainPolicy;
 use cygnet_ha::vip::{Protocol, VipSettings, shown};
 
 use super::forward::is_released_early;
@@ -304,7 +304,10 @@ pub fn vip_settings(
             interval: vip.interval,
             preempt: vip.preempt,
             preempt_delay: vip.preempt_delay,
-            patience: Patience { for_connections_only: is_released_early(cluster, vip), ..vip.patience },
+            drain_policy: DrainPolicy {
+                for_connections_only: is_released_early(cluster, vip),
+                ..vip.drain_policy
+            },
             password: vip.password.clone(),
             auth: signed,
             checksum: vip.checksum,

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use cygnet_ha::state::{Place, Places};
+use cygnet_ha::state::{ResolvedAddress, ResolvedAddresses};
 
 use super::cluster::{SERVERS_MAX, WEIGHT_MAX};
 use super::hostname::expands_to_many;
@@ -12,7 +12,7 @@ use super::model::{Algorithm, ClusterConfig, Endpoint, HostName, Server, Service
 use super::validate::all_servers;
 
 /// Looks up the known addresses of a host name.
-pub type AddressLookup<'a> = dyn Fn(&str) -> Option<Places> + 'a;
+pub type AddressLookup<'a> = dyn Fn(&str) -> Option<ResolvedAddresses> + 'a;
 
 /// Replaces host names by their addresses. A server whose name is unresolved stays in the list, without an address.
 #[must_use]
@@ -59,7 +59,7 @@ fn single(server: &Server, places: &AddressLookup<'_>) -> Option<Server> {
 }
 
 /// The server at one of the addresses of its name.
-fn at(server: &Server, host: &HostName, place: &Place) -> Server {
+fn at(server: &Server, host: &HostName, place: &ResolvedAddress) -> Server {
     let port = host.port.unwrap_or(place.port);
     let address = Endpoint::Inet(SocketAddr::new(place.address, port));
     let target = place.target.as_deref().map(str::to_owned);
@@ -79,7 +79,7 @@ fn servers_of(server: Server, is_ranked: bool, places: &AddressLookup<'_>) -> Ve
     let priorities: BTreeSet<u16> = places.iter().map(|(_, place)| place.priority).collect();
     let tiers: BTreeMap<u16, u32> = priorities.into_iter().zip(0..).collect();
     let heaviest = places.iter().map(|(_, place)| place.weight).max().unwrap_or(0);
-    let one = |(number, place): (usize, &Place)| {
+    let one = |(number, place): (usize, &ResolvedAddress)| {
         let mut one = Server { name: numbered_name(&server.name, number), ..at(&server, host, place) };
         if host.port.is_none() {
             one.weight = weight(place.weight, heaviest);
@@ -112,21 +112,21 @@ mod tests {
         parse_cluster(&text, "c").unwrap()
     }
 
-    fn place(address: &str, port: u16, priority: u16, weight: u16) -> Place {
-        Place { priority, address: address.parse().unwrap(), port, weight, target: None }
+    fn place(address: &str, port: u16, priority: u16, weight: u16) -> ResolvedAddress {
+        ResolvedAddress { priority, address: address.parse().unwrap(), port, weight, target: None }
     }
 
-    fn servers(config: &ClusterConfig, response: &[Place]) -> Vec<Server> {
-        let places = Places::default().renewed(response, |_| false);
+    fn servers(config: &ClusterConfig, response: &[ResolvedAddress]) -> Vec<Server> {
+        let places = ResolvedAddresses::default().renewed(response, |_| false);
         resolved(config, &|_| (!response.is_empty()).then(|| places.clone())).services.remove(0).servers
     }
 
-    fn shown(config: &ClusterConfig, response: &[Place]) -> Vec<String> {
+    fn shown(config: &ClusterConfig, response: &[ResolvedAddress]) -> Vec<String> {
         let server = |server: &Server| format!("{} {} {}", server.name, server.address, server.weight);
         servers(config, response).iter().map(server).collect()
     }
 
-    fn plain(address: &str) -> Place {
+    fn plain(address: &str) -> ResolvedAddress {
         address.parse::<IpAddr>().unwrap().into()
     }
 

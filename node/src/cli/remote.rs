@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 
-use cygnet_ha::consensus::authority::judge;
+use cygnet_ha::consensus::authority::verify_peer;
 use openssl::asn1::Asn1Time;
 use openssl::error::ErrorStack;
 use openssl::pkey::{PKey, Private};
@@ -55,7 +55,8 @@ impl RemoteNode {
         Pin::new(&mut stream).connect().await.map_err(|error| failed(&error, other))?;
         let shown = stream.ssl().peer_certificate();
         let node = shown.ok_or_else(|| "it shows no certificate".to_owned());
-        node.and_then(|shown| judge(&shown, &identity.authority)).map_err(|error| failed(&error, other))?;
+        node.and_then(|shown| verify_peer(&shown, &identity.authority))
+            .map_err(|error| failed(&error, other))?;
         Ok(stream)
     }
 }

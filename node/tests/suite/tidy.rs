@@ -17,7 +17,7 @@ const PURE: &[&str] = &[
     "ha/src/sim/",
     "ha/src/state/",
     "ha/src/time.rs",
-    "ha/src/vip/driver/heard.rs",
+    "ha/src/vip/driver/seen.rs",
     "ha/src/vip/driver/views.rs",
     "ha/src/vip/fitness.rs",
     "ha/src/vip/group",

@@ -152,14 +152,13 @@ impl World {
 
     /// A client connects through a node.
     pub(super) fn begin(&mut self, id: u64, number: u32) {
-        let (new, now, heard) =
-            (connection(number, self.servers), self.now, self.dice.roll(1000) >= self.deaf);
+        let (new, now, ack) = (connection(number, self.servers), self.now, self.dice.roll(1000) >= self.deaf);
         let node = self.nodes.get_mut(&id).unwrap();
         if node.kernel.contains_key(&flow(&new)) {
             return;
         }
         node.kernel.insert(flow(&new), new);
-        if heard {
+        if ack {
             node.machine.begun(now, &new);
         }
         self.poll(id);
@@ -177,10 +176,10 @@ impl World {
 
     /// The kernel of a node gives a connection up.
     pub(super) fn end(&mut self, id: u64, number: u32) {
-        let (old, now, heard) = (connection(number, 0), self.now, self.dice.roll(1000) >= self.deaf);
+        let (old, now, ack) = (connection(number, 0), self.now, self.dice.roll(1000) >= self.deaf);
         let node = self.nodes.get_mut(&id).unwrap();
         let Some(old) = node.kernel.remove(&flow(&old)) else { return };
-        if heard {
+        if ack {
             node.machine.ended(now, &old);
         }
         self.poll(id);

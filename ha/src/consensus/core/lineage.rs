@@ -25,10 +25,10 @@ use crate::consensus::store::{LogStore, Stored};
 use crate::state::{Command, Kind, Origin, State};
 
 /// Ticks between two reports of a node whose log contradicts the leader's: one second.
-const TOLD_EVERY: u64 = 20;
+const REPORT_INTERVAL: u64 = 20;
 
 /// Ticks for which such a report is valid: 5 s.
-const TOLD_COUNTS: u64 = 100;
+const REPORT_LIFETIME: u64 = 100;
 
 /// A state that was refused is not asked for again, nor sent again, for so long, ticks: 10 s. It may be some MiB.
 const STATE_AGAIN: u64 = 200;
@@ -53,7 +53,7 @@ pub struct Contradiction {
 
 /// The report that such a node sends to all members.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
-struct Told {
+struct ConflictReport {
     #[prost(uint64, tag = "1")]
     leader: u64,
     #[prost(uint64, tag = "2")]
@@ -86,7 +86,7 @@ pub(super) struct Lineage {
 impl<S: LogStore> Core<S> {
     /// The contradictions that this node knows of, its own first.
     pub fn contradictions(&self) -> Vec<Contradiction> {
-        let others = self.lineage.others.values().filter(|(_, at)| self.ticks < at + TOLD_COUNTS);
+        let others = self.lineage.others.values().filter(|(_, at)| self.ticks < at + REPORT_LIFETIME);
         self.lineage.own.into_iter().chain(others.map(|(found, _)| *found)).collect()
     }
 
@@ -200,7 +200,7 @@ impl<S: LogStore> Core<S> {
             return Err(reason);
         }
         if proved {
-            self.begin_anew().map_err(|error| Rejected(error.to_string()))?;
+            self.reset_log().map_err(|error| Rejected(error.to_string()))?;
         }
         Ok(())
     }
@@ -224,7 +224,7 @@ impl<S: LogStore> Core<S> {
 
     /// Discards the log, as if the disk were lost, to adopt the leader's state. The disk keeps the old log until that
     /// is written.
-    fn begin_anew(&mut self) -> Result<(), CoreError> {
+    fn reset_log(&mut self) -> Result<(), CoreError> {
         let (term, vote) = (self.term(), self.node.raft.vote);
         let hard_state = HardState { term, vote, commit: 0 };
         let stored = Stored { hard_state, epoch: self.epoch, lost: true, ..Stored::default() };
@@ -242,8 +242,8 @@ impl<S: LogStore> Core<S> {
     }
 
     /// Handles a peer's report that its log contradicts a leader's.
-    pub(super) fn hear_contradiction(&mut self, from: u64, message: &Message) {
-        let Some(Told { leader, index, wants_state }) = told(message) else { return };
+    pub(super) fn on_contradiction(&mut self, from: u64, message: &Message) {
+        let Some(ConflictReport { leader, index, wants_state }) = report(message) else { return };
         self.lineage.others.insert(from, (Contradiction { node: from, leader, index }, self.ticks));
         let lately = self.lineage.served.get(&from).is_some_and(|at| self.ticks < at + STATE_AGAIN / 2);
         if wants_state && leader == self.settings.id && self.is_leader() && !lately {
@@ -265,22 +265,22 @@ impl<S: LogStore> Core<S> {
     }
 
     /// The reports that are due at this tick.
-    pub(super) fn tell_contradiction(&mut self) -> Vec<Message> {
-        let Some(own) = self.lineage.own.filter(|_| self.ticks.is_multiple_of(TOLD_EVERY)) else {
+    pub(super) fn report_contradiction(&mut self) -> Vec<Message> {
+        let Some(own) = self.lineage.own.filter(|_| self.ticks.is_multiple_of(REPORT_INTERVAL)) else {
             return Vec::new();
         };
         let wants_state = self.ticks >= self.lineage.ask_at;
         if wants_state {
             self.lineage.ask_at = self.ticks + STATE_AGAIN;
         }
-        let told = Told { leader: own.leader, index: own.index, wants_state };
+        let report = ConflictReport { leader: own.leader, index: own.index, wants_state };
         let others = self.voters().iter().chain(self.learners()).filter(|id| **id != self.settings.id);
         let message = |to: &u64| Message {
             msg_type: MessageType::MsgUnreachable as i32,
             from: self.settings.id,
             to: *to,
             term: self.term(),
-            context: told.encode_to_vec(),
+            context: report.encode_to_vec(),
             ..Message::default()
         };
         others.map(message).collect()
@@ -294,7 +294,7 @@ impl<S: LogStore> Core<S> {
         }
         let against = |id: &&u64| {
             let said = self.lineage.others.get(id);
-            said.is_some_and(|(found, at)| found.leader == own && self.ticks < at + TOLD_COUNTS)
+            said.is_some_and(|(found, at)| found.leader == own && self.ticks < at + REPORT_LIFETIME)
         };
         if self.is_leader() && self.voters().iter().filter(against).count() > self.voters().len() / 2 {
             self.lineage.aside_until = self.ticks + ASIDE;
@@ -361,11 +361,13 @@ pub(super) fn covered(kind: MessageType, message: &Message) -> Option<u64> {
 
 /// Whether a message tells of a contradiction. Versions that do not know of any drop it.
 pub(in crate::consensus) fn tells_of_one(message: &Message) -> bool {
-    told(message).is_some()
+    report(message).is_some()
 }
 
-fn told(message: &Message) -> Option<Told> {
-    Told::decode(message.context.as_slice()).ok().filter(|told| told.leader != 0 && told.index != 0)
+fn report(message: &Message) -> Option<ConflictReport> {
+    ConflictReport::decode(message.context.as_slice())
+        .ok()
+        .filter(|report| report.leader != 0 && report.index != 0)
 }
 
 fn same(one: &Entry, other: &Entry) -> bool {

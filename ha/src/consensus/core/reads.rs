@@ -11,7 +11,7 @@ const QUESTION_LEN: usize = 16;
 impl<S: LogStore> Core<S> {
     /// Requests the current commit index. The response comes in a later [`super::Output`]. Without a leader that has
     /// committed in its term the request is lost, and must be repeated.
-    pub fn ask_read(&mut self, number: u64) {
+    pub fn request_read_index(&mut self, number: u64) {
         let mut question = self.settings.id.to_be_bytes().to_vec();
         question.extend(number.to_be_bytes());
         self.node.read_index(question);
@@ -28,7 +28,7 @@ impl<S: LogStore> Core<S> {
     }
 
     /// A read request for a former leader is dropped, because raft would forward it in another node's name.
-    pub(super) fn may_answer(&self, kind: MessageType) -> bool {
+    pub(super) fn may_serve_read(&self, kind: MessageType) -> bool {
         kind != MessageType::MsgReadIndex || self.is_leader()
     }
 }

@@ -117,7 +117,7 @@ pub struct Output {
     pub reads: Vec<ReadPoint>,
 }
 
-/// The answer to [`super::Core::ask_read`].
+/// The answer to [`super::Core::request_read_index`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPoint {
     /// Which question.

@@ -53,7 +53,7 @@ impl Secrets {
         let set = TicketSet { current: keyring.current().and_then(open), others };
         let closed = keyring.current().is_some() && set.current.is_none();
         if closed && !shared.tickets_closed.swap(closed, Ordering::Relaxed) {
-            tell_closed(shared, NO_TICKETS);
+            report_sealed(shared, NO_TICKETS);
         }
         shared.tickets_closed.store(closed, Ordering::Relaxed);
         set
@@ -70,7 +70,7 @@ impl Secrets {
         if closed && !std::mem::replace(&mut self.certificates_closed, closed) {
             let what =
                 "certificates of the cluster cannot be opened here; services that need them do not listen";
-            tell_closed(shared, what);
+            report_sealed(shared, what);
         }
         self.certificates_closed = closed;
         set
@@ -78,7 +78,7 @@ impl Secrets {
 }
 
 /// A witness needs none of them.
-fn tell_closed(shared: &Shared, what: &str) {
+fn report_sealed(shared: &Shared, what: &str) {
     if shared.own().is_some_and(|own| !own.witness) {
         shared.settings.events.record(Severity::Alert, SUBJECT, what, NO_KEY);
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use super::Handle;
-use crate::consensus::limits::{EVENTS_PATIENCE, TICK};
+use crate::consensus::limits::{EVENTS_FLUSH_TIMEOUT, TICK};
 use crate::state::{Chronicle, Remembered};
 
 impl Handle {
@@ -33,7 +33,7 @@ impl Handle {
 
     /// Waits a moment until the others know what happened here, if they can be reached.
     pub async fn share_events(&self) {
-        let deadline = Instant::now() + EVENTS_PATIENCE;
+        let deadline = Instant::now() + EVENTS_FLUSH_TIMEOUT;
         while Instant::now() < deadline && self.status().quorum && self.events_waiting() > 0 {
             tokio::time::sleep(TICK).await;
         }

@@ -20,7 +20,7 @@ impl Handle {
             let (shared, peer, text) = (Arc::clone(&self.shared), Arc::clone(peer), text.to_owned());
             asked.spawn(async move {
                 let id = shared.next_question.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                let answer = ask(&shared, &peer, id, &text).await;
+                let answer = query_peer(&shared, &peer, id, &text).await;
                 shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
                 (peer.member.id, peer.member.name.clone(), answer)
             });
@@ -35,14 +35,14 @@ impl Handle {
 }
 
 /// Retries once if the connection was replaced meanwhile, because the request or the response may have been lost.
-async fn ask(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result<(), String> {
+async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result<(), String> {
     let (sender, mut answer) = oneshot::channel();
     shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);
     let (deadline, mut asked_over) = (Instant::now() + PREFLIGHT_TIMEOUT, None);
     while Instant::now() < deadline {
         let connection = Some(peer.ways.connections());
         if asked_over != connection {
-            let question = Frame::PreflightAsk { id, text: text.to_owned() };
+            let question = Frame::PreflightRequest { id, text: text.to_owned() };
             if shared.send(peer.member.id, question) {
                 asked_over = connection;
             } else if peer.outbox.is_open() {

@@ -1,6 +1,6 @@
 //! Changes that an operator of this node waits for, and how long.
 
-use super::{Answer, LogStore, Node};
+use super::{LogStore, Node, Response};
 use crate::consensus::core::Core;
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::limits::{NO_QUORUM_WAIT, PENDING_MAX, PROPOSE_TIMEOUT, RESEND_AFTER, TICK};
@@ -11,7 +11,7 @@ use crate::time::Time;
 pub(super) struct Change<R> {
     command: Vec<u8>,
     pub(super) reply: R,
-    patience: Patience,
+    patience: RequestDeadline,
     /// When it was last handed to a leader.
     sent: Option<Time>,
     /// A leader that does not take it is not asked again before.
@@ -29,7 +29,7 @@ impl<R> Change<R> {
     }
 
     /// Repeats pending requests, because the leader has changed.
-    pub(super) fn ask_again(&mut self) {
+    pub(super) fn retry_pending(&mut self) {
         self.sent = None;
     }
 
@@ -40,13 +40,13 @@ impl<R> Change<R> {
 }
 
 /// The deadline of an operator's request, which is shorter without a quorum.
-pub(super) struct Patience {
+pub(super) struct RequestDeadline {
     since: Time,
     /// Since when no quorum is in sight.
     alone: Option<Time>,
 }
 
-impl Patience {
+impl RequestDeadline {
     pub(super) fn new(now: Time) -> Self {
         Self { since: now, alone: None }
     }
@@ -70,15 +70,15 @@ impl<S: LogStore, R> Node<S, R> {
             _ => None,
         };
         if let Some(error) = refused {
-            return self.answer(reply, Err(error));
+            return self.reply(reply, Err(error));
         }
-        let (command, patience) = (command.encode(), Patience::new(now));
+        let (command, patience) = (command.encode(), RequestDeadline::new(now));
         let change = Change { command, reply, patience, sent: None, not_before: now, handed_out: 0 };
         self.changes.insert(sequence, change);
     }
 
-    pub(super) fn answer(&mut self, to: R, result: Result<Committed, ProposeError>) {
-        self.out.answers.push(Answer { to, result });
+    pub(super) fn reply(&mut self, to: R, result: Result<Committed, ProposeError>) {
+        self.out.answers.push(Response { to, result });
     }
 
     /// Hands waiting changes to the leader, and gives up those that waited too long.
@@ -90,7 +90,7 @@ impl<S: LogStore, R> Node<S, R> {
         let over = self.changes.extract_if(.., |_, change| change.patience.is_over(now, quorum));
         for (_, change) in over.collect::<Vec<_>>() {
             let error = self.excuse(change.handed_out > 0);
-            self.answer(change.reply, Err(error));
+            self.reply(change.reply, Err(error));
         }
         // Without a quorum in sight it is better refused than left in doubt.
         if !quorum {
@@ -111,7 +111,7 @@ impl<S: LogStore, R> Node<S, R> {
 
     pub(super) fn refuse_changes(&mut self, reason: &str) {
         for change in std::mem::take(&mut self.changes).into_values() {
-            self.answer(change.reply, Err(ProposeError::Stopped(reason.to_owned())));
+            self.reply(change.reply, Err(ProposeError::Stopped(reason.to_owned())));
         }
     }
 

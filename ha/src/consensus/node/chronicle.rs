@@ -44,13 +44,13 @@ impl Reporter {
     }
 
     /// Repeats pending proposals, which may be lost when the leader changes.
-    pub(super) fn ask_again(&mut self, now: Time) {
+    pub(super) fn retry_pending(&mut self, now: Time) {
         self.flight = None;
         self.not_before = now + TICK;
     }
 
     /// Starts over, because the new log may lack entries of the old one.
-    pub(super) fn begin_anew(&mut self) {
+    pub(super) fn reset_log(&mut self) {
         (self.known, self.flight) = (None, None);
     }
 
@@ -71,7 +71,7 @@ impl Reporter {
 
 impl<S: LogStore, R> Node<S, R> {
     /// Requests the new local events, when they are due and can be proposed.
-    pub(super) fn ask_for_events(&mut self, now: Time) {
+    pub(super) fn request_events(&mut self, now: Time) {
         let Some(core) = self.core.as_ref().filter(|core| !core.is_waiting()) else { return };
         if self.reporter.is_due(now) {
             self.reporter.not_before = now + EVENTS_EVERY;
@@ -82,7 +82,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Proposes local events for the shared history.
-    pub(super) fn tell_events(&mut self, events: &[Event], now: Time) {
+    pub(super) fn propose_events(&mut self, events: &[Event], now: Time) {
         let Some(last) = events.last().map(|event| event.sequence) else { return };
         let batch =
             EventBatch { life: self.settings.life, events: events.iter().map(WireEvent::of).collect() };

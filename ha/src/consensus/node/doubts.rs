@@ -92,7 +92,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
         if self.doubts.drop(from, reason, now) {
             let what = format!("what {} says of the log cannot be used here", self.name_of(from));
-            self.tell(Severity::Alert, what, reason);
+            self.emit_event(Severity::Alert, what, reason);
         }
     }
 
@@ -103,7 +103,7 @@ impl<S: LogStore, R> Node<S, R> {
         if let Some(entries) = given_up {
             let what = "this node's log contradicted the leader's, and is replaced by the leader's state";
             let why = format!("{entries} entries were given up; no operator has changed anything with them");
-            self.tell(Severity::Warning, what, why);
+            self.emit_event(Severity::Warning, what, why);
         }
         let known = std::mem::take(&mut self.doubts.contradictions);
         let pair = |found: &Contradiction| (found.node, found.leader);
@@ -114,12 +114,12 @@ impl<S: LogStore, R> Node<S, R> {
             let tell = !told && now.since(since) >= LASTING;
             if tell {
                 let named = self.named(&found);
-                self.tell(Severity::Alert, named.what(), named.remedy());
+                self.emit_event(Severity::Alert, named.what(), named.remedy());
             }
             self.doubts.contradictions.push((found, since, told || tell));
         }
         if self.doubts.contradictions.is_empty() && known.iter().any(|(.., told)| *told) {
-            self.tell(Severity::Info, "no log contradicts another one any more", "");
+            self.emit_event(Severity::Info, "no log contradicts another one any more", "");
         }
     }
 }

@@ -48,7 +48,7 @@ impl Facts {
     }
 
     /// Repeats pending proposals, which may be lost when the leader changes.
-    pub(super) fn ask_again(&mut self, now: Time) {
+    pub(super) fn retry_pending(&mut self, now: Time) {
         self.land(now, |_| true);
         self.not_before = now;
     }

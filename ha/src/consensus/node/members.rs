@@ -23,7 +23,7 @@ impl<S: LogStore, R> Node<S, R> {
         let Some(core) = &self.core else { return };
         if !core.is_leader() {
             if let Some(leader) = core.leader().filter(|_| self.active && core.last() == core.commit()) {
-                self.say(leader, Frame::Lead);
+                self.send_best_effort(leader, Frame::Lead);
             }
             return;
         }
@@ -66,9 +66,9 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Lets a node that holds an address lead, unless this node holds one too.
-    pub(super) fn lead_wish(&mut self, from: u64) {
+    pub(super) fn on_leadership_request(&mut self, from: u64) {
         if !self.active {
-            self.tell_core(|core| core.hand_over_to(Some(from)));
+            self.with_core(|core| core.hand_over_to(Some(from)));
         }
     }
 
@@ -77,7 +77,7 @@ impl<S: LogStore, R> Node<S, R> {
         if core.is_leader() {
             core.transfer_leader(to);
         } else if let Some(leader) = core.leader() {
-            self.say(leader, Frame::Transfer { to });
+            self.send_best_effort(leader, Frame::Transfer { to });
         }
     }
 
@@ -90,14 +90,14 @@ impl<S: LogStore, R> Node<S, R> {
         }
         let before = std::mem::replace(&mut self.members, members.clone());
         if !before.is_empty() {
-            self.tell_members(&before, &members);
+            self.report_members(&before, &members);
         }
         let removed = members.was_removed(self.settings.id);
         self.out.members = Some(members);
         if removed { Err(CoreError::Removed) } else { Ok(()) }
     }
 
-    fn tell_members(&mut self, before: &Members, after: &Members) {
+    fn report_members(&mut self, before: &Members, after: &Members) {
         for member in after.iter() {
             let standing = before.get(member.id).map(|old| old.standing);
             let (what, why) = match (standing, member.standing) {
@@ -107,10 +107,10 @@ impl<S: LogStore, R> Node<S, R> {
                 }
                 _ => continue,
             };
-            self.tell(Severity::Info, format!("{} {what}", member.name), why);
+            self.emit_event(Severity::Info, format!("{} {what}", member.name), why);
         }
         for gone in before.iter().filter(|old| after.get(old.id).is_none()) {
-            self.tell(Severity::Info, format!("{} was removed from the cluster", gone.name), "");
+            self.emit_event(Severity::Info, format!("{} was removed from the cluster", gone.name), "");
         }
     }
 }

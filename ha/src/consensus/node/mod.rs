@@ -33,7 +33,7 @@ use self::facts::Facts;
 use self::reads::Reader;
 use self::tickets::Tickets;
 pub(crate) use self::types::{
-    Answer, Effects, GivenUp, Input, NodeSettings, Outgoing, Peer, Surroundings, Told,
+    Effects, GivenUp, Input, NodeSettings, Notification, Outgoing, Peer, Response, Surroundings,
 };
 use super::core::{Core, CoreError, NotProposed, Output};
 use super::countdown::Countdown;
@@ -143,7 +143,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Updates the node's view of its surroundings.
-    pub(crate) fn look(&mut self, around: Surroundings) {
+    pub(crate) fn update(&mut self, around: Surroundings) {
         self.around = around;
     }
 
@@ -161,9 +161,9 @@ impl<S: LogStore, R> Node<S, R> {
     fn take_one(&mut self, input: Input<R>, now: Time) -> Result<(), CoreError> {
         match input {
             Input::Raft { from, message, epoch } => return self.step(from, *message, epoch, now),
-            Input::Connected { peer, last } => self.tell_core(|core| core.peer_connected(peer, last)),
-            Input::SnapshotSent { peer, sent } => self.tell_core(|core| core.report_snapshot(peer, sent)),
-            Input::Unreachable { peer } => self.tell_core(|core| core.report_unreachable(peer)),
+            Input::Connected { peer, last } => self.with_core(|core| core.peer_connected(peer, last)),
+            Input::SnapshotSent { peer, sent } => self.with_core(|core| core.report_snapshot(peer, sent)),
+            Input::Unreachable { peer } => self.with_core(|core| core.report_unreachable(peer)),
             Input::Forwarded { from, command, soft } => self.forwarded(from, command, soft),
             Input::NotProposed { sequence } => self.not_proposed(sequence, now),
             Input::Propose { kind, reply } => self.propose(*kind, reply, now),
@@ -171,12 +171,12 @@ impl<S: LogStore, R> Node<S, R> {
             Input::Recover { reply } => return self.recover(reply, now),
             Input::Transfer { to } => self.transfer(to),
             Input::Active(active) => self.active = active,
-            Input::LeadWish { from } => self.lead_wish(from),
+            Input::LeadWish { from } => self.on_leadership_request(from),
             Input::Adopt { from, epoch } => return self.adopt(from, epoch, now),
             Input::Removed if self.core.is_some() => return Err(CoreError::Removed),
             Input::Removed => {}
             Input::Clients { facts, dropped } => self.facts.offer(facts, dropped),
-            Input::Events(events) => self.tell_events(&events, now),
+            Input::Events(events) => self.propose_events(&events, now),
             Input::TicketKey { after, sealed } => self.announce_ticket_key(after, sealed, now),
             Input::Busy(took) => self.notice_a_slow_turn(took, now),
         }
@@ -233,7 +233,7 @@ impl<S: LogStore, R> Node<S, R> {
         self.tend_tickets(now);
         self.serve_changes(now);
         self.serve_reads(now);
-        self.ask_for_events(now);
+        self.request_events(now);
         self.send_facts(now)
     }
 
@@ -241,14 +241,14 @@ impl<S: LogStore, R> Node<S, R> {
     fn follow(&mut self, output: Output, now: Time) -> Result<(), CoreError> {
         let Output { messages, applied, restored, reads } = output;
         for point in reads {
-            self.reads.answered(point.number, point.index);
+            self.reads.on_response(point.number, point.index);
         }
         self.send(messages);
         if restored {
             self.out.restored = true;
             let ran = self.runs.take();
             self.follow_state(false, now);
-            self.tell_lost_configuration(ran);
+            self.report_lost_configuration(ran);
         }
         if restored || applied.iter().any(|entry| matches!(entry.outcome, Outcome::Members { .. })) {
             self.follow_members()?;
@@ -258,7 +258,7 @@ impl<S: LogStore, R> Node<S, R> {
             self.follow_state(true, now);
         }
         for entry in &applied {
-            self.tell_outcome(&entry.outcome);
+            self.report_outcome(&entry.outcome);
             let Some(origin) = entry.origin.filter(|origin| origin.node == self.settings.id) else {
                 continue;
             };
@@ -268,7 +268,7 @@ impl<S: LogStore, R> Node<S, R> {
                 (self.changes.remove(&origin.sequence), entry.outcome.result())
             {
                 let committed = |version| Committed { version, index: entry.index };
-                self.answer(change.reply, result.map(committed).map_err(ProposeError::Refused));
+                self.reply(change.reply, result.map(committed).map_err(ProposeError::Refused));
             }
         }
         self.out.applied.extend(applied);
@@ -301,7 +301,7 @@ impl<S: LogStore, R> Node<S, R> {
         Ok(())
     }
 
-    fn tell_core(&mut self, tell: impl FnOnce(&mut Core<S>)) {
+    fn with_core(&mut self, tell: impl FnOnce(&mut Core<S>)) {
         if let Some(core) = &mut self.core {
             tell(core);
         }
@@ -321,7 +321,7 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Sends a frame whose loss does no harm.
-    fn say(&mut self, to: u64, frame: Frame) {
+    fn send_best_effort(&mut self, to: u64, frame: Frame) {
         self.out.frames.push(Outgoing { to, frame, if_lost: None });
     }
 
@@ -361,7 +361,7 @@ impl<S: LogStore, R> Node<S, R> {
             None => Err(NotProposed::NotLeader),
         };
         if taken.is_err() {
-            self.say(from, Frame::NotProposed { sequence: origin.sequence });
+            self.send_best_effort(from, Frame::NotProposed { sequence: origin.sequence });
         }
     }
 
@@ -376,24 +376,24 @@ impl<S: LogStore, R> Node<S, R> {
     fn watch_leader(&mut self, now: Time) {
         let Some(core) = &self.core else { return };
         let (leader, term) = (core.leader(), core.term());
-        self.tell_leaderless(now);
+        self.report_leaderless(now);
         if leader == self.leader {
             return;
         }
         self.leader = leader;
         self.leaderless = leader.is_none().then_some(now);
         if let Some(id) = leader {
-            self.tell(Severity::Info, format!("{} leads", self.name_of(id)), format!("term {term}"));
+            self.emit_event(Severity::Info, format!("{} leads", self.name_of(id)), format!("term {term}"));
         }
         if leader.is_some_and(|leader| leader != self.settings.id) {
             // It is not asked at once to let this node lead: whoever has moved leadership there looks whether it has come.
             self.tend_not_before = now + TEND_EVERY;
         }
         // What an old leader was asked may never come.
-        self.changes.values_mut().for_each(Change::ask_again);
-        self.reads.ask_again();
-        self.facts.ask_again(now);
-        self.reporter.ask_again(now);
+        self.changes.values_mut().for_each(Change::retry_pending);
+        self.reads.retry_pending();
+        self.facts.retry_pending(now);
+        self.reporter.retry_pending(now);
     }
 
     /// Closes the log for another process of this node.
@@ -427,17 +427,17 @@ impl<S: LogStore, R> Node<S, R> {
     /// This node takes no part in the agreement any more, and nothing else ends.
     fn give_up(&mut self, reason: &str, removed: bool) {
         let what = "this node takes no part in the cluster any more; traffic goes on with the last state";
-        self.tell(Severity::Alert, what, reason);
+        self.emit_event(Severity::Alert, what, reason);
         self.silence(reason);
         Arc::make_mut(&mut self.view).removed |= removed;
     }
 
     /// What the node wanted done was not done to its end. `left`: they were not answered.
-    pub(crate) fn crashed(&mut self, reason: &str, left: Vec<Answer<R>>) {
+    pub(crate) fn crashed(&mut self, reason: &str, left: Vec<Response<R>>) {
         self.give_up(reason, false);
-        let refused = |Answer { to, .. }| {
+        let refused = |Response { to, .. }| {
             let result = Err(ProposeError::Stopped(reason.to_owned()));
-            Answer { to, result }
+            Response { to, result }
         };
         self.out.answers.extend(left.into_iter().map(refused));
     }

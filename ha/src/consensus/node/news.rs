@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LogStore, Node, SUBJECT, Told};
+use super::{LogStore, Node, Notification, SUBJECT};
 use crate::consensus::core::Core;
-use crate::consensus::limits::{LEADERLESS_TOLD, SLOW_TOLD_EVERY, SLOW_TURN};
+use crate::consensus::limits::{LEADERLESS_REPORT_DELAY, SLOW_REPORT_INTERVAL, SLOW_TURN};
 use crate::consensus::rotation::SETTLED;
 use crate::consensus::status::{CoreView, Unusable};
 use crate::events::Severity;
@@ -13,18 +13,24 @@ use crate::state::{Outcome, State};
 use crate::time::Time;
 
 impl<S: LogStore, R> Node<S, R> {
-    pub(super) fn tell(&mut self, severity: Severity, what: impl Into<String>, why: impl Into<String>) {
-        self.tell_of(SUBJECT, severity, what, why);
+    pub(super) fn emit_event(&mut self, severity: Severity, what: impl Into<String>, why: impl Into<String>) {
+        self.emit_event_about(SUBJECT, severity, what, why);
     }
 
-    fn tell_of(
+    fn emit_event_about(
         &mut self,
         subject: &'static str,
         severity: Severity,
         what: impl Into<String>,
         why: impl Into<String>,
     ) {
-        self.out.events.push(Told { severity, subject, what: what.into(), why: why.into(), given_up: None });
+        self.out.events.push(Notification {
+            severity,
+            subject,
+            what: what.into(),
+            why: why.into(),
+            given_up: None,
+        });
     }
 
     pub(super) fn name_of(&self, id: u64) -> String {
@@ -35,7 +41,7 @@ impl<S: LogStore, R> Node<S, R> {
 
     /// The thread writes while it turns: whoever waits for a change should hear of a slow disk, and what helps.
     pub(super) fn notice_a_slow_turn(&mut self, took: Duration, now: Time) {
-        if took < SLOW_TURN || self.slow_told.is_some_and(|told| now.since(told) < SLOW_TOLD_EVERY) {
+        if took < SLOW_TURN || self.slow_told.is_some_and(|told| now.since(told) < SLOW_REPORT_INTERVAL) {
             return;
         }
         self.slow_told = Some(now);
@@ -44,19 +50,19 @@ impl<S: LogStore, R> Node<S, R> {
             "changes are late or time out, traffic and virtual addresses do not wait; look at the disk under {}",
             self.settings.directory
         );
-        self.tell(Severity::Warning, what, why);
+        self.emit_event(Severity::Warning, what, why);
     }
 
-    pub(super) fn tell_leaderless(&mut self, now: Time) {
-        if self.leaderless.take_if(|since| now.since(*since) >= LEADERLESS_TOLD).is_some() {
+    pub(super) fn report_leaderless(&mut self, now: Time) {
+        if self.leaderless.take_if(|since| now.since(*since) >= LEADERLESS_REPORT_DELAY).is_some() {
             let (reachable, needed) = self.quorum();
             let why = format!("{reachable} of {needed} needed nodes can be reached; traffic goes on");
-            self.tell(Severity::Warning, "no leader: changes cannot be made", why);
+            self.emit_event(Severity::Warning, "no leader: changes cannot be made", why);
         }
     }
 
     /// Reports the outcomes that matter to operators: the end of a trial, and requested keys.
-    pub(super) fn tell_outcome(&mut self, outcome: &Outcome) {
+    pub(super) fn report_outcome(&mut self, outcome: &Outcome) {
         let (subject, severity, what, why) = match outcome {
             Outcome::Confirmed { version, author } => {
                 let what = format!("configuration v{version} was confirmed");
@@ -64,9 +70,11 @@ impl<S: LogStore, R> Node<S, R> {
             }
             Outcome::Returned { version, back_to, unasked } => {
                 let (severity, how, why) = match unasked {
-                    true => {
-                        (Severity::Warning, "was not confirmed in time", "`cygnet config confirm` was not run")
-                    }
+                    true => (
+                        Severity::Warning,
+                        "was not confirmed in time",
+                        "`cygnet config confirm` was not run",
+                    ),
                     false => (Severity::Info, "was taken back", "see `cygnet config history`"),
                 };
                 let trial = version.saturating_sub(1);
@@ -86,7 +94,7 @@ impl<S: LogStore, R> Node<S, R> {
             }
             _ => return,
         };
-        self.tell_of(subject, severity, what, why);
+        self.emit_event_about(subject, severity, what, why);
     }
 
     /// The newest kind of command that may be proposed: what every member has announced, or what is in the log already, where

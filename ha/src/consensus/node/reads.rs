@@ -1,6 +1,6 @@
 //! Reads for which an operator of this node waits: see [`crate::consensus::reads`].
 
-use super::changes::Patience;
+use super::changes::RequestDeadline;
 use super::{LogStore, Node};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::limits::READS_MAX;
@@ -10,7 +10,7 @@ use crate::time::Time;
 /// Who waits, to be told the entry up to which this node knows everything.
 pub(super) struct Reader<R> {
     reply: R,
-    patience: Patience,
+    patience: RequestDeadline,
 }
 
 impl<S: LogStore, R> Node<S, R> {
@@ -23,8 +23,8 @@ impl<S: LogStore, R> Node<S, R> {
             None => None,
         };
         match refused {
-            Some(error) => self.answer(reply, Err(error)),
-            None => self.reads.add(Reader { reply, patience: Patience::new(now) }),
+            Some(error) => self.reply(reply, Err(error)),
+            None => self.reads.add(Reader { reply, patience: RequestDeadline::new(now) }),
         }
     }
 
@@ -41,22 +41,22 @@ impl<S: LogStore, R> Node<S, R> {
         if core.leader().is_some()
             && let Some(number) = self.reads.question(core.ticks())
         {
-            core.ask_read(number);
+            core.request_read_index(number);
         }
         for reader in ready {
-            self.answer(reader.reply, Ok(Committed { version, index }));
+            self.reply(reader.reply, Ok(Committed { version, index }));
         }
         let quorum = self.has_quorum();
         for (reader, ()) in self.reads.give_up(|reader| reader.patience.is_over(now, quorum).then_some(())) {
             let error = self.excuse(false);
-            self.answer(reader.reply, Err(error));
+            self.reply(reader.reply, Err(error));
         }
     }
 
     /// None of them can be told any more.
     pub(super) fn refuse_reads(&mut self, reason: &str) {
         for (reader, ()) in self.reads.give_up(|_| Some(())) {
-            self.answer(reader.reply, Err(ProposeError::Stopped(reason.to_owned())));
+            self.reply(reader.reply, Err(ProposeError::Stopped(reason.to_owned())));
         }
     }
 }

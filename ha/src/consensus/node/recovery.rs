@@ -1,6 +1,6 @@
 //! Another life of the log: this node begins one as the only voter, or follows the survivor that did.
 
-use super::{GivenUp, LogStore, Node, SUBJECT, Told};
+use super::{GivenUp, LogStore, Node, Notification, SUBJECT};
 use crate::consensus::core::{Core, CoreError, Discarded};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::store::Epoch;
@@ -13,7 +13,7 @@ impl<S: LogStore, R> Node<S, R> {
     pub(super) fn recover(&mut self, reply: R, now: Time) -> Result<(), CoreError> {
         let Some(core) = self.core.take() else {
             let reason = self.stopped.clone().unwrap_or_default();
-            self.answer(reply, Err(ProposeError::Stopped(reason)));
+            self.reply(reply, Err(ProposeError::Stopped(reason)));
             return Ok(());
         };
         let recovered = core.recover(self.settings.listed.clone()).and_then(|mut core| {
@@ -23,7 +23,7 @@ impl<S: LogStore, R> Node<S, R> {
         let core = match recovered {
             Ok(core) => core,
             Err(error) => {
-                self.answer(reply, Err(ProposeError::Stopped(error.to_string())));
+                self.reply(reply, Err(ProposeError::Stopped(error.to_string())));
                 return Err(error);
             }
         };
@@ -33,9 +33,9 @@ impl<S: LogStore, R> Node<S, R> {
         self.follow_state(false, now);
         let what = format!("this node is the only voter now, in epoch {}", epoch.number);
         let why = "`cygnet cluster recover`; the other nodes follow when they come back";
-        self.tell(Severity::Warning, what, why);
+        self.emit_event(Severity::Warning, what, why);
         self.follow_members()?;
-        self.answer(reply, Ok(Committed { version, index }));
+        self.reply(reply, Ok(Committed { version, index }));
         Ok(())
     }
 
@@ -44,7 +44,7 @@ impl<S: LogStore, R> Node<S, R> {
         let Some(core) = self.core.take_if(|core| core.epoch().number < epoch.number) else { return Ok(()) };
         let (core, discarded) = core.adopt(epoch)?;
         self.live_in(core, now);
-        self.tell_discarded(from, epoch, discarded);
+        self.report_discarded(from, epoch, discarded);
         Ok(())
     }
 
@@ -52,12 +52,12 @@ impl<S: LogStore, R> Node<S, R> {
         self.out.epoch = Some(core.epoch());
         self.core = Some(core);
         self.leader = None;
-        self.reporter.begin_anew();
+        self.reporter.reset_log();
         self.refuse_changes("the cluster was recovered meanwhile; try again");
         self.facts.land(now, |_| true);
     }
 
-    fn tell_discarded(&mut self, from: u64, epoch: Epoch, discarded: Discarded) {
+    fn report_discarded(&mut self, from: u64, epoch: Epoch, discarded: Discarded) {
         let Discarded { entries, mut configurations, changes } = discarded;
         let (number, name) = (epoch.number, self.name_of(from));
         let what = format!("the cluster was recovered without this node (epoch {number}); it follows {name}");
@@ -70,11 +70,11 @@ impl<S: LogStore, R> Node<S, R> {
         self.discarded = last.map(|put| put.text);
         let given_up = self.discarded.clone().map(|text| GivenUp { text, kept_in: ", kept in " });
         let (severity, subject) = (Severity::Warning, SUBJECT);
-        self.out.events.push(Told { severity, subject, what, why, given_up });
+        self.out.events.push(Notification { severity, subject, what, why, given_up });
     }
 
     /// Reports if `had`, the configuration that ran here, is not part of the state that has replaced this node's.
-    pub(super) fn tell_lost_configuration(&mut self, had: Option<Version>) {
+    pub(super) fn report_lost_configuration(&mut self, had: Option<Version>) {
         let (Some(had), Some(core)) = (had, &self.core) else { return };
         let now = core.state().configuration();
         let is_there = now.get(had.version).map_or(now.version() > had.version, |theirs| *theirs == had);
@@ -88,6 +88,6 @@ impl<S: LogStore, R> Node<S, R> {
         );
         let given_up = Some(GivenUp { text: text.to_string(), kept_in: "; it is kept in " });
         let (severity, subject, why) = (Severity::Alert, SUBJECT, format!("by {author} ({comment})"));
-        self.out.events.push(Told { severity, subject, what, why, given_up });
+        self.out.events.push(Notification { severity, subject, what, why, given_up });
     }
 }

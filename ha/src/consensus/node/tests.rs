@@ -46,7 +46,7 @@ impl Bench {
     fn see(&mut self, has_voice: bool) {
         let peer = Peer { name: "lb2".to_owned(), has_voice, level: FEATURE_LEVEL, listens_on: Vec::new() };
         let peers = [(2, peer)].into();
-        self.node.look(Surroundings { level: FEATURE_LEVEL, peers, ..Surroundings::default() });
+        self.node.update(Surroundings { level: FEATURE_LEVEL, peers, ..Surroundings::default() });
     }
 
     fn take(&mut self, input: Input<&'static str>) {
@@ -70,7 +70,7 @@ impl Bench {
     }
 
     /// All that comes of a turn, so long after the last one.
-    fn turn(&mut self, later: Duration) -> (Vec<Frame>, Vec<Answer<&'static str>>) {
+    fn turn(&mut self, later: Duration) -> (Vec<Frame>, Vec<Response<&'static str>>) {
         self.now = self.now + later;
         let (mut frames, mut answers) = (Vec::new(), Vec::new());
         loop {
@@ -102,7 +102,7 @@ fn a_read_is_not_confirmed_by_the_state_of_a_life_of_the_log_that_was_given_up()
     bench.take(Input::Read { reply: "anna" });
     let number = bench.node.reads.question(0).unwrap();
     let ReadPoint { number, index } = ReadPoint { number, index: 6 };
-    bench.node.reads.answered(number, index);
+    bench.node.reads.on_response(number, index);
     assert!(bench.turn(Duration::ZERO).1.is_empty(), "the state here is that of the other life");
     let answers = fetch(&mut bench, 7, 1);
     assert_eq!((answers[0].to, answers[0].result.clone().unwrap().index), ("anna", 7));

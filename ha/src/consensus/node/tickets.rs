@@ -34,7 +34,7 @@ impl<S: LogStore, R> Node<S, R> {
             return;
         }
         self.tickets.not_before = now + TEND_EVERY;
-        self.tell_late(now);
+        self.report_late(now);
         let leads = self.core.as_ref().is_some_and(Core::is_leader);
         let patience = if leads { Duration::ZERO } else { self.settings.follower_waits };
         if self.leader.is_none() {
@@ -66,7 +66,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    fn tell_late(&mut self, now: Time) {
+    fn report_late(&mut self, now: Time) {
         let rotation = &self.tickets.rotation;
         let Some((number, age_ms)) = rotation.current(now.ms()) else { return };
         if !rotation.is_late(now.ms()) || self.tickets.told_late == number {
@@ -79,6 +79,6 @@ impl<S: LogStore, R> Node<S, R> {
             age_ms / 60_000
         );
         let why = "nothing can be agreed on; it is replaced when a quorum returns";
-        self.tell(Severity::Warning, what, why);
+        self.emit_event(Severity::Warning, what, why);
     }
 }

@@ -209,14 +209,14 @@ pub(crate) struct Outgoing<R> {
 
 /// The response to a waiting request: the version of the configuration, and the awaited entry.
 #[derive(Debug)]
-pub(crate) struct Answer<R> {
+pub(crate) struct Response<R> {
     pub(crate) to: R,
     pub(crate) result: Result<Committed, ProposeError>,
 }
 
 /// An event for operators.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct Notification {
     pub(crate) severity: Severity,
     pub(crate) subject: &'static str,
     pub(crate) what: String,
@@ -244,8 +244,8 @@ pub(crate) struct Effects<R> {
     pub(crate) applied: Vec<AppliedEntry>,
     /// The members are others.
     pub(crate) members: Option<Members>,
-    pub(crate) events: Vec<Told>,
-    pub(crate) answers: Vec<Answer<R>>,
+    pub(crate) events: Vec<Notification>,
+    pub(crate) answers: Vec<Response<R>>,
     /// The node wants to know what happened here after the event with this number.
     pub(crate) events_after: Option<u64>,
     /// It wants a new, sealed key for session tickets: the one after this.

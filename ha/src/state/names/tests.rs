@@ -2,21 +2,23 @@ use super::*;
 use crate::state::{Command, Kind, PutConfig, State};
 
 /// A response with the addresses `10.0.0.N`.
-fn response(hosts: &[u8]) -> Vec<Place> {
-    hosts.iter().map(|host| Place::from(IpAddr::from([10, 0, 0, *host]))).collect()
+fn response(hosts: &[u8]) -> Vec<ResolvedAddress> {
+    hosts.iter().map(|host| ResolvedAddress::from(IpAddr::from([10, 0, 0, *host]))).collect()
 }
 
-fn srv(host: u8, port: u16, priority: u16, weight: u16, target: &str) -> Place {
-    Place { address: [10, 0, 0, host].into(), port, priority, weight, target: Some(target.into()) }
+fn srv(host: u8, port: u16, priority: u16, weight: u16, target: &str) -> ResolvedAddress {
+    ResolvedAddress { address: [10, 0, 0, host].into(), port, priority, weight, target: Some(target.into()) }
 }
 
 /// A name after these responses, without drains.
-fn after(responses: &[&[u8]]) -> Places {
-    responses.iter().fold(Places::default(), |places, hosts| places.renewed(&response(hosts), |_| false))
+fn after(responses: &[&[u8]]) -> ResolvedAddresses {
+    responses
+        .iter()
+        .fold(ResolvedAddresses::default(), |places, hosts| places.renewed(&response(hosts), |_| false))
 }
 
 /// The last byte of each number's address; 0 where the number is not in use.
-fn hosts(places: &Places) -> Vec<u8> {
+fn hosts(places: &ResolvedAddresses) -> Vec<u8> {
     let host = |slot: &Slot| match slot.present().map(|place| place.address) {
         Some(IpAddr::V4(address)) => address.octets()[3],
         _ => 0,
@@ -47,7 +49,7 @@ fn a_reserved_number_waits_for_its_address() {
 #[test]
 fn a_machine_keeps_its_number_whatever_changes_in_its_record() {
     let other = srv(2, 80, 1, 50, "b");
-    let before = Places::default().renewed(&[other.clone(), srv(3, 80, 1, 50, "c")], |_| false);
+    let before = ResolvedAddresses::default().renewed(&[other.clone(), srv(3, 80, 1, 50, "c")], |_| false);
     for changed in
         [srv(3, 80, 1, 33, "c"), srv(3, 80, 0, 50, "c"), srv(3, 81, 1, 50, "c"), srv(3, 80, 1, 50, "x")]
     {
@@ -58,9 +60,11 @@ fn a_machine_keeps_its_number_whatever_changes_in_its_record() {
 
 #[test]
 fn instances_on_one_machine_are_told_apart_by_their_ports() {
-    let before = Places::default().renewed(&[srv(1, 81, 1, 1, "a"), srv(1, 82, 1, 1, "a")], |_| false);
-    let ports =
-        |places: &Places| places.iter().map(|(number, place)| (number, place.port)).collect::<Vec<_>>();
+    let before =
+        ResolvedAddresses::default().renewed(&[srv(1, 81, 1, 1, "a"), srv(1, 82, 1, 1, "a")], |_| false);
+    let ports = |places: &ResolvedAddresses| {
+        places.iter().map(|(number, place)| (number, place.port)).collect::<Vec<_>>()
+    };
     let second = before.renewed(&[srv(1, 82, 1, 2, "a")], |_| false);
     assert_eq!(ports(&second), [(1, 82)]);
     assert_eq!(ports(&second.renewed(&[srv(1, 83, 1, 2, "a")], |number| number == 0)), [(1, 83)]);
@@ -68,7 +72,8 @@ fn instances_on_one_machine_are_told_apart_by_their_ports() {
 
 #[test]
 fn a_target_takes_its_number_to_a_new_address_unless_it_is_reserved() {
-    let before = Places::default().renewed(&[srv(1, 80, 1, 1, "a"), srv(2, 80, 1, 1, "b")], |_| false);
+    let before =
+        ResolvedAddresses::default().renewed(&[srv(1, 80, 1, 1, "a"), srv(2, 80, 1, 1, "b")], |_| false);
     let moved = [srv(8, 80, 1, 1, "b"), srv(9, 80, 1, 1, "a")];
     assert_eq!(hosts(&before.renewed(&moved, |_| false)), [9, 8]);
     assert_eq!(hosts(&before.renewed(&moved, |number| number == 0)), [0, 8, 9]);
@@ -82,7 +87,8 @@ fn the_one_that_counts_stays_as_long_as_it_is_there() {
 
 #[test]
 fn hints_need_no_newer_node_and_do_not_change_the_servers() {
-    let places = Places::default().renewed(&[srv(1, 80, 1, 1, "a"), srv(2, 80, 1, 1, "b")], |_| false);
+    let places =
+        ResolvedAddresses::default().renewed(&[srv(1, 80, 1, 1, "a"), srv(2, 80, 1, 1, "b")], |_| false);
     let places = places.renewed(&[srv(2, 80, 1, 1, "b")], |_| false);
     let mut set = SetNames::new([("_a._tcp.example", &places)]);
     assert_eq!(set.level(), NAMES_LEVEL);
@@ -92,7 +98,7 @@ fn hints_need_no_newer_node_and_do_not_change_the_servers() {
     let without = set.answers[0].places().unwrap();
     assert_eq!(
         *without.numbered,
-        [Slot::Empty, Slot::Present(Place { target: None, ..srv(2, 80, 1, 1, "") })]
+        [Slot::Empty, Slot::Present(ResolvedAddress { target: None, ..srv(2, 80, 1, 1, "") })]
     );
 }
 
@@ -131,11 +137,11 @@ fn a_configuration_with_names_is_for_nodes_that_know_them() {
 #[test]
 fn answers_outlive_a_snapshot() {
     let mut state = State::default();
-    let record = Place { address: Ipv6Addr::LOCALHOST.into(), ..srv(0, 5432, 1, 7, "db1.example") };
+    let record = ResolvedAddress { address: Ipv6Addr::LOCALHOST.into(), ..srv(0, 5432, 1, 7, "db1.example") };
     let gap = after(&[&[1, 2], &[2]]);
     let found = [
         ("a.example", &gap),
-        ("b.example", &Places::default().renewed(std::slice::from_ref(&record), |_| false)),
+        ("b.example", &ResolvedAddresses::default().renewed(std::slice::from_ref(&record), |_| false)),
     ];
     apply(&mut state, Kind::SetNames(SetNames::new(found)));
     assert_eq!(state.names().get("a.example"), Some(&gap));
@@ -149,9 +155,9 @@ fn an_answer_without_an_address_changes_nothing() {
     let mut state = State::default();
     let good = after(&[&[1]]);
     apply(&mut state, Kind::SetNames(SetNames::new([("a.example", &good)])));
-    apply(&mut state, Kind::SetNames(SetNames::new([("a.example", &Places::default())])));
-    let odd = WirePlace { address: vec![1, 2, 3], ..WirePlace::default() };
-    let odd = NameAnswer { name: "a.example".into(), places: vec![odd], first: 0 };
+    apply(&mut state, Kind::SetNames(SetNames::new([("a.example", &ResolvedAddresses::default())])));
+    let odd = WireResolvedAddress { address: vec![1, 2, 3], ..WireResolvedAddress::default() };
+    let odd = NameResolution { name: "a.example".into(), places: vec![odd], first: 0 };
     apply(&mut state, Kind::SetNames(SetNames { answers: vec![odd] }));
     assert_eq!(state.names().get("a.example"), Some(&good));
 }

@@ -8,7 +8,9 @@ use crate::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use crate::state::keys::SEALED_MAX;
 use crate::state::machines::MACHINES_DRAINED_MAX;
 use crate::state::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, TOKENS_MAX, VOTERS_MAX};
-use crate::state::names::{BATCH_NAMES_MAX, HOST_MAX, LARGE_POOL_MAX, NAMES_KEPT, NAMES_MAX, PLACES_MAX};
+use crate::state::names::{
+    ADDRESSES_PER_NAME_MAX, BATCH_NAMES_MAX, HOST_MAX, LARGE_POOL_MAX, NAMES_KEPT, NAMES_MAX,
+};
 use crate::state::servers::DRAINED_MAX;
 
 const ENTRIES: &str = include_str!("../../../fixtures/released/3b59fad/entries.txt");
@@ -267,7 +269,7 @@ fn the_limits_that_give_the_log_its_meaning_are_what_they_were() {
         ("RESULTS_KEPT", RESULTS_KEPT, 256),
         ("NAMES_MAX", NAMES_MAX, 1024),
         ("NAMES_KEPT", NAMES_KEPT, 2048),
-        ("PLACES_MAX", PLACES_MAX, 128),
+        ("PLACES_MAX", ADDRESSES_PER_NAME_MAX, 128),
         ("LARGE_POOL_MAX", LARGE_POOL_MAX, 1024),
         ("BATCH_NAMES_MAX", BATCH_NAMES_MAX, 32),
         ("HOST_MAX", HOST_MAX, 255),

@@ -20,7 +20,7 @@ use crate::events::Severity;
 use crate::vip::station::{Input, RouterId};
 
 /// Timeout of an address change. The kernel responds within microseconds, unless its routing lock is taken.
-pub(super) const KERNEL_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const KERNEL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What is to be changed.
 #[derive(Debug)]
@@ -106,14 +106,14 @@ impl Driver {
         let begun = match &job {
             Job::Add { router, address } => self.begin_to_add(*router, *address),
             Job::Remove { router, address } => self.begin_to_remove(*router, *address),
-            Job::Tidy { interface, address, .. } => Ok(self.ask_to_remove(*interface, *address, false)),
+            Job::Tidy { interface, address, .. } => Ok(self.submit_removal(*interface, *address, false)),
         };
         match begun {
             Ok(doing) => {
                 self.addresses.doing = Some((job, doing));
                 None
             }
-            Err(answer) => self.answer(job, answer),
+            Err(answer) => self.complete(job, answer),
         }
     }
 
@@ -123,19 +123,19 @@ impl Driver {
         // Before, so that there is no moment in which it would stay behind.
         self.guardian.hold(interface, address);
         let kernel = self.kernel.clone();
-        Ok(self.ask(async move { kernel.add_address(interface, address).await }))
+        Ok(self.submit(async move { kernel.add_address(interface, address).await }))
     }
 
     fn begin_to_remove(&mut self, router: RouterId, address: IpAddr) -> Result<Doing, Result<bool, String>> {
         // It went with the interface.
         let interface = self.home(router).ok_or(Ok(false))?;
         let silences = self.is_to_be_silenced(router, interface);
-        Ok(self.ask_to_remove(interface, address, silences))
+        Ok(self.submit_removal(interface, address, silences))
     }
 
-    fn ask_to_remove(&self, interface: u32, address: IpAddr, silences: bool) -> Doing {
+    fn submit_removal(&self, interface: u32, address: IpAddr, silences: bool) -> Doing {
         let kernel = self.kernel.clone();
-        self.ask(async move {
+        self.submit(async move {
             if silences
                 && let Ok(Err(error)) = spawn_blocking(move || virtual_mac::silence(interface)).await
             {
@@ -146,10 +146,10 @@ impl Driver {
     }
 
     /// Starts a change on the kernel thread at once.
-    fn ask(&self, change: impl Future<Output = io::Result<bool>> + Send + 'static) -> Doing {
+    fn submit(&self, change: impl Future<Output = io::Result<bool>> + Send + 'static) -> Doing {
         let task = self.kernel_thread.spawn(change);
         Box::pin(async move {
-            Done::Changed(match timeout(KERNEL_PATIENCE, task).await {
+            Done::Changed(match timeout(KERNEL_TIMEOUT, task).await {
                 Ok(answer) => answer.unwrap_or_else(|error| Err(error.into())),
                 Err(_) => Err(io::Error::other("the request to the kernel timed out")),
             })
@@ -162,7 +162,7 @@ impl Driver {
         // A picture that was begun before may lack it.
         self.scouting.epoch.fetch_add(1, Ordering::AcqRel);
         let answer = match (done, &job) {
-            (Done::Changed(answer), _) => self.kernel_answer(answer),
+            (Done::Changed(answer), _) => self.finish_exchange(answer),
             (Done::Made(Ok(made)), Job::Add { router, .. }) => {
                 self.has_home(*router, &made);
                 self.addresses.waiting.push_front(job);
@@ -170,10 +170,10 @@ impl Driver {
             }
             (Done::Made(made), _) => made.map(|_| false),
         };
-        self.answer(job, answer)
+        self.complete(job, answer)
     }
 
-    fn answer(&mut self, job: Job, answer: Result<bool, String>) -> Option<Input> {
+    fn complete(&mut self, job: Job, answer: Result<bool, String>) -> Option<Input> {
         match job {
             Job::Add { router, address } => Some(Input::Added { router, address, answer }),
             Job::Remove { router, address } => Some(Input::Removed { router, address, answer }),
@@ -186,7 +186,7 @@ impl Driver {
     }
 
     /// Completes an exchange with the kernel.
-    pub(super) fn kernel_answer(&mut self, answer: io::Result<bool>) -> Result<bool, String> {
+    pub(super) fn finish_exchange(&mut self, answer: io::Result<bool>) -> Result<bool, String> {
         answer.map_err(|error| {
             // Not the kernel's refusal but the connection: a new one for the next try.
             if error.raw_os_error().is_none()

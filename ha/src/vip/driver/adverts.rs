@@ -14,7 +14,7 @@ use crate::vip::watch::WatchEvent;
 
 impl Driver {
     /// Passes a received frame to the watcher, and a valid advert on to the election.
-    pub(super) fn hear(&mut self, frame: Frame) {
+    pub(super) fn receive(&mut self, frame: Frame) {
         let now = self.now();
         let Some(port) = self.ports.get_mut(&*frame.interface) else { return };
         if port.generation != frame.generation {
@@ -22,7 +22,7 @@ impl Driver {
         }
         port.watcher.clock(now, utc());
         let heard = port.watcher.packet(now, frame.source_mac, &frame.bytes);
-        self.tell(&frame.interface, heard.events);
+        self.emit_event(&frame.interface, heard.events);
         if let Some((watched, address, mac)) = heard.answered
             && let Some(router) = self.find(&frame.interface, watched)
         {
@@ -45,7 +45,7 @@ impl Driver {
     }
 
     /// Records the watcher's events.
-    fn tell(&mut self, interface: &str, events: Vec<WatchEvent>) {
+    fn emit_event(&mut self, interface: &str, events: Vec<WatchEvent>) {
         for event in events {
             let router = event.router().and_then(|watched| self.find(interface, watched));
             self.input(Input::Noticed { interface: interface.to_owned(), router, event });
@@ -53,7 +53,7 @@ impl Driver {
     }
 
     /// Reopens failed sockets, and runs the watchers' timers.
-    pub(super) fn look_after_the_ports(&mut self) {
+    pub(super) fn poll_ports(&mut self) {
         let now = self.now();
         let mut events = Vec::new();
         let due = |port: &&mut Port| port.poll_timeout().is_some_and(|due| due <= now);
@@ -63,9 +63,9 @@ impl Driver {
             self.reground |= port.error() != before.as_deref();
             events.push((port.name.clone(), port.watcher.timeout(now)));
         }
-        events.into_iter().for_each(|(interface, events)| self.tell(&interface, events));
+        events.into_iter().for_each(|(interface, events)| self.emit_event(&interface, events));
         if self.reground {
-            self.tell_ground();
+            self.notify_link_state();
         }
     }
 

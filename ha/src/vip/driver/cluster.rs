@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cygnet_netlink::guard::{LastWord, Seal, WORD_LEN, seal_of};
+use cygnet_netlink::guard::{DeathNotice, NOTICE_LEN, Seal, seal_of};
 use socket2::{Domain, Protocol, Socket, Type};
 use tokio::net::UdpSocket;
 use tokio::sync::mpsc;
@@ -17,12 +17,12 @@ use crate::clock::utc;
 use crate::events::Severity;
 use crate::vip::auth::Clock;
 use crate::vip::peers::PeerNode;
-use crate::vip::peers::word::{Standing, Word};
+use crate::vip::peers::message::{PeerMessage, Standing};
 use crate::vip::station::Input;
 
 /// Maximum queued messages, death notices and orders. A few come each second; on overflow they are repeated, or lost
 /// like a datagram.
-pub(super) const WORDS_WAITING: usize = 64;
+pub(super) const MESSAGE_QUEUE_MAX: usize = 64;
 
 /// Last words that are read within [`WINDOW`]; the rest waits in the kernel. The thread is scheduled before the data path, and a
 /// flood must not make it busy.
@@ -32,7 +32,7 @@ const BUDGET: u32 = 20;
 const WINDOW: Duration = Duration::from_millis(10);
 
 /// Sends a message to one peer or to all; false if it could not be queued. Never blocks.
-pub type Say = Box<dyn Fn(Option<u64>, &[u8]) -> bool + Send>;
+pub type SendMessage = Box<dyn Fn(Option<u64>, &[u8]) -> bool + Send>;
 
 /// The other nodes, and where last words are said and heard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,8 +47,8 @@ pub struct Cluster {
 
 /// What the driver keeps for the other nodes.
 pub(super) struct Link {
-    say: Option<Say>,
-    word: Option<LastWord>,
+    say: Option<SendMessage>,
+    message: Option<DeathNotice>,
     /// By which the last standing was said.
     pub(super) clock: Clock,
     listener: Option<Listener>,
@@ -71,19 +71,19 @@ impl Drop for Listener {
 }
 
 impl Link {
-    pub(super) fn new(say: Option<Say>) -> Self {
-        let (death_sender, deaths) = mpsc::channel(WORDS_WAITING);
+    pub(super) fn new(say: Option<SendMessage>) -> Self {
+        let (death_sender, deaths) = mpsc::channel(MESSAGE_QUEUE_MAX);
         let (clock, own) = (Clock::default(), Vec::new());
-        Self { say, word: None, clock, listener: None, deaths, death_sender, own }
+        Self { say, message: None, clock, listener: None, deaths, death_sender, own }
     }
 
     /// Sends a message, with the time of day if it is a standing. Returns it as an input if it could not be queued.
-    pub(super) fn say(&self, to: Option<u64>, mut word: Box<Word>) -> Option<Input> {
-        if let Some(standing) = &mut word.standing {
+    pub(super) fn send_message(&self, to: Option<u64>, mut message: Box<PeerMessage>) -> Option<Input> {
+        if let Some(standing) = &mut message.standing {
             standing.utc_ms = u64::try_from(utc().as_millis()).unwrap_or(0);
         }
-        let said = self.say.as_ref().is_some_and(|say| say(to, &word.encode()));
-        (!said).then_some(Input::NotSaid { to, word })
+        let said = self.say.as_ref().is_some_and(|say| say(to, &message.encode()));
+        (!said).then_some(Input::MessageNotSent { to, message })
     }
 }
 
@@ -96,48 +96,48 @@ impl Driver {
         }
         let Some(cluster) = self.outputs.cluster.borrow_and_update().clone() else { return };
         self.link.own = std::iter::once(cluster.own.ip()).chain(cluster.more.iter().copied()).collect();
-        if let Err(error) = self.expect_last_words(&cluster) {
+        if let Err(error) = self.listen_for_death_notices(&cluster) {
             let what = "a dead node is noticed by its silence only, here or on the others";
             self.events.record(Severity::Warning, "vip", what, error.to_string());
         }
-        let seal = self.link.word.as_ref().map(|word| word.seal().to_vec()).unwrap_or_default();
+        let seal = self.link.message.as_ref().map(|message| message.seal().to_vec()).unwrap_or_default();
         self.input(Input::Seal(seal));
-        self.look_for_the_others();
+        self.check_cluster_link();
         self.input(Input::Cluster(cluster.others.iter().map(|(node, _)| node.clone()).collect()));
     }
 
-    fn expect_last_words(&mut self, cluster: &Cluster) -> io::Result<()> {
+    fn listen_for_death_notices(&mut self, cluster: &Cluster) -> io::Result<()> {
         if cluster.others.is_empty() {
             self.link.listener = None;
             return Ok(());
         }
-        let word = match self.link.word.take() {
-            Some(word) => word,
-            None => LastWord::new()?,
+        let message = match self.link.message.take() {
+            Some(message) => message,
+            None => DeathNotice::new()?,
         };
         let addresses: Vec<SocketAddr> = cluster.others.iter().map(|(_, address)| *address).collect();
-        self.guardian.last_word(&word, cluster.own, &addresses);
-        self.link.word = Some(word);
+        self.guardian.set_death_notice(&message, cluster.own, &addresses);
+        self.link.message = Some(message);
         // Others may come and go: a socket of the same address would be refused while this one closes.
         if self.link.listener.as_ref().is_none_or(|listener| listener.own != cluster.own) {
             self.link.listener = None;
-            let task = hear_last_words(socket(cluster.own)?, self.link.death_sender.clone());
+            let task = receive_death_notices(socket(cluster.own)?, self.link.death_sender.clone());
             self.link.listener = Some(Listener { own: cluster.own, task: tokio::spawn(task) });
         }
         Ok(())
     }
 
     /// Handles a peer's message, and ignores a malformed one.
-    pub(super) fn word(&mut self, from: u64, bytes: &[u8]) {
-        let Some(word) = Word::decode(bytes) else { return };
-        if let Some(standing) = &word.standing {
+    pub(super) fn on_message(&mut self, from: u64, bytes: &[u8]) {
+        let Some(message) = PeerMessage::decode(bytes) else { return };
+        if let Some(standing) = &message.standing {
             self.compare_clocks(standing);
         }
-        self.input(Input::Word { from, word: Box::new(word) });
+        self.input(Input::PeerMessage { from, message: Box::new(message) });
     }
 
     /// Checks whether the interface with our cluster address is down, which cuts this node off from all peers.
-    pub(super) fn look_for_the_others(&mut self) {
+    pub(super) fn check_cluster_link(&mut self) {
         let Some((_, snapshot)) = &self.snapshot else { return };
         let is_down = |own: &IpAddr| {
             let at = snapshot.addresses.iter().find(|address| address.address == *own);
@@ -175,9 +175,9 @@ fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
     UdpSocket::from_std(socket.into())
 }
 
-async fn hear_last_words(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
+async fn receive_death_notices(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
     // One byte more than a word has: what is longer is none.
-    let mut buffer = [0; WORD_LEN + 1];
+    let mut buffer = [0; NOTICE_LEN + 1];
     let (mut window, mut left) = (Instant::now(), BUDGET);
     loop {
         if window.elapsed() >= WINDOW {
@@ -197,7 +197,7 @@ async fn hear_last_words(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
 }
 
 /// A peer's ID and its message.
-pub(super) type Heard = (u64, Vec<u8>);
+pub(super) type Inbound = (u64, Vec<u8>);
 
 /// The cluster as the handle sets it.
 pub(super) type Known = Option<Arc<Cluster>>;

@@ -5,7 +5,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use cygnet_netlink::guard::{Guard, LOOPBACK, LastWord, Resignation};
+use cygnet_netlink::guard::{DeathNotice, Guard, LOOPBACK, Resignation};
 use cygnet_netlink::scheduling::Urgency;
 
 use crate::events::{EventLog, Severity};
@@ -90,7 +90,7 @@ impl Guardian {
         (self.guard.is_some() && !self.lease.is_zero() && silent >= self.lease).then_some(silent)
     }
 
-    fn tell_lease(&mut self, now: Time, lease: Duration) {
+    fn send_lease(&mut self, now: Time, lease: Duration) {
         let Some(guard) = &mut self.guard else { return };
         self.broken |= guard.lease(lease).is_err();
         (self.lease, self.next_lease, self.told) = (lease, now + lease / LEASE_RENEWALS, now);
@@ -102,7 +102,7 @@ impl Guardian {
         let lease =
             interval.map_or(Duration::ZERO, |interval| (interval * LEASE_INTERVALS).max(self.lease_min));
         if lease != self.lease || (!lease.is_zero() && self.next_lease <= now) {
-            self.tell_lease(now, lease);
+            self.send_lease(now, lease);
         }
         let Some(guard) = &mut self.guard else {
             if interval.is_some() && !std::mem::replace(&mut self.broken, true) {
@@ -139,9 +139,9 @@ impl Guardian {
     }
 
     /// Sets the notice that the guard sends to the peers if this process dies.
-    pub(super) fn last_word(&mut self, word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) {
+    pub(super) fn set_death_notice(&mut self, notice: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) {
         if let Some(guard) = &mut self.guard {
-            self.broken |= guard.last_word(word, own, peers).is_err();
+            self.broken |= guard.set_death_notice(notice, own, peers).is_err();
         }
     }
 

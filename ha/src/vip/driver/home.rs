@@ -15,7 +15,7 @@ use futures_util::FutureExt;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::addresses::{Doing, Done, KERNEL_PATIENCE};
+use super::addresses::{Doing, Done, KERNEL_TIMEOUT};
 use super::facts;
 use super::run::Driver;
 use crate::events::Severity;
@@ -103,7 +103,7 @@ impl Driver {
         };
         let task = tokio::spawn(made);
         Ok(Box::pin(async move {
-            Done::Made(match timeout(KERNEL_PATIENCE, task).await {
+            Done::Made(match timeout(KERNEL_TIMEOUT, task).await {
                 Err(_) => Err("the kernel did not make the link for the virtual MAC in time".to_owned()),
                 Ok(Err(error)) => Err(error.to_string()),
                 Ok(Ok(made)) => made.map_err(|error| Privilege::NetAdmin.explain(&error)),
@@ -238,12 +238,12 @@ impl Driver {
     /// The end: whatever is left goes. What stays is the guard's.
     pub(super) async fn end_links(&mut self) {
         if let Some(removal) = self.removal.take() {
-            let _ = timeout(KERNEL_PATIENCE, removal.task).await;
+            let _ = timeout(KERNEL_TIMEOUT, removal.task).await;
         }
         let names = self.guardian.links();
         let before = std::mem::take(&mut self.arp_before);
         let removal = spawn_blocking(move || virtual_mac::remove(&names, &before));
-        if let Ok(Ok(Ok(_))) = timeout(KERNEL_PATIENCE, removal).await {
+        if let Ok(Ok(Ok(_))) = timeout(KERNEL_TIMEOUT, removal).await {
             self.guardian.forget_links(|_| false);
         }
     }

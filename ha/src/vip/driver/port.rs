@@ -137,15 +137,15 @@ impl Port {
             self.watcher.configure(wanted.0.clone(), wanted.1.clone());
             self.watched = wanted;
             if let Some(Listener { capture, .. }) = &self.sockets.capture {
-                self.hear_neighbours(capture);
+                self.watch_neighbours(capture);
             }
         }
     }
 
     /// Also captures ARP and NDP claims for the addresses. A failure affects nothing else.
-    fn hear_neighbours(&self, capture: &Capture) {
+    fn watch_neighbours(&self, capture: &Capture) {
         let addresses = self.watched.1.iter().flat_map(|router| router.addresses.iter().copied());
-        if let Err(error) = capture.hear_neighbours(&addresses.collect::<Vec<_>>()) {
+        if let Err(error) = capture.watch_neighbours(&addresses.collect::<Vec<_>>()) {
             tracing::warn!(%error, interface = &*self.name, "cannot watch ARP and NDP for the addresses");
         }
     }
@@ -237,7 +237,7 @@ impl Port {
         }
         self.generation += 1;
         let capture = Arc::new(capture);
-        self.hear_neighbours(&capture);
+        self.watch_neighbours(&capture);
         let task = listen(Arc::clone(&capture), Arc::clone(&self.name), self.generation, frames.clone());
         self.sockets.capture = Some(Listener { capture, task: tokio::spawn(task) });
         Ok(())

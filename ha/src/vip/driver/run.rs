@@ -15,22 +15,22 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
 use super::addresses::Addresses;
-use super::bequest::Bequest;
 use super::cluster::Link;
 use super::facts::Sources;
 use super::guardian::Guardian;
-use super::heard::Heard;
 use super::home::{Home, Removal};
+use super::monitor::{self, KernelUpdate, monitor};
 use super::port::{Frame, Port};
-use super::scout::{self, Scouted, scout};
+use super::resignation::GuardResignation;
+use super::seen::SeenAddresses;
 use super::steering::Steering;
 use super::views::{Sent, view};
-use super::{Asked, DriverSettings, End, Outputs, kernel};
+use super::{DriverSettings, End, Outputs, Request, kernel};
 use crate::clock::utc;
 use crate::events::EventLog;
 use crate::time::Time;
 use crate::vip::auth::Stamps;
-use crate::vip::station::{HandOverReply, Input, LOOK_EVERY, Order, RouterId, Station};
+use crate::vip::station::{HandOverReply, Input, Order, POLL_INTERVAL, RouterId, Station};
 
 /// Frames that wait for the loop, of all interfaces together: at most 2 MB.
 const FRAMES_WAITING: usize = 1024;
@@ -39,7 +39,7 @@ const FRAMES_WAITING: usize = 1024;
 const LISTS_WAITING: usize = 16;
 
 /// Maximum frames handled before the timers run, so that a flood cannot delay them.
-const HEAR_BURST: usize = 256;
+const RECEIVE_BURST: usize = 256;
 
 /// Turns of the runtime that are given to the capture tasks before a timer acts: one in which the sockets are found to be
 /// readable, one in which they are read.
@@ -55,7 +55,7 @@ pub(super) struct Outlet {
     /// What an earlier process of this node may have left of its connections is closed.
     pub(super) tidied: bool,
     /// What the guard says of it should this process be killed.
-    pub(super) bequest: Bequest,
+    pub(super) bequest: GuardResignation,
     /// Of the adverts that it has signed.
     pub(super) stamps: Stamps,
     /// Where its addresses go.
@@ -74,8 +74,8 @@ pub(super) struct Driver {
     pub(super) kernel: Kernel,
     /// Where it is asked.
     pub(super) kernel_thread: Handle,
-    pub(super) scouting: scout::Order,
-    pub(super) scouted: mpsc::Receiver<Scouted>,
+    pub(super) scouting: monitor::Order,
+    pub(super) update: mpsc::Receiver<KernelUpdate>,
     pub(super) scout_failed: bool,
     pub(super) frames: mpsc::Receiver<Frame>,
     pub(super) frame_sender: mpsc::Sender<Frame>,
@@ -88,7 +88,7 @@ pub(super) struct Driver {
     /// Lists of connections.
     lists: mpsc::Receiver<Input>,
     pub(super) guardian: Guardian,
-    pub(super) heard: Heard,
+    pub(super) heard: SeenAddresses,
     pub(super) link: Link,
     /// Links with virtual MACs that are being removed.
     pub(super) removal: Option<Removal>,
@@ -111,9 +111,9 @@ impl Driver {
         kernel_thread: Handle,
     ) -> io::Result<Self> {
         let kernel = kernel::connect(&kernel_thread)?;
-        let scouting = scout::Order::default();
-        let (report, scouted) = mpsc::channel(1);
-        kernel_thread.spawn(scout(scouting.clone(), report));
+        let scouting = monitor::Order::default();
+        let (report, update) = mpsc::channel(1);
+        kernel_thread.spawn(monitor(scouting.clone(), report));
         let (frame_sender, frames) = mpsc::channel(FRAMES_WAITING);
         let succeeds = settings.succeeds.is_some();
         let (list_sender, lists) = mpsc::channel(LISTS_WAITING);
@@ -127,7 +127,7 @@ impl Driver {
             kernel,
             kernel_thread,
             scouting,
-            scouted,
+            update,
             scout_failed: false,
             frames,
             frame_sender,
@@ -138,7 +138,7 @@ impl Driver {
             steering,
             lists,
             guardian: Guardian::new(settings.guard, urgency, succeeds),
-            heard: Heard::default(),
+            heard: SeenAddresses::default(),
             link: Link::new(settings.say),
             removal: None,
             arp_before: Before::new(),
@@ -177,7 +177,7 @@ impl Driver {
     /// Waits for whatever comes next, and deals with it. Breaks at the stop, and when every handle is dropped.
     async fn turn(&mut self, stops: bool) -> ControlFlow<()> {
         // The adverts of others wake it up before that.
-        let looks = self.station.look_every().map(|look| self.now() + look);
+        let looks = self.station.poll_interval().map(|look| self.now() + look);
         let planned = looks.into_iter().fold(self.deadline(), Ord::min);
         let deadline = self.instant(planned);
         tokio::select! {
@@ -204,17 +204,17 @@ impl Driver {
                 Ok(()) => self.meet(),
                 Err(_) => return ControlFlow::Break(()),
             },
-            Some(scouted) = self.scouted.recv() => self.look(scouted),
-            Some(seal) = self.link.deaths.recv() => self.input(Input::LastWord(seal)),
-            Some((from, word)) = self.outputs.words.recv() => self.word(from, &word),
-            Some(asked) = self.outputs.asked.recv() => self.asked(asked),
+            Some(update) = self.update.recv() => self.update(update),
+            Some(seal) = self.link.deaths.recv() => self.input(Input::DeathNotice(seal)),
+            Some((from, message)) = self.outputs.words.recv() => self.on_message(from, &message),
+            Some(asked) = self.outputs.asked.recv() => self.on_request(asked),
             Some(listed) = self.lists.recv() => self.input(listed),
-            Some(frame) = self.frames.recv() => self.hear(frame),
+            Some(frame) = self.frames.recv() => self.receive(frame),
             () = tokio::time::sleep_until(deadline) => {}
         }
         if self.station.kept_waiting(self.now(), planned) {
             // What was said while this thread did not run is heard before a timer finds that nobody speaks.
-            self.hear_waiting(self.frames.len());
+            self.receive_queued(self.frames.len());
         }
         self.timers().await;
         ControlFlow::Continue(())
@@ -236,7 +236,7 @@ impl Driver {
         ports
             .chain(self.guardian.poll_timeout())
             .chain(reground)
-            .chain([self.published + LOOK_EVERY])
+            .chain([self.published + POLL_INTERVAL])
             .fold(self.station.poll_timeout(), Ord::min)
     }
 
@@ -279,11 +279,11 @@ impl Driver {
             Order::Send { router, advert, claims } => return self.send(router, &advert, claims),
             Order::Look => self.scouting.again.notify_one(),
             Order::Reopen(router) => self.reopen(router),
-            Order::Bequeath(router) => self.bequeath(router),
+            Order::Bequeath(router) => self.register_resignation(router),
             Order::Event { severity, subject, kind, what, why } => {
                 self.events.record_kind(severity, &subject, kind, what, why);
             }
-            Order::Say { to, word } => return self.link.say(to, word),
+            Order::SendMessage { to, message } => return self.link.send_message(to, message),
             Order::Reply { ticket, reply } => {
                 // Whoever asked may be gone.
                 let _ = self.replies.remove(&ticket).map(|asker| asker.send(reply));
@@ -296,22 +296,22 @@ impl Driver {
     }
 
     /// Handles a request from the handle.
-    fn asked(&mut self, asked: Asked) {
+    fn on_request(&mut self, asked: Request) {
         match asked {
-            Asked::HandOver { what, reply } => {
+            Request::HandOver { what, reply } => {
                 let ticket = self.replies.last_key_value().map_or(0, |(last, _)| last + 1);
                 self.replies.insert(ticket, reply);
                 self.input(Input::HandOver { ticket, what });
             }
             // Whoever asked may be gone.
-            Asked::Left { limit, reply } => drop(reply.send(self.station.leftovers(self.now(), limit))),
-            Asked::Arm { reply } => {
+            Request::Left { limit, reply } => drop(reply.send(self.station.leftovers(self.now(), limit))),
+            Request::Arm { reply } => {
                 self.guardian.arm();
                 // Whoever asked may be gone.
                 let _ = reply.send(());
             }
-            Asked::Settle => self.settle(),
-            Asked::Announce => self.input(Input::Announce),
+            Request::Settle => self.settle(),
+            Request::Announce => self.input(Input::Announce),
         }
     }
 
@@ -336,10 +336,10 @@ impl Driver {
     }
 
     /// Handles up to `most` queued frames.
-    fn hear_waiting(&mut self, most: usize) {
+    fn receive_queued(&mut self, most: usize) {
         for _ in 0..most {
             let Ok(frame) = self.frames.try_recv() else { return };
-            self.hear(frame);
+            self.receive(frame);
         }
     }
 
@@ -350,8 +350,8 @@ impl Driver {
             for _ in 0..YIELDS {
                 tokio::task::yield_now().await;
             }
-            self.hear_waiting(HEAR_BURST);
-            self.look_after_the_ports();
+            self.receive_queued(RECEIVE_BURST);
+            self.poll_ports();
             now = self.now();
         }
         let fitness = &mut self.outputs.fitness;
@@ -362,16 +362,16 @@ impl Driver {
         if self.link.clock.set(now, utc()).is_some() {
             self.input(Input::ClockSet);
         }
-        self.look_after_the_rules();
+        self.check_rules();
         // What is due since then waits until it was heard what there is to hear.
         self.input_at(now, Input::Time);
         self.outlets.retain(|router, _| self.station.router(*router).is_some());
-        self.look_after_the_guard();
+        self.poll_guard();
         self.publish();
     }
 
     /// Runs after the timers, so that a process that was frozen gives way before it renews its lease.
-    fn look_after_the_guard(&mut self) {
+    fn poll_guard(&mut self) {
         let held = self.station.routers().iter().filter(|router| router.holder().is_ours());
         let interval = held.map(|router| router.settings().interval).max();
         self.guardian.check(self.now(), interval, &self.events);
@@ -381,7 +381,7 @@ impl Driver {
     fn publish(&mut self) {
         let now = self.now();
         self.changed |= self.station.has_changed();
-        if !self.changed && now.since(self.published) < LOOK_EVERY {
+        if !self.changed && now.since(self.published) < POLL_INTERVAL {
             return;
         }
         (self.changed, self.published) = (false, now);
@@ -407,7 +407,7 @@ impl Driver {
         let views = views.collect();
         self.outputs.views.send_replace(Arc::new(views));
         for port in self.ports.values() {
-            self.heard.hear(port.watcher.heard_addresses());
+            self.heard.remember(port.watcher.seen_addresses());
         }
         let here = |address| {
             let snapshot = self.snapshot.as_ref();

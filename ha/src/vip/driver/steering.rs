@@ -17,16 +17,16 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::addresses::KERNEL_PATIENCE;
+use super::addresses::KERNEL_TIMEOUT;
 use super::run::Driver;
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::station::{Change, Input, Listed, Neighbour as Known, Router, RouterId, Rules as Wish};
+use crate::vip::station::{Change, Input, Listed, Neighbour as Known, Router, RouterId, Rules as Desired};
 use crate::vip::transfer::{Hand, Wanted};
 
 /// Interval between checks that our rules exist; each takes some microseconds. Without the rules, two nodes reply for
 /// one address.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const RULE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What the driver keeps for the transfers of all virtual routers.
 pub(super) struct Steering {
@@ -67,7 +67,7 @@ enum Job {
     Mend,
     Change {
         router: RouterId,
-        place: Place,
+        place: RuleWorker,
         change: Change,
     },
 }
@@ -148,7 +148,7 @@ impl Driver {
         let Some(router) = self.station.router(id) else { return refused("it is gone") };
         let addresses = router.settings().addresses.clone();
         let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
-        let place = Place { addresses, interface: self.place(id), kernel, thread };
+        let place = RuleWorker { addresses, interface: self.place(id), kernel, thread };
         self.warn_the_guard(&place.addresses, &change);
         self.steering.waiting.push_back(Job::Change { router: id, place, change });
         self.begin_rules();
@@ -160,7 +160,7 @@ impl Driver {
         let lays = match change {
             Change::Wanted(rules) => rules.wanted != Wanted::default(),
             Change::Resets { withhold } => *withhold,
-            Change::Flows { .. } | Change::Anew => false,
+            Change::Flows { .. } | Change::Reconnected => false,
         };
         if lays && !std::mem::replace(&mut self.steering.guarded, true) {
             self.guardian.rules();
@@ -207,9 +207,9 @@ impl Driver {
         });
         self.steering.rules = rules;
         outcome.left.iter().for_each(|address| self.guardian.release_loopback(*address));
-        self.tell_mended();
+        self.report_restored();
         if doing.mends {
-            self.tell_not_mended(outcome.done.as_ref().err());
+            self.report_not_restored(outcome.done.as_ref().err());
         }
         let Outcome { done, undone, .. } = outcome;
         let answer = match doing.router {
@@ -229,20 +229,20 @@ impl Driver {
     }
 
     /// Restores our rules if they are missing.
-    pub(super) fn look_after_the_rules(&mut self) {
+    pub(super) fn check_rules(&mut self) {
         let now = self.now();
         let Rules::Here(steer) = &self.steering.rules else { return };
         if now < self.steering.next_look {
             return;
         }
-        self.steering.next_look = now + LOOK_EVERY;
+        self.steering.next_look = now + RULE_CHECK_INTERVAL;
         if !steer.is_complete().unwrap_or(true) {
             self.steering.waiting.push_back(Job::Mend);
             self.begin_rules();
         }
     }
 
-    fn tell_mended(&mut self) {
+    fn report_restored(&mut self) {
         if let Rules::Here(steer) = &mut self.steering.rules
             && steer.was_restored()
         {
@@ -253,7 +253,7 @@ impl Driver {
         }
     }
 
-    fn tell_not_mended(&mut self, why: Option<&String>) {
+    fn report_not_restored(&mut self, why: Option<&String>) {
         let told = std::mem::replace(&mut self.steering.mend_failed, why.is_some());
         if let (Some(why), false) = (why, told) {
             let what =
@@ -271,7 +271,7 @@ impl Driver {
                 let closed = close.map(|flows| flows::close(&flows).map_err(|error| error.to_string()));
                 (closed, flows::of(&addresses, FLOWS_MAX).map_err(|error| error.to_string()))
             });
-            let patience = if transfer == 0 { KERNEL_PATIENCE } else { Duration::MAX };
+            let patience = if transfer == 0 { KERNEL_TIMEOUT } else { Duration::MAX };
             let (closed, list) = match timeout(patience, work).await {
                 Ok(done) => done.unwrap_or_else(|error| (None, Err(error.to_string()))),
                 Err(_) => (None, Err("the kernel did not list them in time".to_owned())),
@@ -306,7 +306,7 @@ impl Driver {
         }
         outlet.tidied = true;
         spawn_blocking(move || {
-            tell_closed(flows::close_orphans(&addresses), "an earlier process had them");
+            log_closed(flows::close_orphans(&addresses), "an earlier process had them");
         });
     }
 }
@@ -315,11 +315,11 @@ impl Driver {
 pub(super) fn drop_flows(mut flows: Vec<Flow>) {
     flows.sort_unstable();
     spawn_blocking(move || {
-        tell_closed(flows::close(&flows), "their clients have reconnected to the new holder");
+        log_closed(flows::close(&flows), "their clients have reconnected to the new holder");
     });
 }
 
-fn tell_closed(done: io::Result<usize>, why: &str) {
+fn log_closed(done: io::Result<usize>, why: &str) {
     match done {
         Ok(count) => tracing::debug!(count, why, "connections closed"),
         Err(error) => tracing::debug!(%error, why, "connections cannot be closed"),
@@ -333,14 +333,14 @@ impl Outcome {
 }
 
 /// Changes the rules, on a thread that may block.
-struct Place {
+struct RuleWorker {
     addresses: Vec<IpAddr>,
     interface: Option<u32>,
     kernel: Kernel,
     thread: Handle,
 }
 
-impl Place {
+impl RuleWorker {
     fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
         match change {
             Change::Wanted(rules) => {
@@ -350,7 +350,7 @@ impl Place {
                 Outcome { done, undone: undone.map_err(|error| error.to_string()), left }
             }
             Change::Flows { add, remove, own } => Outcome::of(self.change_flows(steer, &add, &remove, own)),
-            Change::Anew => Outcome::of(self.begun_anew(steer)),
+            Change::Reconnected => Outcome::of(self.reconnected(steer)),
             Change::Resets { withhold: false } => {
                 Outcome::of(self.each(|address| steer.allow_resets(address)))
             }
@@ -371,8 +371,8 @@ impl Place {
     }
 
     /// What is new.
-    fn lay(&self, steer: &mut Steer, rules: &Wish) -> Result<(), String> {
-        let Wish { before, wanted, own, .. } = *rules;
+    fn lay(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
+        let Desired { before, wanted, own, .. } = *rules;
         // What was named to be sent on would be forgotten.
         let there = Wanted { forward: before.forward, ..Wanted::default() };
         let there = if rules.unsure { there } else { before };
@@ -468,7 +468,7 @@ impl Place {
         })
     }
 
-    fn begun_anew(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
+    fn reconnected(&self, steer: &mut Steer) -> io::Result<Vec<Flow>> {
         let all = self.addresses.iter().map(|address| steer.reopened_flows(*address));
         Ok(all.collect::<io::Result<Vec<_>>>()?.concat())
     }

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering;
 use cygnet_netlink::kernel::Snapshot;
 use tokio::sync::mpsc;
 
+use super::monitor::KernelUpdate;
 use super::port::{Frame, Port, Speaks};
 use super::run::Driver;
-use super::scout::Scouted;
 use super::{VIPS_MAX, facts, supported};
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
@@ -53,22 +53,22 @@ impl Driver {
     }
 
     /// Applies a report of the kernel monitor.
-    pub(super) fn look(&mut self, scouted: Scouted) {
-        match scouted {
-            Scouted::Failed(error) => {
+    pub(super) fn update(&mut self, update: KernelUpdate) {
+        match update {
+            KernelUpdate::Failed(error) => {
                 if !std::mem::replace(&mut self.scout_failed, true) {
                     let what = "cannot query the kernel for links and addresses; retrying";
                     self.events.record(Severity::Alert, "vip", what, error);
                 }
             }
-            Scouted::Picture { epoch, snapshot } => {
+            KernelUpdate::Picture { epoch, snapshot } => {
                 self.scout_failed = false;
                 if self.is_old(epoch) {
                     self.scouting.again.notify_one();
                     return;
                 }
                 self.snapshot = Some((epoch, snapshot));
-                self.look_for_the_others();
+                self.check_cluster_link();
                 self.survey();
             }
         }
@@ -83,7 +83,7 @@ impl Driver {
     fn survey(&mut self) {
         let Some((epoch, snapshot)) = self.snapshot.take() else { return };
         self.survey_ports(&snapshot);
-        self.tell_ground();
+        self.notify_link_state();
         self.tidy_loopback(&snapshot);
         let routers: Vec<RouterId> = self.station.routers().iter().map(Router::id).collect();
         for router in routers {
@@ -138,7 +138,7 @@ impl Driver {
     }
 
     /// Notifies every holder of the state of its interface.
-    pub(super) fn tell_ground(&mut self) {
+    pub(super) fn notify_link_state(&mut self) {
         self.reground = false;
         let mut grounds = Vec::new();
         for router in self.station.routers() {

@@ -138,7 +138,7 @@ impl Node {
                 Step::Consent => self.each(which, Holder::consent),
                 Step::Claim => self.each(which, Holder::claim),
                 Step::StepDown(why) => self.each(which, |holder, now| holder.step_down(now, &why)),
-                Step::Tell(_) => self.told += 1,
+                Step::Report(_) => self.told += 1,
             }
         }
     }
@@ -148,7 +148,7 @@ impl Node {
         self.settle();
     }
 
-    fn hear(&mut self, which: usize, priority: u8) {
+    fn receive(&mut self, which: usize, priority: u8) {
         let advert = Message::Vrrp(Advertisement {
             version: Version::V3,
             vrid: 51,
@@ -221,7 +221,7 @@ fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
 fn a_better_router_on_one_link_takes_all_addresses_and_they_come_back_together() {
     let mut node = Node::active(2);
     node.forget();
-    node.hear(0, 200);
+    node.receive(0, 200);
     assert_eq!(node.roles(), [Role::Standby; 2]);
     assert_eq!(
         node.reason(1),
@@ -231,7 +231,7 @@ fn a_better_router_on_one_link_takes_all_addresses_and_they_come_back_together()
     // It is heard on one link only: the silence of the other is no reason to take half of the group.
     for _ in 0..30 {
         node.pass(Duration::from_secs(1));
-        node.hear(0, 200);
+        node.receive(0, 200);
     }
     assert_eq!(node.roles(), [Role::Standby; 2]);
     assert_eq!(node.told, 1, "that nobody holds v1 is told, once");
@@ -264,12 +264,12 @@ fn nobody_claims_anything_before_all_have_their_addresses() {
 #[test]
 fn a_dead_holder_is_followed_by_the_whole_group_at_once() {
     let mut node = Node::standby(2);
-    node.hear(0, 150);
-    node.hear(1, 150);
-    node.each(0, |holder, now| holder.bereft(now, PEER, true, Reason::Died(PEER)));
+    node.receive(0, 150);
+    node.receive(1, 150);
+    node.each(0, |holder, now| holder.holder_gone(now, PEER, true, Reason::Died(PEER)));
     node.settle();
     assert_eq!(node.roles(), [Role::Standby; 2]);
-    node.each(1, |holder, now| holder.bereft(now, PEER, true, Reason::Died(PEER)));
+    node.each(1, |holder, now| holder.holder_gone(now, PEER, true, Reason::Died(PEER)));
     node.settle();
     assert_eq!(node.roles(), [Role::Active; 2]);
     assert!(node.reason(0).contains("has died") && node.reason(1).contains("has died"));
@@ -280,20 +280,20 @@ fn a_planned_move_goes_router_by_router_and_what_is_left_behind_follows() {
     let mut node = Node::active(2);
     node.moving = true;
     for which in 0..2 {
-        node.members[which].holder.set_heir(Some(PEER)).expect("it is active");
+        node.members[which].holder.set_successor(Some(PEER)).expect("it is active");
     }
-    node.hear(0, 50);
+    node.receive(0, 50);
     assert_eq!(node.roles(), [Role::Standby, Role::Active], "the other one's turn comes");
     let mut whole = Node { moving: true, ..node };
-    whole.hear(1, 50);
+    whole.receive(1, 50);
     whole.moving = false;
     whole.settle();
     assert_eq!(whole.roles(), [Role::Standby; 2]);
 
     let mut node = Node::active(2);
     node.moving = true;
-    node.members[0].holder.set_heir(Some(PEER)).expect("it is active");
-    node.hear(0, 50);
+    node.members[0].holder.set_successor(Some(PEER)).expect("it is active");
+    node.receive(0, 50);
     // The other node does not take the second one.
     node.moving = false;
     node.settle();
@@ -304,7 +304,7 @@ fn a_planned_move_goes_router_by_router_and_what_is_left_behind_follows() {
 #[test]
 fn who_was_handed_one_waits_for_the_others_and_gives_it_back_if_they_do_not_come() {
     let mut node = Node::standby(2);
-    (0..2).for_each(|which| node.hear(which, 50));
+    (0..2).for_each(|which| node.receive(which, 50));
     node.each(0, |holder, now| holder.take(now, PEER).expect("it stands by"));
     node.settle();
     assert_eq!(node.roles(), [Role::Active, Role::Standby]);
@@ -315,7 +315,7 @@ fn who_was_handed_one_waits_for_the_others_and_gives_it_back_if_they_do_not_come
     let mut node = Node::standby(2);
     node.each(0, |holder, now| holder.take(now, PEER).expect("it stands by"));
     for _ in 0..14 {
-        node.hear(1, 200);
+        node.receive(1, 200);
         node.pass(Duration::from_secs(1));
     }
     assert_eq!(node.roles(), [Role::Standby; 2]);
@@ -355,7 +355,7 @@ enum Input {
     Vanishes(usize),
     Take(usize),
     Heir(usize, bool),
-    Bereft(usize, bool),
+    Orphaned(usize, bool),
     Frozen(u64),
     Timers,
 }
@@ -371,7 +371,7 @@ fn input() -> impl Strategy<Value = Input> {
         1 => which().prop_map(Input::Vanishes),
         1 => which().prop_map(Input::Take),
         1 => (which(), any::<bool>()).prop_map(|(which, set)| Input::Heir(which, set)),
-        1 => (which(), any::<bool>()).prop_map(|(which, once)| Input::Bereft(which, once)),
+        1 => (which(), any::<bool>()).prop_map(|(which, once)| Input::Orphaned(which, once)),
         1 => (300..9_000_u64).prop_map(Input::Frozen),
         8 => Just(Input::Timers),
     ]
@@ -384,7 +384,7 @@ fn give(node: &mut Node, input: Input) {
             (0..node.members.len())
                 .for_each(|which| node.each(which, |holder, now| holder.ready(now, ready, "test")));
         }
-        Input::Advert(which, priority) => node.hear(which, priority),
+        Input::Advert(which, priority) => node.receive(which, priority),
         Input::Refuses(which, refuses) => node.members[which].refuses = refuses,
         Input::Vanishes(which) => {
             node.members[which].present = false;
@@ -392,10 +392,10 @@ fn give(node: &mut Node, input: Input) {
         }
         Input::Take(which) => node.each(which, |holder, now| holder.take(now, PEER).unwrap_or_default()),
         Input::Heir(which, set) => {
-            let _ = node.members[which].holder.set_heir(set.then_some(PEER));
+            let _ = node.members[which].holder.set_successor(set.then_some(PEER));
         }
-        Input::Bereft(which, at_once) => {
-            node.each(which, |holder, now| holder.bereft(now, PEER, at_once, Reason::Died(PEER)));
+        Input::Orphaned(which, at_once) => {
+            node.each(which, |holder, now| holder.holder_gone(now, PEER, at_once, Reason::Died(PEER)));
         }
         Input::Frozen(ms) => node.now = node.now + Duration::from_millis(ms),
         Input::Timers => {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use cygnet_netlink::wire::Message;
 
-use super::place::Place;
 use super::retry::Retry;
+use super::slot::AddressSlot;
 use super::{Action, Holder, event};
 use crate::events::Severity;
 use crate::time::Time;
@@ -100,7 +100,7 @@ impl Holder {
         let mut actions = Vec::new();
         if let Some(reason) = &pending.taken_over {
             let (all, interface) = (shown(&self.settings.addresses), &self.settings.interface);
-            let what = match self.places.iter().all(Place::is_own) {
+            let what = match self.places.iter().all(AddressSlot::is_own) {
                 true => format!("active: {all} is on {interface} as this node's own"),
                 false => format!("active: holds {all} on {interface}"),
             };

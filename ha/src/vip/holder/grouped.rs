@@ -9,7 +9,7 @@ use crate::vip::speaker::Reason;
 impl Holder {
     /// It is a member of this group from now on, or of none.
     pub fn set_group(&mut self, now: Time, group: Option<String>) -> Vec<Action> {
-        self.speaker.ask_before(group.is_some());
+        self.speaker.require_consent(group.is_some());
         self.settings.sync_group = group;
         self.bar(now, None)
     }
@@ -31,8 +31,8 @@ impl Holder {
 
     /// The reason for a takeover that waits for the group's consent.
     #[must_use]
-    pub fn wish(&self) -> Option<&Reason> {
-        self.speaker.wish()
+    pub fn takeover_request(&self) -> Option<&Reason> {
+        self.speaker.takeover_request()
     }
 
     /// It may take over, if it would: it adds its addresses, and waits with all else for [`Holder::claim`].

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cygnet_netlink::wire::Message;
 
-use super::place::Place;
+use super::slot::AddressSlot;
 use super::{Action, Holder};
 use crate::time::Time;
 use crate::vip::speaker::Reason;
@@ -41,17 +41,17 @@ impl Holder {
     ///
     /// # Errors
     /// Why that cannot be.
-    pub fn set_heir(&mut self, heir: Option<IpAddr>) -> Result<(), String> {
+    pub fn set_successor(&mut self, successor: Option<IpAddr>) -> Result<(), String> {
         if self.settings.mode == Mode::Watch {
             return Err("another daemon moves it; this node only watches".to_owned());
         }
         if self.role != Role::Active {
             return Err("this node does not hold it".to_owned());
         }
-        if self.settings.priority == PRIORITY_OWNER && heir.is_some() {
+        if self.settings.priority == PRIORITY_OWNER && successor.is_some() {
             return Err("this node owns it (priority 255); give it a lower priority".to_owned());
         }
-        self.speaker.set_heir(heir);
+        self.speaker.set_successor(successor);
         Ok(())
     }
 
@@ -101,11 +101,11 @@ impl Holder {
 
     /// Handles proof that the router at `source` no longer holds the address: a death notice, or its own release
     /// message. `at_once`: there is no better node to take over.
-    pub fn bereft(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
+    pub fn holder_gone(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
         if self.settings.mode == Mode::Watch {
             return Vec::new();
         }
-        let said = self.speaker.bereft(now, source, at_once, reason);
+        let said = self.speaker.holder_gone(now, source, at_once, reason);
         self.follow(now, said)
     }
 
@@ -132,7 +132,7 @@ impl Holder {
         let Some(linger) = self.linger.take_if(|linger| linger.until <= now) else { return Vec::new() };
         if self.is_ours() {
             self.last_word = linger.last_word;
-            return self.places.iter().filter(|place| place.ours).map(Place::remove).collect();
+            return self.places.iter().filter(|place| place.ours).map(AddressSlot::remove).collect();
         }
         // Somebody else has removed them: there is no removal whose end could be waited for.
         linger.last_word.map(Action::SendAdvert).into_iter().collect()

@@ -19,8 +19,8 @@ const KEYS: [(&str, Copy); 10] = [
     ("checksum", |to, from| to.checksum = from.checksum),
     ("peers", |to, from| to.peers.clone_from(&from.peers)),
     ("min_ttl", |to, from| to.min_ttl = from.min_ttl),
-    ("drain_deadline", |to, from| to.patience.deadline = from.patience.deadline),
-    ("at_deadline", |to, from| to.patience.at_deadline = from.patience.at_deadline),
+    ("drain_deadline", |to, from| to.drain_policy.deadline = from.drain_policy.deadline),
+    ("at_deadline", |to, from| to.drain_policy.at_deadline = from.drain_policy.at_deadline),
 ];
 
 impl Holder {
@@ -32,7 +32,7 @@ impl Holder {
         let mut as_new = VipSettings { priority: new.priority, ..self.settings.clone() };
         as_new.sync_group.clone_from(&new.sync_group);
         // This follows from the services, and is no key of the address.
-        as_new.patience.for_connections_only = new.patience.for_connections_only;
+        as_new.drain_policy.for_connections_only = new.drain_policy.for_connections_only;
         KEYS.iter().for_each(|(_, copy)| copy(&mut as_new, new));
         same_rank && as_new == *new
     }

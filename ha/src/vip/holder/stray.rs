@@ -69,7 +69,7 @@ impl Holder {
     }
 
     /// The interfaces on which the kernel last reported the addresses.
-    pub(super) fn places_found(&self) -> String {
+    pub(super) fn interfaces_found(&self) -> String {
         let mut names: Vec<&str> = self.found.iter().map(|found| found.interface.as_str()).collect();
         names.sort_unstable();
         names.dedup();

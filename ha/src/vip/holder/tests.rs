@@ -430,7 +430,7 @@ fn a_holder_whose_address_went_while_it_was_frozen_leaves_it_to_whoever_claims_i
 #[test]
 fn an_address_is_handed_to_the_heir_and_to_nobody_else_and_is_not_taken_back() {
     let (mut holder, start) = active();
-    holder.set_heir(Some(PEER)).expect("active");
+    holder.set_successor(Some(PEER)).expect("active");
     let other = IpAddr::from([192, 0, 2, 7]);
     assert_eq!(brief(&holder.advert(start, other, &advert(50))), ["announce", "advert 100"], "a worse one");
     let actions = holder.advert(start + Duration::from_millis(20), PEER, &advert(50));
@@ -454,11 +454,11 @@ fn an_address_is_handed_to_the_heir_and_to_nobody_else_and_is_not_taken_back() {
 #[test]
 fn who_does_not_get_an_answer_keeps_the_address_as_before() {
     let (mut holder, start) = active();
-    holder.set_heir(Some(PEER)).expect("active");
-    holder.set_heir(None).expect("active");
+    holder.set_successor(Some(PEER)).expect("active");
+    holder.set_successor(None).expect("active");
     assert_eq!(brief(&holder.advert(start, PEER, &advert(50))), ["announce", "advert 100"]);
     let mut waits = standby();
-    assert_eq!(waits.set_heir(Some(PEER)), Err("this node does not hold it".to_owned()));
+    assert_eq!(waits.set_successor(Some(PEER)), Err("this node does not hold it".to_owned()));
 }
 
 #[test]
@@ -475,7 +475,7 @@ fn a_standby_that_is_asked_takes_the_address_at_once_also_from_a_better_one() {
 #[test]
 fn a_death_is_followed_at_once_by_whoever_follows_the_dead_and_is_the_best_of_the_living() {
     let died = |holder: &mut Holder, source, at_once| {
-        brief(&holder.bereft(ms(20), source, at_once, Reason::Died(source)))
+        brief(&holder.holder_gone(ms(20), source, at_once, Reason::Died(source)))
     };
     let mut holder = standby();
     holder.advert(ms(10), PEER, &advert(200));
@@ -492,7 +492,7 @@ fn a_death_is_followed_at_once_by_whoever_follows_the_dead_and_is_the_best_of_th
     // One that was frozen does not know how old the news is.
     let mut frozen = standby();
     frozen.advert(ms(10), PEER, &advert(200));
-    let late = brief(&frozen.bereft(ms(60_000), PEER, true, Reason::Died(PEER)));
+    let late = brief(&frozen.holder_gone(ms(60_000), PEER, true, Reason::Died(PEER)));
     assert_eq!((late, frozen.role()), (vec!["warning".to_owned()], Role::Standby));
 }
 

@@ -10,7 +10,7 @@ use crate::vip::{Role, shown};
 impl Holder {
     /// Watch mode: the role is what the kernel shows.
     pub(super) fn watched(&mut self, now: Time, obstacle: Option<String>) -> Vec<Action> {
-        let interface = self.places_found();
+        let interface = self.interfaces_found();
         let here: Vec<IpAddr> =
             self.places.iter().filter(|place| place.presence.any()).map(|place| place.address).collect();
         let (role, why) = match obstacle {

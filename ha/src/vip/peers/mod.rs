@@ -7,9 +7,9 @@
 //! All of it rests on the nodes' own connection. Where that is down, or the other side is no Cygnet, nothing here is known
 //! and the protocol decides alone.
 
+pub mod message;
 pub mod rank;
-pub mod transfer_word;
-pub mod word;
+pub mod transfer_message;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -24,8 +24,8 @@ use crate::vip::fitness::{Fitness, Rival};
 use crate::vip::holder::Holder;
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::carp::priority_of;
+use message::{Standing, VipStanding};
 use rank::{RANK_LOW, Sight};
-use word::{Standing, VipStanding};
 
 /// A standing is said at least so often.
 pub const STANDING_EVERY: Duration = Duration::from_millis(500);
@@ -61,7 +61,7 @@ struct Known {
 
 /// A virtual router that a dead node may have held.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Bereft {
+pub struct Orphaned {
     /// The name in the configuration.
     pub vip: String,
     /// The source of the dead node's adverts.
@@ -109,7 +109,7 @@ impl Peers {
 
     /// Records a peer's standing, and ignores unknown nodes. True for the first message of a peer's process, which
     /// still lacks our standing.
-    pub fn hear(&mut self, now: Time, from: u64, standing: Standing) -> bool {
+    pub fn receive(&mut self, now: Time, from: u64, standing: Standing) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return false };
         let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.seal != standing.seal);
         known.heard = Some((now, standing));
@@ -118,15 +118,15 @@ impl Peers {
 
     /// Handles a death notice. Returns the node with this seal, and the virtual routers that it may have held. The
     /// node's standing is forgotten, so a replay has no effect.
-    pub fn last_word(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Bereft>)> {
+    pub fn on_death_notice(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Orphaned>)> {
         let is_it = |known: &Known| known.heard.as_ref().is_some_and(|(_, standing)| standing.seal == seal);
         let id = self.known.iter().find(|(_, known)| is_it(known)).map(|(id, _)| *id)?;
         let (_, last) = self.known.get_mut(&id)?.heard.take()?;
-        let bereft = last.vips.into_iter().filter_map(|vip| {
+        let holder_gone = last.vips.into_iter().filter_map(|vip| {
             let source = vip.source.parse().ok()?;
-            Some(Bereft { rival: self.rival(now, &vip.name, id), vip: vip.name, source })
+            Some(Orphaned { rival: self.rival(now, &vip.name, id), vip: vip.name, source })
         });
-        Some((id, bereft.collect()))
+        Some((id, holder_gone.collect()))
     }
 
     /// The best priority, with its source, among the peers that can take a virtual router over from `gone`.
@@ -316,9 +316,9 @@ impl Peers {
     ///
     /// # Errors
     /// Why there is none that can send packets on, in one line.
-    pub fn heir(&self, now: Time, vip: &str, source: Option<IpAddr>) -> Result<u64, String> {
+    pub fn new_holder(&self, now: Time, vip: &str, source: Option<IpAddr>) -> Result<u64, String> {
         let all: Vec<u64> = self.knowing(now, vip).collect();
-        let heir = match all[..] {
+        let new_holder = match all[..] {
             [] => return Err(format!("no other node that knows {vip} is reachable")),
             [one] => one,
             _ => all
@@ -326,7 +326,7 @@ impl Peers {
                 .find(|id| source.is_some() && self.source(*id, vip) == source)
                 .ok_or("several other nodes could have it, and none advertises it")?,
         };
-        self.keeps(heir).map(|()| heir)
+        self.keeps(new_holder).map(|()| new_holder)
     }
 
     /// Whether a node that was heard just now advertises this virtual router from there.

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use crate::names::FirstNames;
 use crate::time::Time;
-use crate::vip::fitness::{BETTER_FOR, Change, Fitness, Judge, Rival, WORSE_FOR, Yield};
+use crate::vip::fitness::{BETTER_FOR, Change, Fitness, FitnessMonitor, Rival, WORSE_FOR, Yield};
 
 /// Lost services are counted down from here, or from the lowest priority that is configured if that is lower still.
 pub const RANK_LOW: u8 = 10;
@@ -29,7 +29,7 @@ pub const RANK_LOW: u8 = 10;
 pub const CERTAIN_FOR: Duration = Duration::from_millis(500);
 
 /// A holder that cannot serve trusts a standby's improved fitness after this time.
-pub const MENDED_FOR: Duration = WORSE_FOR;
+pub const RECOVERY_DELAY: Duration = WORSE_FOR;
 
 /// A node that yields, and whose addresses the better one did not take, asks again after this time.
 const YIELD_AGAIN: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub struct Sight {
 
 /// The result of an update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Looked {
+pub struct RankOutcome {
     /// What the comparison has come to, if that has changed.
     pub change: Option<Change>,
     /// Whether this node says from now on that it cannot serve, or does not any more; with the reason.
@@ -61,7 +61,7 @@ pub struct Looked {
 /// The rank over time.
 #[derive(Clone, Debug, Default)]
 pub struct Ranking {
-    judge: Judge,
+    judge: FitnessMonitor,
     /// No more than this priority.
     limit: Option<u8>,
     /// Since when the limit is to go down, or up.
@@ -106,8 +106,15 @@ impl Ranking {
 
     /// Ranks this node again. `holds`: it holds an address. `busy`: a hand-over is in progress. Call it on every
     /// change, and periodically.
-    pub fn look(&mut self, now: Time, own: &Fitness, holds: bool, busy: bool, sight: &Sight) -> Looked {
-        let change = self.judge.look(now, own, holds, &sight.rivals);
+    pub fn update(
+        &mut self,
+        now: Time,
+        own: &Fitness,
+        holds: bool,
+        busy: bool,
+        sight: &Sight,
+    ) -> RankOutcome {
+        let change = self.judge.update(now, own, holds, &sight.rivals);
         if matches!(change, Some(Change::Recovers(_))) {
             self.yielded = None;
         }
@@ -121,7 +128,7 @@ impl Ranking {
         let was_limited = self.is_limited();
         self.limit(now, own, holds, sight);
         let told = (self.is_limited() != was_limited).then(|| (self.is_limited(), self.why.clone()));
-        Looked { change, told, hand_over }
+        RankOutcome { change, told, hand_over }
     }
 
     fn limit(&mut self, now: Time, own: &Fitness, holds: bool, sight: &Sight) {
@@ -153,7 +160,7 @@ impl Ranking {
                 0 => "everything can be served from here again".to_owned(),
                 _ => "the nodes hear each other again, and no other one can serve more".to_owned(),
             };
-        } else if waited >= MENDED_FOR {
+        } else if waited >= RECOVERY_DELAY {
             // Time runs on until it is as good as one that was well all the while.
             self.limit = Some(to.min(low).max(is));
             self.why = match lost {

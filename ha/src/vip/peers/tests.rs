@@ -42,44 +42,44 @@ fn standing(id: u64, standby: bool, priority: u32) -> Standing {
 #[test]
 fn a_last_word_counts_once_and_only_for_the_life_that_it_ends() {
     let mut peers = nodes(1);
-    assert_eq!(peers.last_word(ms(0), &[2; 32]), None, "whose seal was never told");
-    peers.hear(ms(0), 2, standing(2, false, 150));
-    assert_eq!(peers.last_word(ms(1), &[9; 32]), None, "another secret");
-    let bereft = Bereft { vip: "www".into(), source: source(2), rival: None };
-    assert_eq!(peers.last_word(ms(1), &[2; 32]), Some((2, vec![bereft])));
-    assert_eq!(peers.last_word(ms(2), &[2; 32]), None, "a replay");
+    assert_eq!(peers.on_death_notice(ms(0), &[2; 32]), None, "whose seal was never told");
+    peers.receive(ms(0), 2, standing(2, false, 150));
+    assert_eq!(peers.on_death_notice(ms(1), &[9; 32]), None, "another secret");
+    let holder_gone = Orphaned { vip: "www".into(), source: source(2), rival: None };
+    assert_eq!(peers.on_death_notice(ms(1), &[2; 32]), Some((2, vec![holder_gone])));
+    assert_eq!(peers.on_death_notice(ms(2), &[2; 32]), None, "a replay");
     // Its next life has another seal: the old word does not end it.
-    peers.hear(ms(3), 2, Standing { seal: vec![77; 32], ..standing(2, false, 150) });
-    assert_eq!(peers.last_word(ms(4), &[2; 32]), None, "a replay");
+    peers.receive(ms(3), 2, Standing { seal: vec![77; 32], ..standing(2, false, 150) });
+    assert_eq!(peers.on_death_notice(ms(4), &[2; 32]), None, "a replay");
     // A node without guard has no seal, and no empty word is one.
-    peers.hear(ms(5), 2, Standing { seal: Vec::new(), ..standing(2, false, 150) });
-    assert_eq!(peers.last_word(ms(6), &[0; 32]), None);
+    peers.receive(ms(5), 2, Standing { seal: Vec::new(), ..standing(2, false, 150) });
+    assert_eq!(peers.on_death_notice(ms(6), &[0; 32]), None);
 }
 
 #[test]
 fn another_process_of_a_node_is_told_from_the_one_that_was_heard_before() {
     let mut peers = nodes(2);
     let restarted = || Standing { seal: vec![77; 32], ..standing(2, true, 100) };
-    assert!(peers.hear(ms(0), 2, standing(2, true, 100)));
-    assert!(!peers.hear(ms(500), 2, standing(2, true, 110)));
-    assert!(peers.hear(ms(900), 2, restarted()));
-    assert!(!peers.hear(ms(1_000), 2, restarted()));
-    assert!(!peers.hear(ms(1_000), 9, restarted()), "a stranger");
+    assert!(peers.receive(ms(0), 2, standing(2, true, 100)));
+    assert!(!peers.receive(ms(500), 2, standing(2, true, 110)));
+    assert!(peers.receive(ms(900), 2, restarted()));
+    assert!(!peers.receive(ms(1_000), 2, restarted()));
+    assert!(!peers.receive(ms(1_000), 9, restarted()), "a stranger");
 }
 
 #[test]
 fn with_three_nodes_a_survivor_knows_the_better_one() {
     let mut peers = nodes(3);
-    peers.hear(ms(0), 2, standing(2, false, 150));
-    peers.hear(ms(0), 3, standing(3, true, 90));
-    peers.hear(ms(0), 4, standing(4, true, 120));
-    let (_, bereft) = peers.last_word(ms(1), &[2; 32]).expect("known");
-    assert_eq!(bereft[0].rival, Some((120, source(4))));
+    peers.receive(ms(0), 2, standing(2, false, 150));
+    peers.receive(ms(0), 3, standing(3, true, 90));
+    peers.receive(ms(0), 4, standing(4, true, 120));
+    let (_, holder_gone) = peers.on_death_notice(ms(1), &[2; 32]).expect("known");
+    assert_eq!(holder_gone[0].rival, Some((120, source(4))));
     // Who was not heard for long is no rival: it may be dead as well.
-    peers.hear(ms(5_000), 2, standing(2, false, 150));
-    peers.hear(ms(5_000), 3, standing(3, true, 90));
-    let (_, bereft) = peers.last_word(ms(5_001), &[2; 32]).expect("known");
-    assert_eq!(bereft[0].rival, Some((90, source(3))));
+    peers.receive(ms(5_000), 2, standing(2, false, 150));
+    peers.receive(ms(5_000), 3, standing(3, true, 90));
+    let (_, holder_gone) = peers.on_death_notice(ms(5_001), &[2; 32]).expect("known");
+    assert_eq!(holder_gone[0].rival, Some((90, source(3))));
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn a_successor_stands_by_is_ready_and_was_heard_just_now() {
     assert_eq!(why(&peers, ms(0), Some("lb2")), "lb2 has not reported yet");
     assert_eq!(why(&peers, ms(0), Some("lb9")), "lb9 is no other node of this cluster");
     assert_eq!(why(&nodes(0), ms(0), None), "there is no other node");
-    peers.hear(ms(0), 2, standing(2, true, 100));
-    peers.hear(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, standing(2, true, 100));
+    peers.receive(ms(0), 3, standing(3, true, 120));
     assert_eq!(peers.successor(ms(0), "www", None), Ok(3));
     assert_eq!(peers.successor(ms(0), "www", Some("lb2")), Ok(2));
 }
@@ -99,17 +99,17 @@ fn a_successor_stands_by_is_ready_and_was_heard_just_now() {
 fn who_cannot_take_over_is_named_with_the_reason() {
     let mut peers = nodes(1);
     let why = |peers: &Peers, now| peers.successor(now, "www", None).expect_err("nobody");
-    peers.hear(
+    peers.receive(
         ms(0),
         2,
         Standing { ready: false, reason: "worker 1 hangs".into(), ..standing(2, true, 100) },
     );
     assert_eq!(why(&peers, ms(1)), "lb2 cannot serve: worker 1 hangs");
-    peers.hear(ms(0), 2, standing(2, false, 100));
+    peers.receive(ms(0), 2, standing(2, false, 100));
     assert_eq!(why(&peers, ms(1)), "lb2 does not stand by");
-    peers.hear(ms(0), 2, Standing { vips: Vec::new(), ..standing(2, true, 100) });
+    peers.receive(ms(0), 2, Standing { vips: Vec::new(), ..standing(2, true, 100) });
     assert_eq!(why(&peers, ms(1)), "lb2 does not know www");
-    peers.hear(ms(0), 2, standing(2, true, 100));
+    peers.receive(ms(0), 2, standing(2, true, 100));
     assert_eq!(peers.successor(ms(2_000), "www", None), Ok(2));
     let silent = why(&peers, ms(2_001));
     assert!(
@@ -117,7 +117,7 @@ fn who_cannot_take_over_is_named_with_the_reason() {
         "{silent}"
     );
     // A stranger is not heard.
-    peers.hear(ms(2_001), 7, standing(7, true, 200));
+    peers.receive(ms(2_001), 7, standing(7, true, 200));
     assert_eq!(peers.source(7, "www"), None);
     assert_eq!(peers.source(2, "www"), Some(source(2)));
     // A node that was removed and replaced under the same number is another one.
@@ -127,31 +127,33 @@ fn who_cannot_take_over_is_named_with_the_reason() {
 
 #[test]
 fn who_has_an_address_that_another_program_has_moved_is_the_only_other_node_or_the_one_that_is_heard() {
-    let keeps = Some(word::Keeps::default());
+    let keeps = Some(message::Keeps::default());
     let knows = |id| Standing { keeps: keeps.clone(), ..standing(id, true, 100) };
     let mut peers = nodes(2);
     assert!(!peers.could_name(ms(0), "www"));
-    assert!(peers.heir(ms(0), "www", Some(source(2))).is_err(), "not heard yet");
-    peers.hear(ms(0), 2, knows(2));
+    assert!(peers.new_holder(ms(0), "www", Some(source(2))).is_err(), "not heard yet");
+    peers.receive(ms(0), 2, knows(2));
     // A witness knows no virtual router.
-    peers.hear(ms(0), 3, Standing { vips: Vec::new(), ..knows(3) });
-    assert_eq!(peers.heir(ms(1), "www", None), Ok(2));
+    peers.receive(ms(0), 3, Standing { vips: Vec::new(), ..knows(3) });
+    assert_eq!(peers.new_holder(ms(1), "www", None), Ok(2));
     assert!(peers.could_name(ms(1), "www") && !peers.could_name(ms(2_001), "www"), "heard for long");
-    peers.hear(ms(1), 3, knows(3));
-    assert!(peers.heir(ms(1), "www", None).is_err());
-    assert_eq!(peers.heir(ms(1), "www", Some(source(3))), Ok(3));
+    peers.receive(ms(1), 3, knows(3));
+    assert!(peers.new_holder(ms(1), "www", None).is_err());
+    assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Ok(3));
     // An older version, and a kernel without nf_tables.
-    peers.hear(ms(1), 3, standing(3, true, 100));
-    assert!(peers.heir(ms(1), "www", Some(source(3))).expect_err("it cannot").contains("older version"));
+    peers.receive(ms(1), 3, standing(3, true, 100));
+    assert!(
+        peers.new_holder(ms(1), "www", Some(source(3))).expect_err("it cannot").contains("older version")
+    );
     let why_not = "no nf_tables".to_owned();
-    peers.hear(ms(1), 2, Standing { keeps: Some(word::Keeps { why_not }), ..knows(2) });
+    peers.receive(ms(1), 2, Standing { keeps: Some(message::Keeps { why_not }), ..knows(2) });
     assert!(!peers.could_name(ms(1), "www"));
 }
 
 #[test]
 fn a_node_that_advertises_over_both_families_is_known_by_its_ipv4_source() {
     let mut peers = nodes(2);
-    peers.hear(ms(0), 3, standing(3, true, 100));
+    peers.receive(ms(0), 3, standing(3, true, 100));
     let six: IpAddr = "fe80::3".parse().expect("an address");
     assert_eq!(peers.known_as("www", six), source(3));
     assert_eq!(peers.known_as("www", source(9)), source(9));
@@ -162,13 +164,13 @@ fn a_node_that_advertises_over_both_families_is_known_by_its_ipv4_source() {
 fn the_preferred_node_is_better_stands_by_and_has_not_handed_the_address_over_on_purpose() {
     let mut peers = nodes(2);
     assert_eq!(peers.preferred(ms(0), "www", 100), None);
-    peers.hear(ms(0), 2, standing(2, true, 150));
-    peers.hear(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, standing(2, true, 150));
+    peers.receive(ms(0), 3, standing(3, true, 120));
     assert_eq!(peers.preferred(ms(0), "www", 100), Some(2));
     assert_eq!(peers.preferred(ms(0), "www", 150), None);
     let mut moved = standing(2, true, 150);
     moved.vips[0].stands_back = true;
-    peers.hear(ms(1), 2, moved);
+    peers.receive(ms(1), 2, moved);
     assert_eq!(peers.preferred(ms(1), "www", 100), Some(3));
 }
 
@@ -209,7 +211,7 @@ fn advert(priority: u8) -> Message {
 #[test]
 fn a_node_that_cannot_serve_and_is_heard_by_its_adverts_alone_is_relieved_preempting_or_not() {
     let mut peers = nodes(1);
-    peers.hear(ms(0), 2, limited(2, 9, 150));
+    peers.receive(ms(0), 2, limited(2, 9, 150));
     let relieves = |peers: &Peers, now, holder: &Holder, priority| {
         peers.relieves(ms(now), holder, (0, 100), source(2), &advert(priority)).is_some()
     };
@@ -225,22 +227,22 @@ fn a_node_that_cannot_serve_and_is_heard_by_its_adverts_alone_is_relieved_preemp
         // Never heard since this node began: its source is not known.
         assert!(nodes(1).relieves(ms(6_000), &holder, (0, 100), source(2), &advert(9)).is_some());
     }
-    peers.hear(ms(6_000), 2, limited(2, 9, 150));
+    peers.receive(ms(6_000), 2, limited(2, 9, 150));
     assert!(!relieves(&peers, 6_500, &standby_of(100, false), 9), "it hands over by itself");
 }
 
 #[test]
 fn of_two_that_could_relieve_a_node_the_better_one_does_if_it_serves_as_much() {
     let mut peers = nodes(2);
-    peers.hear(ms(0), 2, standing(2, false, 150));
-    peers.hear(ms(6_000), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, standing(2, false, 150));
+    peers.receive(ms(6_000), 3, standing(3, true, 120));
     let relieves = |peers: &Peers, priority| {
         peers.relieves(ms(6_100), &standby_of(priority, true), (0, 90), source(2), &advert(9))
     };
     assert_eq!(relieves(&peers, 100), None);
     let reason = Some(Reason::Relieves { from: source(2), priority: 9 });
     assert_eq!(relieves(&peers, 130), reason);
-    peers.hear(ms(6_000), 3, Standing { lost: vec!["web".into()], ..standing(3, true, 120) });
+    peers.receive(ms(6_000), 3, Standing { lost: vec!["web".into()], ..standing(3, true, 120) });
     assert_eq!(relieves(&peers, 100), reason);
 }
 
@@ -248,8 +250,8 @@ fn of_two_that_could_relieve_a_node_the_better_one_does_if_it_serves_as_much() {
 fn what_a_node_sees_of_the_others() {
     let mut peers = nodes(2);
     assert!(Peers::default().sight(ms(0), 100, false).unsure, "there may be routers that are no nodes");
-    peers.hear(ms(0), 2, limited(2, 9, 80));
-    peers.hear(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, limited(2, 9, 80));
+    peers.receive(ms(0), 3, standing(3, true, 120));
     let sight = peers.sight(ms(2_000), 100, false);
     assert_eq!((sight.unsure, sight.certain, sight.lowest, sight.rivals.len()), (false, false, 80, 2));
     assert!(peers.sight(ms(2_001), 100, false).unsure, "one is silent");

@@ -196,7 +196,7 @@ impl Speaker {
         if std::mem::replace(&mut rules.demotion, demotion) == demotion {
             return Vec::new();
         }
-        self.tell_rank(now)
+        self.advertise_rank(now)
     }
 
     /// The password, which signs each advert, may change in a running election. Not advbase: who advertises more often is preferred, so
@@ -249,12 +249,12 @@ impl Speaker {
             return self.elected(now, Reason::TooSlow { from: source, rank: theirs });
         }
         // OpenBSD: a host that demotes itself wants to be replaced, whoever preempts.
-        let preempt = preempt && !self.stands_back && !self.forbearance.lasts(now, delay);
+        let preempt = preempt && !self.stands_back && !self.preempt_timer.lasts(now, delay);
         if own < theirs && (preempt || theirs.demote > own.demote) {
             return self.elected(now, Reason::PreemptsRank { from: source, rank: theirs });
         }
         if own >= theirs {
-            self.forbearance.end();
+            self.preempt_timer.end();
         }
         self.state = State::Backup(Backup::new(now, Some(source)));
         Vec::new()
@@ -285,7 +285,7 @@ impl Speaker {
             Ordering::Equal if self.insists(now, source) => {
                 (Reason::Insists(source), own.advskew.saturating_add(1))
             }
-            Ordering::Equal | Ordering::Greater => return self.answer_claim(now, false),
+            Ordering::Equal | Ordering::Greater => return self.respond_to_claim(now, false),
         };
         self.state = State::Backup(Backup { equal: theirs == own, ..Backup::new(now, Some(source)) });
         let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };

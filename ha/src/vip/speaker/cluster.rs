@@ -10,30 +10,30 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use super::{Action, Backup, Giver, Reason, Speaker, State};
+use super::{Action, Backup, Predecessor, Reason, Speaker, State};
 use crate::time::Time;
 use crate::vip::Role;
 
 impl Speaker {
     /// A worse holder has so much longer than the configured delay, before it is preempted, to hand over by itself.
     pub fn set_grace(&mut self, grace: Duration) {
-        self.forbearance.grace = grace;
+        self.preempt_timer.grace = grace;
     }
 
     /// While deferred, this router preempts no holder. The preemption delay starts again afterwards.
     pub fn defer_preemption(&mut self, is_deferred: bool) {
-        self.forbearance.is_deferred = is_deferred;
+        self.preempt_timer.is_deferred = is_deferred;
     }
 
     /// Whether this router is a standby that defers preemption.
     #[must_use]
     pub fn defers_preemption(&self) -> bool {
-        self.forbearance.is_deferred && self.role() == Role::Standby
+        self.preempt_timer.is_deferred && self.role() == Role::Standby
     }
 
     /// The router at `source` is gone for certain: its process has ended, and its addresses with it. A Backup that follows it takes
     /// over: `at_once`, or as after a resignation, when a better one does.
-    pub fn bereft(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
+    pub fn holder_gone(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
         let stalled = self.notice_a_stall(now);
         if !stalled.is_empty() {
             return stalled;
@@ -62,13 +62,13 @@ impl Speaker {
     }
 
     /// Sets whether a Backup needs [`Speaker::consent`] to take over.
-    pub fn ask_before(&mut self, asks: bool) {
+    pub fn require_consent(&mut self, asks: bool) {
         self.asks = asks;
     }
 
     /// Why this Backup would take over, if it would.
     #[must_use]
-    pub fn wish(&self) -> Option<&Reason> {
+    pub fn takeover_request(&self) -> Option<&Reason> {
         let State::Backup(backup) = &self.state else { return None };
         backup.wish.as_ref().map(|wish| &wish.reason)
     }
@@ -76,7 +76,7 @@ impl Speaker {
     /// It may take over, if it would.
     pub fn consent(&mut self, now: Time) -> Vec<Action> {
         let stalled = self.notice_a_stall(now);
-        match self.wish().cloned() {
+        match self.takeover_request().cloned() {
             // Whoever was frozen wishes for nothing any more.
             Some(reason) => self.become_active(now, reason),
             None => stalled,
@@ -102,7 +102,7 @@ impl Speaker {
             return stalled;
         }
         let actions = self.become_active(now, Reason::Inherits(from));
-        let giver = Giver::new(now, from, self.interval());
+        let giver = Predecessor::new(now, from, self.interval());
         if let State::Active(active) = &mut self.state {
             active.giver = Some(giver);
         }
@@ -110,9 +110,9 @@ impl Speaker {
     }
 
     /// Makes an Active router yield to the next advert from this address; with `None`, only to better routers.
-    pub fn set_heir(&mut self, heir: Option<IpAddr>) {
+    pub fn set_successor(&mut self, successor: Option<IpAddr>) {
         if let State::Active(active) = &mut self.state {
-            active.heir = heir;
+            active.successor = successor;
         }
     }
 }

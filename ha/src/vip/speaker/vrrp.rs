@@ -37,7 +37,7 @@
 //!   for nobody took over.
 //! - A Backup whose host does not run for more than half an interval, but less than that, listens for one interval more before it
 //!   acts. Its driver looks at the clock while it hears nothing ([`Speaker::kept_waiting`]).
-//! - Answers are at least [`super::ANSWER_SPACING`] apart, however many claims come in.
+//! - Answers are at least [`super::CLAIM_RESPONSE_SPACING`] apart, however many claims come in.
 
 mod retune;
 
@@ -65,7 +65,7 @@ pub const INTERVAL_CS_MAX: u16 = 4095;
 
 /// A Backup whose process was stalled waits one more interval, at most this often per silence, so that a host that is
 /// always late still takes over.
-const PATIENCE: u8 = 3;
+const EXTRA_INTERVALS_MAX: u8 = 3;
 
 /// What the speaker needs to know of its virtual router.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -232,12 +232,12 @@ impl Speaker {
         } else if lower
             && (preempt || is_owner)
             && !self.stands_back
-            && (is_owner || !self.forbearance.lasts(now, preempt_delay))
+            && (is_owner || !self.preempt_timer.lasts(now, preempt_delay))
         {
             backup.lower = Some((source, advert.priority));
         } else {
             if !lower {
-                self.forbearance.end();
+                self.preempt_timer.end();
             }
             *backup = Backup::new(now, Some(source));
             rules.adopt_interval(advert);
@@ -256,7 +256,7 @@ impl Speaker {
             return actions;
         }
         if (advert.priority, source) <= own {
-            return self.answer_claim(now, false);
+            return self.respond_to_claim(now, false);
         }
         let reason = if advert.priority > own.0 {
             Reason::Higher { to: source, priority: advert.priority }
@@ -282,7 +282,8 @@ impl Speaker {
         let (Rules::Vrrp(rules), State::Backup(backup)) = (&self.rules, &mut self.state) else {
             return false;
         };
-        let listens = backup.resigned.is_none() && backup.wish.is_none() && backup.delays < PATIENCE;
+        let listens =
+            backup.resigned.is_none() && backup.wish.is_none() && backup.delays < EXTRA_INTERVALS_MAX;
         if listens {
             (backup.listens, backup.delays) = (Some(now + rules.active_interval), backup.delays + 1);
         }

@@ -19,7 +19,7 @@ const RIVAL_REPORT: Duration = Duration::from_secs(10);
 
 /// Delay of the response to an ARP claim, or one interval if that is longer. It also limits the rate against a host
 /// that responds to each of our announcements.
-const CLAIM_ANSWER_AFTER: Duration = Duration::from_secs(1);
+const CLAIM_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
 /// Somebody else says by ARP that it has the address.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ impl Station {
             return router.act(now, actions, node);
         }
         router.claims.heard = Some((now, source));
-        router.is_heard_again(now, node);
+        router.on_rival_advert(now, node);
         if router.holder.role() == Role::Active && router.unsent.gives_way(now) {
             // The other one has taken over because it cannot hear this node, nor would it hear the answer.
             return router.stand(now, node);
@@ -68,7 +68,7 @@ impl Station {
         router.act(now, actions, node);
         // Takes over from a node that advertises that it cannot serve, and that is heard in no other way.
         if let Some(reason) = node.peers.relieves(now, &router.holder, own, source, message) {
-            let actions = router.holder.bereft(now, source, true, reason);
+            let actions = router.holder.holder_gone(now, source, true, reason);
             router.act(now, actions, node);
         }
     }
@@ -86,7 +86,7 @@ impl Station {
             WatchEvent::TimedOut { .. } | WatchEvent::SecondHolder { .. } => Severity::Warning,
             _ => event.severity(),
         };
-        self.node.tell_kind(severity, &subject, event.name(), event.to_string(), "");
+        self.node.emit_event_of_kind(severity, &subject, event.name(), event.to_string(), "");
     }
 }
 
@@ -101,7 +101,7 @@ impl Router {
         }
         self.claims.rival_reported = Some(now);
         let what = format!("{rival} claims {} as well", shown(&self.settings().addresses));
-        node.tell(
+        node.emit_event(
             Severity::Warning,
             &self.subject,
             what,
@@ -115,15 +115,15 @@ impl Router {
     pub(super) fn claimed(&mut self, now: Time, address: IpAddr, mac: Mac) {
         let holds = self.settings().mode == Mode::Hold && self.holder.role() == Role::Active;
         if holds && self.claims.claim.is_none() && mac != self.ground.mac && !is_virtual(mac) {
-            let answer_at = now + self.settings().interval.max(CLAIM_ANSWER_AFTER);
+            let answer_at = now + self.settings().interval.max(CLAIM_RESPONSE_DELAY);
             self.claims.claim = Some(Claim { address, mac, answer_at });
         }
     }
 
     /// Reports an unexplained ARP claim, and announces the address again to correct the hosts' caches.
-    pub(super) fn answer_claim(&mut self, now: Time, node: &mut Node) {
+    pub(super) fn respond_to_claim(&mut self, now: Time, node: &mut Node) {
         let Some(claim) = self.claims.claim.take_if(|claim| claim.answer_at <= now) else { return };
-        let settled = self.holder.since() + self.settings().interval.max(CLAIM_ANSWER_AFTER) <= now;
+        let settled = self.holder.since() + self.settings().interval.max(CLAIM_RESPONSE_DELAY) <= now;
         if self.holder.role() != Role::Active || !settled {
             return;
         }
@@ -132,7 +132,7 @@ impl Router {
             let Claim { address, mac, .. } = claim;
             let what = format!("{mac} claims {address}, which is held here");
             let why = "answered with an announcement; an address left behind, or a conflict";
-            node.tell_kind(Severity::Alert, &self.subject, "other-answers", what, why);
+            node.emit_event_of_kind(Severity::Alert, &self.subject, "other-answers", what, why);
         }
         self.act(now, vec![Action::Announce], node);
     }

@@ -20,7 +20,7 @@ impl Station {
         for router in self.routers.iter_mut().filter(|router| !router.leaving) {
             if let Some(settings) = wanted.iter().find(|wanted| is_same_election(wanted, &router.holder)) {
                 router.base_priority = settings.priority;
-                router.transfers.set_patience(settings.patience);
+                router.transfers.set_drain_policy(settings.drain_policy);
                 let priority = if settings.priority == PRIORITY_OWNER {
                     settings.priority
                 } else {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use super::handover::{HAND_OVER_PATIENCE, HandOver};
+use super::handover::{HAND_OVER_TIMEOUT, HandOver};
 use super::{Router, Station};
 use crate::time::Time;
 use crate::vip::holder::LINGER_MAX;
 use crate::vip::transfer::PREPARE_MAX;
 
 /// How long a shutdown waits for addresses that cannot be removed; after that the guard removes them.
-const STOP_PATIENCE: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An end waits so long for connections that go on here although the address has moved.
 const LAST_FLOWS: Duration = Duration::from_secs(2);
@@ -33,7 +33,7 @@ pub(super) enum Ending {
 impl Station {
     /// This program is being stopped.
     pub(super) fn stop(&mut self, now: Time) {
-        let until = now + PREPARE_MAX + HAND_OVER_PATIENCE + LINGER_MAX;
+        let until = now + PREPARE_MAX + HAND_OVER_TIMEOUT + LINGER_MAX;
         self.node.ending = Some(Ending::HandsOver(until));
         self.hand_over(now, &HandOver::default(), None);
     }
@@ -58,7 +58,7 @@ impl Station {
         }
         let drains = self.routers.iter().any(|router| router.transfers.kept().is_some_and(|kept| kept > 0));
         if matches!(self.node.ending, Some(Ending::Drains(until)) if !drains || until <= now) {
-            self.node.ending = Some(Ending::LetsGo(now + STOP_PATIENCE));
+            self.node.ending = Some(Ending::LetsGo(now + STOP_TIMEOUT));
             for router in &mut self.routers {
                 let actions = router.holder.stop(now, STOPPED);
                 router.act(now, actions, &mut self.node);
@@ -66,7 +66,7 @@ impl Station {
         }
         let holds = self.routers.iter().any(|router| router.holder.is_ours() || !router.is_idle());
         if matches!(self.node.ending, Some(Ending::LetsGo(until)) if !holds || until <= now) {
-            self.node.ending = Some(Ending::Ended(now + STOP_PATIENCE));
+            self.node.ending = Some(Ending::Ended(now + STOP_TIMEOUT));
             for router in &mut self.routers {
                 router.end_transfer(now, STOPPED, &mut self.node);
             }

@@ -15,7 +15,7 @@ const STEPS_MAX: usize = 4;
 
 impl Station {
     /// Brings the members of each group to the same role.
-    pub(super) fn look_after_the_groups(&mut self, now: Time) {
+    pub(super) fn poll_groups(&mut self, now: Time) {
         let names: BTreeSet<String> =
             self.staying().filter_map(|router| router.settings().sync_group.clone()).collect();
         self.groups.retain(|name, _| names.contains(name));
@@ -36,7 +36,7 @@ impl Station {
         }
     }
 
-    /// When [`Station::look_after_the_groups`] wants to be called next.
+    /// When [`Station::poll_groups`] wants to be called next.
     pub(super) fn group_timeout(&self) -> Option<Time> {
         let timeout = |(name, group): (&String, &Group)| {
             let holders: Vec<&Holder> = self.members(name).map(|member| &member.holder).collect();
@@ -120,9 +120,9 @@ impl Router {
             Step::Consent => self.holder.consent(now),
             Step::Claim => self.holder.claim(now),
             Step::StepDown(why) => self.holder.step_down(now, &why),
-            Step::Tell(why) => {
+            Step::Report(why) => {
                 let what = "no other router advertises it, and this node does not take it";
-                return node.tell(Severity::Alert, &self.subject, what, why);
+                return node.emit_event(Severity::Alert, &self.subject, what, why);
             }
         };
         self.act(now, actions, node);

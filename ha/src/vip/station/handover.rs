@@ -12,7 +12,7 @@ use crate::vip::Role;
 use crate::vip::transfer::PREPARE_MAX;
 
 /// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
-pub(super) const HAND_OVER_PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Orders to hand over that run at a time; an operator has few hands.
 const ORDERS_MAX: usize = 8;
@@ -135,7 +135,7 @@ impl HandOvers {
 
     /// When the first peer has had its time.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        self.moves().filter_map(|one| one.asked).map(|asked| asked + HAND_OVER_PATIENCE).min()
+        self.moves().filter_map(|one| one.asked).map(|asked| asked + HAND_OVER_TIMEOUT).min()
     }
 
     /// The moves of a virtual router.
@@ -151,7 +151,7 @@ impl HandOvers {
 
 impl Station {
     /// Starts the hand-over, or replies with the reason why it cannot.
-    pub(super) fn asked(&mut self, now: Time, ticket: u64, what: &HandOver) {
+    pub(super) fn on_hand_over_request(&mut self, now: Time, ticket: u64, what: &HandOver) {
         if self.node.handovers.0.len() < ORDERS_MAX {
             return self.hand_over(now, what, Some(ticket));
         }
@@ -188,7 +188,7 @@ impl Station {
             return Err("it is being moved already".to_owned());
         }
         // Says why not, if this node does not hold it.
-        router.holder.set_heir(None)?;
+        router.holder.set_successor(None)?;
         let to = self.successor(now, name, what.to.as_deref())?;
         let breaks = self.node.cannot_keep(to);
         let counts = what.dry_run || breaks.is_some();
@@ -247,18 +247,18 @@ impl Station {
             return router.has_given_up().then(moved);
         }
         let over = match one.asked {
-            Some(asked) => now.since(asked) >= HAND_OVER_PATIENCE,
-            None => now.since(one.since) >= PREPARE_MAX + HAND_OVER_PATIENCE,
+            Some(asked) => now.since(asked) >= HAND_OVER_TIMEOUT,
+            None => now.since(one.since) >= PREPARE_MAX + HAND_OVER_TIMEOUT,
         };
         let why = match &one.refused {
             Some(why) => format!("{to} does not take it: {why}"),
-            None if over => format!("{to} did not take it within {} ms", HAND_OVER_PATIENCE.as_millis()),
+            None if over => format!("{to} did not take it within {} ms", HAND_OVER_TIMEOUT.as_millis()),
             None => return None,
         };
         // Cannot fail: the node is Active, and nothing is asked of it.
-        let _ = router.holder.set_heir(None);
+        let _ = router.holder.set_successor(None);
         let what = format!("{} was not handed over and stays here", one.vip);
-        node.tell(Severity::Warning, &router.subject, what, why.as_str());
+        node.emit_event(Severity::Warning, &router.subject, what, why.as_str());
         // What was prepared is given up.
         router.stays(now, &why, node);
         Some(Err(why))
@@ -281,7 +281,7 @@ impl Router {
             }
         }
         if let Some(to) = to
-            && let Err(why) = self.ask_to_take(now, to, node)
+            && let Err(why) = self.request_takeover(now, to, node)
         {
             node.handovers.refused(to, self.name(), &why);
         }

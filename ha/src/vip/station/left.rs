@@ -8,7 +8,7 @@ use super::unplanned::taken_by;
 use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
-use crate::vip::transfer::{AtDeadline, Left, Taker, Told};
+use crate::vip::transfer::{AtDeadline, DrainEvent, Left, TransferTarget};
 use crate::vip::{LeftView, MovedView, SendsOnView};
 
 /// The connections of one virtual address that go on here although it has moved.
@@ -31,49 +31,49 @@ impl Router {
             }
             Some(Err(why)) if !std::mem::replace(&mut self.transfers.close_failed, true) => {
                 let what = "connections that go on here cannot be closed at their deadline; it is tried every second";
-                node.tell(Severity::Warning, &self.subject, what, why);
+                node.emit_event(Severity::Warning, &self.subject, what, why);
             }
             _ => {}
         }
     }
 
     /// Reports how many connections remain here, right after a move.
-    pub(super) fn tell_kept(&self, count: usize, node: &mut Node) {
+    pub(super) fn report_kept(&self, count: usize, node: &mut Node) {
         let what = format!("{count} connections go on here, through {}, until they end", self.through(node));
-        let unasked = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_unasked());
+        let unasked = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_external());
         let why = match unasked {
             true => format!("{} the address", taken_by(self.settings().mode)),
             false => "the address was moved on purpose; 0 were broken".to_owned(),
         };
-        node.tell(Severity::Info, &self.subject, what, why);
+        node.emit_event(Severity::Info, &self.subject, what, why);
     }
 
     /// Reports the fate of the remaining connections.
-    pub(super) fn tell_left(&self, told: &Told, node: &mut Node) {
+    pub(super) fn report_left(&self, told: &DrainEvent, node: &mut Node) {
         let (severity, what, why) = match told {
-            Told::Overdue(count, AtDeadline::Close) => {
+            DrainEvent::Overdue(count, AtDeadline::Close) => {
                 let what = format!("closes {count} connections that still go on here");
                 (Severity::Warning, what, "their deadline (drain_deadline) is over".to_owned())
             }
-            Told::Overdue(count, AtDeadline::Keep) => {
+            DrainEvent::Overdue(count, AtDeadline::Keep) => {
                 let what = format!("{count} connections still go on here, through {}", self.through(node));
                 (Severity::Warning, what, "their deadline (drain_deadline) is over; they are kept".to_owned())
             }
-            Told::Ended { of, after, closed } => {
+            DrainEvent::Ended { of, after, closed } => {
                 let after = humane(*after);
                 let what = format!(
                     "the last of {of} connections that went on here has ended, {after} after the move"
                 );
                 (Severity::Info, what, format!("{closed} were closed at the deadline"))
             }
-            Told::Lost(count, why) => {
+            DrainEvent::Lost(count, why) => {
                 let count = if *count == 0 { String::new() } else { format!("{count} ") };
                 let what =
                     format!("{count}connections that went on here, through {}, are lost", self.through(node));
                 (Severity::Warning, what, why.clone())
             }
         };
-        node.tell(severity, &self.subject, what, why);
+        node.emit_event(severity, &self.subject, what, why);
     }
 
     /// The node that has the address.
@@ -86,14 +86,14 @@ impl Router {
     }
 
     fn left_view(&self, now: Time, left: &Left<'_>, node: &Node) -> LeftView {
-        let until = left.patience.deadline.map(|deadline| (left.since + deadline).since(now));
+        let until = left.drain_policy.deadline.map(|deadline| (left.since + deadline).since(now));
         LeftView {
             through: self.through(node),
             since_ms: milliseconds(now.since(left.since)),
             of: left.of,
             left: left.flows.len(),
             deadline_ms: until.map(milliseconds),
-            at_deadline: left.patience.at_deadline,
+            at_deadline: left.drain_policy.at_deadline,
             closed: left.closed,
         }
     }
@@ -107,13 +107,13 @@ impl Station {
             return MovedView::default();
         }
         let sends_on = transfers.taker.as_ref().and_then(|part| {
-            let connections = Taker::sends_on(&part.machine)?;
+            let connections = TransferTarget::sends_on(&part.machine)?;
             let since_ms = milliseconds(now.since(part.since));
             Some(SendsOnView { to: self.node.peers.name(part.peer), connections, since_ms })
         });
         let giver = transfers.giver.as_ref().map(|part| &part.machine);
         MovedView {
-            under_way: giver.is_some_and(|giver| giver.is_unasked() && giver.is_under_way()),
+            under_way: giver.is_some_and(|giver| giver.is_external() && giver.is_under_way()),
             left: router.left().map(|left| router.left_view(now, &left, &self.node)),
             sends_on,
             rules,

@@ -41,13 +41,13 @@ use super::Role;
 use super::fitness::Fitness;
 use super::group::Group;
 use super::peers::Peers;
+use super::peers::message::{PeerMessage, Standing};
 use super::peers::rank::Ranking;
-use super::peers::word::{Standing, Word};
 use crate::events::Severity;
 use crate::time::Time;
 
 /// Maximum time between two updates, because the peers' standings expire without any input.
-pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// What all routers of this node have in common.
 #[derive(Default)]
@@ -79,11 +79,17 @@ impl Node {
         self.orders.push(order);
     }
 
-    fn tell(&mut self, severity: Severity, subject: &str, what: impl Into<String>, why: impl Into<String>) {
-        self.tell_kind(severity, subject, "", what, why);
+    fn emit_event(
+        &mut self,
+        severity: Severity,
+        subject: &str,
+        what: impl Into<String>,
+        why: impl Into<String>,
+    ) {
+        self.emit_event_of_kind(severity, subject, "", what, why);
     }
 
-    fn tell_kind(
+    fn emit_event_of_kind(
         &mut self,
         severity: Severity,
         subject: &str,
@@ -96,8 +102,8 @@ impl Node {
         self.order(Order::Event { severity, subject, kind, what, why });
     }
 
-    fn say(&mut self, to: Option<u64>, word: Word) {
-        self.order(Order::Say { to, word: Box::new(word) });
+    fn send_message(&mut self, to: Option<u64>, message: PeerMessage) {
+        self.order(Order::SendMessage { to, message: Box::new(message) });
     }
 
     /// A random number (splitmix64).
@@ -135,7 +141,7 @@ impl Station {
     pub(crate) fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
         let node = &mut self.node;
         match input {
-            Input::Time => self.look(now),
+            Input::Time => self.update(now),
             Input::Configure(settings) => self.configure(now, &settings),
             Input::Ready(readiness) => self.ready(now, readiness),
             Input::Cluster(nodes) => self.meet(now, &nodes),
@@ -155,10 +161,10 @@ impl Station {
                     router.act(now, actions, node);
                 }
             }
-            Input::Word { from, word } => self.word(now, from, *word),
-            Input::NotSaid { to, word } => self.not_said(now, to, &word),
-            Input::LastWord(seal) => self.last_word(now, &seal),
-            Input::HandOver { ticket, what } => self.asked(now, ticket, &what),
+            Input::PeerMessage { from, message } => self.on_message(now, from, *message),
+            Input::MessageNotSent { to, message } => self.on_message_not_sent(now, to, &message),
+            Input::DeathNotice(seal) => self.on_death_notice(now, &seal),
+            Input::HandOver { ticket, what } => self.on_hand_over_request(now, ticket, &what),
             Input::NotSent { router, why } => self.not_sent(now, router, &why),
             Input::Settled => {
                 node.succeeds = None;
@@ -186,16 +192,16 @@ impl Station {
     }
 
     /// Runs all timers that are due.
-    fn look(&mut self, now: Time) {
+    fn update(&mut self, now: Time) {
         self.looked = now;
         self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
         self.take_part_again(now);
-        self.look_for_the_unreached(now);
+        self.check_reachability(now);
         self.routers.retain(|router| !router.is_over());
         if !self.lets_go() {
-            self.look_after_the_groups(now);
-            self.routers.iter_mut().for_each(|router| router.look_after_transfers(now, &mut self.node));
-            self.look_after_the_peers(now);
+            self.poll_groups(now);
+            self.routers.iter_mut().for_each(|router| router.poll_transfers(now, &mut self.node));
+            self.poll_peers(now);
         }
         self.go_on_ending(now);
     }
@@ -208,12 +214,12 @@ impl Station {
             .chain(self.group_timeout())
             .chain(speaks.then_some(self.next_standing))
             .chain(self.node.handovers.poll_timeout())
-            .fold(self.looked + LOOK_EVERY, Ord::min)
+            .fold(self.looked + POLL_INTERVAL, Ord::min)
     }
 
     /// The interval at which the driver must poll while it waits for input: see [`Station::kept_waiting`].
-    pub(crate) fn look_every(&self) -> Option<Duration> {
-        self.routers.iter().filter_map(|router| router.holder.look_every()).min()
+    pub(crate) fn poll_interval(&self) -> Option<Duration> {
+        self.routers.iter().filter_map(|router| router.holder.poll_interval()).min()
     }
 
     /// This process runs now, and wanted to at `planned`. Whether that was so late that the silence of others may be its own.

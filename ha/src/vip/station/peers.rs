@@ -9,7 +9,7 @@ use super::{Node, Station};
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::fitness::{Change, LOST_MAX};
-use crate::vip::peers::word::{Keeps, Standing, Word};
+use crate::vip::peers::message::{Keeps, PeerMessage, Standing};
 use crate::vip::peers::{STANDING_AGAIN, STANDING_EVERY};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
@@ -27,54 +27,61 @@ impl Node {
 
 impl Station {
     /// Handles a death notice.
-    pub(super) fn last_word(&mut self, now: Time, seal: &Seal) {
-        let Some((id, bereft)) = self.node.peers.last_word(now, seal) else { return };
+    pub(super) fn on_death_notice(&mut self, now: Time, seal: &Seal) {
+        let Some((id, holder_gone)) = self.node.peers.on_death_notice(now, seal) else { return };
         let what = format!("{} has died", self.node.peers.name(id));
         let why = "its guard reports that its process has ended, and that its addresses are gone";
-        self.node.tell(Severity::Warning, "vip", what, why);
-        for one in bereft {
-            self.bereft(now, &one.vip, one.source, one.rival, Reason::Died(one.source));
+        self.node.emit_event(Severity::Warning, "vip", what, why);
+        for one in holder_gone {
+            self.holder_gone(now, &one.vip, one.source, one.rival, Reason::Died(one.source));
         }
     }
 
     /// Handles proof that a peer has released an address.
-    fn bereft(&mut self, now: Time, vip: &str, source: IpAddr, rival: Option<(u8, IpAddr)>, reason: Reason) {
+    fn holder_gone(
+        &mut self,
+        now: Time,
+        vip: &str,
+        source: IpAddr,
+        rival: Option<(u8, IpAddr)>,
+        reason: Reason,
+    ) {
         let Some((router, node)) = self.named_mut(vip) else { return };
         let own = router.holder.source().map(|own| (router.settings().priority, own));
         let at_once = rival.is_none_or(|rival| own > Some(rival));
-        let actions = router.holder.bereft(now, source, at_once, reason);
+        let actions = router.holder.holder_gone(now, source, at_once, reason);
         router.act(now, actions, node);
     }
 
     /// Handles a peer's message.
-    pub(super) fn word(&mut self, now: Time, from: u64, word: Word) {
-        if let Some(standing) = word.standing {
+    pub(super) fn on_message(&mut self, now: Time, from: u64, message: PeerMessage) {
+        if let Some(standing) = message.standing {
             for router in &mut self.routers {
                 router.compare_transfers(now, from, &standing, &mut self.node);
             }
             let was_silent = !self.node.peers.is_fresh(now, from);
-            if self.node.peers.hear(now, from, standing) {
+            if self.node.peers.receive(now, from, standing) {
                 // It hands nothing over before it knows how this node is.
                 self.next_standing = now;
             } else if was_silent {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, &mut self.node));
             }
         }
-        if let Some((vip, source)) = word.released.and_then(|it| Some((it.vip, it.source.parse().ok()?))) {
+        if let Some((vip, source)) = message.released.and_then(|it| Some((it.vip, it.source.parse().ok()?))) {
             let rival = self.node.peers.rival(now, &vip, from);
-            self.bereft(now, &vip, source, rival, Reason::Released(source));
+            self.holder_gone(now, &vip, source, rival, Reason::Released(source));
         }
-        if let Some((vip, source)) = word.take.and_then(|take| Some((take.vip, take.source.parse().ok()?)))
+        if let Some((vip, source)) = message.take.and_then(|take| Some((take.vip, take.source.parse().ok()?)))
             && let Err(why) = self.take(now, &vip, source)
         {
-            self.node.say(Some(from), Word::refused(&vip, &why));
+            self.node.send_message(Some(from), PeerMessage::refused(&vip, &why));
         }
-        if let Some(transfer) = &word.transfer
+        if let Some(transfer) = &message.transfer
             && let Some((router, node)) = self.named_mut(&transfer.vip)
         {
-            router.hear_of_transfer(now, from, transfer, node);
+            router.on_transfer_message(now, from, transfer, node);
         }
-        if let Some(refused) = word.refused {
+        if let Some(refused) = message.refused {
             self.node.handovers.refused(from, &refused.vip, &refused.why);
         }
     }
@@ -94,18 +101,18 @@ impl Station {
 
     /// Handles a message that could not be queued. A transfer detects the loss by its sequence numbers, or by the
     /// standings.
-    pub(super) fn not_said(&mut self, now: Time, to: Option<u64>, word: &Word) {
-        if word.standing.is_some() {
+    pub(super) fn on_message_not_sent(&mut self, now: Time, to: Option<u64>, message: &PeerMessage) {
+        if message.standing.is_some() {
             self.next_standing = self.next_standing.min(now + STANDING_AGAIN);
         }
-        if let Some((to, take)) = to.zip(word.take.as_ref()) {
+        if let Some((to, take)) = to.zip(message.take.as_ref()) {
             let why = format!("{} cannot be reached", self.node.peers.name(to));
             self.node.handovers.refused(to, &take.vip, &why);
         }
     }
 
     /// Sends our standing, and checks the progress of moves.
-    pub(super) fn look_after_the_peers(&mut self, now: Time) {
+    pub(super) fn poll_peers(&mut self, now: Time) {
         if self.node.succeeds.is_some() {
             // The process before this one speaks for the node.
             return;
@@ -113,7 +120,7 @@ impl Station {
         self.follow_handovers(now);
         self.compare(now);
         self.give_way(now);
-        self.say_standing(now);
+        self.send_standing(now);
     }
 
     /// Whether another node would serve better, and what follows from it.
@@ -123,22 +130,24 @@ impl Station {
         let node = &mut self.node;
         let sight = node.peers.sight(now, lowest, node.cut_off);
         let busy = !node.handovers.is_empty();
-        let looked = node.ranking.look(now, &node.fitness, holds, busy, &sight);
+        let looked = node.ranking.update(now, &node.fitness, holds, busy, &sight);
         match looked.change {
             Some(Change::Yields(yields)) => {
                 let to = node.peers.name(yields.to);
-                node.tell(Severity::Warning, "vip", format!("yields to {to}"), yields.why);
+                node.emit_event(Severity::Warning, "vip", format!("yields to {to}"), yields.why);
             }
-            Some(Change::Recovers(why)) => node.tell(Severity::Info, "vip", "does not yield any more", why),
+            Some(Change::Recovers(why)) => {
+                node.emit_event(Severity::Info, "vip", "does not yield any more", why);
+            }
             None => {}
         }
         match looked.told.filter(|_| advertises) {
             Some((true, why)) => {
                 let what = "advertises that it cannot serve, so that a node that can takes over";
-                node.tell(Severity::Warning, "vip", what, why);
+                node.emit_event(Severity::Warning, "vip", what, why);
             }
             Some((false, why)) => {
-                node.tell(Severity::Info, "vip", "advertises no more that it cannot serve", why);
+                node.emit_event(Severity::Info, "vip", "advertises no more that it cannot serve", why);
             }
             None => {}
         }
@@ -172,14 +181,14 @@ impl Station {
             if priority != before {
                 let what = format!("priority {priority} instead of {before}");
                 let why = node.ranking.why().unwrap_or("as configured").to_owned();
-                node.tell(Severity::Info, &router.subject, what, why);
+                node.emit_event(Severity::Info, &router.subject, what, why);
                 actions.extend(router.holder.set_priority(now, priority));
             }
             router.act(now, actions, node);
         }
     }
 
-    fn say_standing(&mut self, now: Time) {
+    fn send_standing(&mut self, now: Time) {
         if !self.speaks || (!self.node.changed && self.next_standing > now) {
             return;
         }
@@ -200,7 +209,7 @@ impl Station {
             utc_ms: 0,
         };
         if standing != self.said || self.next_standing <= now {
-            self.node.say(None, Word::standing(standing.clone()));
+            self.node.send_message(None, PeerMessage::standing(standing.clone()));
             (self.said, self.next_standing) = (standing, now + STANDING_EVERY);
         }
     }

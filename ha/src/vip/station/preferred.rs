@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::handover::{HAND_OVER_PATIENCE, HandOver};
+use super::handover::{HAND_OVER_TIMEOUT, HandOver};
 use super::{Router, Station};
 use crate::events::Severity;
 use crate::time::Time;
@@ -17,7 +17,7 @@ const MEET: Duration = Duration::from_secs(2);
 
 /// A preferred node leaves a holder so much longer alone than `preempt_delay`, where that may be another node of the cluster. The
 /// address has a holder that serves: waiting costs nothing, and taking it costs the connections through that one.
-pub(super) const GRACE: Duration = MEET.saturating_add(PREPARE_MAX).saturating_add(HAND_OVER_PATIENCE);
+pub(super) const GRACE: Duration = MEET.saturating_add(PREPARE_MAX).saturating_add(HAND_OVER_TIMEOUT);
 
 /// An address that the preferred node did not take is not handed to it again before this time; by its own timer it takes it
 /// earlier.
@@ -67,7 +67,7 @@ impl Station {
         let Some((node, router)) = due else { return };
         let to = self.node.peers.name(node);
         let why = "it is preferred (its priority is higher), stands by, and would take it";
-        self.node.tell(Severity::Info, &router.subject, format!("moves to {to}"), why);
+        self.node.emit_event(Severity::Info, &router.subject, format!("moves to {to}"), why);
         let vips = vec![router.name().to_owned()];
         self.hand_over(now, &HandOver { vips, to: Some(to), dry_run: false }, None);
     }

@@ -17,7 +17,7 @@ use super::unsent::Unsent;
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::holder::{Action, Holder};
-use crate::vip::peers::word::{VipStanding, Word};
+use crate::vip::peers::message::{PeerMessage, VipStanding};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
 use crate::vip::{Role, VipSettings};
@@ -25,7 +25,7 @@ use cygnet_netlink::wire::Message;
 
 /// After this time an address is announced or removed without the rules of a move, because the kernel may take seconds
 /// to apply them.
-const RULES_PATIENCE: Duration = Duration::from_secs(1);
+const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// For what the next action waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl Router {
             reception: Reception::default(),
             claims: Claims::default(),
             preferred: Preferred::default(),
-            transfers: Transfers::new(settings.patience),
+            transfers: Transfers::new(settings.drain_policy),
             told_role: Role::Down,
             acted_as: Role::Down,
             guarded: Vec::new(),
@@ -157,11 +157,11 @@ impl Router {
             }
             Input::Added { address, answer, .. } => {
                 let actions = self.holder.added(now, address, answer);
-                self.answered(now, actions, node);
+                self.on_kernel_result(now, actions, node);
             }
             Input::Removed { address, answer, .. } => {
                 let actions = self.holder.removed(now, address, answer);
-                self.answered(now, actions, node);
+                self.on_kernel_result(now, actions, node);
             }
             Input::Sent(_) => self.unsent.sent(),
             Input::Claimed { address, mac, .. } => self.claimed(now, address, mac),
@@ -186,7 +186,7 @@ impl Router {
             let actions = self.holder.timeout(now);
             self.act(now, actions, node);
         }
-        self.answer_claim(now, node);
+        self.respond_to_claim(now, node);
         self.has_rules(now, node);
     }
 
@@ -229,7 +229,7 @@ impl Router {
     }
 
     /// Handles the result of a change in the kernel.
-    fn answered(&mut self, now: Time, actions: Vec<Action>, node: &mut Node) {
+    fn on_kernel_result(&mut self, now: Time, actions: Vec<Action>, node: &mut Node) {
         node.changed = true;
         self.waits = Waits::Nothing;
         self.act(now, actions, node);
@@ -263,7 +263,7 @@ impl Router {
             let Some(action) = self.actions.pop_front() else { return self.acted(now, node) };
             if self.needs_rules(now, &action, node) {
                 self.actions.push_front(action);
-                let timeout = if self.is_contested(now) { CONTEST_MAX } else { RULES_PATIENCE };
+                let timeout = if self.is_contested(now) { CONTEST_MAX } else { RULES_TIMEOUT };
                 self.waits = Waits::Rules(now + timeout);
                 if self.waits_to_announce() && self.acted_as == Role::Active {
                     // It is no take-over.
@@ -286,7 +286,7 @@ impl Router {
                 Action::Announce if !self.holder.is_present() => {}
                 Action::Announce => node.order(Order::Announce(router)),
                 Action::SendAdvert(advert) => self.send(now, advert, node),
-                Action::Event { severity, what, why } => self.tell_role(severity, what, why, node),
+                Action::Event { severity, what, why } => self.report_role(severity, what, why, node),
             }
         }
     }
@@ -300,12 +300,12 @@ impl Router {
         node.order(Order::Send { router: self.id, advert, claims });
     }
 
-    fn tell_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {
+    fn report_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {
         let role = self.holder.role();
         // Held by the process before this one: no other node has it, or had it. Not a move.
         let succeeds = node.succeeds.is_some() && role == Role::Active;
         let is_news = std::mem::replace(&mut self.told_role, role) != role && !succeeds;
-        node.tell_kind(severity, &self.subject, if is_news { role.word() } else { "" }, what, why);
+        node.emit_event_of_kind(severity, &self.subject, if is_news { role.word() } else { "" }, what, why);
     }
 
     /// All actions are done. Roles change before that, so the last one that was shown to the peers counts. Not one in between: whoever could
@@ -322,16 +322,16 @@ impl Router {
         }
         self.follow(now, node);
         node.order(Order::Bequeath(self.id));
-        self.tell_release(was, node);
+        self.notify_release(was, node);
     }
 
     /// Notifies the peers of an address that this node has released and no other has taken, so that they need not wait.
-    fn tell_release(&self, was: Role, node: &mut Node) {
+    fn notify_release(&self, was: Role, node: &mut Node) {
         if was != Role::Active || self.holder.role() != Role::Down || self.holder.is_ours() {
             return;
         }
         if let Some(source) = self.spoke_from {
-            node.say(None, Word::released(self.name(), &source.to_string()));
+            node.send_message(None, PeerMessage::released(self.name(), &source.to_string()));
         }
     }
 
@@ -356,12 +356,12 @@ impl Router {
     ///
     /// # Errors
     /// Why that cannot be.
-    pub(super) fn ask_to_take(&mut self, now: Time, to: u64, node: &mut Node) -> Result<(), String> {
+    pub(super) fn request_takeover(&mut self, now: Time, to: u64, node: &mut Node) -> Result<(), String> {
         let source = node.peers.source(to, self.name()).ok_or("the other node has no address there")?;
-        self.holder.set_heir(Some(source))?;
+        self.holder.set_successor(Some(source))?;
         node.handovers.of(self.name()).for_each(|one| one.is_asked(now));
         let own = self.holder.source().map_or_else(String::new, |own| own.to_string());
-        node.say(Some(to), Word::take(self.name(), &own));
+        node.send_message(Some(to), PeerMessage::take(self.name(), &own));
         Ok(())
     }
 }

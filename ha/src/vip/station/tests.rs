@@ -59,7 +59,7 @@ impl Bench {
 
     /// What is to be done on the wire and in the kernel since this was asked last.
     fn seen(&mut self) -> Vec<String> {
-        let word = |order| match order {
+        let message = |order| match order {
             Order::AddAddress { address, .. } => Some(format!("add {address}")),
             Order::RemoveAddress { address, .. } => Some(format!("remove {address}")),
             Order::Announce(_) => Some("announce".to_owned()),
@@ -68,7 +68,7 @@ impl Bench {
             }
             _ => None,
         };
-        std::mem::take(&mut self.orders).into_iter().filter_map(word).collect()
+        std::mem::take(&mut self.orders).into_iter().filter_map(message).collect()
     }
 
     fn added(&mut self, address: IpAddr, answer: Result<bool, String>) {
@@ -145,10 +145,12 @@ fn a_node_that_is_not_ready_for_it_yet_refuses_a_planned_move_and_takes_what_a_d
     let mut bench = Bench::new();
     let rules = Readiness { ready: true, not_yet: "no rules yet".to_owned(), ..Readiness::default() };
     bench.input(Input::Ready(rules));
-    let take = || Input::Word { from: 2, word: Box::new(Word::take("www", "192.0.2.2")) };
+    let take = || Input::PeerMessage { from: 2, message: Box::new(PeerMessage::take("www", "192.0.2.2")) };
     bench.input(take());
     let refuses = |order: &Order| match order {
-        Order::Say { to: Some(2), word } => word.refused.as_ref().is_some_and(|it| it.why == "no rules yet"),
+        Order::SendMessage { to: Some(2), message } => {
+            message.refused.as_ref().is_some_and(|it| it.why == "no rules yet")
+        }
         _ => false,
     };
     assert!(bench.orders.iter().any(refuses), "{:?}", bench.orders);

@@ -13,9 +13,10 @@ use super::{Node, Router};
 use crate::time::Time;
 use crate::vip::Role;
 use crate::vip::peers::STANDING_FRESH;
-use crate::vip::peers::word::{Standing, Transfer, Word};
+use crate::vip::peers::message::{PeerMessage, Standing, Transfer};
 use crate::vip::transfer::{
-    FLOWS_IN_WORD, Given, Giver, Hand, Patience, Said, Taker, Taking, WORDS_ON_THE_WAY, Wanted,
+    DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage,
+    TransferSource, TransferTarget, Wanted,
 };
 
 /// What the kernel refused to undo is undone again after this time.
@@ -23,7 +24,7 @@ pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
 /// Maximum pending rule changes for one virtual router; further messages of the peer are dropped. The peer has at most
 /// this many in flight.
-const ASKED_MAX: usize = 2 * WORDS_ON_THE_WAY;
+const PENDING_MAX: usize = 2 * MESSAGES_IN_FLIGHT;
 
 /// One part of a transfer, with what only this node knows of it.
 pub(super) struct Part<M> {
@@ -38,7 +39,7 @@ pub(super) struct Part<M> {
 }
 
 /// A rule change that the kernel has not confirmed yet.
-enum Asked {
+enum PendingChange {
     /// `taker`: what is sent on goes to the old holder of this transfer.
     Wanted {
         wanted: Wanted,
@@ -48,7 +49,7 @@ enum Asked {
         transfer: u64,
         number: Option<u64>,
     },
-    Anew {
+    Reconnected {
         transfer: u64,
     },
     Resets {
@@ -59,8 +60,8 @@ enum Asked {
 /// The transfers of one virtual router.
 #[derive(Default)]
 pub(super) struct Transfers {
-    pub(super) giver: Option<Part<Giver>>,
-    pub(super) taker: Option<Part<Taker>>,
+    pub(super) giver: Option<Part<TransferSource>>,
+    pub(super) taker: Option<Part<TransferTarget>>,
     /// What the kernel has.
     applied: Wanted,
     /// Not all of it may be there: the kernel has refused a change, or not answered yet.
@@ -68,28 +69,28 @@ pub(super) struct Transfers {
     /// Something could not be undone; it is tried again then.
     again: Option<Time>,
     /// The kernel's answers come in this order.
-    asked: VecDeque<Asked>,
+    asked: VecDeque<PendingChange>,
     /// The new holder's part is not prepared yet.
     prepares: bool,
     /// To be said when the kernel has followed.
-    owed: Option<(u64, u64, Said)>,
+    owed: Option<(u64, u64, TransferMessage)>,
     /// The other node is to be asked to take the address then.
     asks: bool,
-    patience: Patience,
+    drain_policy: DrainPolicy,
     /// That connections cannot be closed was told.
     pub(super) close_failed: bool,
     pub(super) resets: Resets,
 }
 
 impl Transfers {
-    pub(super) fn new(patience: Patience) -> Self {
-        Self { patience, ..Self::default() }
+    pub(super) fn new(drain_policy: DrainPolicy) -> Self {
+        Self { drain_policy, ..Self::default() }
     }
 
     /// Sets a new policy, which also applies to the connections that remain here.
-    pub(super) fn set_patience(&mut self, patience: Patience) {
-        self.patience = patience;
-        self.giver.iter_mut().for_each(|part| part.machine.set_patience(patience));
+    pub(super) fn set_drain_policy(&mut self, drain_policy: DrainPolicy) {
+        self.drain_policy = drain_policy;
+        self.giver.iter_mut().for_each(|part| part.machine.set_drain_policy(drain_policy));
     }
 
     /// The transfers that this node takes part in.
@@ -119,16 +120,19 @@ impl Transfers {
 
     /// The kernel is at a change that decides what neighbours may learn.
     pub(super) fn is_changing(&self) -> bool {
-        self.asked.iter().any(|asked| matches!(asked, Asked::Wanted { .. } | Asked::Resets { .. }))
+        self.asked
+            .iter()
+            .any(|asked| matches!(asked, PendingChange::Wanted { .. } | PendingChange::Resets { .. }))
     }
 
     fn is_applying(&self) -> bool {
-        self.asked.iter().any(|asked| matches!(asked, Asked::Wanted { .. }))
+        self.asked.iter().any(|asked| matches!(asked, PendingChange::Wanted { .. }))
     }
 
     /// The addresses are on the loopback, or may be.
     pub(super) fn has_loopback(&self) -> bool {
-        let asked = |asked: &Asked| matches!(asked, Asked::Wanted { wanted, .. } if wanted.loopback);
+        let asked =
+            |asked: &PendingChange| matches!(asked, PendingChange::Wanted { wanted, .. } if wanted.loopback);
         self.applied.loopback || self.asked.iter().any(asked)
     }
 }
@@ -141,38 +145,43 @@ impl Router {
 
     /// Begins to move the address so that its connections go on.
     pub(super) fn begin_transfer(&mut self, now: Time, to: u64, unasked: bool, node: &mut Node) {
-        let (mut machine, given) = if unasked { Giver::begin_unasked(now) } else { Giver::begin(now) };
-        machine.set_patience(self.transfers.patience);
+        let (mut machine, given) =
+            if unasked { TransferSource::begin_external(now) } else { TransferSource::begin(now) };
+        machine.set_drain_policy(self.transfers.drain_policy);
         self.transfers.close_failed = false;
         let part = Part { id: node.draw() | 1, peer: to, since: now, neighbour: None, machine };
         self.transfers.giver = Some(part);
-        self.given(now, given, node);
+        self.apply_source(now, given, node);
     }
 
     /// Carries out the actions of the transfer's source.
-    fn given(&mut self, now: Time, given: Vec<Given>, node: &mut Node) {
-        self.do_given(now, given, node);
+    fn apply_source(&mut self, now: Time, given: Vec<SourceAction>, node: &mut Node) {
+        self.run_source_actions(now, given, node);
         self.follow(now, node);
     }
 
-    fn do_given(&mut self, now: Time, given: Vec<Given>, node: &mut Node) {
+    fn run_source_actions(&mut self, now: Time, given: Vec<SourceAction>, node: &mut Node) {
         let mut queue = VecDeque::from(given);
         while let Some(next) = queue.pop_front() {
             let Some(part) = &self.transfers.giver else { return };
             let (transfer, peer, router) = (part.id, part.peer, self.id);
             match next {
-                Given::Say(said) => self.say_of_transfer(peer, transfer, &said, node),
-                Given::List => node.order(Order::List { router, transfer, close: None }),
-                Given::Ask if self.transfers.is_applying() => self.transfers.asks = true,
-                Given::Ask => {
-                    if let Err(why) = self.ask_to_take(now, peer, node) {
+                SourceAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
+                SourceAction::List => node.order(Order::List { router, transfer, close: None }),
+                SourceAction::Ask if self.transfers.is_applying() => self.transfers.asks = true,
+                SourceAction::Ask => {
+                    if let Err(why) = self.request_takeover(now, peer, node) {
                         queue.extend(self.giver(|giver| giver.failed(&why)));
                     }
                 }
-                Given::Stays(why) => node.handovers.of(self.name()).for_each(|one| one.is_refused(&why)),
-                Given::Close(flows) => node.order(Order::List { router, transfer, close: Some(flows) }),
-                Given::Drop(flows) => node.order(Order::Close(flows)),
-                Given::Tell(told) => self.tell_left(&told, node),
+                SourceAction::Stays(why) => {
+                    node.handovers.of(self.name()).for_each(|one| one.is_refused(&why));
+                }
+                SourceAction::Close(flows) => {
+                    node.order(Order::List { router, transfer, close: Some(flows) });
+                }
+                SourceAction::Drop(flows) => node.order(Order::Close(flows)),
+                SourceAction::Report(told) => self.report_left(&told, node),
             }
         }
     }
@@ -180,21 +189,21 @@ impl Router {
     /// The address was not taken, and why.
     pub(super) fn stays(&mut self, now: Time, why: &str, node: &mut Node) {
         let given = self.giver(|giver| giver.failed(why));
-        self.given(now, given, node);
+        self.apply_source(now, given, node);
     }
 
-    fn giver(&mut self, input: impl FnOnce(&mut Giver) -> Vec<Given>) -> Vec<Given> {
+    fn giver(&mut self, input: impl FnOnce(&mut TransferSource) -> Vec<SourceAction>) -> Vec<SourceAction> {
         self.transfers.giver.as_mut().map(|part| input(&mut part.machine)).unwrap_or_default()
     }
 
-    fn taker(&mut self, input: impl FnOnce(&mut Taker) -> Vec<Taking>) -> Vec<Taking> {
+    fn taker(&mut self, input: impl FnOnce(&mut TransferTarget) -> Vec<TargetAction>) -> Vec<TargetAction> {
         self.transfers.taker.as_mut().map(|part| input(&mut part.machine)).unwrap_or_default()
     }
 
-    fn say_of_transfer(&self, to: u64, id: u64, said: &Said, node: &mut Node) {
+    fn send_transfer_message(&self, to: u64, id: u64, said: &TransferMessage, node: &mut Node) {
         let any = if self.settings().is_ipv4() { IpAddr::from([0; 4]) } else { IpAddr::from([0; 16]) };
         let own = (self.holder.source().unwrap_or(any), self.ground.mac);
-        node.say(Some(to), Word::transfer(Transfer::of(self.name(), id, own, said)));
+        node.send_message(Some(to), PeerMessage::transfer(Transfer::of(self.name(), id, own, said)));
     }
 
     /// A list is there.
@@ -215,7 +224,7 @@ impl Router {
         if self.transfers.giver.as_ref().is_some_and(|part| part.id == transfer) {
             self.closed(closed, node);
             let given = self.giver(|giver| giver.listed(now, list));
-            self.given(now, given, node);
+            self.apply_source(now, given, node);
         } else if let Some(part) = self.transfers.taker.as_mut().filter(|part| part.id == transfer) {
             part.machine.listed(now, list.ok().map(|list| list.len()));
             self.follow(now, node);
@@ -223,36 +232,38 @@ impl Router {
     }
 
     /// Handles a peer's message about a transfer.
-    pub(super) fn hear_of_transfer(&mut self, now: Time, from: u64, word: &Transfer, node: &mut Node) {
-        let Some(said) = word.said() else { return };
-        if matches!(said, Said::Prepare | Said::Lost) {
-            return self.prepare(now, from, word, said == Said::Lost, node);
+    pub(super) fn on_transfer_message(&mut self, now: Time, from: u64, message: &Transfer, node: &mut Node) {
+        let Some(said) = message.to_message() else { return };
+        if matches!(said, TransferMessage::Prepare | TransferMessage::Lost) {
+            return self.prepare(now, from, message, said == TransferMessage::Lost, node);
         }
-        let is_it = |id, peer| id == word.id && peer == from;
+        let is_it = |id, peer| id == message.id && peer == from;
         if let Some(part) = self.transfers.giver.as_mut().filter(|part| is_it(part.id, part.peer)) {
             let given = match said {
-                Said::Confirm(number) => {
-                    part.neighbour = part.neighbour.or_else(|| word.own());
+                TransferMessage::Confirm(number) => {
+                    part.neighbour = part.neighbour.or_else(|| message.own());
                     part.machine.confirmed(now, number)
                 }
-                Said::Refuse(why) => part.machine.failed(&format!("{}: {why}", node.peers.name(from))),
-                Said::Ended(flows) => part.machine.begun_anew(&flows),
+                TransferMessage::Refuse(why) => {
+                    part.machine.failed(&format!("{}: {why}", node.peers.name(from)))
+                }
+                TransferMessage::Ended(flows) => part.machine.reconnected(&flows),
                 _ => return,
             };
-            self.given(now, given, node);
+            self.apply_source(now, given, node);
         } else if self.transfers.taker.as_ref().is_some_and(|part| is_it(part.id, part.peer))
-            && self.transfers.asked.len() < ASKED_MAX
+            && self.transfers.asked.len() < PENDING_MAX
         {
             let addresses = self.settings().addresses.clone();
-            let taking = self.taker(|taker| taker.hear(now, said, &addresses));
+            let taking = self.taker(|taker| taker.receive(now, said, &addresses));
             self.taking(now, taking, node);
         }
     }
 
     /// The holder is about to move an address here; or another program has taken it from there, and it may be here already.
-    fn prepare(&mut self, now: Time, from: u64, word: &Transfer, unasked: bool, node: &mut Node) {
+    fn prepare(&mut self, now: Time, from: u64, message: &Transfer, unasked: bool, node: &mut Node) {
         if let Some(part) = &self.transfers.taker
-            && (part.id, part.peer) == (word.id, from)
+            && (part.id, part.peer) == (message.id, from)
         {
             // Said again. The answer is under way.
             return;
@@ -263,58 +274,64 @@ impl Router {
             Role::Down => false,
         };
         let keeps = node.why_not_kept.is_empty();
-        let Some(neighbour) = word.own().filter(|_| fits && node.ending.is_none() && keeps) else {
+        let Some(neighbour) = message.own().filter(|_| fits && node.ending.is_none() && keeps) else {
             let why = if keeps { "it does not stand by".to_owned() } else { node.why_not_kept.clone() };
-            return self.say_of_transfer(from, word.id, &Said::Refuse(why), node);
+            return self.send_transfer_message(from, message.id, &TransferMessage::Refuse(why), node);
         };
         // What an earlier move the other way has left must not send back what comes from there.
         if let Some(part) = &mut self.transfers.giver {
             part.machine.stop_handing();
         }
-        let machine = if unasked { Taker::begin_unasked(now) } else { Taker::begin() };
+        let machine = if unasked { TransferTarget::begin_external(now) } else { TransferTarget::begin() };
         let neighbour = Some(neighbour);
-        self.transfers.taker = Some(Part { id: word.id, peer: from, since: now, neighbour, machine });
+        self.transfers.taker = Some(Part { id: message.id, peer: from, since: now, neighbour, machine });
         // Before the flows of an earlier move are forgotten.
-        self.look_after_resets(now, node);
+        self.update_resets(now, node);
         // What will be named is sent on, none so far. That is confirmed when it is so.
         (self.transfers.prepares, self.transfers.applied.forward) = (true, false);
         self.follow(now, node);
     }
 
     /// Does what the new holder's part says.
-    fn taking(&mut self, now: Time, taking: Vec<Taking>, node: &mut Node) {
+    fn taking(&mut self, now: Time, taking: Vec<TargetAction>, node: &mut Node) {
         for next in taking {
             let Some(part) = &self.transfers.taker else { return };
             let (transfer, peer, router) = (part.id, part.peer, self.id);
             // The address has moved already: better one of ours that goes astray than all of the other node.
-            let own = Some(part.machine.is_unasked());
+            let own = Some(part.machine.is_external());
             match next {
-                Taking::Say(said) => self.say_of_transfer(peer, transfer, &said, node),
-                Taking::List => node.order(Order::List { router, transfer, close: None }),
-                Taking::Anew
-                    if self.transfers.asked.iter().any(|asked| matches!(asked, Asked::Anew { .. })) => {}
-                Taking::Anew => self.change(Asked::Anew { transfer }, Change::Anew, node),
-                Taking::Change(Said::Flows { number, last, add, remove }) => {
+                TargetAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
+                TargetAction::List => node.order(Order::List { router, transfer, close: None }),
+                TargetAction::Reconnected
+                    if self
+                        .transfers
+                        .asked
+                        .iter()
+                        .any(|asked| matches!(asked, PendingChange::Reconnected { .. })) => {}
+                TargetAction::Reconnected => {
+                    self.change(PendingChange::Reconnected { transfer }, Change::Reconnected, node);
+                }
+                TargetAction::Change(TransferMessage::Flows { number, last, add, remove }) => {
                     let change = Change::Flows { add, remove, own: own.filter(|_| last) };
-                    self.change(Asked::Flows { transfer, number: Some(number) }, change, node);
+                    self.change(PendingChange::Flows { transfer, number: Some(number) }, change, node);
                 }
-                Taking::Change(Said::Ended(remove)) => {
+                TargetAction::Change(TransferMessage::Ended(remove)) => {
                     let change = Change::Flows { add: Vec::new(), remove, own: None };
-                    self.change(Asked::Flows { transfer, number: None }, change, node);
+                    self.change(PendingChange::Flows { transfer, number: None }, change, node);
                 }
-                Taking::Change(_) => {}
+                TargetAction::Change(_) => {}
             }
         }
         self.follow(now, node);
     }
 
-    fn change(&mut self, asked: Asked, change: Change, node: &mut Node) {
+    fn change(&mut self, asked: PendingChange, change: Change, node: &mut Node) {
         self.transfers.asked.push_back(asked);
         node.order(Order::Rules { router: self.id, change });
     }
 
     pub(super) fn change_resets(&mut self, withhold: bool, node: &mut Node) {
-        self.change(Asked::Resets { withhold }, Change::Resets { withhold }, node);
+        self.change(PendingChange::Resets { withhold }, Change::Resets { withhold }, node);
     }
 
     /// Tells the machines whether the address is here, and has the kernel follow.
@@ -332,9 +349,9 @@ impl Router {
         let kept_before = transfers.kept().is_some();
         let given = self.giver(|giver| giver.active(now, active));
         if let Some(count) = self.transfers.kept().filter(|_| !kept_before) {
-            self.tell_kept(count, node);
+            self.report_kept(count, node);
         }
-        self.do_given(now, given, node);
+        self.run_source_actions(now, given, node);
         self.apply(now, node);
     }
 
@@ -367,16 +384,16 @@ impl Router {
             taker: giver.as_ref().and_then(|part| neighbour(part.peer, part.neighbour)),
         });
         let taker = taker.as_ref().map(|part| part.id);
-        self.change(Asked::Wanted { wanted, taker }, change, node);
+        self.change(PendingChange::Wanted { wanted, taker }, change, node);
     }
 
     /// The kernel has all that is wanted: what was owed is said, and what is over is forgotten.
     fn followed(&mut self, now: Time, node: &mut Node) {
         if let Some((peer, id, said)) = self.transfers.owed.take() {
-            self.say_of_transfer(peer, id, &said, node);
+            self.send_transfer_message(peer, id, &said, node);
         }
         if std::mem::take(&mut self.transfers.asks) {
-            self.do_given(now, vec![Given::Ask], node);
+            self.run_source_actions(now, vec![SourceAction::Ask], node);
         }
         let transfers = &mut self.transfers;
         transfers.giver.take_if(|part| part.machine.is_over());
@@ -392,22 +409,27 @@ impl Router {
         node: &mut Node,
     ) {
         let Some(asked) = self.transfers.asked.pop_front() else { return };
-        let is_it = |part: &Part<Taker>, transfer| part.id == transfer;
+        let is_it = |part: &Part<TransferTarget>, transfer| part.id == transfer;
         match asked {
-            Asked::Wanted { wanted, taker } => {
+            PendingChange::Wanted { wanted, taker } => {
                 self.applied(wanted, taker, done.is_ok() && undone.is_ok());
                 self.go_on_following(now, wanted, done.map(drop), undone, node);
             }
-            Asked::Resets { withhold } => self.resets_changed(now, withhold, done.map(drop), node),
-            Asked::Anew { transfer } => {
+            PendingChange::Resets { withhold } => self.resets_changed(now, withhold, done.map(drop), node),
+            PendingChange::Reconnected { transfer } => {
                 let part = self.transfers.taker.as_ref().filter(|part| is_it(part, transfer));
                 if let Some(peer) = part.map(|part| part.peer) {
-                    for some in done.unwrap_or_default().chunks(FLOWS_IN_WORD) {
-                        self.say_of_transfer(peer, transfer, &Said::Ended(some.to_vec()), node);
+                    for some in done.unwrap_or_default().chunks(FLOWS_PER_MESSAGE) {
+                        self.send_transfer_message(
+                            peer,
+                            transfer,
+                            &TransferMessage::Ended(some.to_vec()),
+                            node,
+                        );
                     }
                 }
             }
-            Asked::Flows { transfer, number } => {
+            PendingChange::Flows { transfer, number } => {
                 if let Some(number) = number
                     && self.transfers.taker.as_ref().is_some_and(|part| is_it(part, transfer))
                 {
@@ -450,7 +472,7 @@ impl Router {
         self.transfers.unsure = done.is_err();
         if let Err(why) = &done {
             let given = self.giver(|giver| giver.failed(why));
-            self.do_given(now, given, node);
+            self.run_source_actions(now, given, node);
         }
         if self.transfers.prepares && (self.transfers.applied.forward || done.is_err()) {
             self.transfers.prepares = false;
@@ -471,8 +493,8 @@ impl Router {
     }
 
     /// Runs the transfers' timers, and ends the transfers with lost peers.
-    pub(super) fn look_after_transfers(&mut self, now: Time, node: &mut Node) {
-        self.look_after_resets(now, node);
+    pub(super) fn poll_transfers(&mut self, now: Time, node: &mut Node) {
+        self.update_resets(now, node);
         let due = self.transfers.poll_timeout().is_some_and(|due| due <= now);
         self.transfers.again.take_if(|again| *again <= now);
         let giver = self.transfers.giver.iter().map(|part| (part.peer, part.since));
@@ -487,7 +509,7 @@ impl Router {
         if due {
             if !self.transfers.is_applying() {
                 let given = self.giver(|giver| giver.timeout(now));
-                self.do_given(now, given, node);
+                self.run_source_actions(now, given, node);
             }
             let taking = self.taker(|taker| taker.timeout(now));
             self.taking(now, taking, node);
@@ -507,18 +529,18 @@ impl Router {
             part.machine.forgotten(now);
         }
         let given = if gives { self.giver(|giver| giver.forgotten(why)) } else { Vec::new() };
-        self.given(now, given, node);
+        self.apply_source(now, given, node);
     }
 
     /// Nothing is kept for this virtual router any more. What stays in the kernel is the guard's.
     pub(super) fn end_transfer(&mut self, now: Time, why: &str, node: &mut Node) {
         for told in self.giver(|giver| giver.forgotten(why)) {
-            if let Given::Tell(told) = told {
-                self.tell_left(&told, node);
+            if let SourceAction::Report(told) = told {
+                self.report_left(&told, node);
             }
         }
         (self.transfers.giver, self.transfers.taker) = (None, None);
         self.follow(now, node);
-        self.look_after_resets(now, node);
+        self.update_resets(now, node);
     }
 }

@@ -13,7 +13,7 @@ use crate::vip::VipSettings;
 use crate::vip::fitness::Fitness;
 use crate::vip::holder::{self, Presence, Stray};
 use crate::vip::peers::PeerNode;
-use crate::vip::peers::word::Word;
+use crate::vip::peers::message::PeerMessage;
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 
@@ -76,11 +76,11 @@ pub(crate) enum Input {
     /// This process did not run for so long, and its guard has taken the addresses away, or may have.
     Frozen(Duration),
     /// Another node has said this.
-    Word { from: u64, word: Box<Word> },
+    PeerMessage { from: u64, message: Box<PeerMessage> },
     /// This could not be queued for one node, or for all of them.
-    NotSaid { to: Option<u64>, word: Box<Word> },
+    MessageNotSent { to: Option<u64>, message: Box<PeerMessage> },
     /// A guard has said that the process with this seal is dead.
-    LastWord(Seal),
+    DeathNotice(Seal),
     /// Addresses are to be handed over. Answered by [`Order::Reply`].
     HandOver { ticket: u64, what: HandOver },
     /// The process before this one has let go, or has died.
@@ -106,7 +106,7 @@ pub(crate) enum Input {
     Sent(RouterId),
     /// An advert could not be sent.
     NotSent { router: RouterId, why: String },
-    /// The answer to the oldest [`Order::Rules`] of this router that has none: whether what is new is there (for [`Change::Anew`]: which flows),
+    /// The answer to the oldest [`Order::Rules`] of this router that has none: whether what is new is there (for [`Change::Reconnected`]: which flows),
     /// and what is not wanted any more is gone.
     RulesChanged { router: RouterId, done: Result<Vec<Flow>, String>, undone: Result<(), String> },
     /// The answer to [`Order::List`].
@@ -156,7 +156,7 @@ pub(crate) enum Change {
     /// Other connections are to be sent on. `own`: those that are this node's own are to be taken out; `Some(true)`: as far as they are known.
     Flows { add: Vec<Flow>, remove: Vec<Flow>, own: Option<bool> },
     /// None, but a question: whose clients have begun anew here?
-    Anew,
+    Reconnected,
     /// Resets are held back, or sent again.
     Resets { withhold: bool },
 }
@@ -182,8 +182,8 @@ pub(crate) enum Order {
     Bequeath(RouterId),
     /// Tell the operator. `kind`: a stable word, or none.
     Event { severity: Severity, subject: String, kind: &'static str, what: String, why: String },
-    /// Say something to one of the other nodes, or to all. Answered by [`Input::NotSaid`] only.
-    Say { to: Option<u64>, word: Box<Word> },
+    /// Say something to one of the other nodes, or to all. Answered by [`Input::MessageNotSent`] only.
+    SendMessage { to: Option<u64>, message: Box<PeerMessage> },
     /// The answer to [`Input::HandOver`].
     Reply { ticket: u64, reply: HandOverReply },
     /// Answered by [`Input::RulesChanged`], in order.

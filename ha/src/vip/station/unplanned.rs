@@ -9,7 +9,7 @@ use super::transfer::{AGAIN, Part};
 use super::{Node, Router};
 use crate::events::Severity;
 use crate::time::Time;
-use crate::vip::transfer::{CONTEST_MAX, Taker, WITHHOLD_MAX, withholds};
+use crate::vip::transfer::{CONTEST_MAX, TransferTarget, WITHHOLD_MAX, withholds};
 use crate::vip::{Mode, Role};
 
 /// What the kernel was told of resets for the addresses of one virtual router.
@@ -46,7 +46,7 @@ pub(super) fn taken_by(mode: Mode) -> &'static str {
 impl Router {
     /// Since when connections may be missed here that another node has yet to name. `None`: there are none, or the address is not here.
     fn misses_since(&self) -> Option<Time> {
-        let part = self.transfers.taker.as_ref().filter(|part| part.machine.is_unasked());
+        let part = self.transfers.taker.as_ref().filter(|part| part.machine.is_external());
         let (here, named) = (self.holder.role() == Role::Active, part.map(|part| part.since));
         let since = match self.settings().mode {
             // When the address came here, or another node has said that it lost it.
@@ -79,21 +79,21 @@ impl Router {
             && node.peers.speaks_from(now, self.name(), rival)
         {
             self.transfers.resets.contested = Some(now);
-            self.look_after_resets(now, node);
+            self.update_resets(now, node);
         }
     }
 
     /// Keeps the connections of an address that has gone to another node.
     pub(super) fn lost(&mut self, now: Time, node: &mut Node) {
         let heard = self.claims.heard.map(|(_, source)| source);
-        match node.peers.heir(now, self.name(), heard) {
-            Ok(heir) if node.why_not_kept.is_empty() => self.begin_transfer(now, heir, true, node),
-            heir => {
+        match node.peers.new_holder(now, self.name(), heard) {
+            Ok(successor) if node.why_not_kept.is_empty() => self.begin_transfer(now, successor, true, node),
+            successor => {
                 let by = taken_by(self.settings().mode);
                 let what = format!("its connections break when their clients send next: {by} the address");
                 let own = node.why_not_kept.clone();
-                let why = if own.is_empty() { heir.err().unwrap_or_default() } else { own };
-                node.tell(Severity::Info, &self.subject, what, why);
+                let why = if own.is_empty() { successor.err().unwrap_or_default() } else { own };
+                node.emit_event(Severity::Info, &self.subject, what, why);
             }
         }
     }
@@ -111,7 +111,7 @@ impl Router {
             // Who has taken over from a dead node shall tell its clients at once.
             Mode::Hold => {
                 let begun = self.transfers.resets.contested;
-                let knows = |part: &Part<Taker>| {
+                let knows = |part: &Part<TransferTarget>| {
                     part.machine.knows_all() && begun.is_none_or(|then| then <= part.since)
                 };
                 may && misses.is_some_and(|time| time < CONTEST_MAX) && !taker.is_some_and(knows) && named()
@@ -120,7 +120,7 @@ impl Router {
     }
 
     /// Makes the kernel suppress or send resets, as the current state requires.
-    pub(super) fn look_after_resets(&mut self, now: Time, node: &mut Node) {
+    pub(super) fn update_resets(&mut self, now: Time, node: &mut Node) {
         let wanted = self.withholds(now, node);
         let resets = &mut self.transfers.resets;
         // What was refused may have happened all the same.
@@ -152,7 +152,7 @@ impl Router {
         self.time_resets();
         if let (Err(why), false) = (done, refused) {
             let what = "cannot change whether resets are held back; it is tried again";
-            node.tell(Severity::Warning, &self.subject, what, why);
+            node.emit_event(Severity::Warning, &self.subject, what, why);
         }
     }
 

@@ -23,7 +23,7 @@ const SILENT_FOR: Duration = Duration::from_secs(3);
 const SILENT_AGAIN_FOR: Duration = Duration::from_secs(30);
 
 /// Interval between queries to the kernel while two nodes have the address.
-const ASK_EVERY: Duration = Duration::from_millis(500);
+const QUERY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A node that has given way stays out for so long, unless it hears the other holder's adverts, or that one releases the address. Single packets
 /// of a neighbour behind the same broken switch must not move the address every other second.
@@ -85,7 +85,7 @@ impl Reception {
     }
 
     /// Handles an advert, which proves a path to the other node. Returns whether this node rejoins the election.
-    fn hears(&mut self) -> bool {
+    fn on_advert(&mut self) -> bool {
         let was_out = self.out.is_some();
         if was_out {
             *self = Self::default();
@@ -94,8 +94,8 @@ impl Reception {
     }
 
     /// Whether a query to the kernel is due.
-    fn asks(&mut self, now: Time) -> bool {
-        let asks = self.since.is_some() && now.since(self.asked) >= ASK_EVERY;
+    fn is_query_due(&mut self, now: Time) -> bool {
+        let asks = self.since.is_some() && now.since(self.asked) >= QUERY_INTERVAL;
         if asks {
             self.asked = now;
         }
@@ -108,7 +108,7 @@ impl Reception {
     }
 
     /// `holds`: the address is here. `rival`: who else has it.
-    fn look(
+    fn update(
         &mut self,
         now: Time,
         holds: bool,
@@ -139,7 +139,7 @@ impl Reception {
 
 impl Station {
     /// Compares the traffic that reaches the nodes that have the same address.
-    pub(super) fn look_for_the_unreached(&mut self, now: Time) {
+    pub(super) fn check_reachability(&mut self, now: Time) {
         for router in &mut self.routers {
             router.compare_reception(now, &mut self.node);
         }
@@ -149,7 +149,7 @@ impl Station {
 impl Router {
     /// Whether it hears no holder, and only its sync group keeps it from taking over.
     pub(super) fn is_held_back(&self) -> bool {
-        matches!(self.holder.wish(), Some(Reason::Silence { .. }))
+        matches!(self.holder.takeover_request(), Some(Reason::Silence { .. }))
     }
 
     fn compare_reception(&mut self, now: Time, node: &mut Node) {
@@ -164,9 +164,9 @@ impl Router {
             self.reclaim_neighbours(now, node);
         }
         let before = self.reception.is_reached();
-        let change = self.reception.look(now, holds, &interface, rival.as_ref());
+        let change = self.reception.update(now, holds, &interface, rival.as_ref());
         node.changed |= self.reception.is_reached() != before;
-        if self.reception.asks(now) {
+        if self.reception.is_query_due(now) {
             node.order(Order::Look);
         }
         let (severity, what, why) = match change {
@@ -174,7 +174,7 @@ impl Router {
             Some(Change::TakesPart(why)) => (Severity::Info, "takes part in the election again", why),
             None => return,
         };
-        node.tell(severity, &self.subject, what, why);
+        node.emit_event(severity, &self.subject, what, why);
         self.stand(now, node);
     }
 
@@ -187,10 +187,10 @@ impl Router {
     }
 
     /// Handles another router's advert, after which an unreachable node may be reachable again.
-    pub(super) fn is_heard_again(&mut self, now: Time, node: &mut Node) {
-        if self.reception.hears() {
+    pub(super) fn on_rival_advert(&mut self, now: Time, node: &mut Node) {
+        if self.reception.on_advert() {
             let what = "takes part in the election again";
-            node.tell(Severity::Info, &self.subject, what, "advertisements of another node come again");
+            node.emit_event(Severity::Info, &self.subject, what, "advertisements of another node come again");
             self.stand(now, node);
         }
     }
@@ -217,13 +217,13 @@ mod tests {
     ) -> Vec<(u64, bool)> {
         let mut changes = Vec::new();
         for time in times.step_by(100) {
-            if reception.asks(ms(time)) {
+            if reception.is_query_due(ms(time)) {
                 reception.count(ms(time), count(time));
             }
             let holds = reception.why().is_none();
             changes.extend(
                 reception
-                    .look(ms(time), holds, "eth0", rival)
+                    .update(ms(time), holds, "eth0", rival)
                     .map(|change| (time, matches!(change, Change::GivesWay(_)))),
             );
         }
@@ -269,7 +269,7 @@ mod tests {
         assert_eq!(back - gone, 10_000);
         let mut reception = Reception::default();
         assert_eq!(run(&mut reception, 0..4000, rival(true).as_ref(), |_| 0).len(), 1);
-        assert!(reception.hears() && !reception.hears());
+        assert!(reception.on_advert() && !reception.on_advert());
         assert_eq!(reception.why(), None);
     }
 }

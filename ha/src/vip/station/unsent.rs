@@ -76,11 +76,11 @@ impl Station {
         match router.unsent.failed(why) {
             1 => {
                 let what = "an advertisement could not be sent";
-                self.node.tell(Severity::Warning, &router.subject, what, why);
+                self.node.emit_event(Severity::Warning, &router.subject, what, why);
             }
             ROW_MAX => {
                 self.node.order(Order::Reopen(id));
-                self.yield_unheard(now, id);
+                self.yield_unsent(now, id);
             }
             _ => {}
         }
@@ -88,7 +88,7 @@ impl Station {
 
     /// The adverts of a holder do not leave. It gives way to whoever has missed them; where no node of the cluster could take over it keeps
     /// the address until another router advertises it. Outside a cluster a backup is as silent as none, and it always gives way.
-    fn yield_unheard(&mut self, now: Time, id: RouterId) {
+    fn yield_unsent(&mut self, now: Time, id: RouterId) {
         let Some(router) = self.router(id) else { return };
         let knows_others = router.holder.role() == Role::Active && !self.node.peers.is_empty();
         let successor = self.successor(now, router.name(), None);
@@ -96,7 +96,7 @@ impl Station {
         if let Some(why) = successor.err().filter(|_| knows_others) {
             let what = "keeps the address although its advertisements do not leave";
             let why = format!("no other node can take it: {why}");
-            self.node.tell(Severity::Warning, &router.subject, what, why);
+            self.node.emit_event(Severity::Warning, &router.subject, what, why);
         } else if router.unsent.gives_way(now) {
             router.stand(now, &mut self.node);
         }
@@ -111,7 +111,7 @@ impl Station {
             }
             let what = "takes the address from no living node until it has held it again";
             let why = "its advertisements could not be sent; `cygnet switchover` moves it back, or a restart";
-            self.node.tell(Severity::Info, &router.subject, what, why);
+            self.node.emit_event(Severity::Info, &router.subject, what, why);
             // Else it would draw the hosts here again and again, as mute as before.
             let (name, group) = (router.name().to_owned(), router.settings().sync_group.clone());
             self.stand_back(group.as_deref(), &name);

@@ -29,11 +29,11 @@
 //! Each node names the transfers that it takes part in whenever it says how it is. A node whose partner does not name one
 //! any more, or is not heard any more, ends its own part: no message must arrive for all to be cleaned up.
 
-mod giver;
-mod taker;
+mod source;
+mod target;
 
-pub use giver::{Given, Giver, Left, Told};
-pub use taker::{Taker, Taking};
+pub use source::{DrainEvent, Left, SourceAction, TransferSource};
+pub use target::{TargetAction, TransferTarget};
 
 use std::time::Duration;
 
@@ -65,21 +65,21 @@ pub const CONTEST_MAX: Duration = Duration::from_secs(3);
 pub const PREPARE_AGAIN: Duration = Duration::from_millis(100);
 
 /// Interval at which the old holder checks which of its connections have ended.
-pub const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Neighbours may believe the old holder for so long although all of its connections have ended: the address is announced again
 /// after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STRAGGLERS: Duration = Duration::from_secs(3);
 
 /// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
-pub const FLOWS_IN_WORD: usize = 800;
+pub const FLOWS_PER_MESSAGE: usize = 800;
 
 /// Maximum unconfirmed messages with flows: a quarter of the queue between the nodes' threads.
-pub const WORDS_ON_THE_WAY: usize = 16;
+pub const MESSAGES_IN_FLIGHT: usize = 16;
 
 /// A message between the two nodes of a transfer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum TransferMessage {
     /// The old holder is about to move the address.
     Prepare,
     /// Another program has taken the address from the old holder.
@@ -120,7 +120,7 @@ pub enum AtDeadline {
 
 /// How long connections may go on through the old holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Patience {
+pub struct DrainPolicy {
     /// After the move; `None`: for ever.
     pub deadline: Option<Duration>,
     /// What happens then.
@@ -158,8 +158,8 @@ pub struct Wanted {
 impl Wanted {
     /// Of both parts that a node may have for one address. `active`: it has the address on the link.
     #[must_use]
-    pub fn of(active: bool, giver: Option<&Giver>, taker: Option<&Taker>) -> Self {
-        let (giver, taker) = (giver.map(Giver::wanted), taker.map(Taker::wanted));
+    pub fn of(active: bool, giver: Option<&TransferSource>, taker: Option<&TransferTarget>) -> Self {
+        let (giver, taker) = (giver.map(TransferSource::wanted), taker.map(TransferTarget::wanted));
         let (giver, taker) = (giver.unwrap_or_default(), taker.unwrap_or_default());
         Self {
             loopback: !active && (giver.loopback || taker.loopback),
@@ -173,12 +173,14 @@ impl Wanted {
 /// far. `here`: so long ago the address came to the link, or another node has said that it lost it, whichever was later; `None`: it is
 /// not here. `named`: another node could name connections.
 #[must_use]
-pub fn withholds(did: bool, here: Option<Duration>, named: bool, taker: Option<&Taker>) -> bool {
-    let learns = taker.is_some_and(|taker| taker.is_unasked() && !taker.knows_all());
+pub fn withholds(did: bool, here: Option<Duration>, named: bool, taker: Option<&TransferTarget>) -> bool {
+    let learns = taker.is_some_and(|taker| taker.is_external() && !taker.knows_all());
     named
         && match here {
             None => true,
-            Some(time) => (did || learns) && time < WITHHOLD_MAX && !taker.is_some_and(Taker::knows_all),
+            Some(time) => {
+                (did || learns) && time < WITHHOLD_MAX && !taker.is_some_and(TransferTarget::knows_all)
+            }
         }
 }
 

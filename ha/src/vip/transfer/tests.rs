@@ -21,8 +21,8 @@ const VIP: [u8; 4] = [192, 0, 2, 100];
 /// Two nodes. The first has the address.
 struct Pair {
     now: Time,
-    giver: Option<Giver>,
-    taker: Option<Taker>,
+    giver: Option<TransferSource>,
+    taker: Option<TransferTarget>,
     active: [bool; 2],
     alive: [bool; 2],
     /// Connections that live on each node.
@@ -30,7 +30,7 @@ struct Pair {
     /// What the second one forwards, and whose clients have begun anew with it.
     forwarded: BTreeSet<Flow>,
     anew: BTreeSet<Flow>,
-    to: [VecDeque<Said>; 2],
+    to: [VecDeque<TransferMessage>; 2],
     /// What the kernel refuses from now on, on each node.
     refuses: [bool; 2],
     asked: bool,
@@ -56,7 +56,7 @@ impl Pair {
             closes: true,
             told: Vec::new(),
         };
-        let (giver, given) = Giver::begin(pair.now);
+        let (giver, given) = TransferSource::begin(pair.now);
         pair.giver = Some(giver);
         pair.given(given);
         pair
@@ -69,22 +69,22 @@ impl Pair {
         }
     }
 
-    fn given(&mut self, given: Vec<Given>) {
+    fn given(&mut self, given: Vec<SourceAction>) {
         let mut queue = VecDeque::from(given);
         while let Some(next) = queue.pop_front() {
             match next {
-                Given::Say(said) => self.to[1].push_back(said),
-                Given::List => {
+                SourceAction::SendMessage(said) => self.to[1].push_back(said),
+                SourceAction::List => {
                     let list = Ok(self.live[0].iter().copied().collect());
                     let now = self.now;
                     queue
                         .extend(self.giver.as_mut().map(|giver| giver.listed(now, list)).unwrap_or_default());
                 }
-                Given::Ask => self.asked = true,
-                Given::Stays(why) => self.told.push(why),
-                Given::Tell(told) => self.told.push(format!("{told:?}")),
-                Given::Drop(flows) => flows.iter().for_each(|flow| _ = self.live[0].remove(flow)),
-                Given::Close(flows) => {
+                SourceAction::Ask => self.asked = true,
+                SourceAction::Stays(why) => self.told.push(why),
+                SourceAction::Report(told) => self.told.push(format!("{told:?}")),
+                SourceAction::Drop(flows) => flows.iter().for_each(|flow| _ = self.live[0].remove(flow)),
+                SourceAction::Close(flows) => {
                     let live = &mut self.live[0];
                     let closed = flows.iter().filter(|flow| self.closes && live.remove(flow)).count();
                     let (now, list) = (self.now, Ok(live.iter().copied().collect()));
@@ -96,7 +96,7 @@ impl Pair {
         }
     }
 
-    fn give(&mut self, input: impl FnOnce(&mut Giver, Time) -> Vec<Given>) {
+    fn give(&mut self, input: impl FnOnce(&mut TransferSource, Time) -> Vec<SourceAction>) {
         let now = self.now;
         let given = self.giver.as_mut().map(|giver| input(giver, now)).unwrap_or_default();
         self.given(given);
@@ -108,35 +108,41 @@ impl Pair {
         }
     }
 
-    fn take(&mut self, said: Said) {
+    fn take(&mut self, said: TransferMessage) {
         let now = self.now;
-        if matches!(said, Said::Prepare | Said::Lost) {
+        if matches!(said, TransferMessage::Prepare | TransferMessage::Lost) {
             if self.taker.is_some() {
                 return;
             }
-            let mut taker = if said == Said::Lost { Taker::begin_unasked(now) } else { Taker::begin() };
+            let mut taker = if said == TransferMessage::Lost {
+                TransferTarget::begin_external(now)
+            } else {
+                TransferTarget::begin()
+            };
             let done = if self.refuses[1] { Err("the kernel refuses".to_owned()) } else { Ok(()) };
             let taking = taker.done(now, 0, done);
             self.taker = Some(taker);
             return self.taking(taking);
         }
         let taking =
-            self.taker.as_mut().map(|taker| taker.hear(now, said, &[VIP.into()])).unwrap_or_default();
+            self.taker.as_mut().map(|taker| taker.receive(now, said, &[VIP.into()])).unwrap_or_default();
         self.taking(taking);
     }
 
-    fn taking(&mut self, taking: Vec<Taking>) {
+    fn taking(&mut self, taking: Vec<TargetAction>) {
         let (now, mut queue) = (self.now, VecDeque::from(taking));
         while let Some(next) = queue.pop_front() {
             match next {
-                Taking::Say(said) => self.to[0].push_back(said),
-                Taking::Anew if self.anew.is_empty() => {}
-                Taking::Anew => self.to[0].push_back(Said::Ended(self.anew.iter().copied().collect())),
-                Taking::List => {
+                TargetAction::SendMessage(said) => self.to[0].push_back(said),
+                TargetAction::Reconnected if self.anew.is_empty() => {}
+                TargetAction::Reconnected => {
+                    self.to[0].push_back(TransferMessage::Ended(self.anew.iter().copied().collect()));
+                }
+                TargetAction::List => {
                     let count = self.live[1].len();
                     self.taker.iter_mut().for_each(|taker| taker.listed(now, Some(count)));
                 }
-                Taking::Change(Said::Flows { number, add, remove, .. }) => {
+                TargetAction::Change(TransferMessage::Flows { number, add, remove, .. }) => {
                     let done = if self.refuses[1] { Err("the kernel refuses".to_owned()) } else { Ok(()) };
                     if done.is_ok() {
                         self.forwarded.extend(add);
@@ -145,10 +151,10 @@ impl Pair {
                     let taker = self.taker.as_mut();
                     queue.extend(taker.map(|taker| taker.done(now, number, done)).unwrap_or_default());
                 }
-                Taking::Change(Said::Ended(flows)) => {
+                TargetAction::Change(TransferMessage::Ended(flows)) => {
                     flows.iter().for_each(|flow| _ = self.forwarded.remove(flow));
                 }
-                Taking::Change(_) => panic!("nothing to change"),
+                TargetAction::Change(_) => panic!("nothing to change"),
             }
         }
     }
@@ -159,7 +165,7 @@ impl Pair {
             return;
         }
         // With every flow forwarded there is no moment without.
-        if self.alive[0] && self.giver.as_ref().is_some_and(Giver::is_under_way) {
+        if self.alive[0] && self.giver.as_ref().is_some_and(TransferSource::is_under_way) {
             assert!(self.live[0].is_subset(&self.forwarded), "{:?} {:?}", self.live[0], self.forwarded);
         }
         self.active = [false, true];
@@ -172,16 +178,16 @@ impl Pair {
         let Some(said) = self.to[to].pop_front().filter(|_| self.alive[to]) else { return };
         match (to, said) {
             (1, said) => self.take(said),
-            (_, Said::Confirm(number)) => self.give(|giver, now| giver.confirmed(now, number)),
-            (_, Said::Refuse(why)) => self.give(|giver, _| giver.failed(&why)),
-            (_, Said::Ended(flows)) => self.give(|giver, _| giver.begun_anew(&flows)),
+            (_, TransferMessage::Confirm(number)) => self.give(|giver, now| giver.confirmed(now, number)),
+            (_, TransferMessage::Refuse(why)) => self.give(|giver, _| giver.failed(&why)),
+            (_, TransferMessage::Ended(flows)) => self.give(|giver, _| giver.reconnected(&flows)),
             _ => panic!("the old holder does not hear that"),
         }
     }
 
     fn pass(&mut self, time: Duration) {
         self.now = self.now + time;
-        self.give(Giver::timeout);
+        self.give(TransferSource::timeout);
         let now = self.now;
         let taking = self.taker.as_mut().map(|taker| taker.timeout(now)).unwrap_or_default();
         self.taking(taking);
@@ -221,7 +227,7 @@ impl Pair {
             Event::Die(node) if self.alive == [true; 2] => self.dies(usize::from(node)),
             Event::Die(_) => {}
             Event::End(port) => _ = self.live[0].remove(&flow(1000 + port)),
-            Event::Anew(port) => self.begins_anew(flow(1000 + port)),
+            Event::Reconnected(port) => self.begins_anew(flow(1000 + port)),
             Event::Pass(ms) => self.pass(Duration::from_millis(ms.into())),
             Event::Standing => self.standings(),
             Event::Move => self.moves(),
@@ -270,7 +276,7 @@ fn a_move_hands_all_over_and_ends_when_the_last_connection_has() {
     assert_eq!(pair.wanted(1), Wanted { forward: true, ..Wanted::default() });
     pair.live[0].clear();
     for _ in 0..5 {
-        pair.pass(LOOK_EVERY);
+        pair.pass(POLL_INTERVAL);
         pair.standings();
     }
     assert!(pair.forwarded.is_empty());
@@ -278,34 +284,34 @@ fn a_move_hands_all_over_and_ends_when_the_last_connection_has() {
 }
 
 /// Moved, with so many connections left on the old holder.
-fn moved(flows: u16, patience: Patience) -> Pair {
+fn moved(flows: u16, drain_policy: DrainPolicy) -> Pair {
     let mut pair = Pair::new(flows);
-    pair.giver.as_mut().expect("it begins").set_patience(patience);
+    pair.giver.as_mut().expect("it begins").set_drain_policy(drain_policy);
     for _ in 0..200 {
         (0..2).for_each(|to| pair.deliver(to));
         pair.pass(Duration::from_millis(5));
         pair.moves();
     }
-    let left = pair.giver.as_ref().and_then(Giver::left).expect("it has moved");
+    let left = pair.giver.as_ref().and_then(TransferSource::left).expect("it has moved");
     assert_eq!((left.of, left.flows.len(), left.closed), (flows.into(), flows.into(), 0));
-    assert_eq!(pair.taker.as_ref().and_then(Taker::sends_on), Some(flows.into()));
+    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(flows.into()));
     pair
 }
 
 fn look(pair: &mut Pair) {
-    pair.pass(LOOK_EVERY);
+    pair.pass(POLL_INTERVAL);
     pair.standings();
 }
 
 #[test]
 fn what_is_left_is_counted_on_both_nodes_and_its_end_is_told() {
-    let mut pair = moved(1000, Patience::default());
+    let mut pair = moved(1000, DrainPolicy::default());
     for port in 0..990 {
         pair.live[0].remove(&flow(1000 + port));
     }
     look(&mut pair);
-    assert_eq!(pair.giver.as_ref().and_then(Giver::left).map(|left| left.flows.len()), Some(10));
-    assert_eq!(pair.taker.as_ref().and_then(Taker::sends_on), Some(10));
+    assert_eq!(pair.giver.as_ref().and_then(TransferSource::left).map(|left| left.flows.len()), Some(10));
+    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(10));
     pair.live[0].clear();
     (0..5).for_each(|_| look(&mut pair));
     assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended { of: 1000,"), "{:?}", pair.told);
@@ -314,13 +320,13 @@ fn what_is_left_is_counted_on_both_nodes_and_its_end_is_told() {
 
 #[test]
 fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_not_waited_for() {
-    let mut pair = moved(3, Patience::default());
+    let mut pair = moved(3, DrainPolicy::default());
     pair.begins_anew(flow(1001));
     look(&mut pair);
     look(&mut pair);
     assert_eq!(pair.live[0], BTreeSet::from([flow(1000), flow(1002)]));
-    assert_eq!(pair.giver.as_ref().and_then(Giver::left).map(|left| left.flows.len()), Some(2));
-    assert_eq!(pair.taker.as_ref().and_then(Taker::sends_on), Some(2));
+    assert_eq!(pair.giver.as_ref().and_then(TransferSource::left).map(|left| left.flows.len()), Some(2));
+    assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(2));
     // It is said again and again for some seconds, and the same port may be a connection of the old holder once more by then.
     pair.live[0].insert(flow(1001));
     (0..3).for_each(|_| look(&mut pair));
@@ -334,12 +340,13 @@ fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_no
 #[test]
 fn at_the_deadline_they_are_closed_or_kept_as_configured_and_it_is_told_once() {
     let deadline = Some(Duration::from_secs(10));
-    let mut pair = moved(7, Patience { deadline, at_deadline: AtDeadline::Keep, ..Patience::default() });
+    let mut pair =
+        moved(7, DrainPolicy { deadline, at_deadline: AtDeadline::Keep, ..DrainPolicy::default() });
     (0..30).for_each(|_| look(&mut pair));
     assert_eq!((pair.live[0].len(), &pair.told[..]), (7, &["Overdue(7, Keep)".to_owned()][..]));
     // The operator changes his mind; and the kernel refuses at first.
-    let close = Patience { deadline, at_deadline: AtDeadline::Close, ..Patience::default() };
-    pair.giver.as_mut().expect("it goes on").set_patience(close);
+    let close = DrainPolicy { deadline, at_deadline: AtDeadline::Close, ..DrainPolicy::default() };
+    pair.giver.as_mut().expect("it goes on").set_drain_policy(close);
     pair.closes = false;
     (0..3).for_each(|_| look(&mut pair));
     assert_eq!((pair.live[0].len(), pair.told.len()), (7, 2), "{:?}", pair.told);
@@ -352,7 +359,7 @@ fn at_the_deadline_they_are_closed_or_kept_as_configured_and_it_is_told_once() {
 
 #[test]
 fn what_is_lost_with_the_new_holder_is_told() {
-    let mut pair = moved(3, Patience::default());
+    let mut pair = moved(3, DrainPolicy::default());
     pair.dies(1);
     pair.standings();
     assert_eq!(pair.told, [r#"Lost(3, "it is not heard")"#]);
@@ -369,12 +376,12 @@ fn what_was_handed_over_before_a_failure_is_served_until_it_ends() {
     pair.pass(Duration::from_millis(20));
     assert_eq!(pair.told, ["the kernel refuses"]);
     pair.standings();
-    pair.pass(LOOK_EVERY);
+    pair.pass(POLL_INTERVAL);
     assert_eq!(pair.wanted(0).hand, Hand::Known);
     assert_eq!(pair.wanted(1), Wanted { loopback: true, ..Wanted::default() });
     pair.live[1].clear();
     for _ in 0..3 {
-        pair.pass(LOOK_EVERY);
+        pair.pass(POLL_INTERVAL);
         pair.standings();
     }
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
@@ -383,10 +390,13 @@ fn what_was_handed_over_before_a_failure_is_served_until_it_ends() {
 
 #[test]
 fn a_flow_of_another_address_is_refused() {
-    let mut taker = Taker::begin();
+    let mut taker = TransferTarget::begin();
     let add = vec![Flow { service: SocketAddr::from(([192, 0, 2, 1], 22)), ..flow(1) }];
-    let said = Said::Flows { number: 1, last: true, add, remove: Vec::new() };
-    assert!(matches!(taker.hear(Time(1), said, &[VIP.into()])[..], [Taking::Say(Said::Refuse(_))]));
+    let said = TransferMessage::Flows { number: 1, last: true, add, remove: Vec::new() };
+    assert!(matches!(
+        taker.receive(Time(1), said, &[VIP.into()])[..],
+        [TargetAction::SendMessage(TransferMessage::Refuse(_))]
+    ));
     assert!(!taker.wanted().forward);
 }
 
@@ -397,7 +407,7 @@ enum Event {
     Refuse(bool),
     Die(bool),
     End(u16),
-    Anew(u16),
+    Reconnected(u16),
     Pass(u16),
     Standing,
     Move,
@@ -410,7 +420,7 @@ fn event() -> impl Strategy<Value = Event> {
         1 => any::<bool>().prop_map(Event::Refuse),
         1 => any::<bool>().prop_map(Event::Die),
         2 => (0..2000_u16).prop_map(Event::End),
-        2 => (0..2000_u16).prop_map(Event::Anew),
+        2 => (0..2000_u16).prop_map(Event::Reconnected),
         8 => (0..100_u16).prop_map(Event::Pass),
         2 => Just(Event::Standing),
         4 => Just(Event::Move),

@@ -52,7 +52,7 @@ impl Watcher {
     ) {
         if source.is_ipv6() && self.second.contains_key(&index) {
             let first = &mut self.routers[index];
-            first.hear_beside();
+            first.on_other_family_advert();
             if first.spoke_at(now) {
                 changes.clear();
             }

@@ -30,7 +30,7 @@ use cygnet_netlink::wire::{Error, HOP_LIMIT, Mac, Message, carp, ip, parse_adver
 
 pub use event::{Anomaly, Change, WatchEvent};
 pub use limit::{REPORT_INTERVAL, REPORT_INTERVAL_MAX};
-pub use neighbour::{ANSWERS_KEPT, Answer, is_virtual};
+pub use neighbour::{CLAIMANTS_MAX, Claimant, is_virtual};
 pub use proof::PROVEN_KEPT;
 pub use reason::{Counters, Reason};
 pub use rhythm::Rhythm;
@@ -131,7 +131,7 @@ pub struct ValidAdvert {
 
 /// The result of inspecting a packet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Heard {
+pub struct Observation {
     /// To be reported.
     pub events: Vec<WatchEvent>,
     /// The advertisement, if it passed all checks.
@@ -231,11 +231,11 @@ impl Watcher {
     }
 
     /// A packet was captured: of IP protocol 112, ARP, or a neighbour advertisement; `bytes` begin with the IP or ARP header.
-    pub fn packet(&mut self, now: Time, source_mac: Mac, bytes: &[u8]) -> Heard {
-        let mut heard = Heard { events: self.timeout(now), ..Heard::default() };
+    pub fn packet(&mut self, now: Time, source_mac: Mac, bytes: &[u8]) -> Observation {
+        let mut heard = Observation { events: self.timeout(now), ..Observation::default() };
         if neighbour::is_one(bytes) {
             match neighbour::claim(source_mac, bytes) {
-                Ok((address, mac)) => self.answered(now, address, mac, &mut heard),
+                Ok((address, mac)) => self.on_neighbour_claim(now, address, mac, &mut heard),
                 Err(error) => self.discard(now, None, None, Reason::Wire(error), &mut heard),
             }
             return heard;
@@ -304,7 +304,7 @@ impl Watcher {
         let unproven = router.prove(&Clocks::new(utc, theirs), packet, message).map_err(about)?;
         let claim = router.check(now, (mac, source), message, &counters).map_err(about)?;
         let mut changes = Vec::new();
-        let mut anomalies = router.hear((now, index), mac, source, claim, &mut changes);
+        let mut anomalies = router.receive((now, index), mac, source, claim, &mut changes);
         anomalies.extend(unproven);
         router.foreign = foreign;
         if !differs.is_none() {
@@ -319,11 +319,11 @@ impl Watcher {
         Ok(index)
     }
 
-    fn answered(&mut self, now: Time, address: IpAddr, mac: Mac, heard: &mut Heard) {
+    fn on_neighbour_claim(&mut self, now: Time, address: IpAddr, mac: Mac, heard: &mut Observation) {
         let has_it = |router: &Router| router.settings.addresses.contains(&address);
         let Some(index) = self.routers.iter().position(has_it) else { return };
         heard.answered = Some((index, address, mac));
-        if let Some(anomaly) = self.routers[index].answered(now, mac) {
+        if let Some(anomaly) = self.routers[index].on_neighbour_claim(now, mac) {
             self.report(now, Some(index), None, anomaly, &mut heard.events);
         }
     }
@@ -384,7 +384,7 @@ impl Watcher {
         router: Option<usize>,
         source: Option<IpAddr>,
         reason: Reason,
-        heard: &mut Heard,
+        heard: &mut Observation,
     ) {
         self.discard_as(now, router, source, (reason, Anomaly::Discarded(reason)), heard);
     }
@@ -406,7 +406,7 @@ impl Watcher {
         router: Option<usize>,
         source: Option<IpAddr>,
         (reason, anomaly): (Reason, Anomaly),
-        heard: &mut Heard,
+        heard: &mut Observation,
     ) {
         heard.discarded = Some(reason);
         (heard.about, heard.source) = (router, source);
@@ -514,7 +514,7 @@ impl Watcher {
 
     /// Every address seen as virtual, and when it was last seen: those of configured virtual routers that another node
     /// held, and those of other routers on the segment, without this node's own. There may be duplicates.
-    pub fn heard_addresses(&self) -> impl Iterator<Item = (IpAddr, Time)> {
+    pub fn seen_addresses(&self) -> impl Iterator<Item = (IpAddr, Time)> {
         let routers = self.routers.iter().chain(self.second.values());
         let known =
             routers.clone().filter_map(|router| Some((&router.settings.addresses, router.last_held()?)));

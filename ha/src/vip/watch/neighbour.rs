@@ -16,11 +16,11 @@ use cygnet_netlink::wire::{Error, Mac, arp, ip, ndp};
 use crate::time::Time;
 
 /// Maximum MACs remembered for one virtual router; the least recently seen is evicted.
-pub const ANSWERS_KEPT: usize = 8;
+pub const CLAIMANTS_MAX: usize = 8;
 
 /// A host that claims the address by ARP or NDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Answer {
+pub struct Claimant {
     /// Where the address is, by its word.
     pub mac: Mac,
     /// When it said so last.
@@ -103,14 +103,14 @@ impl Neighbours {
 }
 
 /// Notes that a MAC has claimed the address.
-pub(super) fn note(answers: &mut Vec<Answer>, now: Time, mac: Mac) {
+pub(super) fn note(answers: &mut Vec<Claimant>, now: Time, mac: Mac) {
     if let Some(known) = answers.iter_mut().find(|known| known.mac == mac) {
         (known.heard, known.count) = (now, known.count.saturating_add(1));
         return;
     }
-    if answers.len() == ANSWERS_KEPT {
+    if answers.len() == CLAIMANTS_MAX {
         let oldest = answers.iter().enumerate().min_by_key(|(_, known)| known.heard).map(|(at, _)| at);
         answers.swap_remove(oldest.unwrap_or(0));
     }
-    answers.push(Answer { mac, heard: now, count: 1 });
+    answers.push(Claimant { mac, heard: now, count: 1 });
 }

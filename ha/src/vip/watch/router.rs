@@ -18,7 +18,7 @@ use cygnet_netlink::wire::vrrp::{self, Auth};
 use cygnet_netlink::wire::{Mac, Message, ip};
 
 use super::event::{Anomaly, Change, WatchEvent};
-use super::neighbour::{self, Answer, Neighbours};
+use super::neighbour::{self, Claimant, Neighbours};
 use super::proof::{Clocks, Proofs};
 use super::rhythm::Rhythm;
 use super::sender::{Claim, Sender};
@@ -36,7 +36,7 @@ pub const FLAPPING_CHANGES: usize = 4;
 /// ... within this time are reported as flapping.
 pub const FLAPPING_WINDOW: Duration = Duration::from_secs(30);
 /// Silence is reported after this many intervals without a valid advertisement since the start.
-const NOTHING_HEARD_INTERVALS: u32 = 4;
+const SILENCE_INTERVALS: u32 = 4;
 
 /// Who holds a virtual address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,8 +62,8 @@ pub struct RouterView {
     pub valid: u64,
     /// How regular the holder's advertisements are, since it holds the address.
     pub rhythm: Rhythm,
-    /// Who says by ARP or neighbour advertisement that it has the address; at most [`neighbour::ANSWERS_KEPT`].
-    pub answers: Vec<Answer>,
+    /// Who says by ARP or neighbour advertisement that it has the address; at most [`neighbour::CLAIMANTS_MAX`].
+    pub answers: Vec<Claimant>,
     /// What was wrong, by name.
     pub anomalies: Tallies,
     /// Discarded packets that carried its number.
@@ -104,8 +104,7 @@ impl Router {
 
     pub(super) fn start(&mut self, now: Time) {
         if self.view.valid == 0 && self.nothing_heard_at.is_none() {
-            self.nothing_heard_at =
-                Some(now + self.settings.interval.saturating_mul(NOTHING_HEARD_INTERVALS));
+            self.nothing_heard_at = Some(now + self.settings.interval.saturating_mul(SILENCE_INTERVALS));
         }
     }
 
@@ -131,7 +130,7 @@ impl Router {
     }
 
     /// Records a valid advertisement over the other address family.
-    pub(super) fn hear_beside(&mut self) {
+    pub(super) fn on_other_family_advert(&mut self) {
         self.view.valid += 1;
         self.nothing_heard_at = None;
     }
@@ -148,7 +147,7 @@ impl Router {
 
     /// Whether a holder was heard at that time, or so short a time before that the next one was not due yet.
     pub(super) fn spoke_at(&self, time: Time) -> bool {
-        let recent = self.usual_interval() * NOTHING_HEARD_INTERVALS;
+        let recent = self.usual_interval() * SILENCE_INTERVALS;
         self.last_held().is_some_and(|last| time.since(last) <= recent)
     }
 
@@ -192,7 +191,7 @@ impl Router {
     }
 
     /// Takes in a checked advertisement; the anomalies that it shows are returned.
-    pub(super) fn hear(
+    pub(super) fn receive(
         &mut self,
         (now, index): (Time, usize),
         mac: Mac,
@@ -245,7 +244,7 @@ impl Router {
     }
 
     /// Handles a claim for the address by ARP or neighbour advertisement.
-    pub(super) fn answered(&mut self, now: Time, mac: Mac) -> Option<Anomaly> {
+    pub(super) fn on_neighbour_claim(&mut self, now: Time, mac: Mac) -> Option<Anomaly> {
         neighbour::note(&mut self.view.answers, now, mac);
         let speakers = || self.senders.iter().filter(|sender| sender.active);
         if neighbour::is_virtual(mac) || speakers().any(|sender| sender.mac == mac) {
@@ -295,7 +294,7 @@ impl Router {
             self.install(now, index, source, Some((held_by, change)), events);
             let says_a_last_word = better && self.settings.protocol != Protocol::Carp;
             self.displaced = says_a_last_word.then_some((held_by, now));
-        } else if self.is_last_word(now, source) {
+        } else if self.is_final_advert(now, source) {
             self.set_active(source, false);
         } else if !self.view.rivals.contains(&source) {
             self.view.rivals.push(source);
@@ -308,7 +307,7 @@ impl Router {
     /// Whoever was just preempted may speak once more, within one interval: it repeats its claim so that the better one
     /// announces the address again (we do; keepalived with `higher_prio_send_advert`), or its advert and the better one's
     /// have crossed. Not with CARP: ucarp notices up to a second late, and holds the address until then.
-    fn is_last_word(&mut self, now: Time, source: IpAddr) -> bool {
+    fn is_final_advert(&mut self, now: Time, source: IpAddr) -> bool {
         let Some((_, since)) = self.displaced.filter(|(displaced, _)| *displaced == source) else {
             return false;
         };

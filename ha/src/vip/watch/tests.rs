@@ -64,16 +64,16 @@ fn packet_from(source: IpAddr, payload: &[u8]) -> Vec<u8> {
 }
 
 impl Watcher {
-    fn hear(&mut self, ms: u64, from: u8, advertisement: &Advertisement) -> Heard {
+    fn receive(&mut self, ms: u64, from: u8, advertisement: &Advertisement) -> Observation {
         self.hear_from(ms, from, mac(from), advertisement)
     }
 
-    fn hear_from(&mut self, ms: u64, from: u8, mac: Mac, advertisement: &Advertisement) -> Heard {
+    fn hear_from(&mut self, ms: u64, from: u8, mac: Mac, advertisement: &Advertisement) -> Observation {
         let payload = advertisement.emit(ip(from), [224, 0, 0, 18].into());
         self.packet(at(ms), mac, &packet_from(ip(from), &payload))
     }
 
-    fn hear_carp(&mut self, ms: u64, from: u8, mac: Mac, advertisement: &carp::Advertisement) -> Heard {
+    fn hear_carp(&mut self, ms: u64, from: u8, mac: Mac, advertisement: &carp::Advertisement) -> Observation {
         self.packet(at(ms), mac, &packet_from(ip(from), &advertisement.emit()))
     }
 
@@ -82,7 +82,7 @@ impl Watcher {
     }
 }
 
-fn names(heard: &Heard) -> Vec<&'static str> {
+fn names(heard: &Observation) -> Vec<&'static str> {
     let anomalies = heard.events.iter().filter_map(|event| match event {
         WatchEvent::Anomaly { anomaly, .. } => Some(anomaly.name()),
         _ => None,
@@ -106,12 +106,12 @@ fn silence_from_the_start_is_said_once() {
 #[test]
 fn a_valid_advertisement_comes_out_as_it_was_sent() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    let heard = watcher.hear(10, A, &vrrp3(150));
+    let heard = watcher.receive(10, A, &vrrp3(150));
     let message = Message::Vrrp(vrrp3(150));
     assert_eq!(heard.valid, Some(ValidAdvert { router: 0, source: ip(A), message }));
     let holder = Holder { source: ip(A), priority: 150, since: at(10), heard: at(10) };
     assert_eq!(watcher.router(0).holder, Some(holder));
-    watcher.hear(1010, A, &vrrp3(150));
+    watcher.receive(1010, A, &vrrp3(150));
     assert_eq!(watcher.router(0).holder, Some(Holder { heard: at(1010), ..holder }));
     assert_eq!(watcher.router(0).valid, 2);
 }
@@ -119,10 +119,10 @@ fn a_valid_advertisement_comes_out_as_it_was_sent() {
 #[test]
 fn the_deadline_is_that_of_the_best_backup_heard() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, B, &vrrp3(200));
+    watcher.receive(0, B, &vrrp3(200));
     // Nobody else is known: a backup of priority 100 is assumed, skew 156/256 s.
     assert_eq!(watcher.poll_timeout(), Some(Time::ZERO + Duration::from_nanos(3_609_375_000)));
-    watcher.hear(100, A, &vrrp3(250));
+    watcher.receive(100, A, &vrrp3(250));
     // B is known now: skew 56/256 s.
     assert_eq!(watcher.poll_timeout(), Some(at(100) + Duration::from_nanos(3_218_750_000)));
 }
@@ -130,14 +130,14 @@ fn the_deadline_is_that_of_the_best_backup_heard() {
 #[test]
 fn a_resignation_counts_only_from_the_one_who_holds() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
-    assert!(watcher.hear(10, C, &vrrp3(0)).events.is_empty());
+    watcher.receive(0, A, &vrrp3(150));
+    assert!(watcher.receive(10, C, &vrrp3(0)).events.is_empty());
     assert_eq!(watcher.holder(), Some(ip(A)));
-    let heard = watcher.hear(20, A, &vrrp3(0));
+    let heard = watcher.receive(20, A, &vrrp3(0));
     assert_eq!(heard.events, [WatchEvent::Resigned { router: 0, holder: ip(A) }]);
     assert_eq!(watcher.holder(), None);
     assert_eq!(watcher.poll_timeout(), None);
-    let heard = watcher.hear(630, B, &vrrp3(100));
+    let heard = watcher.receive(630, B, &vrrp3(100));
     let gap = Some(Duration::from_millis(610));
     assert_eq!(heard.events, [WatchEvent::Appeared { router: 0, holder: ip(B), priority: 100, gap }]);
 }
@@ -145,13 +145,13 @@ fn a_resignation_counts_only_from_the_one_who_holds() {
 #[test]
 fn a_rival_takes_the_place_of_a_holder_that_resigns_or_lowers_itself() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
-    watcher.hear(100, B, &vrrp3(100));
+    watcher.receive(0, A, &vrrp3(150));
+    watcher.receive(100, B, &vrrp3(100));
     assert_eq!(watcher.router(0).rivals, [ip(B)]);
-    let heard = watcher.hear(1000, A, &vrrp3(50));
+    let heard = watcher.receive(1000, A, &vrrp3(50));
     assert_eq!(heard.events.len(), 2, "{:?}", heard.events);
     assert_eq!((watcher.holder(), &watcher.router(0).rivals[..]), (Some(ip(B)), &[ip(A)][..]));
-    let heard = watcher.hear(1100, B, &vrrp3(0));
+    let heard = watcher.receive(1100, B, &vrrp3(0));
     let (from, to) = (ip(B), ip(A));
     let change = Change::Resigned;
     assert_eq!(heard.events, [WatchEvent::Changed { router: 0, from, to, priority: 50, change }]);
@@ -163,13 +163,13 @@ fn the_last_word_of_a_preempted_holder_makes_no_second_holder() {
     for protocol in [Protocol::Vrrp3, Protocol::Vrrp2] {
         let mut watcher = watcher(protocol);
         let advert = |priority| if protocol == Protocol::Vrrp2 { vrrp2(priority) } else { vrrp3(priority) };
-        watcher.hear(0, A, &advert(100));
-        watcher.hear(300, B, &advert(150));
-        assert_eq!(watcher.hear(301, A, &advert(100)).events, [], "its last word");
+        watcher.receive(0, A, &advert(100));
+        watcher.receive(300, B, &advert(150));
+        assert_eq!(watcher.receive(301, A, &advert(100)).events, [], "its last word");
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(B)), 0));
         // The handover back, at once: the other one has a last word too.
-        watcher.hear(400, A, &advert(200));
-        assert_eq!(watcher.hear(401, B, &advert(150)).events, []);
+        watcher.receive(400, A, &advert(200));
+        assert_eq!(watcher.receive(401, B, &advert(150)).events, []);
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(A)), 0));
     }
 }
@@ -179,35 +179,35 @@ fn a_preempted_holder_that_goes_on_or_speaks_late_is_a_second_holder() {
     let second = WatchEvent::SecondHolder { router: 0, holder: ip(B), rival: ip(A) };
     let preempted = || {
         let mut watcher = watcher(Protocol::Vrrp3);
-        watcher.hear(0, A, &vrrp3(100));
-        watcher.hear(300, B, &vrrp3(150));
+        watcher.receive(0, A, &vrrp3(100));
+        watcher.receive(300, B, &vrrp3(150));
         watcher
     };
     let mut goes_on = preempted();
-    assert_eq!(goes_on.hear(301, A, &vrrp3(100)).events, []);
-    assert_eq!(goes_on.hear(302, A, &vrrp3(100)).events, std::slice::from_ref(&second), "two words");
+    assert_eq!(goes_on.receive(301, A, &vrrp3(100)).events, []);
+    assert_eq!(goes_on.receive(302, A, &vrrp3(100)).events, std::slice::from_ref(&second), "two words");
     let mut late = preempted();
-    late.hear(1300, B, &vrrp3(150));
-    assert_eq!(late.hear(1301, A, &vrrp3(100)).events, std::slice::from_ref(&second));
+    late.receive(1300, B, &vrrp3(150));
+    assert_eq!(late.receive(1301, A, &vrrp3(100)).events, std::slice::from_ref(&second));
     // One that speaks too often is not excused by the interval that it claims.
     let mut slow = preempted();
-    slow.hear(1300, B, &vrrp3(150));
+    slow.receive(1300, B, &vrrp3(150));
     let claim = Advertisement { interval_cs: 4095, ..vrrp3(100) };
-    assert_eq!(slow.hear(1301, A, &claim).events[..1], [second]);
+    assert_eq!(slow.receive(1301, A, &claim).events[..1], [second]);
     // CARP has no last word: who goes on speaking goes on holding.
     let mut ucarp = watcher(Protocol::Carp);
     ucarp.hear_carp(0, A, mac(A), &carp(100, 1));
     ucarp.hear_carp(300, B, mac(B), &carp(0, 9));
     assert_eq!(ucarp.hear_carp(301, A, mac(A), &carp(100, 2)).events.len(), 1);
     // Somebody else has no last word.
-    assert_eq!(preempted().hear(301, C, &vrrp3(100)).events.len(), 1);
+    assert_eq!(preempted().receive(301, C, &vrrp3(100)).events.len(), 1);
 }
 
 #[test]
 fn a_driver_that_comes_late_finds_the_same_state() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
-    watcher.hear(100, B, &vrrp3(100));
+    watcher.receive(0, A, &vrrp3(150));
+    watcher.receive(100, B, &vrrp3(100));
     let events = watcher.timeout(at(60_000));
     assert_eq!(events.len(), 2, "{events:?}");
     assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (None, 0));
@@ -217,27 +217,27 @@ fn a_driver_that_comes_late_finds_the_same_state() {
 #[test]
 fn an_interval_of_zero_makes_no_timer_of_zero() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &Advertisement { interval_cs: 0, ..vrrp3(150) });
+    watcher.receive(0, A, &Advertisement { interval_cs: 0, ..vrrp3(150) });
     assert!(watcher.poll_timeout().unwrap() > at(3000));
 }
 
 #[test]
 fn another_mac_with_other_content_is_forged_while_the_sender_is_heard() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     for forged in [vrrp3(0), vrrp3(200), Advertisement { interval_cs: 4095, ..vrrp3(150) }] {
         let heard = watcher.hear_from(1000, A, mac(C), &forged);
         assert_eq!((heard.discarded, heard.valid), (Some(Reason::Spoof), None));
     }
     assert_eq!(watcher.router(0).discarded["spoof"], 3);
     // The sender itself may say what it likes.
-    assert_eq!(watcher.hear(1100, A, &vrrp3(0)).discarded, None);
+    assert_eq!(watcher.receive(1100, A, &vrrp3(0)).discarded, None);
 }
 
 #[test]
 fn the_same_content_from_another_mac_is_accepted_but_does_not_move_the_binding() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     for second in 1..=2 {
         let heard = watcher.hear_from(second * 1000, A, mac(C), &vrrp3(150));
         assert!(heard.valid.is_some());
@@ -252,8 +252,8 @@ fn the_same_content_from_another_mac_is_accepted_but_does_not_move_the_binding()
 #[test]
 fn our_own_address_as_source_changes_nothing_and_is_an_alert() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
-    let heard = watcher.hear(10, OWN, &vrrp3(255));
+    watcher.receive(0, A, &vrrp3(150));
+    let heard = watcher.receive(10, OWN, &vrrp3(255));
     assert_eq!(heard.discarded, Some(Reason::OwnSource));
     assert_eq!(heard.events[0].severity(), crate::events::Severity::Alert);
     assert_eq!(watcher.holder(), Some(ip(A)));
@@ -274,7 +274,7 @@ fn version_2_is_checked_for_password_interval_and_addresses() {
         (right, None),
     ];
     for (advertisement, reason) in cases {
-        assert_eq!(watcher.hear(0, A, &advertisement).discarded, reason, "{advertisement:?}");
+        assert_eq!(watcher.receive(0, A, &advertisement).discarded, reason, "{advertisement:?}");
     }
 }
 
@@ -326,7 +326,7 @@ fn the_same_number_in_both_families_is_two_virtual_routers() {
     let v6: IpAddr = "fe80::5:1".parse().unwrap();
     let over_v6 = WatchSettings { addresses: vec![v6], ..settings(Protocol::Vrrp3) };
     let mut watcher = Watcher::new(vec![], vec![settings(Protocol::Vrrp3), over_v6]);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     let (source, destination) = ("fe80::1".parse().unwrap(), "ff02::12".parse().unwrap());
     let payload = Advertisement { addresses: vec![v6], ..vrrp3(100) }.emit(source, destination);
     let packet = ip::Packet { source, destination, hop_limit: 255, protocol: 112, payload: &payload };
@@ -339,27 +339,27 @@ fn the_same_number_in_both_families_is_two_virtual_routers() {
 #[test]
 fn unknown_virtual_routers_are_remembered_without_our_own_addresses() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    assert_eq!(watcher.heard_addresses().count(), 0);
+    assert_eq!(watcher.seen_addresses().count(), 0);
     let unknown = Advertisement { vrid: 7, addresses: vec![ip(200), ip(OWN)], ..vrrp3(100) };
-    let heard = watcher.hear(0, C, &unknown);
+    let heard = watcher.receive(0, C, &unknown);
     assert_eq!(heard.discarded, Some(Reason::UnknownId));
     assert_eq!(names(&heard), ["unknown-id", "own-address-claimed"]);
-    watcher.hear(0, A, &vrrp3(150));
-    watcher.hear(5, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
+    watcher.receive(5, A, &vrrp3(150));
     // Each with the time at which it was heard, not that of the question.
-    assert_eq!(watcher.heard_addresses().collect::<Vec<_>>(), [(ip(VIP), at(5)), (ip(200), at(0))]);
+    assert_eq!(watcher.seen_addresses().collect::<Vec<_>>(), [(ip(VIP), at(5)), (ip(200), at(0))]);
 }
 
 #[test]
 fn the_rhythm_is_that_of_the_holder_since_it_holds() {
     let mut watcher = watcher(Protocol::Vrrp3);
     for ms in [0, 1000, 2000, 4100] {
-        watcher.hear(ms, B, &vrrp3(100));
+        watcher.receive(ms, B, &vrrp3(100));
     }
     let rhythm = watcher.router(0).rhythm;
     assert_eq!((rhythm.adverts, rhythm.missed, rhythm.longest.as_millis()), (4, 1, 2100));
     assert!(rhythm.jitter > Duration::from_millis(60), "{:?}", rhythm.jitter);
-    watcher.hear(4200, A, &vrrp3(150));
+    watcher.receive(4200, A, &vrrp3(150));
     let rhythm = watcher.router(0).rhythm;
     assert_eq!((rhythm.adverts, rhythm.missed, rhythm.interval.as_millis()), (1, 0, 1000));
     // What is discarded has no part in it.
@@ -371,22 +371,25 @@ fn the_rhythm_is_that_of_the_holder_since_it_holds() {
 fn another_interval_is_named_and_counted_where_the_protocol_allows_it() {
     let mut watcher = watcher(Protocol::Vrrp3);
     let fast = Advertisement { interval_cs: 10, ..vrrp3(150) };
-    let heard = watcher.hear(0, A, &fast);
+    let heard = watcher.receive(0, A, &fast);
     assert_eq!((heard.valid.is_some(), &names(&heard)[..]), (true, &["other-interval"][..]));
-    assert_eq!(names(&watcher.hear(100, A, &fast)), [""; 0]);
+    assert_eq!(names(&watcher.receive(100, A, &fast)), [""; 0]);
     assert_eq!(watcher.router(0).anomalies.count("other-interval"), 2);
-    assert!(watcher.hear(200, A, &Advertisement { priority: 0, ..fast }).events.len() == 1, "a resignation");
+    assert!(
+        watcher.receive(200, A, &Advertisement { priority: 0, ..fast }).events.len() == 1,
+        "a resignation"
+    );
 }
 
 #[test]
 fn each_anomaly_is_counted_where_it_belongs_however_rarely_it_is_reported() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     for n in 0..1000 {
-        watcher.hear(n, OWN, &vrrp3(150));
-        watcher.hear(n, C, &Advertisement { vrid: 7, ..vrrp3(150) });
+        watcher.receive(n, OWN, &vrrp3(150));
+        watcher.receive(n, C, &Advertisement { vrid: 7, ..vrrp3(150) });
     }
-    watcher.hear(1000, B, &vrrp3(100));
+    watcher.receive(1000, B, &vrrp3(100));
     let of_router = &watcher.router(0).anomalies;
     assert_eq!((of_router.count("own-source"), of_router.count("second-holder")), (1000, 1));
     assert_eq!(watcher.anomalies().count("unknown-id"), 1000);
@@ -400,7 +403,7 @@ fn arp(from: Mac, address: IpAddr) -> Vec<u8> {
 }
 
 impl Watcher {
-    fn hear_arp(&mut self, ms: u64, mac: Mac) -> Heard {
+    fn hear_arp(&mut self, ms: u64, mac: Mac) -> Observation {
         self.packet(at(ms), mac, &arp(mac, ip(VIP)))
     }
 }
@@ -408,31 +411,31 @@ impl Watcher {
 #[test]
 fn who_has_the_address_beside_the_holder_is_named_once_the_holder_speaks_again() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     assert_eq!(watcher.hear_arp(100, mac(A)).answered, Some((0, ip(VIP), mac(A))));
     assert_eq!(watcher.hear_arp(200, mac(C)).events, []);
-    assert_eq!(names(&watcher.hear(1000, A, &vrrp3(150))), ["other-answers"]);
+    assert_eq!(names(&watcher.receive(1000, A, &vrrp3(150))), ["other-answers"]);
     let answers: Vec<(Mac, u64)> = watcher.router(0).answers.iter().map(|it| (it.mac, it.count)).collect();
     assert_eq!(answers, [(mac(A), 1), (mac(C), 1)]);
     assert_eq!(watcher.router(0).anomalies.count("other-answers"), 1);
     // A virtual MAC is everybody's.
     watcher.hear_arp(1100, Mac([0, 0, 0x5e, 0, 1, 51]));
-    assert_eq!(names(&watcher.hear(2000, A, &vrrp3(150))), [""; 0]);
+    assert_eq!(names(&watcher.receive(2000, A, &vrrp3(150))), [""; 0]);
     // Other addresses are nobody's business.
     let heard = watcher.packet(at(2100), mac(C), &arp(mac(C), ip(77)));
-    assert_eq!(heard, Heard::default());
+    assert_eq!(heard, Observation::default());
 }
 
 #[test]
 fn who_announces_and_then_takes_over_answers_for_nobody_else() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(100));
+    watcher.receive(0, A, &vrrp3(100));
     watcher.hear_arp(900, mac(B));
-    watcher.hear(901, B, &vrrp3(150));
-    assert_eq!(names(&watcher.hear(1900, B, &vrrp3(150))), [""; 0]);
+    watcher.receive(901, B, &vrrp3(150));
+    assert_eq!(names(&watcher.receive(1900, B, &vrrp3(150))), [""; 0]);
     // The one that was replaced goes on answering.
     watcher.hear_arp(2000, mac(A));
-    assert_eq!(names(&watcher.hear(2900, B, &vrrp3(150))), ["other-answers"]);
+    assert_eq!(names(&watcher.receive(2900, B, &vrrp3(150))), ["other-answers"]);
 }
 
 #[test]
@@ -457,13 +460,13 @@ fn two_macs_that_answer_in_turn_are_named_where_adverts_come_from_a_virtual_mac(
 #[test]
 fn a_flood_of_claims_is_bounded_and_moves_no_timer() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     let due = watcher.poll_timeout();
     for n in 0..5000_u32 {
         let [_, _, high, low] = n.to_be_bytes();
         watcher.hear_arp(1, Mac([2, 1, 0, 0, high, low]));
     }
-    assert_eq!(watcher.router(0).answers.len(), ANSWERS_KEPT);
+    assert_eq!(watcher.router(0).answers.len(), CLAIMANTS_MAX);
     assert_eq!(watcher.poll_timeout(), due);
     let malformed = watcher.packet(at(2), mac(C), &[0, 1, 8]);
     assert_eq!(malformed.discarded.map(Reason::name), Some("truncated"));
@@ -472,7 +475,7 @@ fn a_flood_of_claims_is_bounded_and_moves_no_timer() {
 #[test]
 fn memory_is_bounded_under_a_flood_and_the_holder_is_never_forgotten() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     for n in 0..2000_u32 {
         let [_, _, high, low] = n.to_be_bytes();
         let source = IpAddr::from([10, 9, high, low]);
@@ -490,7 +493,7 @@ fn memory_is_bounded_under_a_flood_and_the_holder_is_never_forgotten() {
     assert_eq!(watcher.router(0).rivals.len(), SENDERS_KEPT - 1);
     assert_eq!(watcher.router(0).valid, 2001);
     assert_eq!(watcher.strangers().len(), STRANGERS_KEPT);
-    assert!(watcher.heard_addresses().count() <= STRANGERS_KEPT * STRANGER_ADDRESSES_KEPT + 1);
+    assert!(watcher.seen_addresses().count() <= STRANGERS_KEPT * STRANGER_ADDRESSES_KEPT + 1);
     assert_eq!(watcher.discarded()["unknown-id"], 2000);
     assert!(watcher.suppressed() > 3000);
 }
@@ -498,18 +501,18 @@ fn memory_is_bounded_under_a_flood_and_the_holder_is_never_forgotten() {
 #[test]
 fn a_flood_of_anomalies_does_not_hide_a_change_of_the_holder() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     for n in 0..1000 {
         watcher.packet(at(1), mac(C), &[n as u8]);
     }
-    let heard = watcher.hear(2, B, &vrrp3(200));
+    let heard = watcher.receive(2, B, &vrrp3(200));
     assert!(matches!(heard.events[..], [WatchEvent::Changed { .. }]), "{:?}", heard.events);
 }
 
 #[test]
 fn unchanged_virtual_routers_keep_their_state_when_others_are_configured() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     let other = WatchSettings { id: 52, ..settings(Protocol::Vrrp3) };
     watcher.configure(vec![ip(OWN)], vec![other.clone(), settings(Protocol::Vrrp3)]);
     assert_eq!(watcher.router(1).holder.map(|holder| holder.source), Some(ip(A)));
@@ -562,15 +565,15 @@ fn an_advertisement_with_another_list_counts_if_the_lists_have_an_address_in_com
     for (protocol, right) in [(Protocol::Vrrp3, vrrp3(150)), (Protocol::Vrrp2, vrrp2(150))] {
         let mut watcher = watcher(protocol);
         let longer = Advertisement { addresses: vec![ip(101), ip(VIP), ip(OWN)], ..right.clone() };
-        let heard = watcher.hear(10, A, &longer);
+        let heard = watcher.receive(10, A, &longer);
         assert_eq!((names(&heard), heard.discarded), (vec!["address-mismatch"], None));
         assert_eq!((heard.valid.is_some(), watcher.holder()), (true, Some(ip(A))));
         let said = heard.events.iter().map(ToString::to_string).find(|said| said.contains("only")).unwrap();
         assert!(said.ends_with("; only the sender has 192.0.2.101, 192.0.2.9, from 192.0.2.1"), "{said}");
-        let mut virtual_addresses: Vec<_> = watcher.heard_addresses().map(|(address, _)| address).collect();
+        let mut virtual_addresses: Vec<_> = watcher.seen_addresses().map(|(address, _)| address).collect();
         virtual_addresses.sort_unstable();
         assert_eq!(virtual_addresses, [ip(VIP), ip(101)], "our own is none");
-        let twice = watcher.hear(1010, A, &Advertisement { addresses: vec![ip(VIP), ip(VIP)], ..right });
+        let twice = watcher.receive(1010, A, &Advertisement { addresses: vec![ip(VIP), ip(VIP)], ..right });
         assert_eq!((names(&twice), twice.valid.is_some()), (vec![], true));
     }
 }
@@ -578,7 +581,7 @@ fn an_advertisement_with_another_list_counts_if_the_lists_have_an_address_in_com
 #[test]
 fn an_advertisement_with_none_of_our_addresses_is_of_another_pair() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    let heard = watcher.hear(10, A, &Advertisement { addresses: vec![ip(101), ip(102)], ..vrrp3(150) });
+    let heard = watcher.receive(10, A, &Advertisement { addresses: vec![ip(101), ip(102)], ..vrrp3(150) });
     assert_eq!((names(&heard), heard.discarded), (vec!["address-mismatch"], Some(Reason::AddressMismatch)));
     assert_eq!(watcher.holder(), None);
     let said = heard.events[0].to_string();
@@ -590,13 +593,13 @@ fn an_advertisement_with_none_of_our_addresses_is_of_another_pair() {
 #[test]
 fn a_router_that_speaks_both_versions_is_no_junk() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    assert!(watcher.hear(0, A, &vrrp3(150)).valid.is_some());
+    assert!(watcher.receive(0, A, &vrrp3(150)).valid.is_some());
     for second in 0..20 {
-        let copy = watcher.hear(second * 1000 + 1, A, &vrrp2(150));
+        let copy = watcher.receive(second * 1000 + 1, A, &vrrp2(150));
         assert_eq!((copy.discarded, names(&copy)), (Some(Reason::VersionMismatch), vec![]));
-        assert!(watcher.hear(second * 1000 + 2, A, &vrrp3(150)).valid.is_some());
+        assert!(watcher.receive(second * 1000 + 2, A, &vrrp3(150)).valid.is_some());
     }
-    assert_eq!(names(&watcher.hear(20_000, B, &vrrp2(100))), ["version-mismatch"]);
+    assert_eq!(names(&watcher.receive(20_000, B, &vrrp2(100))), ["version-mismatch"]);
 }
 
 #[test]
@@ -614,7 +617,7 @@ fn a_peer_beyond_a_router_may_come_through_another_one() {
 #[test]
 fn a_router_that_changes_to_the_virtual_mac_may_change_its_priority_as_well() {
     let mut watcher = watcher(Protocol::Vrrp3);
-    watcher.hear(0, A, &vrrp3(150));
+    watcher.receive(0, A, &vrrp3(150));
     let virtual_mac = Mac([0, 0, 0x5e, 0, 1, 51]);
     assert_eq!(watcher.hear_from(500, A, virtual_mac, &vrrp3(200)).discarded, None);
     assert_eq!(watcher.hear_from(600, A, mac(C), &vrrp3(0)).discarded, Some(Reason::Spoof));

@@ -83,14 +83,14 @@ fn run(program: &str, arguments: &str) -> String {
 
 /// What a node has said.
 #[derive(Default)]
-struct Said {
+struct TransferMessage {
     views: Vec<VipView>,
     events: Vec<String>,
 }
 
 struct Node {
     child: Child,
-    said: Arc<Mutex<Said>>,
+    said: Arc<Mutex<TransferMessage>>,
 }
 
 impl Drop for Node {
@@ -167,7 +167,7 @@ impl Lab {
             .stdout(Stdio::piped())
             .spawn()
             .expect("a node starts");
-        let said = Arc::new(Mutex::new(Said::default()));
+        let said = Arc::new(Mutex::new(TransferMessage::default()));
         let (heard, output) = (Arc::clone(&said), child.stdout.take().expect("piped"));
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use crate::guard::lines::{self, BYE, GuardState};
 use crate::guard::{
-    HELD_MAX, LastWord, PEERS_MAX, RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation, WORD_LEN, seal_of,
+    DeathNotice, HELD_MAX, NOTICE_LEN, PEERS_MAX, RESIGNATION_MAX, RESIGNATIONS_MAX, Resignation, seal_of,
 };
 use crate::wire::Mac;
 
@@ -64,22 +64,22 @@ fn what_is_held_is_bounded() {
 fn a_last_word_is_understood_as_it_is_written_and_the_newest_counts() {
     let own: SocketAddr =
         "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe%4294967295]:65535".parse().expect("an address");
-    let (old, new) = (LastWord::new().expect("random"), LastWord::new().expect("random"));
+    let (old, new) = (DeathNotice::new().expect("random"), DeathNotice::new().expect("random"));
     assert_ne!(old.seal(), new.seal());
     let many = [own; PEERS_MAX + 3];
-    let text = lines::word(&old, own, &[]) + &lines::word(&new, own, &many);
-    let heard = told(&text).word.expect("a word");
-    assert_eq!((heard.word.seal(), heard.own, heard.peers.len()), (new.seal(), own, PEERS_MAX));
+    let text = lines::notice(&old, own, &[]) + &lines::notice(&new, own, &many);
+    let heard = told(&text).notice.expect("a word");
+    assert_eq!((heard.notice.seal(), heard.own, heard.peers.len()), (new.seal(), own, PEERS_MAX));
     assert_eq!(seal_of(&new.datagram()), Some(new.seal()));
     assert!(!format!("{new:?}").contains(&new.to_hex()), "it must not come into a log");
     for nonsense in ["word", "word 00 10.0.0.1:1", &format!("word {} 10.0.0.1", new.to_hex())] {
-        assert_eq!(told(&format!("{nonsense}\n")).word, None, "{nonsense}");
+        assert_eq!(told(&format!("{nonsense}\n")).notice, None, "{nonsense}");
     }
 }
 
 #[test]
 fn other_datagrams_are_no_last_words() {
-    let good = LastWord::new().expect("random").datagram();
+    let good = DeathNotice::new().expect("random").datagram();
     let mut other = good;
     other[0] ^= 1;
     assert_eq!(
@@ -87,7 +87,7 @@ fn other_datagrams_are_no_last_words() {
         [None; 4]
     );
     other = good;
-    other[WORD_LEN - 1] ^= 1;
+    other[NOTICE_LEN - 1] ^= 1;
     assert_ne!(seal_of(&other), seal_of(&good));
 }
 

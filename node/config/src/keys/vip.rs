@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use cygnet_ha::vip::auth::AuthMode;
-use cygnet_ha::vip::transfer::{AtDeadline, Patience};
+use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
 use cygnet_ha::vip::{DEFAULT_INTERVAL, MIN_TTL, Mode, Protocol};
 use cygnet_netlink::wire::vrrp::ChecksumForm;
 use toml::de::DeValue;
@@ -120,9 +120,9 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     drain_deadline = "1h"
     drain_deadline,
         read: Some(|vip, v| {
-            put(&mut vip.patience.deadline, v, |v| duration(v, Duration::from_secs(1)..=DRAIN_DEADLINE_MAX))
+            put(&mut vip.drain_policy.deadline, v, |v| duration(v, Duration::from_secs(1)..=DRAIN_DEADLINE_MAX))
         }),
-        show: |vip| vip.patience.deadline.show(), default: Some("none; connections continue until they end");
+        show: |vip| vip.drain_policy.deadline.show(), default: Some("none; connections continue until they end");
 
     /// The action for connections that still use the previous holder when `drain_deadline` expires.
     /// Values: `"close"` resets them; `"keep"` reports them once and lets them continue.
@@ -130,8 +130,8 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
     ///     drain_deadline = "1h"
     ///     at_deadline = "keep"
     at_deadline,
-        read: Some(|vip, v| put(&mut vip.patience.at_deadline, v, word::<AtDeadline>)),
-        show: |vip| vip.patience.deadline.and(vip.patience.at_deadline.show()),
+        read: Some(|vip, v| put(&mut vip.drain_policy.at_deadline, v, word::<AtDeadline>)),
+        show: |vip| vip.drain_policy.deadline.and(vip.drain_policy.at_deadline.show()),
         default: Some("`\"close\"`"), in_diff: InDiff::IfPresent;
 
     /// The shared password that authenticates CARP or VRRPv2 advertisements.
@@ -349,7 +349,7 @@ pub(crate) fn default_vip() -> Vip {
         interval: DEFAULT_INTERVAL,
         preempt: true,
         preempt_delay: Duration::ZERO,
-        patience: Patience::default(),
+        drain_policy: DrainPolicy::default(),
         password: None,
         auth: None,
         checksum: None,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
-use cygnet_ha::vip::transfer::Patience;
+use cygnet_ha::vip::transfer::DrainPolicy;
 use cygnet_ha::vip::{Mode, Protocol};
 use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
@@ -32,7 +32,7 @@ pub struct Vip {
     /// The delay before a node preempts.
     pub preempt_delay: Duration,
     /// How long connections may continue through the previous holder after a move.
-    pub patience: Patience,
+    pub drain_policy: DrainPolicy,
     /// The password: required to hold with CARP, optional with VRRPv2.
     pub password: Option<String>,
     /// VRRP: how advertisements are signed; `None`: not at all.

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cygnet_ha::vip::auth::{AuthMode, Freshness};
-use cygnet_ha::vip::transfer::{AtDeadline, Patience};
+use cygnet_ha::vip::transfer::{AtDeadline, DrainPolicy};
 use cygnet_ha::vip::{Mode, Protocol};
 use cygnet_netlink::wire::trailer::Key;
 use cygnet_netlink::wire::vrrp::ChecksumForm;
@@ -52,7 +52,7 @@ prop_compose! {
             interval: Duration::from_millis(centis * 10).min(Duration::from_millis(40_950)),
             preempt,
             preempt_delay: Duration::from_secs(if preempt { centis % 1000 } else { 0 }),
-            patience: Patience {
+            drain_policy: DrainPolicy {
                 for_connections_only: false,
                 deadline: (centis % 3 > 0).then(|| Duration::from_secs(centis)),
                 at_deadline: if centis % 3 > 1 { AtDeadline::Keep } else { AtDeadline::Close },

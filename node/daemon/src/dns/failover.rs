@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use cygnet_ha::state::Places;
+use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::time::Time;
 
 /// The time between two moves once all addresses were tried: each move is an entry in the log.
@@ -33,7 +33,7 @@ impl Failover {
     pub(super) fn next(
         &mut self,
         now: Time,
-        places: &Places,
+        places: &ResolvedAddresses,
         is_drained: impl Fn(IpAddr) -> bool,
     ) -> Option<Move> {
         if now.since(self.last) >= OUTAGE_ENDS_AFTER {
@@ -53,13 +53,14 @@ impl Failover {
 
 #[cfg(test)]
 mod tests {
-    use cygnet_ha::state::Place;
+    use cygnet_ha::state::ResolvedAddress;
 
     use super::*;
 
-    fn places(count: u8) -> Places {
-        let response: Vec<Place> = (0..count).map(|host| IpAddr::from([10, 0, 0, host]).into()).collect();
-        Places::default().renewed(&response, |_| false)
+    fn places(count: u8) -> ResolvedAddresses {
+        let response: Vec<ResolvedAddress> =
+            (0..count).map(|host| IpAddr::from([10, 0, 0, host]).into()).collect();
+        ResolvedAddresses::default().renewed(&response, |_| false)
     }
 
     #[test]

@@ -25,8 +25,8 @@ use cygnet_config::model::{ClusterConfig, Dns, Endpoint};
 use cygnet_ha::consensus::Status;
 use cygnet_ha::events::Severity;
 use cygnet_ha::names::FirstNames;
-use cygnet_ha::state::names::{BATCH_NAMES_MAX, LARGE_POOL_MAX, PLACES_MAX};
-use cygnet_ha::state::{LARGE_POOLS_LEVEL, Names, Places, SetNames};
+use cygnet_ha::state::names::{ADDRESSES_PER_NAME_MAX, BATCH_NAMES_MAX, LARGE_POOL_MAX};
+use cygnet_ha::state::{LARGE_POOLS_LEVEL, Names, ResolvedAddresses, SetNames};
 use cygnet_ha::time::{Time, milliseconds};
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::health::Health;
@@ -58,14 +58,14 @@ const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses that this node has found, and the log does not have yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    places: Places,
+    places: ResolvedAddresses,
     /// The log's addresses when they were found.
-    base: Option<Places>,
+    base: Option<ResolvedAddresses>,
 }
 
 impl Pending {
     /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
-    fn current(&self, agreed: Option<&Places>) -> Option<&Places> {
+    fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
         (self.base.as_ref() == agreed).then_some(&self.places)
     }
 }
@@ -75,7 +75,7 @@ pub(crate) struct HostNames {
     node: Arc<NodeContext>,
     own: watch::Sender<Arc<BTreeMap<String, Pending>>>,
     /// The addresses of the new names in a configuration that is about to be applied.
-    found: Mutex<BTreeMap<String, Places>>,
+    found: Mutex<BTreeMap<String, ResolvedAddresses>>,
     failing: Mutex<Vec<(String, Time, String)>>,
 }
 
@@ -85,13 +85,13 @@ impl HostNames {
     }
 
     /// The addresses of a name. `agreed` has those in the replicated log.
-    pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<Places> {
+    pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<ResolvedAddresses> {
         let agreed = agreed.get(name);
         self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
     }
 
     /// The addresses that were found for a new name of a configuration that is about to be applied.
-    pub(crate) fn found(&self, name: &str) -> Option<Places> {
+    pub(crate) fn found(&self, name: &str) -> Option<ResolvedAddresses> {
         lock(&self.found).get(name).cloned()
     }
 
@@ -249,7 +249,7 @@ impl Driver {
         }
     }
 
-    fn places(&self, name: &str) -> Places {
+    fn places(&self, name: &str) -> ResolvedAddresses {
         let agreed = Arc::clone(&self.node.replicated.borrow().names);
         self.hosts.places(name, &agreed).unwrap_or_default()
     }
@@ -294,7 +294,7 @@ impl Driver {
 
     /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of
     /// them, and be up from no other node. A drained server does not count as down, so its drain never moves.
-    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut Places) {
+    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut ResolvedAddresses) {
         let Some(dead) = places.first().map(|place| place.address) else { return };
         let state = Arc::clone(&self.node.replicated.borrow());
         let is_drained = |address: IpAddr| state.machines.get(address).is_some();
@@ -324,11 +324,11 @@ impl Driver {
 
     /// Proposes new addresses, and those found without a quorum. Until they are committed, they apply to this node
     /// alone.
-    async fn agree(&self, renewed: BTreeMap<String, Places>) {
+    async fn agree(&self, renewed: BTreeMap<String, ResolvedAddresses>) {
         let (own, agreed) = (&self.hosts.own, Arc::clone(&self.node.replicated.borrow().names));
         let current =
             |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
-        let mut all: BTreeMap<String, Places> = own.borrow().iter().filter_map(current).collect();
+        let mut all: BTreeMap<String, ResolvedAddresses> = own.borrow().iter().filter_map(current).collect();
         all.extend(renewed);
         let result = if self.node.log.status().quorum { propose(&self.node, &all).await } else { Ok(()) };
         if let Err(error) = &result {
@@ -337,7 +337,7 @@ impl Driver {
         if result.is_ok() && self.node.log.status().quorum {
             all.clear();
         }
-        let pending = |(name, places): (String, Places)| {
+        let pending = |(name, places): (String, ResolvedAddresses)| {
             let base = agreed.get(&name).cloned();
             (name, Pending { places, base })
         };
@@ -346,8 +346,8 @@ impl Driver {
 
     /// Records an event if the name has other addresses than before. New weights alone are none: some registries
     /// change them all the time.
-    fn report_change(&self, name: &str, before: &Places, now: &Places) {
-        let addresses = |places: &Places| -> Vec<String> {
+    fn report_change(&self, name: &str, before: &ResolvedAddresses, now: &ResolvedAddresses) {
+        let addresses = |places: &ResolvedAddresses| -> Vec<String> {
             let sorted: BTreeSet<IpAddr> = places.iter().map(|(_, place)| place.address).collect();
             sorted.iter().map(ToString::to_string).collect()
         };
@@ -401,10 +401,10 @@ async fn network() -> NetworkView {
 fn accept(
     node: &NodeContext,
     found: &Found,
-    before: &Places,
+    before: &ResolvedAddresses,
     uses: &Uses<'_>,
     known: &OwnAddresses,
-) -> Result<Places, String> {
+) -> Result<ResolvedAddresses, String> {
     let count = found.places.len();
     if count > uses.capacity() {
         return Err(format!("it has {count} addresses, and {} is the limit", uses.capacity()));
@@ -418,9 +418,9 @@ fn accept(
         ));
     }
     match &node.log.older_than(LARGE_POOLS_LEVEL)[..] {
-        [older, ..] if count > PLACES_MAX => {
-            Err(format!("it has {count} addresses, and {older} may be too old for more than {PLACES_MAX}"))
-        }
+        [older, ..] if count > ADDRESSES_PER_NAME_MAX => Err(format!(
+            "it has {count} addresses, and {older} may be too old for more than {ADDRESSES_PER_NAME_MAX}"
+        )),
         _ => Ok(places),
     }
 }
@@ -428,9 +428,10 @@ fn accept(
 /// Proposes addresses of names, in entries of a bounded size.
 async fn propose(
     node: &NodeContext,
-    names: &BTreeMap<String, Places>,
+    names: &BTreeMap<String, ResolvedAddresses>,
 ) -> Result<(), cygnet_ha::consensus::ProposeError> {
-    let all: Vec<(&str, &Places)> = names.iter().map(|(name, places)| (name.as_str(), places)).collect();
+    let all: Vec<(&str, &ResolvedAddresses)> =
+        names.iter().map(|(name, places)| (name.as_str(), places)).collect();
     let largest = names.values().map(|places| places.numbered.len()).max().unwrap_or(0);
     for some in all.chunks((LARGE_POOL_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX)) {
         node.log.set_names(SetNames::new(some.iter().copied())).await?;
@@ -461,8 +462,9 @@ mod tests {
 
     #[test]
     fn addresses_found_without_a_quorum_yield_to_a_log_that_has_changed() {
-        let [old, own, new] = [1, 2, 3]
-            .map(|host| Places::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false));
+        let [old, own, new] = [1, 2, 3].map(|host| {
+            ResolvedAddresses::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false)
+        });
         let pending = Pending { places: own.clone(), base: Some(old.clone()) };
         assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cygnet_config::model::ClusterConfig;
 use cygnet_config::{CLUSTER_FILE, Problem, host_names, locate, mistyped_addresses, parse_cluster};
-use cygnet_ha::state::Places;
+use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
 
@@ -56,14 +56,15 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     let mut lookups = JoinSet::new();
     for name in new.keys() {
         let (resolver, name) = (Arc::clone(&resolver), (*name).to_owned());
-        lookups
-            .spawn(async move { (name.clone(), resolver.resolve(&name, &Places::default(), timeout).await) });
+        lookups.spawn(async move {
+            (name.clone(), resolver.resolve(&name, &ResolvedAddresses::default(), timeout).await)
+        });
     }
     let (mut all, mut problems) = (BTreeMap::new(), Vec::new());
     for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
         let uses = &new[name.as_str()];
         let places = match found {
-            Ok(found) => accept(&hosts.node, &found, &Places::default(), uses, &known),
+            Ok(found) => accept(&hosts.node, &found, &ResolvedAddresses::default(), uses, &known),
             Err(failure) if failure.is_temporary() => continue,
             Err(failure) => Err(failure.reason()),
         };

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cygnet_config::model::{ClusterConfig, DataPath, Server, Service};
 use cygnet_config::{KERNEL_SERVERS_MAX, all_servers, expands_to_many, numbered_name};
 use cygnet_ha::state::names::LARGE_POOL_MAX;
-use cygnet_ha::state::{Admin, Place, Places, Slot};
+use cygnet_ha::state::{Admin, ResolvedAddress, ResolvedAddresses, Slot};
 
 use crate::cluster::replica::Replicated;
 
@@ -50,7 +50,12 @@ impl Uses<'_> {
     }
 
     /// The name's addresses after a response. The number of a drained machine goes to no other.
-    pub(super) fn renew(&self, before: &Places, response: &[Place], state: &Replicated) -> Places {
+    pub(super) fn renew(
+        &self,
+        before: &ResolvedAddresses,
+        response: &[ResolvedAddress],
+        state: &Replicated,
+    ) -> ResolvedAddresses {
         let mut places = before.renewed(response, |number| {
             let owner = before.numbered.get(number).and_then(Slot::owner);
             let is_machine_drained = owner.is_some_and(|owner| state.machines.get(owner.address).is_some());
@@ -60,7 +65,7 @@ impl Uses<'_> {
             })
         });
         // A server that must change its address anyway avoids drained machines.
-        let address = |places: &Places| places.first().map(|place| place.address);
+        let address = |places: &ResolvedAddresses| places.first().map(|place| place.address);
         if address(&places) != address(before) {
             let in_service = places.iter().find(|(_, place)| state.machines.get(place.address).is_none());
             places.first = in_service.map_or(places.first, |(number, _)| number);
@@ -75,7 +80,10 @@ impl Uses<'_> {
     }
 
     /// The servers of the entries that use all addresses: service and name.
-    pub(super) fn numbered<'a>(&'a self, places: &'a Places) -> impl Iterator<Item = (&'a str, String)> {
+    pub(super) fn numbered<'a>(
+        &'a self,
+        places: &'a ResolvedAddresses,
+    ) -> impl Iterator<Item = (&'a str, String)> {
         self.pools().flat_map(move |(service, entry)| {
             places.iter().map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
         })

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use cygnet_ha::state::Place;
+use cygnet_ha::state::ResolvedAddress;
 
 /// This node's own addresses, to which no host name may lead.
 #[derive(Clone, Debug, Default)]
@@ -21,7 +21,7 @@ pub(super) struct OwnAddresses {
 /// # Errors
 /// The reason why they cannot be used.
 pub(super) fn validate(
-    places: &[Place],
+    places: &[ResolvedAddress],
     is_own: bool,
     ports: &[u16],
     known: &OwnAddresses,
@@ -73,8 +73,10 @@ mod tests {
             virtual_addresses: ["10.0.0.100".parse().unwrap()].into(),
             listeners: ["10.0.0.1:80".parse().unwrap()].into(),
         };
-        let places: Vec<Place> =
-            addresses.iter().map(|address| Place::from(address.parse::<IpAddr>().unwrap())).collect();
+        let places: Vec<ResolvedAddress> = addresses
+            .iter()
+            .map(|address| ResolvedAddress::from(address.parse::<IpAddr>().unwrap()))
+            .collect();
         validate(&places, is_own, &[80], &known)
     }
 

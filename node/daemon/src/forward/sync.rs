@@ -45,7 +45,7 @@ type Frames = mpsc::Receiver<(u64, Vec<u8>)>;
 pub(crate) async fn run(handles: Handles) {
     let Handles { node, traffic, state, .. } = &handles;
     let (Some(mut frames), Some(mut log)) =
-        (node.log.told_connections(), ConnectionLog::new(&traffic.workers))
+        (node.log.connection_frames(), ConnectionLog::new(&traffic.workers))
     else {
         return std::future::pending().await;
     };
@@ -247,7 +247,7 @@ impl<'h> Driver<'h> {
         let Output { frames, steps } = self.machine.poll(now);
         for (node, frame) in frames {
             // The next comparison finds a lost frame.
-            let _ = self.handles.node.log.tell_connections(node, frame);
+            let _ = self.handles.node.log.send_connections(node, frame);
         }
         for step in steps {
             match step {

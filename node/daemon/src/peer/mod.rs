@@ -125,7 +125,7 @@ impl Peers {
     fn send(&self, to: u64, envelope: &Envelope) -> bool {
         let Some(frames) = serde_json::to_vec(envelope).ok().and_then(fragment::split) else { return false };
         let _together = lock(&self.sending);
-        frames.iter().all(|frame| self.node.log.say(Some(to), frame))
+        frames.iter().all(|frame| self.node.log.send_election(Some(to), frame))
     }
 
     /// Takes a message of another node if it is a request or a response, and returns whether it is. `handle` serves a
@@ -214,7 +214,7 @@ mod tests {
             let envelope: Envelope = serde_json::from_str(text).unwrap();
             assert_eq!(serde_json::to_string(&envelope).unwrap(), text);
             assert_eq!(text.as_bytes()[0], FIRST_BYTE);
-            assert_eq!(cygnet_ha::vip::peers::word::Word::decode(text.as_bytes()), None);
+            assert_eq!(cygnet_ha::vip::peers::message::PeerMessage::decode(text.as_bytes()), None);
         }
     }
 }

@@ -30,7 +30,7 @@ pub(crate) fn start() -> io::Result<()> {
         .with_target(false);
     let started = if journal::is_stderr() {
         panic::set_hook(Box::new(|panic| {
-            journal::tell(Priority::Error, &describe_panic(panic, &Backtrace::capture()));
+            journal::log(Priority::Error, &describe_panic(panic, &Backtrace::capture()));
         }));
         log.event_format(Prioritised(format().without_time().with_target(false).with_ansi(false))).try_init()
     } else {
@@ -43,7 +43,7 @@ pub(crate) fn start() -> io::Result<()> {
 
 /// Reports why the node has ended, when none of its parts runs any more.
 pub(crate) fn log_exit(error: &anyhow::Error) {
-    journal::tell(Priority::Error, &format!("error: {error:#}"));
+    journal::log(Priority::Error, &format!("error: {error:#}"));
 }
 
 /// Describes a panic as the standard library does.

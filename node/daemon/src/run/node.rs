@@ -278,11 +278,13 @@ impl Node {
 
     /// Passes the messages of other nodes to the features or to the elections.
     async fn receive_messages(self: Arc<Self>) {
-        let Some(mut messages) = self.context.log.words() else { return std::future::pending().await };
+        let Some(mut messages) = self.context.log.election_messages() else {
+            return std::future::pending().await;
+        };
         while let Some((from, message)) = messages.recv().await {
             let is_request = self.peers.receive(from, &message, |request| self.clone().serve_peer(request));
             if let Some(vips) = self.context.vips.as_ref().filter(|_| !is_request) {
-                vips.hear(from, message);
+                vips.receive(from, message);
             }
         }
     }

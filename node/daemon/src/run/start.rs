@@ -12,7 +12,7 @@ use cygnet_config::{parse_cluster, virtual_source};
 use cygnet_ha::consensus;
 use cygnet_ha::events::EventLog;
 use cygnet_ha::state::FEATURE_LEVEL;
-use cygnet_ha::vip::driver::{DriverSettings, Say, VipHandle};
+use cygnet_ha::vip::driver::{DriverSettings, SendMessage, VipHandle};
 use cygnet_netlink::guard::Guard;
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan::Registry;
@@ -181,7 +181,7 @@ fn open_elections(
         .then(|| Guard::spawn(Path::new("/proc/self/exe"), &["guard"]).context("cannot start the guard"))
         .transpose()?;
     let sender = log.clone();
-    let say: Say = Box::new(move |to, word| sender.say(to, word));
+    let say: SendMessage = Box::new(move |to, message| sender.send_election(to, message));
     let settings = DriverSettings { guard, events: events.clone(), own_fixed, say: Some(say), succeeds };
     VipHandle::start(settings).context("cannot start the elections; they need CAP_NET_ADMIN and CAP_NET_RAW")
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cygnet_ha::events::{Event, Severity};
 use cygnet_ha::vip::transfer::AtDeadline;
-use cygnet_ha::vip::{AnomalyView, AnswerView, LeftView, Role, SendsOnView};
+use cygnet_ha::vip::{AnomalyView, ClaimantView, LeftView, Role, SendsOnView};
 use serde_json::Value;
 
 use super::{Ran, Served, Terminal, run, run_on};
@@ -29,7 +29,7 @@ fn what_is_wrong_on_the_wire_stands_below_the_addresses() {
         wire.interval_us = Some(1_000_000);
         wire.jitter_us = Some(1_250);
         wire.missed = 4;
-        wire.answers = vec![AnswerView { mac: "02:00:00:00:00:0c".into(), heard_ms: 500, count: 9 }];
+        wire.answers = vec![ClaimantView { mac: "02:00:00:00:00:0c".into(), heard_ms: 500, count: 9 }];
     }
     let ran = run(&served, &["vip", "status"]);
     let below: Vec<&str> = ran.out.lines().skip(2).collect();

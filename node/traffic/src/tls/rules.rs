@@ -4,7 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cygnet_config::model::{TlsListen, TlsVersion};
-use cygnet_netlink::ssl::{TicketKeys, ask_clients, set_ciphersuites, set_num_tickets, set_ticket_keys};
+use cygnet_netlink::ssl::{
+    TicketKeys, request_client_certificates, set_ciphersuites, set_num_tickets, set_ticket_keys,
+};
 use openssl::error::ErrorStack;
 use openssl::ssl::{
     AlpnError, SslContext, SslContextBuilder, SslContextRef, SslMethod, SslMode, SslOptions,
@@ -130,7 +132,10 @@ impl Rules<'_> {
         context.set_cert_store(authorities.store()?);
         context.set_client_ca_list(authorities.names()?);
         let required = SslVerifyMode::PEER | SslVerifyMode::FAIL_IF_NO_PEER_CERT;
-        ask_clients(context, if self.listen.client_required { required } else { SslVerifyMode::PEER });
+        request_client_certificates(
+            context,
+            if self.listen.client_required { required } else { SslVerifyMode::PEER },
+        );
         Ok(())
     }
 

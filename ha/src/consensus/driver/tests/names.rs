@@ -3,7 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
-use crate::state::{NAMES_LEVEL, Place, Places, SetNames};
+use crate::state::{NAMES_LEVEL, ResolvedAddress, ResolvedAddresses, SetNames};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_configuration_with_host_names_waits_until_all_nodes_know_them() {
@@ -25,7 +25,8 @@ async fn a_configuration_with_host_names_waits_until_all_nodes_know_them() {
         one.handle().status().quorum && one.handle().older_than(NAMES_LEVEL).is_empty()
     })
     .await;
-    let places = Places::default().renewed(&[Place::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
+    let places = ResolvedAddresses::default()
+        .renewed(&[ResolvedAddress::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
     one.handle().set_names(SetNames::new([("db1.example.org", &places)])).await.unwrap();
     one.handle().put_config(named()).await.unwrap();
     two.stop().await;

@@ -10,7 +10,7 @@ use tokio::net::TcpListener;
 
 use super::{Seen, config, own_address, settings, wait};
 use crate::consensus::frame::{Frame, HEADER, decode, decode_header};
-use crate::consensus::limits::{ANSWER_TIMEOUT, NO_QUORUM_WAIT, STOP_TIMEOUT};
+use crate::consensus::limits::{NO_QUORUM_WAIT, REPLY_TIMEOUT, STOP_TIMEOUT};
 use crate::consensus::{Applied, Handle, Member, ProposeError, Settings};
 use crate::state::{ClientFact, State};
 
@@ -100,7 +100,7 @@ async fn a_raft_thread_that_hangs_is_shown_and_neither_a_change_nor_the_end_wait
     let (release, hold) = sync_channel(0);
     let handle = start(alone(dir.path()), Hanging(Mutex::new(hold)));
     wait("a leader", || handle.status().quorum).await;
-    let asked = tokio::time::timeout(2 * ANSWER_TIMEOUT, handle.put_config(config("one"))).await;
+    let asked = tokio::time::timeout(2 * REPLY_TIMEOUT, handle.put_config(config("one"))).await;
     let error = asked.expect("an answer in time").unwrap_err();
     assert!(matches!(error, ProposeError::Timeout { undecided: true, .. }), "{error}");
     let status = handle.status();

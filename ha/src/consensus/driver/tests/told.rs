@@ -13,15 +13,15 @@ use crate::time::Time;
 async fn frames_about_connections_reach_nodes_with_traffic_in_order() {
     let mut cluster = Cluster::new(3, Some(3));
     cluster.settled().await;
-    let mut told = cluster.handle(2).told_connections().expect("not taken yet");
-    assert!(cluster.handle(2).told_connections().is_none(), "there is one listener");
+    let mut told = cluster.handle(2).connection_frames().expect("not taken yet");
+    assert!(cluster.handle(2).connection_frames().is_none(), "there is one listener");
     assert_eq!(cluster.handle(1).connected(), BTreeSet::from([2]), "the witness is told nothing");
     for byte in 0..20 {
-        assert!(cluster.handle(1).tell_connections(2, vec![byte; 60_000]));
+        assert!(cluster.handle(1).send_connections(2, vec![byte; 60_000]));
         assert_eq!(told.recv().await, Some((1, vec![byte; 60_000])));
     }
     assert!(
-        !cluster.handle(1).tell_connections(2, vec![0; 70_000]),
+        !cluster.handle(1).send_connections(2, vec![0; 70_000]),
         "an older node would close the connection"
     );
     cluster.stop_all().await;
@@ -41,7 +41,7 @@ async fn drive(
         assert!(began.elapsed() < PATIENCE, "{:?}", machine.figures(now()));
         machine.connected(now(), &handle.connected());
         for (node, frame) in machine.poll(now()).frames {
-            handle.tell_connections(node, frame);
+            handle.send_connections(node, frame);
         }
         let pause = machine.due().since(now()).min(Duration::from_millis(20));
         if let Ok(Some((from, frame))) = tokio::time::timeout(pause, told.recv()).await {
@@ -64,7 +64,7 @@ async fn a_node_that_joins_is_told_a_hundred_thousand_connections_and_the_log_go
         let connection = Connection { transport: Transport::Tcp, client, service, server, source: client };
         holder.begun(Time(1), &connection);
     }
-    let [to_holder, to_other] = [1, 2].map(|id| cluster.handle(id).told_connections().unwrap());
+    let [to_holder, to_other] = [1, 2].map(|id| cluster.handle(id).connection_frames().unwrap());
     let before = Instant::now();
     let telling = async {
         let all = |node: &NodeFigures| node.knows_all && node.knows == u64::from(COUNT);

@@ -18,7 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 
 /// One that can serve, and looks at no interface yet.
 fn driver(kernel: &Runtime, succeeds: Option<BTreeSet<String>>) -> Driver {
-    let (handle, outputs, _) = VipHandle::door();
+    let (handle, outputs, _) = VipHandle::channel();
     handle.configure(vec![VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, vec![VIP])]);
     handle.set_ready(true, "");
     let settings = DriverSettings {
@@ -57,7 +57,7 @@ fn a_kernel_that_keeps_a_change_waiting_does_not_keep_the_elections_waiting() {
             assert!(driver.address_changed(done).is_none() && !driver.addresses.is_busy());
             let events = driver.events.after(0);
             assert!(events.last().is_some_and(|event| event.what.ends_with(connection)), "{events:#?}");
-            driver.kernel_answer(Err(io::Error::other("no answer"))).expect_err("no answer");
+            driver.finish_exchange(Err(io::Error::other("no answer"))).expect_err("no answer");
         }
     });
 }

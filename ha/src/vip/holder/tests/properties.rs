@@ -12,7 +12,7 @@ enum Input {
     Timeout,
     Heir(bool),
     Take,
-    Bereft(bool),
+    Orphaned(bool),
     Stop,
 }
 
@@ -30,7 +30,7 @@ fn input() -> impl Strategy<Value = Input> {
         8 => Just(Input::Timeout),
         1 => any::<bool>().prop_map(Input::Heir),
         1 => Just(Input::Take),
-        1 => any::<bool>().prop_map(Input::Bereft),
+        1 => any::<bool>().prop_map(Input::Orphaned),
         1 => Just(Input::Stop),
     ]
 }
@@ -52,11 +52,11 @@ fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presen
         Input::Advert(priority) => holder.advert(*now, PEER, &advert(priority)),
         Input::Stop => holder.stop(*now, "bye"),
         Input::Heir(set) => {
-            let _ = holder.set_heir(set.then_some(PEER));
+            let _ = holder.set_successor(set.then_some(PEER));
             Vec::new()
         }
         Input::Take => holder.take(*now, PEER).unwrap_or_default(),
-        Input::Bereft(at_once) => holder.bereft(*now, PEER, at_once, Reason::Died(PEER)),
+        Input::Orphaned(at_once) => holder.holder_gone(*now, PEER, at_once, Reason::Died(PEER)),
         Input::Timeout => {
             *now = holder.poll_timeout().map_or(*now, |due| due.max(*now));
             holder.timeout(*now)
@@ -114,7 +114,7 @@ proptest! {
                 let all = kernel.iter().all(|one| one.exact);
                 prop_assert!(all || holder.lacks_address() || holder.speaker.listens().is_some());
             } else if holder.is_ours() {
-                let remembered = |place: &Place| !place.ours || place.remove_retry.is_some();
+                let remembered = |place: &AddressSlot| !place.ours || place.remove_retry.is_some();
                 prop_assert!(
                     holder.lingers() || holder.places.iter().all(remembered),
                     "an address of ours is forgotten"

@@ -22,7 +22,7 @@ fn beside(priority: u8, lost_there: usize) -> Sight {
 /// Looks every 100 ms from here to there; the priority at the end.
 fn looks(ranking: &mut Ranking, (from, to): (u64, u64), own: usize, holds: bool, sight: &Sight) -> u8 {
     for now in (from..=to).step_by(100) {
-        ranking.look(ms(now), &lost(own), holds, false, sight);
+        ranking.update(ms(now), &lost(own), holds, false, sight);
     }
     ranking.priority(150)
 }
@@ -80,7 +80,7 @@ fn what_is_held_is_handed_to_the_better_node_and_again_when_that_did_not_take_it
     let mut asked = Vec::new();
     for now in (0..10_000).step_by(100) {
         let busy = now < 4_000;
-        let looked = ranking.look(ms(now), &lost(1), true, busy, &beside(100, 0));
+        let looked = ranking.update(ms(now), &lost(1), true, busy, &beside(100, 0));
         asked.extend(looked.hand_over.map(|to| (now, to)));
     }
     assert_eq!(asked, [(4_000, 2), (9_000, 2)]);
@@ -100,7 +100,7 @@ impl Segment {
         Self { nodes, holder: 0, words: words.to_vec(), moves: Vec::new() }
     }
 
-    fn hear(&self, one: usize, other: usize) -> bool {
+    fn receive(&self, one: usize, other: usize) -> bool {
         self.words.contains(&(one.min(other), one.max(other)))
     }
 
@@ -113,13 +113,13 @@ impl Segment {
                 Rival { node, name, priority: ranking.priority(*base), fitness: lost(*services) }
             };
             let sight = Sight {
-                rivals: others.iter().filter(|other| self.hear(which, **other)).map(rival).collect(),
-                unsure: others.iter().any(|other| !self.hear(which, *other)),
+                rivals: others.iter().filter(|other| self.receive(which, **other)).map(rival).collect(),
+                unsure: others.iter().any(|other| !self.receive(which, *other)),
                 certain: false,
                 lowest: 90,
             };
             let (holds, own) = (self.holder == which, lost(self.nodes[which].2));
-            let looked = self.nodes[which].0.look(ms(now), &own, holds, false, &sight);
+            let looked = self.nodes[which].0.update(ms(now), &own, holds, false, &sight);
             if let Some(to) = looked.hand_over {
                 self.take(now, to as usize);
             }

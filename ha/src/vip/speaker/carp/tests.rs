@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::vip::Role;
-use crate::vip::speaker::{ANSWER_SPACING, CROSSING_MAX, Spoken};
+use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, Spoken};
 
 mod company;
 
@@ -70,14 +70,14 @@ fn sent(actions: &[Action]) -> Vec<(u8, u8)> {
 
 #[test]
 fn what_the_giver_said_before_it_heard_its_heir_is_no_claim() {
-    let mut heir = backup(settings(128));
+    let mut successor = backup(settings(128));
     let taken = ms(2_000);
-    heir.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
-    assert_eq!(heir.take(taken, LOW)[0], Action::BecomeActive(Reason::Inherits(LOW)));
-    assert_eq!(heir.advert(taken + Duration::from_micros(400), LOW, &advert(0, 1, 0).into()), []);
-    assert_eq!(heir.role(), Role::Active);
-    heir.advert(taken + CROSSING_MAX, LOW, &advert(0, 1, 0).into());
-    assert_eq!(heir.role(), Role::Standby);
+    successor.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
+    assert_eq!(successor.take(taken, LOW)[0], Action::BecomeActive(Reason::Inherits(LOW)));
+    assert_eq!(successor.advert(taken + Duration::from_micros(400), LOW, &advert(0, 1, 0).into()), []);
+    assert_eq!(successor.role(), Role::Active);
+    successor.advert(taken + CROSSING_MAX, LOW, &advert(0, 1, 0).into());
+    assert_eq!(successor.role(), Role::Standby);
 }
 
 #[test]
@@ -258,7 +258,7 @@ fn a_flood_of_claims_is_answered_at_a_bounded_rate_and_not_forgotten() {
         assert!(speaker.advert(now, HIGH, &claim.into()).is_empty());
     }
     let due = speaker.poll_timeout().expect("an answer is owed");
-    assert_eq!(due, now + ANSWER_SPACING);
+    assert_eq!(due, now + CLAIM_RESPONSE_SPACING);
     assert!(matches!(speaker.timeout(due)[..], [Action::Announce, Action::Send(_)]));
 }
 
@@ -345,10 +345,10 @@ fn preemption_and_password_change_in_place_and_a_worse_master_is_left_alone_from
     assert_eq!(speaker.role(), Role::Active);
     // One of a group that would preempt, and waits for leave.
     let mut waiting = backup(settings(0));
-    waiting.ask_before(true);
+    waiting.require_consent(true);
     waiting.advert(ms(500), LOW, &advert(0, 1, 100).into());
-    assert!(waiting.wish().is_some());
+    assert!(waiting.takeover_request().is_some());
     assert_eq!(waiting.retune(ms(600), Spoken::Carp(Settings { preempt: false, ..settings(0) })), []);
-    assert_eq!(waiting.wish(), None);
+    assert_eq!(waiting.takeover_request(), None);
     assert_eq!(waiting.poll_timeout(), Some(ms(600) + waiting.down_interval()));
 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vip::speaker::{ANSWER_SPACING, CROSSING_MAX, STALL_MIN, Spoken};
+use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, STALL_MIN, Spoken};
 
 mod retuned;
 mod simulated;
@@ -345,20 +345,20 @@ fn an_active_router_gives_way_to_a_higher_priority_and_repeats_its_claim() {
 
 #[test]
 fn what_the_giver_said_before_it_heard_its_heir_is_no_claim() {
-    let mut heir = backup(100);
+    let mut successor = backup(100);
     let taken = ms(2_000);
-    heir.advert(ms(1_900), LOW, &advert(150, 100).into());
-    let actions = heir.take(taken, LOW);
+    successor.advert(ms(1_900), LOW, &advert(150, 100).into());
+    let actions = successor.take(taken, LOW);
     assert_eq!(actions[0], Action::BecomeActive(Reason::Inherits(LOW)));
     // It was sent when the heir's first advert was under way.
-    assert_eq!(heir.advert(taken + Duration::from_micros(400), LOW, &advert(150, 100).into()), []);
-    assert_eq!(heir.role(), Role::Active);
+    assert_eq!(successor.advert(taken + Duration::from_micros(400), LOW, &advert(150, 100).into()), []);
+    assert_eq!(successor.role(), Role::Active);
     // A better one from elsewhere is one; and whoever goes on after that has not let go.
-    let mut other = heir.clone();
+    let mut other = successor.clone();
     assert_eq!(other.advert(taken + Duration::from_millis(1), HIGH, &advert(150, 100).into()).len(), 2);
     assert_eq!(other.role(), Role::Standby);
-    heir.advert(taken + CROSSING_MAX, LOW, &advert(150, 100).into());
-    assert_eq!(heir.role(), Role::Standby);
+    successor.advert(taken + CROSSING_MAX, LOW, &advert(150, 100).into());
+    assert_eq!(successor.role(), Role::Standby);
 }
 
 #[test]
@@ -464,7 +464,7 @@ fn a_backup_that_was_kept_waiting_itself_listens_for_an_interval_before_it_takes
     assert_eq!(sent(&in_time), [100], "no later than half an interval");
     let late = due + Duration::from_millis(501);
     let (mut alone, mut now) = (waiting.clone(), late);
-    for _ in 0..PATIENCE {
+    for _ in 0..EXTRA_INTERVALS_MAX {
         assert!(alone.timeout(now).is_empty());
         assert_eq!(alone.poll_timeout(), Some(now + Duration::from_secs(1)));
         now = now + Duration::from_millis(1501);

@@ -3,15 +3,15 @@
 use super::*;
 
 /// Which node has the address.
-type Place = Option<usize>;
+type Owner = Option<usize>;
 
 /// The first node has lost the address, and has so many connections.
-fn lost(flows: u16, to: Place) -> Pair {
+fn lost(flows: u16, to: Owner) -> Pair {
     let mut pair = Pair::new(0);
     pair.to = [VecDeque::new(), VecDeque::new()];
     pair.live[0] = (0..flows).map(|number| flow(1000 + number)).collect();
     pair.active = [to == Some(0), to == Some(1)];
-    let (giver, given) = Giver::begin_unasked(pair.now);
+    let (giver, given) = TransferSource::begin_external(pair.now);
     pair.giver = Some(giver);
     assert_eq!(pair.wanted(0), Wanted { loopback: true, ..Wanted::default() }, "at once");
     pair.given(given);
@@ -44,7 +44,7 @@ fn withheld(pair: &Pair, here: Duration) -> bool {
 
 fn ends_with_the_last_connection(mut pair: Pair) {
     pair.live[0].clear();
-    run(&mut pair, STRAGGLERS + 2 * LOOK_EVERY);
+    run(&mut pair, STRAGGLERS + 2 * POLL_INTERVAL);
     pair.standings();
     assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended {"), "{:?}", pair.told);
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
@@ -67,7 +67,7 @@ fn a_new_holder_that_has_it_already_learns_all_and_resets_again() {
     assert!(pair.told.is_empty() && !withheld(&pair, Duration::ZERO), "{:?}", pair.told);
     assert_eq!(pair.wanted(0), Wanted { loopback: true, hand: Hand::Silent, forward: false });
     assert_eq!(pair.wanted(1), Wanted { forward: true, ..Wanted::default() });
-    run(&mut pair, LOOK_EVERY);
+    run(&mut pair, POLL_INTERVAL);
     assert_eq!(pair.wanted(0).hand, Hand::Known, "if it comes back, new connections are not sent away");
     ends_with_the_last_connection(pair);
 }
@@ -82,7 +82,7 @@ fn until_the_new_holder_has_it_the_old_one_serves_who_comes_there() {
     pair.active[1] = true;
     run(&mut pair, Duration::from_millis(200));
     assert_eq!(pair.forwarded, pair.live[0]);
-    assert!(pair.giver.as_ref().is_some_and(Giver::keeps) && !withheld(&pair, Duration::ZERO));
+    assert!(pair.giver.as_ref().is_some_and(TransferSource::keeps) && !withheld(&pair, Duration::ZERO));
     ends_with_the_last_connection(pair);
 }
 
@@ -102,7 +102,7 @@ fn an_address_that_comes_back_and_stays_leaves_all_as_it_was() {
 #[test]
 fn one_that_nobody_takes_is_given_up_and_told_of() {
     let mut pair = lost(10, None);
-    run(&mut pair, TAKE_MAX + LOOK_EVERY);
+    run(&mut pair, TAKE_MAX + POLL_INTERVAL);
     pair.standings();
     assert_eq!(pair.told, [r#"Lost(10, "the other node had it not within 10000 ms")"#]);
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
@@ -115,7 +115,10 @@ fn resets_are_withheld_only_while_somebody_could_name_the_connections_and_for_a_
     assert!(withholds(true, before, true, None));
     assert!(!withholds(true, second, true, None));
     assert!(!withholds(false, Some(Duration::ZERO), true, None), "one that was here before this program");
-    assert!(withholds(false, before, true, Some(&Taker::begin_unasked(Time(1)))), "it is to learn them now");
+    assert!(
+        withholds(false, before, true, Some(&TransferTarget::begin_external(Time(1)))),
+        "it is to learn them now"
+    );
     assert!(!withholds(true, None, false, None) && !withholds(true, before, false, None));
 }
 
@@ -123,7 +126,7 @@ fn resets_are_withheld_only_while_somebody_could_name_the_connections_and_for_a_
 enum Change {
     Network(Event),
     /// The other program has moved it.
-    Address(Place),
+    Address(Owner),
 }
 
 fn change() -> impl Strategy<Value = Change> {

@@ -3,7 +3,7 @@ use std::time::Duration;
 use cygnet_netlink::wire::{Mac, carp, ip};
 
 use super::*;
-use crate::vip::watch::{Heard, Reason};
+use crate::vip::watch::{Observation, Reason};
 use crate::vip::{Protocol, VipSettings};
 
 /// The virtual MAC, from which the BSDs send: it tells nobody apart.
@@ -29,7 +29,7 @@ fn at(ms: u64) -> Time {
 }
 
 impl Watcher {
-    fn hear_carp_over(&mut self, ms: u64, source: &str, advskew: u8, counter: u64) -> Heard {
+    fn hear_carp_over(&mut self, ms: u64, source: &str, advskew: u8, counter: u64) -> Observation {
         let (vhid, authlen, demote, advbase, hmac) = (51, carp::AUTHLEN, 0, 1, [0; 20]);
         let mut advert = carp::Advertisement { vhid, advskew, authlen, demote, advbase, counter, hmac };
         let addresses = [address("192.0.2.100"), address("2001:db8::100")];

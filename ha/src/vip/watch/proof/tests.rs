@@ -8,7 +8,7 @@ use super::*;
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::auth::AuthMode;
-use crate::vip::watch::{Heard, WatchEvent, WatchSettings, Watcher};
+use crate::vip::watch::{Observation, WatchEvent, WatchSettings, Watcher};
 use crate::vip::{Protocol, VipSettings};
 
 const A: [u8; 4] = [192, 0, 2, 1];
@@ -76,7 +76,7 @@ fn unsigned(source: [u8; 4]) -> Vec<u8> {
     packet(source, &advert(150).emit(source.into(), GROUP.into()))
 }
 
-fn told(heard: &Heard) -> Vec<(&'static str, Severity)> {
+fn told(heard: &Observation) -> Vec<(&'static str, Severity)> {
     let anomaly = |event: &WatchEvent| {
         matches!(event, WatchEvent::Anomaly { .. }).then(|| (event.name(), event.severity()))
     };
@@ -84,7 +84,7 @@ fn told(heard: &Heard) -> Vec<(&'static str, Severity)> {
 }
 
 impl Watcher {
-    fn takes(&mut self, ms: u64, packet: &[u8]) -> Heard {
+    fn takes(&mut self, ms: u64, packet: &[u8]) -> Observation {
         self.packet(at(ms), Mac([2, 0, 0, 0, 0, packet[15]]), packet)
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use cygnet_config::model::{AddressFamily, Dns};
 use cygnet_ha::state::names::LARGE_POOL_MAX;
-use cygnet_ha::state::{Place, Places};
+use cygnet_ha::state::{ResolvedAddress, ResolvedAddresses};
 use futures_util::future::join_all;
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::rdata::SRV;
@@ -39,7 +39,7 @@ pub(super) type SourceOf = Box<dyn Fn(IpAddr) -> Option<IpAddr> + Send + Sync>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     /// Sorted, so that all nodes number them alike; those of `/etc/hosts` in the order of the file.
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<ResolvedAddress>,
     pub(super) ttl: Duration,
     /// True if the addresses are from this node's `/etc/hosts`.
     pub(super) is_own: bool,
@@ -97,7 +97,7 @@ impl Resolver {
     pub(super) async fn resolve(
         &self,
         name: &str,
-        before: &Places,
+        before: &ResolvedAddresses,
         timeout: Duration,
     ) -> Result<Found, Failure> {
         let lookup = Lookup { resolver: self, start: AtomicUsize::new(0) };
@@ -131,7 +131,7 @@ impl Resolver {
         let of_type = |kind: &RecordType| {
             let addresses = self.hosts.addresses(name).iter().copied();
             let fitting = addresses.filter(|address| address.is_ipv4() == (*kind == RecordType::A));
-            Found { places: fitting.map(Place::from).collect(), ttl: Duration::ZERO, is_own: true }
+            Found { places: fitting.map(ResolvedAddress::from).collect(), ttl: Duration::ZERO, is_own: true }
         };
         let families = self.record_types().iter().map(of_type).filter(|found| !found.places.is_empty());
         families.min_by_key(|found| !self.has_route(found))
@@ -180,7 +180,7 @@ impl Lookup<'_> {
         for kind in self.resolver.record_types() {
             let found = self.records(name, *kind).await.map(|(records, ttl)| {
                 let addresses = records.iter().filter_map(RData::ip_addr);
-                Found { places: sorted(addresses.map(Place::from).collect()), ttl, is_own: false }
+                Found { places: sorted(addresses.map(ResolvedAddress::from).collect()), ttl, is_own: false }
             });
             match found {
                 Ok(found) if self.resolver.has_route(&found) => return Ok(found),
@@ -194,7 +194,7 @@ impl Lookup<'_> {
     }
 
     /// The targets of SRV records, with one address each.
-    async fn services(&self, name: &str, before: &Places) -> Result<Found, Failure> {
+    async fn services(&self, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
         let (records, ttl) = self.records(name, RecordType::SRV).await?;
         let records = records.iter().filter_map(|record| match record {
             // The root stands for "there is no such service" (RFC 2782).
@@ -224,11 +224,12 @@ impl Lookup<'_> {
     }
 
     /// One address of an SRV record's target: the one in use, as long as the target has it.
-    async fn target(&self, srv: &SRV, before: &Places) -> Result<Found, Failure> {
+    async fn target(&self, srv: &SRV, before: &ResolvedAddresses) -> Result<Found, Failure> {
         let target = srv.target.to_lowercase().to_ascii().trim_end_matches('.').to_owned();
         let found = self.host(&target, std::slice::from_ref(&target)).await?;
-        let is_new = |place: &&Place| before.iter().all(|(_, known)| known.address != place.address);
-        let place = found.places.iter().min_by_key(is_new).map(|place| Place {
+        let is_new =
+            |place: &&ResolvedAddress| before.iter().all(|(_, known)| known.address != place.address);
+        let place = found.places.iter().min_by_key(is_new).map(|place| ResolvedAddress {
             priority: srv.priority,
             address: place.address,
             port: srv.port,
@@ -320,7 +321,7 @@ fn is_lame(response: &Message) -> bool {
         && !metadata.recursion_available
 }
 
-fn sorted(mut places: Vec<Place>) -> Vec<Place> {
+fn sorted(mut places: Vec<ResolvedAddress>) -> Vec<ResolvedAddress> {
     places.sort();
     places.dedup();
     places

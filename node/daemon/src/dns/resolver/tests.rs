@@ -86,13 +86,13 @@ async fn resolver(resolv_conf: &str, servers: &[Server]) -> Resolver {
     Resolver { conf, hosts: Hosts::default(), family: AddressFamily::default(), source: Box::new(source) }
 }
 
-async fn resolve(resolver: &Resolver, name: &str, before: &Places) -> Result<Found, Failure> {
+async fn resolve(resolver: &Resolver, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
     resolver.resolve(name, before, Duration::from_secs(30)).await
 }
 
 /// The addresses, or the kind of failure.
 async fn shown(resolver: &Resolver, name: &str) -> String {
-    match resolve(resolver, name, &Places::default()).await {
+    match resolve(resolver, name, &ResolvedAddresses::default()).await {
         Ok(found) => found.places.iter().map(|place| place.address.to_string()).collect::<Vec<_>>().join(" "),
         Err(failure) if failure.is_temporary() => "try again".to_owned(),
         Err(_) => "unknown".to_owned(),
@@ -167,8 +167,9 @@ async fn a_target_stays_at_its_address_and_one_that_is_gone_takes_no_other_along
     let zone = "_a._tcp.test 80:M1.test\n_a._tcp.test 80:gone.test\nm1.test 10.0.0.1\nm1.test 10.0.0.2\n\
                 _b._tcp.test 80:m1.test\n_b._tcp.test 80:sick.test\nsick.test SERVFAIL";
     let resolver = resolver("", &[Server::Zone(zone)]).await;
-    let place = Place { port: 80, target: Some("m1.test".into()), ..IpAddr::from([10, 0, 0, 2]).into() };
-    let before = Places::default().renewed(std::slice::from_ref(&place), |_| false);
+    let place =
+        ResolvedAddress { port: 80, target: Some("m1.test".into()), ..IpAddr::from([10, 0, 0, 2]).into() };
+    let before = ResolvedAddresses::default().renewed(std::slice::from_ref(&place), |_| false);
     assert_eq!(resolve(&resolver, "_a._tcp.test", &before).await.unwrap().places, [place]);
     assert_eq!(shown(&resolver, "_b._tcp.test").await, "try again");
 }

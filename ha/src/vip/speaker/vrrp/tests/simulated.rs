@@ -182,7 +182,7 @@ proptest! {
         // Whoever refreshed last, the host may have learnt any of them.
         link.learnt = Some((seed % priorities.len() as u64) as usize);
         // An advert and the claim that answers it take their time, and where there were three the second claim waits for its answer.
-        link.run(Duration::from_millis(100) + Duration::from_micros(2 * DELAY_MAX_US) + ANSWER_SPACING);
+        link.run(Duration::from_millis(100) + Duration::from_micros(2 * DELAY_MAX_US) + CLAIM_RESPONSE_SPACING);
         let active = link.active();
         prop_assert_eq!(&active[..], &[link.best()]);
         prop_assert_eq!(link.learnt, Some(active[0]));

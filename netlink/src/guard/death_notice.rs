@@ -23,7 +23,7 @@ const SECRET_LEN: usize = 32;
 const MAGIC: [u8; 5] = *b"CYGW\x01";
 
 /// Length of the datagram, bytes.
-pub const WORD_LEN: usize = MAGIC.len() + SECRET_LEN;
+pub const NOTICE_LEN: usize = MAGIC.len() + SECRET_LEN;
 
 /// Maximum number of peers: their line to the guard must be shorter than PIPE_BUF (4096 bytes).
 pub const PEERS_MAX: usize = 32;
@@ -37,18 +37,18 @@ pub type Seal = [u8; 32];
 
 /// The secret of one process of a node.
 #[derive(Clone, PartialEq, Eq)]
-pub struct LastWord {
+pub struct DeathNotice {
     secret: [u8; SECRET_LEN],
 }
 
-impl std::fmt::Debug for LastWord {
+impl std::fmt::Debug for DeathNotice {
     /// Leaves out the secret, which must not appear in a log.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LastWord").finish_non_exhaustive()
+        f.debug_struct("DeathNotice").finish_non_exhaustive()
     }
 }
 
-impl LastWord {
+impl DeathNotice {
     /// Draws a new secret.
     ///
     /// # Errors
@@ -66,8 +66,8 @@ impl LastWord {
     }
 
     /// The datagram with the secret.
-    pub(super) fn datagram(&self) -> [u8; WORD_LEN] {
-        let mut bytes = [0; WORD_LEN];
+    pub(super) fn datagram(&self) -> [u8; NOTICE_LEN] {
+        let mut bytes = [0; NOTICE_LEN];
         let (magic, secret) = bytes.split_at_mut(MAGIC.len());
         magic.copy_from_slice(&MAGIC);
         secret.copy_from_slice(&self.secret);
@@ -79,7 +79,7 @@ impl LastWord {
         self.secret.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Parses the digits of [`LastWord::to_hex`].
+    /// Parses the digits of [`DeathNotice::to_hex`].
     pub(super) fn from_hex(digits: &str) -> Option<Self> {
         if digits.len() != 2 * SECRET_LEN || !digits.is_ascii() {
             return None;
@@ -101,7 +101,7 @@ pub fn seal_of(datagram: &[u8]) -> Option<Seal> {
 }
 
 /// Sends the word to all peers from `own`, several times. Peers that cannot be reached are skipped.
-pub(super) fn send(word: &LastWord, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
+pub(super) fn send(word: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
     // The source is the node's own address, by which a firewall knows it, with any port.
     let socket = UdpSocket::bind(SocketAddr::new(own.ip(), 0))?;
     socket.set_nonblocking(true)?;

@@ -18,7 +18,7 @@ const REST: Duration = Duration::from_millis(20);
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A report of the monitor.
-pub(super) enum Scouted {
+pub(super) enum KernelUpdate {
     /// A picture, without routes.
     Picture {
         /// The epoch in which it was begun: what we changed since then it may lack.
@@ -40,13 +40,13 @@ pub(super) struct Order {
 }
 
 /// Runs until the receiver of the reports is dropped.
-pub(super) async fn scout(order: Order, report: mpsc::Sender<Scouted>) {
+pub(super) async fn monitor(order: Order, report: mpsc::Sender<KernelUpdate>) {
     loop {
         let failed = match (Kernel::connect(), Kernel::watch()) {
             (Ok(kernel), Ok(changes)) => watch(&order, &report, &kernel, changes).await,
             (Err(error), _) | (_, Err(error)) => error.to_string(),
         };
-        if report.send(Scouted::Failed(failed)).await.is_err() {
+        if report.send(KernelUpdate::Failed(failed)).await.is_err() {
             return;
         }
         tokio::time::sleep(RETRY).await;
@@ -56,7 +56,7 @@ pub(super) async fn scout(order: Order, report: mpsc::Sender<Scouted>) {
 /// Takes pictures until something fails.
 async fn watch(
     order: &Order,
-    report: &mpsc::Sender<Scouted>,
+    report: &mpsc::Sender<KernelUpdate>,
     kernel: &Kernel,
     mut changes: Changes,
 ) -> String {
@@ -66,7 +66,7 @@ async fn watch(
             Ok(snapshot) => snapshot,
             Err(error) => return error.to_string(),
         };
-        if report.send(Scouted::Picture { epoch, snapshot }).await.is_err() {
+        if report.send(KernelUpdate::Picture { epoch, snapshot }).await.is_err() {
             return "the driver has ended".to_owned();
         }
         tokio::time::sleep(REST).await;

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use super::{LOOK_EVERY, Said, TAKE_MAX, Wanted};
+use super::{POLL_INTERVAL, TAKE_MAX, TransferMessage, Wanted};
 use crate::time::Time;
 
 /// One before new connections go to the new holder, and one after.
@@ -21,20 +21,20 @@ enum Step {
 
 /// An action for the new holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Taking {
+pub enum TargetAction {
     /// Answer.
-    Say(Said),
-    /// Change the forwarded flows; then [`Taker::done`].
-    Change(Said),
-    /// List the connections of the address on this node, and call [`Taker::listed`].
+    SendMessage(TransferMessage),
+    /// Change the forwarded flows; then [`TransferTarget::done`].
+    Change(TransferMessage),
+    /// List the connections of the address on this node, and call [`TransferTarget::listed`].
     List,
-    /// Tell the old holder whose clients have begun anew here, with [`Said::Ended`].
-    Anew,
+    /// Tell the old holder whose clients have begun anew here, with [`TransferMessage::Ended`].
+    Reconnected,
 }
 
 /// The new holder's part of one transfer.
 #[derive(Clone, Debug)]
-pub struct Taker {
+pub struct TransferTarget {
     step: Step,
     /// The last number that was taken in.
     number: u64,
@@ -50,8 +50,8 @@ pub struct Taker {
     owed: Option<u64>,
 }
 
-impl Taker {
-    /// The old holder prepares a move. To be answered with [`Taker::done`] when the kernel has what is wanted.
+impl TransferTarget {
+    /// The old holder prepares a move. To be answered with [`TransferTarget::done`] when the kernel has what is wanted.
     #[must_use]
     pub fn begin() -> Self {
         Self {
@@ -68,7 +68,7 @@ impl Taker {
 
     /// Begins a transfer for an address that another program moves, or has moved, to this node.
     #[must_use]
-    pub fn begin_unasked(now: Time) -> Self {
+    pub fn begin_external(now: Time) -> Self {
         Self { unasked: true, next_look: Some(now + TAKE_MAX), ..Self::begin() }
     }
 
@@ -97,7 +97,7 @@ impl Taker {
 
     /// Whether another program moves the address.
     #[must_use]
-    pub fn is_unasked(&self) -> bool {
+    pub fn is_external(&self) -> bool {
         self.unasked
     }
 
@@ -112,28 +112,28 @@ impl Taker {
         self.step == Step::Ended
     }
 
-    /// When [`Taker::timeout`] wants to be called next.
+    /// When [`TransferTarget::timeout`] wants to be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         self.next_look.filter(|_| self.step != Step::Ended && (self.step != Step::Prepared || self.unasked))
     }
 
     /// That time has come.
-    pub fn timeout(&mut self, now: Time) -> Vec<Taking> {
+    pub fn timeout(&mut self, now: Time) -> Vec<TargetAction> {
         if self.poll_timeout().is_none_or(|due| due > now) {
             return Vec::new();
         }
         self.next_look = None;
         if self.step == Step::Taken {
-            self.next_look = Some(now + LOOK_EVERY);
-            return vec![Taking::Anew];
+            self.next_look = Some(now + POLL_INTERVAL);
+            return vec![TargetAction::Reconnected];
         }
         if self.unasked {
             // It went elsewhere, or back.
             self.step = Step::Ended;
             return Vec::new();
         }
-        vec![Taking::List]
+        vec![TargetAction::List]
     }
 
     /// How many connections of the address are here.
@@ -141,36 +141,36 @@ impl Taker {
         if self.step != Step::Straggling {
             return;
         }
-        self.next_look = Some(now + LOOK_EVERY);
+        self.next_look = Some(now + POLL_INTERVAL);
         if count == Some(0) {
             self.step = Step::Ended;
         }
     }
 
     /// Handles a message of the old holder. Flows that are not for the virtual router's `addresses` are refused.
-    pub fn hear(&mut self, now: Time, said: Said, addresses: &[IpAddr]) -> Vec<Taking> {
+    pub fn receive(&mut self, now: Time, said: TransferMessage, addresses: &[IpAddr]) -> Vec<TargetAction> {
         let learns = self.learns();
         match (said, self.step) {
-            (Said::Flows { number, .. }, _) if learns && number != self.number + 1 => {
+            (TransferMessage::Flows { number, .. }, _) if learns && number != self.number + 1 => {
                 self.fail(now, "a message was lost")
             }
-            (Said::Flows { add, remove, .. }, _)
+            (TransferMessage::Flows { add, remove, .. }, _)
                 if learns
                     && add.iter().chain(&remove).any(|flow| !addresses.contains(&flow.service.ip())) =>
             {
                 self.fail(now, "it names a connection of another address")
             }
-            (Said::Flows { number, last, add, remove }, _) if learns => {
+            (TransferMessage::Flows { number, last, add, remove }, _) if learns => {
                 self.number = number;
                 self.ends_list = self.ends_list.or(last.then_some(number));
                 self.flows = (self.flows + add.len()).saturating_sub(remove.len());
-                vec![Taking::Change(Said::Flows { number, last, add, remove })]
+                vec![TargetAction::Change(TransferMessage::Flows { number, last, add, remove })]
             }
-            (Said::Ended(flows), Step::Taken | Step::Prepared) => {
+            (TransferMessage::Ended(flows), Step::Taken | Step::Prepared) => {
                 self.flows = self.flows.saturating_sub(flows.len());
-                vec![Taking::Change(Said::Ended(flows))]
+                vec![TargetAction::Change(TransferMessage::Ended(flows))]
             }
-            (Said::Abort, Step::Prepared) => {
+            (TransferMessage::Abort, Step::Prepared) => {
                 self.straggle(now);
                 Vec::new()
             }
@@ -179,7 +179,7 @@ impl Taker {
     }
 
     /// The kernel has what is wanted, and the flows under this number; or not, and why.
-    pub fn done(&mut self, now: Time, number: u64, done: Result<(), String>) -> Vec<Taking> {
+    pub fn done(&mut self, now: Time, number: u64, done: Result<(), String>) -> Vec<TargetAction> {
         if !self.learns() {
             return Vec::new();
         }
@@ -194,12 +194,12 @@ impl Taker {
                 return Vec::new();
             }
         }
-        vec![Taking::Say(Said::Confirm(number))]
+        vec![TargetAction::SendMessage(TransferMessage::Confirm(number))]
     }
 
-    fn fail(&mut self, now: Time, why: &str) -> Vec<Taking> {
+    fn fail(&mut self, now: Time, why: &str) -> Vec<TargetAction> {
         self.straggle(now);
-        vec![Taking::Say(Said::Refuse(why.to_owned()))]
+        vec![TargetAction::SendMessage(TransferMessage::Refuse(why.to_owned()))]
     }
 
     fn straggle(&mut self, now: Time) {
@@ -209,10 +209,10 @@ impl Taker {
     }
 
     /// Whether this node has the address now. What there is to say then.
-    pub fn active(&mut self, now: Time, active: bool) -> Option<Said> {
+    pub fn active(&mut self, now: Time, active: bool) -> Option<TransferMessage> {
         match (self.step, active) {
             (Step::Prepared, true) => {
-                (self.step, self.next_look) = (Step::Taken, Some(now + LOOK_EVERY));
+                (self.step, self.next_look) = (Step::Taken, Some(now + POLL_INTERVAL));
             }
             // The handed ones are served on the link's address now.
             (Step::Straggling, true) => self.step = Step::Ended,
@@ -220,7 +220,7 @@ impl Taker {
             (Step::Taken, false) => self.lists = 0,
             _ => {}
         }
-        self.owed.take_if(|_| active).map(Said::Confirm)
+        self.owed.take_if(|_| active).map(TransferMessage::Confirm)
     }
 
     /// The old holder does not name this transfer any more, or is gone.

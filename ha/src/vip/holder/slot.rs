@@ -8,7 +8,7 @@ use crate::vip::VipSettings;
 
 /// One address of the virtual router.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct AddressSlot {
     pub(super) address: IpAddr,
     pub(super) presence: Presence,
     /// Added or adopted by us, and not yet removed.
@@ -16,7 +16,7 @@ pub(super) struct Place {
     pub(super) remove_retry: Option<Retry>,
 }
 
-impl Place {
+impl AddressSlot {
     /// All of a virtual router.
     pub(super) fn of(settings: &VipSettings) -> Vec<Self> {
         let place = |address: &IpAddr| Self {

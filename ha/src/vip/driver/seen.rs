@@ -18,14 +18,14 @@ const KEPT_MAX: usize = 4096;
 
 /// The virtual addresses seen in adverts.
 #[derive(Debug, Default)]
-pub(super) struct Heard {
+pub(super) struct SeenAddresses {
     /// When it was heard, or was last here after it had been heard.
     last: BTreeMap<IpAddr, Time>,
 }
 
-impl Heard {
+impl SeenAddresses {
     /// Records addresses with the time at which each was seen. Repetitions are harmless.
-    pub(super) fn hear(&mut self, addresses: impl Iterator<Item = (IpAddr, Time)>) {
+    pub(super) fn remember(&mut self, addresses: impl Iterator<Item = (IpAddr, Time)>) {
         for (address, heard) in addresses {
             let last = self.last.entry(address).or_insert(heard);
             *last = heard.max(*last);
@@ -68,8 +68,8 @@ mod tests {
 
     #[test]
     fn an_address_that_was_heard_stays_virtual_while_it_is_here_and_a_day_after() {
-        let mut heard = Heard::default();
-        heard.hear([(address(1), Time::ZERO), (address(2), Time::ZERO)].into_iter());
+        let mut heard = SeenAddresses::default();
+        heard.remember([(address(1), Time::ZERO), (address(2), Time::ZERO)].into_iter());
         for hour in 0..100 {
             heard.forget(Time::ZERO + HOUR * hour, |here| here == address(1));
         }
@@ -82,9 +82,9 @@ mod tests {
 
     #[test]
     fn an_address_of_which_is_told_again_and_again_is_forgotten_a_day_after_it_was_heard() {
-        let mut heard = Heard::default();
+        let mut heard = SeenAddresses::default();
         let mut remembered = |hour: u32, last_heard: u32| {
-            heard.hear(std::iter::once((address(1), Time::ZERO + HOUR * last_heard)));
+            heard.remember(std::iter::once((address(1), Time::ZERO + HOUR * last_heard)));
             heard.forget(Time::ZERO + HOUR * hour, |_| false);
             heard.addresses().count() == 1
         };
@@ -95,10 +95,10 @@ mod tests {
 
     #[test]
     fn a_flood_of_addresses_does_not_grow_the_memory_and_takes_the_oldest() {
-        let mut heard = Heard::default();
+        let mut heard = SeenAddresses::default();
         for number in 0..u32::try_from(KEPT_MAX).unwrap() + 5 {
             let now = Time::ZERO + Duration::from_millis(u64::from(number));
-            heard.hear(std::iter::once((IpAddr::from(number.to_be_bytes()), now)));
+            heard.remember(std::iter::once((IpAddr::from(number.to_be_bytes()), now)));
             heard.forget(now, |_| false);
         }
         assert_eq!(heard.addresses().count(), KEPT_MAX);
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_flood_that_brings_thousands_at_once_is_dealt_with_at_once() {
-        let mut heard = Heard::default();
+        let mut heard = SeenAddresses::default();
         let flood =
             (0..u32::try_from(KEPT_MAX * 16).unwrap()).map(|number| IpAddr::from(number.to_be_bytes()));
         let begin = std::time::Instant::now();
-        heard.hear(flood.map(|address| (address, Time::ZERO)));
+        heard.remember(flood.map(|address| (address, Time::ZERO)));
         heard.forget(Time::ZERO, |_| false);
         // Some 100 ms without optimisation; one by one it took a minute.
         assert!(begin.elapsed() < Duration::from_secs(10), "{:?}", begin.elapsed());

@@ -6,33 +6,33 @@ use std::time::Duration;
 use cygnet_netlink::steer::Flow;
 
 use super::{
-    AtDeadline, FLOWS_IN_WORD, Hand, LOOK_EVERY, PREPARE_AGAIN, PREPARE_MAX, Patience, SETTLE, STRAGGLERS,
-    Said, TAKE_MAX, WORDS_ON_THE_WAY, Wanted,
+    AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_AGAIN,
+    PREPARE_MAX, SETTLE, STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
 };
 use crate::time::Time;
 
 /// An action for the old holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Given {
-    /// List the connections of the address, and call [`Giver::listed`].
+pub enum SourceAction {
+    /// List the connections of the address, and call [`TransferSource::listed`].
     List,
     /// Tell the new holder.
-    Say(Said),
+    SendMessage(TransferMessage),
     /// Ask the new holder to take the address, as in a move that keeps nothing.
     Ask,
     /// The address stays here, and why.
     Stays(String),
-    /// Close these, then list what is left, and call [`Giver::listed`].
+    /// Close these, then list what is left, and call [`TransferSource::listed`].
     Close(Vec<Flow>),
     /// Close these, and call nothing: their clients have begun anew with the new holder.
     Drop(Vec<Flow>),
     /// Something to be told of the connections that went on here.
-    Tell(Told),
+    Report(DrainEvent),
 }
 
 /// An event about the connections that remain here after the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum DrainEvent {
     /// So many are left at their deadline, and what happens to them.
     Overdue(usize, AtDeadline),
     /// All have ended: so many had gone on, for so long after the move; so many were closed at the deadline.
@@ -58,7 +58,7 @@ pub struct Left<'g> {
     /// Those that are left, by the last list; in order.
     pub flows: &'g [Flow],
     /// How long they may go on.
-    pub patience: Patience,
+    pub drain_policy: DrainPolicy,
     /// So many were closed at the deadline.
     pub closed: usize,
 }
@@ -86,7 +86,7 @@ enum Step {
 
 /// The old holder's part of one transfer.
 #[derive(Clone, Debug)]
-pub struct Giver {
+pub struct TransferSource {
     step: Step,
     /// Another program has moved the address.
     unasked: bool,
@@ -101,14 +101,14 @@ pub struct Giver {
     /// When the first word is said again.
     prepare_again: Time,
     /// What is still to be said, in this order.
-    waiting: std::collections::VecDeque<Said>,
+    waiting: std::collections::VecDeque<TransferMessage>,
     /// The number of the last message said, and confirmed.
     said: u64,
     confirmed: Option<u64>,
     numbered: u64,
     /// New connections may be handed over; not if the new holder is about to give the address back.
     hands: bool,
-    patience: Patience,
+    drain_policy: DrainPolicy,
     /// So many connections there were at the move.
     moved: usize,
     /// The deadline was told.
@@ -119,20 +119,20 @@ pub struct Giver {
     closing: bool,
 }
 
-impl Giver {
+impl TransferSource {
     /// Begins.
     #[must_use]
-    pub fn begin(now: Time) -> (Self, Vec<Given>) {
-        Self::begin_with(now, false, Said::Prepare)
+    pub fn begin(now: Time) -> (Self, Vec<SourceAction>) {
+        Self::begin_with(now, false, TransferMessage::Prepare)
     }
 
     /// Begins a transfer after another program has taken the address from this node.
     #[must_use]
-    pub fn begin_unasked(now: Time) -> (Self, Vec<Given>) {
-        Self::begin_with(now, true, Said::Lost)
+    pub fn begin_external(now: Time) -> (Self, Vec<SourceAction>) {
+        Self::begin_with(now, true, TransferMessage::Lost)
     }
 
-    fn begin_with(now: Time, unasked: bool, first: Said) -> (Self, Vec<Given>) {
+    fn begin_with(now: Time, unasked: bool, first: TransferMessage) -> (Self, Vec<SourceAction>) {
         let giver = Self {
             step: Step::Preparing,
             unasked,
@@ -147,19 +147,19 @@ impl Giver {
             confirmed: None,
             numbered: 0,
             hands: true,
-            patience: Patience::default(),
+            drain_policy: DrainPolicy::default(),
             moved: 0,
             overdue: false,
             closed: 0,
             closing: false,
         };
-        (giver, vec![Given::Say(first), Given::List])
+        (giver, vec![SourceAction::SendMessage(first), SourceAction::List])
     }
 
     /// What the kernel is to have.
     #[must_use]
     pub fn wanted(&self) -> Wanted {
-        let lingers = !(self.patience.for_connections_only && self.flows.is_empty());
+        let lingers = !(self.drain_policy.for_connections_only && self.flows.is_empty());
         let (loopback, hand) = match self.step {
             Step::Preparing => (self.unasked, Hand::None),
             Step::Back | Step::Ended => (false, Hand::None),
@@ -193,7 +193,7 @@ impl Giver {
 
     /// Whether another program has moved the address.
     #[must_use]
-    pub fn is_unasked(&self) -> bool {
+    pub fn is_external(&self) -> bool {
         self.unasked
     }
 
@@ -204,9 +204,9 @@ impl Giver {
     }
 
     /// Sets how long connections may remain after the move. A new deadline also counts from the move.
-    pub fn set_patience(&mut self, patience: Patience) {
-        if self.patience != patience {
-            (self.patience, self.overdue) = (patience, false);
+    pub fn set_drain_policy(&mut self, drain_policy: DrainPolicy) {
+        if self.drain_policy != drain_policy {
+            (self.drain_policy, self.overdue) = (drain_policy, false);
         }
     }
 
@@ -214,8 +214,8 @@ impl Giver {
     #[must_use]
     pub fn left(&self) -> Option<Left<'_>> {
         let Step::Kept { since } = self.step else { return None };
-        let Self { moved: of, patience, closed, .. } = *self;
-        Some(Left { since, of, flows: &self.flows, patience, closed })
+        let Self { moved: of, drain_policy, closed, .. } = *self;
+        Some(Left { since, of, flows: &self.flows, drain_policy, closed })
     }
 
     /// How many connections are here, by the last list.
@@ -224,7 +224,7 @@ impl Giver {
         self.flows.len()
     }
 
-    /// When [`Giver::timeout`] wants to be called next.
+    /// When [`TransferSource::timeout`] wants to be called next.
     #[must_use]
     pub fn poll_timeout(&self) -> Option<Time> {
         match self.step {
@@ -243,12 +243,12 @@ impl Giver {
     }
 
     /// That time has come.
-    pub fn timeout(&mut self, now: Time) -> Vec<Given> {
+    pub fn timeout(&mut self, now: Time) -> Vec<SourceAction> {
         match self.step {
             Step::Settling(until) if until <= now => {
                 self.step = Step::Differing;
                 self.listing = true;
-                vec![Given::List]
+                vec![SourceAction::List]
             }
             Step::Preparing | Step::Differing if now >= self.begun + self.time() => {
                 let (ms, was) =
@@ -257,27 +257,31 @@ impl Giver {
             }
             Step::Preparing if self.confirmed.is_none() && self.prepare_again <= now => {
                 self.prepare_again = now + PREPARE_AGAIN;
-                vec![Given::Say(if self.unasked { Said::Lost } else { Said::Prepare })]
+                vec![SourceAction::SendMessage(if self.unasked {
+                    TransferMessage::Lost
+                } else {
+                    TransferMessage::Prepare
+                })]
             }
             Step::Kept { .. } | Step::Back if !self.listing && self.next_look <= now => {
                 self.listing = true;
-                vec![Given::List]
+                vec![SourceAction::List]
             }
             // A node that has not heard it would stay prepared for ever, and this one with it.
             Step::Failed if self.next_look <= now => {
-                self.next_look = now + LOOK_EVERY;
-                vec![Given::Say(Said::Abort)]
+                self.next_look = now + POLL_INTERVAL;
+                vec![SourceAction::SendMessage(TransferMessage::Abort)]
             }
             _ => Vec::new(),
         }
     }
 
     /// The connections of the address, in order.
-    pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<Given> {
+    pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<SourceAction> {
         if !std::mem::take(&mut self.listing) {
             return Vec::new();
         }
-        self.next_look = now + LOOK_EVERY;
+        self.next_look = now + POLL_INTERVAL;
         let list = match (list, self.is_under_way()) {
             (Ok(list), _) => list,
             (Err(why), true) => return self.give_up(&format!("connections cannot be listed: {why}")),
@@ -297,8 +301,10 @@ impl Giver {
                 self.heard_of = true;
                 // What was not there at the move is another's.
                 self.flows.retain(|flow| list.binary_search(flow).is_ok());
-                let said = remove.chunks(FLOWS_IN_WORD).map(|some| Given::Say(Said::Ended(some.to_vec())));
-                let mut given: Vec<Given> = said.collect();
+                let said = remove
+                    .chunks(FLOWS_PER_MESSAGE)
+                    .map(|some| SourceAction::SendMessage(TransferMessage::Ended(some.to_vec())));
+                let mut given: Vec<SourceAction> = said.collect();
                 given.extend(self.end_when_empty(now));
                 // What could not be closed is tried again at the next look.
                 if !closes {
@@ -311,32 +317,32 @@ impl Giver {
     }
 
     fn queue(&mut self, add: Vec<Flow>, remove: Vec<Flow>) {
-        let adds = add.chunks(FLOWS_IN_WORD).map(|some| (some.to_vec(), Vec::new()));
-        let removes = remove.chunks(FLOWS_IN_WORD).map(|some| (Vec::new(), some.to_vec()));
+        let adds = add.chunks(FLOWS_PER_MESSAGE).map(|some| (some.to_vec(), Vec::new()));
+        let removes = remove.chunks(FLOWS_PER_MESSAGE).map(|some| (Vec::new(), some.to_vec()));
         let parts: Vec<_> = removes.chain(adds).chain([(Vec::new(), Vec::new())]).collect();
         let count = parts.len();
         for (at, (add, remove)) in parts.into_iter().enumerate() {
             self.numbered += 1;
             let last = at + 1 == count;
-            self.waiting.push_back(Said::Flows { number: self.numbered, last, add, remove });
+            self.waiting.push_back(TransferMessage::Flows { number: self.numbered, last, add, remove });
         }
     }
 
     /// What may go out now.
-    fn send(&mut self) -> Vec<Given> {
+    fn send(&mut self) -> Vec<SourceAction> {
         let mut out = Vec::new();
         let Some(confirmed) = self.confirmed else { return out };
-        while self.said < confirmed + WORDS_ON_THE_WAY as u64
+        while self.said < confirmed + MESSAGES_IN_FLIGHT as u64
             && let Some(next) = self.waiting.pop_front()
         {
             self.said += 1;
-            out.push(Given::Say(next));
+            out.push(SourceAction::SendMessage(next));
         }
         out
     }
 
     /// The new holder has done what was said up to this number.
-    pub fn confirmed(&mut self, now: Time, number: u64) -> Vec<Given> {
+    pub fn confirmed(&mut self, now: Time, number: u64) -> Vec<SourceAction> {
         if number > self.said || self.confirmed.is_some_and(|before| number < before) {
             return Vec::new();
         }
@@ -351,7 +357,7 @@ impl Giver {
             Step::Differing if all => {
                 self.step = Step::Asking;
                 // It has it already; what is left to do is told by `active`.
-                if self.unasked { Vec::new() } else { vec![Given::Ask] }
+                if self.unasked { Vec::new() } else { vec![SourceAction::Ask] }
             }
             _ => out,
         }
@@ -359,32 +365,32 @@ impl Giver {
 
     /// The new holder will not, or the kernel has refused what is wanted, or the new holder is not heard any more, or did
     /// not take the address.
-    pub fn failed(&mut self, why: &str) -> Vec<Given> {
+    pub fn failed(&mut self, why: &str) -> Vec<SourceAction> {
         if self.is_under_way() { self.give_up(why) } else { Vec::new() }
     }
 
-    fn give_up(&mut self, why: &str) -> Vec<Given> {
+    fn give_up(&mut self, why: &str) -> Vec<SourceAction> {
         self.waiting.clear();
         if self.unasked {
             self.step = Step::Ended;
             // Without a list nobody knows how many there are.
             let any = self.numbered == 0 || !self.flows.is_empty();
-            let told = any.then(|| Given::Tell(Told::Lost(self.flows.len(), why.to_owned())));
-            return [Given::Say(Said::Abort)].into_iter().chain(told).collect();
+            let told = any.then(|| SourceAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned())));
+            return [SourceAction::SendMessage(TransferMessage::Abort)].into_iter().chain(told).collect();
         }
         self.step = match self.step {
             Step::Preparing => Step::Ended,
             _ => Step::Failed,
         };
-        vec![Given::Say(Said::Abort), Given::Stays(why.to_owned())]
+        vec![SourceAction::SendMessage(TransferMessage::Abort), SourceAction::Stays(why.to_owned())]
     }
 
     /// Whether this node has the address now.
-    pub fn active(&mut self, now: Time, active: bool) -> Vec<Given> {
+    pub fn active(&mut self, now: Time, active: bool) -> Vec<SourceAction> {
         match (self.step, active) {
             (Step::Asking, false) => {
                 (self.step, self.moved) = (Step::Kept { since: now }, self.flows.len());
-                self.next_look = now + LOOK_EVERY;
+                self.next_look = now + POLL_INTERVAL;
                 Vec::new()
             }
             // Both may have it for a moment, and this one lose it again: what was named stays so.
@@ -410,7 +416,7 @@ impl Giver {
     }
 
     /// The new holder does not name this transfer any more, or is gone.
-    pub fn forgotten(&mut self, why: &str) -> Vec<Given> {
+    pub fn forgotten(&mut self, why: &str) -> Vec<SourceAction> {
         match self.step {
             Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking => {
                 let out = self.give_up(why);
@@ -419,7 +425,7 @@ impl Giver {
             }
             Step::Kept { .. } if !self.flows.is_empty() => {
                 self.step = Step::Ended;
-                vec![Given::Tell(Told::Lost(self.flows.len(), why.to_owned()))]
+                vec![SourceAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned()))]
             }
             Step::Kept { .. } | Step::Back | Step::Failed | Step::Ended => {
                 self.step = Step::Ended;
@@ -428,15 +434,15 @@ impl Giver {
         }
     }
 
-    fn end_when_empty(&mut self, now: Time) -> Option<Given> {
+    fn end_when_empty(&mut self, now: Time) -> Option<SourceAction> {
         if !self.flows.is_empty() {
             return None;
         }
         match self.step {
             Step::Kept { since } if now >= since + STRAGGLERS => {
                 self.step = Step::Ended;
-                let told = Told::Ended { of: self.moved, after: now.since(since), closed: self.closed };
-                (self.moved > 0).then_some(Given::Tell(told))
+                let told = DrainEvent::Ended { of: self.moved, after: now.since(since), closed: self.closed };
+                (self.moved > 0).then_some(SourceAction::Report(told))
             }
             Step::Back => {
                 self.step = Step::Ended;
@@ -447,8 +453,8 @@ impl Giver {
     }
 
     /// At the deadline, and at each look after it until none is left: the kernel may have refused.
-    fn close_when_overdue(&mut self, now: Time) -> Vec<Given> {
-        let (Step::Kept { since }, Some(deadline)) = (self.step, self.patience.deadline) else {
+    fn close_when_overdue(&mut self, now: Time) -> Vec<SourceAction> {
+        let (Step::Kept { since }, Some(deadline)) = (self.step, self.drain_policy.deadline) else {
             return Vec::new();
         };
         if now < since + deadline || self.flows.is_empty() {
@@ -456,18 +462,21 @@ impl Giver {
         }
         let mut given = Vec::new();
         if !std::mem::replace(&mut self.overdue, true) {
-            given.push(Given::Tell(Told::Overdue(self.flows.len(), self.patience.at_deadline)));
+            given.push(SourceAction::Report(DrainEvent::Overdue(
+                self.flows.len(),
+                self.drain_policy.at_deadline,
+            )));
         }
-        if self.patience.at_deadline == AtDeadline::Close {
+        if self.drain_policy.at_deadline == AtDeadline::Close {
             (self.listing, self.closing) = (true, true);
-            given.push(Given::Close(self.flows.clone()));
+            given.push(SourceAction::Close(self.flows.clone()));
         }
         given
     }
 
     /// Closes flows whose clients have reconnected to the new holder. These clients no longer respond on the old
     /// connection, which would stay until the kernel stops retransmitting, or for ever.
-    pub fn begun_anew(&mut self, flows: &[Flow]) -> Vec<Given> {
+    pub fn reconnected(&mut self, flows: &[Flow]) -> Vec<SourceAction> {
         if !self.keeps() {
             return Vec::new();
         }
@@ -478,10 +487,10 @@ impl Giver {
         if gone.is_empty() {
             return Vec::new();
         }
-        vec![Given::Say(Said::Ended(gone.clone())), Given::Drop(gone)]
+        vec![SourceAction::SendMessage(TransferMessage::Ended(gone.clone())), SourceAction::Drop(gone)]
     }
 
-    /// So many were closed, as [`Given::Close`] asked.
+    /// So many were closed, as [`SourceAction::Close`] asked.
     pub fn has_closed(&mut self, count: usize) {
         self.closed += count;
     }

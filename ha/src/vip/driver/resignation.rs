@@ -25,27 +25,27 @@ use crate::vip::station::RouterId;
 const SPACING: Duration = Duration::from_millis(100);
 
 /// The source addresses and the advert, with its stamp and key ID if it is signed.
-type Told = (Vec<IpAddr>, Message, Option<(u8, Stamp)>);
+type Registered = (Vec<IpAddr>, Message, Option<(u8, Stamp)>);
 
 /// The resignation that the guard has for one virtual router.
 #[derive(Default)]
-pub(super) struct Bequest {
+pub(super) struct GuardResignation {
     /// What it was made of.
-    told: Option<Told>,
+    told: Option<Registered>,
     /// When.
     at: Time,
     /// One for the group, or for each peer.
     resignations: Vec<Resignation>,
 }
 
-impl Bequest {
+impl GuardResignation {
     fn is_recent(&self, now: Time) -> bool {
         now.since(self.at) < SPACING
     }
 }
 
 /// Whether the two are signed under one key, and say the same.
-fn is_all_but_stamp(one: &Option<Told>, other: &Option<Told>) -> bool {
+fn is_all_but_stamp(one: &Option<Registered>, other: &Option<Registered>) -> bool {
     match (one, other) {
         (Some((from, says, Some((key, _)))), Some((other_from, other_says, Some((other_key, _))))) => {
             (from, says, key) == (other_from, other_says, other_key)
@@ -56,7 +56,7 @@ fn is_all_but_stamp(one: &Option<Told>, other: &Option<Told>) -> bool {
 
 impl Driver {
     /// Updates the guard's resignation for this virtual router.
-    pub(super) fn bequeath(&mut self, id: RouterId) {
+    pub(super) fn register_resignation(&mut self, id: RouterId) {
         let Some(router) = self.station.router(id) else { return };
         let outlet = self.outlets.entry(id).or_default();
         let (settings, resignation) = (router.settings(), router.holder().resignation());
@@ -92,7 +92,7 @@ impl Driver {
         for resignation in &resignations {
             self.guardian.resign(resignation);
         }
-        self.outlets.entry(id).or_default().bequest = Bequest { told: now, at, resignations };
+        self.outlets.entry(id).or_default().bequest = GuardResignation { told: now, at, resignations };
     }
 
     /// Takes it back.

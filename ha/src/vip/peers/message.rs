@@ -3,7 +3,7 @@
 
 use prost::Message as _;
 
-pub use super::transfer_word::Transfer;
+pub use super::transfer_message::Transfer;
 use crate::vip::fitness::LOST_MAX;
 
 /// Texts and lists in a word, at most; what is longer came from no node of ours.
@@ -14,7 +14,7 @@ const VIPS_MAX: usize = crate::vip::driver::VIPS_MAX;
 
 /// One message, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Word {
+pub struct PeerMessage {
     /// How the sender is.
     #[prost(message, optional, tag = "1")]
     pub standing: Option<Standing>,
@@ -35,7 +35,7 @@ pub struct Word {
 /// How a node is; said on every change, and every now and then.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Standing {
-    /// The seal of its last word ([`cygnet_netlink::guard::LastWord`]); empty: it has no guard.
+    /// The seal of its last word ([`cygnet_netlink::guard::DeathNotice`]); empty: it has no guard.
     #[prost(bytes = "vec", tag = "1")]
     pub seal: Vec<u8>,
     /// Whether it can serve.
@@ -145,7 +145,7 @@ pub struct Released {
     pub source: String,
 }
 
-impl Word {
+impl PeerMessage {
     /// A release.
     #[must_use]
     pub fn released(vip: &str, source: &str) -> Self {
@@ -188,9 +188,9 @@ impl Word {
     /// From bytes; `None` if they are none of ours. Never panics.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let word = <Self as prost::Message>::decode(bytes).ok()?;
+        let message = <Self as prost::Message>::decode(bytes).ok()?;
         let mut texts: Vec<&str> = Vec::new();
-        if let Some(standing) = &word.standing {
+        if let Some(standing) = &message.standing {
             texts.push(&standing.reason);
             if standing.vips.len() > VIPS_MAX
                 || standing.lost.len() > LOST_MAX
@@ -205,13 +205,13 @@ impl Word {
                 texts.extend([name.as_str(), source.as_str(), second_source.as_str()]);
             }
         }
-        texts.extend(word.take.iter().flat_map(|take| [take.vip.as_str(), take.source.as_str()]));
-        texts.extend(word.refused.iter().flat_map(|refused| [refused.vip.as_str(), refused.why.as_str()]));
-        texts.extend(word.released.iter().flat_map(|it| [it.vip.as_str(), it.source.as_str()]));
-        if let Some(transfer) = &word.transfer {
+        texts.extend(message.take.iter().flat_map(|take| [take.vip.as_str(), take.source.as_str()]));
+        texts.extend(message.refused.iter().flat_map(|refused| [refused.vip.as_str(), refused.why.as_str()]));
+        texts.extend(message.released.iter().flat_map(|it| [it.vip.as_str(), it.source.as_str()]));
+        if let Some(transfer) = &message.transfer {
             texts.extend(transfer.texts());
         }
-        texts.iter().all(|text| text.len() <= TEXT_MAX).then_some(word)
+        texts.iter().all(|text| text.len() <= TEXT_MAX).then_some(message)
     }
 }
 
@@ -245,23 +245,23 @@ mod tests {
             transfers: vec![7, u64::MAX],
             utc_ms: 1_764_331_200_000,
         };
-        for word in [
-            Word::standing(standing.clone()),
-            Word::take("www", "192.0.2.1"),
-            Word::refused("www", "no"),
-            Word::released("www", "192.0.2.1"),
+        for message in [
+            PeerMessage::standing(standing.clone()),
+            PeerMessage::take("www", "192.0.2.1"),
+            PeerMessage::refused("www", "no"),
+            PeerMessage::released("www", "192.0.2.1"),
         ] {
-            assert_eq!(Word::decode(&word.encode()), Some(word));
+            assert_eq!(PeerMessage::decode(&message.encode()), Some(message));
         }
         let many = vec![standing.vips[0].clone(); VIPS_MAX + 1];
         let long = "x".repeat(TEXT_MAX + 1);
-        for word in [
-            Word::standing(Standing { vips: many, ..standing.clone() }),
-            Word::standing(Standing { reason: long.clone(), ..standing }),
-            Word::refused("www", &long),
-            Word::standing(Standing { lost: vec!["web".into(); LOST_MAX + 1], ..Standing::default() }),
+        for message in [
+            PeerMessage::standing(Standing { vips: many, ..standing.clone() }),
+            PeerMessage::standing(Standing { reason: long.clone(), ..standing }),
+            PeerMessage::refused("www", &long),
+            PeerMessage::standing(Standing { lost: vec!["web".into(); LOST_MAX + 1], ..Standing::default() }),
         ] {
-            assert_eq!(Word::decode(&word.encode()), None);
+            assert_eq!(PeerMessage::decode(&message.encode()), None);
         }
     }
 
@@ -270,7 +270,7 @@ mod tests {
 
         #[test]
         fn any_bytes_are_a_word_or_none(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = Word::decode(&bytes);
+            let _ = PeerMessage::decode(&bytes);
         }
     }
 }

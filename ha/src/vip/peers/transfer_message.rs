@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use cygnet_netlink::steer::Flow;
 use cygnet_netlink::wire::Mac;
 
-use crate::vip::transfer::{FLOWS_IN_WORD, Said};
+use crate::vip::transfer::{FLOWS_PER_MESSAGE, TransferMessage};
 
 /// A word of a transfer; one of its parts is there.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -66,7 +66,7 @@ pub struct Flows {
 impl Transfer {
     /// `own`: the sender's address and MAC on the link.
     #[must_use]
-    pub fn of(vip: &str, id: u64, own: (IpAddr, Mac), said: &Said) -> Self {
+    pub fn of(vip: &str, id: u64, own: (IpAddr, Mac), said: &TransferMessage) -> Self {
         let mut transfer = Self {
             vip: vip.to_owned(),
             id,
@@ -79,34 +79,34 @@ impl Transfer {
             Flows { number, last, v6, add: packed(add, v6), remove: packed(remove, v6) }
         };
         match said {
-            Said::Prepare => transfer.prepare = true,
-            Said::Lost => (transfer.prepare, transfer.lost) = (true, true),
-            Said::Flows { number, last, add, remove } => {
+            TransferMessage::Prepare => transfer.prepare = true,
+            TransferMessage::Lost => (transfer.prepare, transfer.lost) = (true, true),
+            TransferMessage::Flows { number, last, add, remove } => {
                 transfer.flows = Some(pack(*number, *last, add, remove));
             }
-            Said::Ended(flows) => transfer.flows = Some(pack(0, false, &[], flows)),
-            Said::Abort => transfer.abort = true,
-            Said::Confirm(number) => transfer.confirm = Some(*number),
-            Said::Refuse(why) => transfer.refuse = Some(why.chars().take(200).collect()),
+            TransferMessage::Ended(flows) => transfer.flows = Some(pack(0, false, &[], flows)),
+            TransferMessage::Abort => transfer.abort = true,
+            TransferMessage::Confirm(number) => transfer.confirm = Some(*number),
+            TransferMessage::Refuse(why) => transfer.refuse = Some(why.chars().take(200).collect()),
         }
         transfer
     }
 
     /// Decodes the message; `None` if it is invalid.
     #[must_use]
-    pub fn said(&self) -> Option<Said> {
+    pub fn to_message(&self) -> Option<TransferMessage> {
         if let Some(Flows { number, last, v6, add, remove }) = &self.flows {
             let (add, remove) = (unpacked(add, *v6)?, unpacked(remove, *v6)?);
             return Some(match number {
-                0 => Said::Ended(remove),
-                _ => Said::Flows { number: *number, last: *last, add, remove },
+                0 => TransferMessage::Ended(remove),
+                _ => TransferMessage::Flows { number: *number, last: *last, add, remove },
             });
         }
         match (self.prepare, self.abort, self.confirm, &self.refuse) {
-            (true, ..) => Some(if self.lost { Said::Lost } else { Said::Prepare }),
-            (_, true, ..) => Some(Said::Abort),
-            (_, _, Some(number), _) => Some(Said::Confirm(number)),
-            (.., Some(why)) => Some(Said::Refuse(why.clone())),
+            (true, ..) => Some(if self.lost { TransferMessage::Lost } else { TransferMessage::Prepare }),
+            (_, true, ..) => Some(TransferMessage::Abort),
+            (_, _, Some(number), _) => Some(TransferMessage::Confirm(number)),
+            (.., Some(why)) => Some(TransferMessage::Refuse(why.clone())),
             _ => None,
         }
     }
@@ -139,7 +139,7 @@ fn packed(flows: &[Flow], v6: bool) -> Vec<u8> {
 /// `None`: too many, or a part of one.
 fn unpacked(bytes: &[u8], v6: bool) -> Option<Vec<Flow>> {
     let length = if v6 { 18 } else { 6 };
-    if !bytes.len().is_multiple_of(2 * length) || bytes.len() > 2 * length * FLOWS_IN_WORD {
+    if !bytes.len().is_multiple_of(2 * length) || bytes.len() > 2 * length * FLOWS_PER_MESSAGE {
         return None;
     }
     let end = |bytes: &[u8]| -> Option<SocketAddr> {
@@ -162,7 +162,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::vip::peers::word::Word;
+    use crate::vip::peers::message::PeerMessage;
 
     fn flow(host: u8, port: u16, v6: bool) -> Flow {
         let (client, service) = match v6 {
@@ -172,35 +172,40 @@ mod tests {
         Flow { client: SocketAddr::new(client, port), service: SocketAddr::new(service, 80) }
     }
 
-    fn survives(said: &Said) {
+    fn survives(said: &TransferMessage) {
         let own = (IpAddr::from([192, 0, 2, 1]), Mac([2, 0, 0, 0, 0, 1]));
-        let word = Word::transfer(Transfer::of("www", 7, own, said));
-        let bytes = word.encode();
-        assert!(bytes.len() <= crate::consensus::frame::WORD_MAX, "{} bytes", bytes.len());
-        let heard = Word::decode(&bytes).and_then(|word| word.transfer).expect("a transfer");
-        assert_eq!((heard.said().as_ref(), heard.own(), heard.id), (Some(said), Some(own), 7));
+        let message = PeerMessage::transfer(Transfer::of("www", 7, own, said));
+        let bytes = message.encode();
+        assert!(bytes.len() <= crate::consensus::frame::ELECTION_MESSAGE_MAX, "{} bytes", bytes.len());
+        let heard = PeerMessage::decode(&bytes).and_then(|message| message.transfer).expect("a transfer");
+        assert_eq!((heard.to_message().as_ref(), heard.own(), heard.id), (Some(said), Some(own), 7));
     }
 
     #[test]
     fn each_word_of_a_transfer_survives_the_wire_and_the_longest_fits() {
         for said in [
-            Said::Prepare,
-            Said::Lost,
-            Said::Abort,
-            Said::Confirm(0),
-            Said::Confirm(u64::MAX),
-            Said::Refuse("no nf_tables".to_owned()),
-            Said::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
+            TransferMessage::Prepare,
+            TransferMessage::Lost,
+            TransferMessage::Abort,
+            TransferMessage::Confirm(0),
+            TransferMessage::Confirm(u64::MAX),
+            TransferMessage::Refuse("no nf_tables".to_owned()),
+            TransferMessage::Flows { number: 1, last: true, add: Vec::new(), remove: Vec::new() },
         ] {
             survives(&said);
         }
         for v6 in [false, true] {
-            let many: Vec<Flow> = (0..FLOWS_IN_WORD).map(|port| flow(9, port as u16, v6)).collect();
-            survives(&Said::Flows { number: 3, last: false, add: many.clone(), remove: Vec::new() });
-            survives(&Said::Ended(many));
+            let many: Vec<Flow> = (0..FLOWS_PER_MESSAGE).map(|port| flow(9, port as u16, v6)).collect();
+            survives(&TransferMessage::Flows {
+                number: 3,
+                last: false,
+                add: many.clone(),
+                remove: Vec::new(),
+            });
+            survives(&TransferMessage::Ended(many));
         }
         // A vhid with both families.
-        survives(&Said::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
+        survives(&TransferMessage::Ended(vec![flow(9, 1, false), flow(9, 1, true), flow(9, 2, false)]));
     }
 
     #[test]
@@ -209,7 +214,7 @@ mod tests {
         assert_eq!(unpacked(&one, false), Some(vec![flow(1, 1, false)]));
         assert_eq!(unpacked(&one[1..], false), None);
         assert_eq!(unpacked(&one, true), None);
-        assert_eq!(unpacked(&one.repeat(FLOWS_IN_WORD + 1), false), None);
+        assert_eq!(unpacked(&one.repeat(FLOWS_PER_MESSAGE + 1), false), None);
     }
 
     proptest! {
