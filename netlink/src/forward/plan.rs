@@ -398,7 +398,8 @@ impl Plan {
         }
         // Nearly all packets leave with this one.
         rules.insert(0, RuleSpec::AcceptTranslated);
-        rules.extend([RuleSpec::AcceptKnown, RuleSpec::Drop]);
+        // Established connections get no exception: one that began during a flush of the ruleset would be routed for ever.
+        rules.push(RuleSpec::Drop);
         self.hooked(GUARD, "filter", FORWARD, BEFORE_FILTER, rules);
     }
 }
