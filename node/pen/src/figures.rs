@@ -209,8 +209,8 @@ pub(super) fn id_of(number: usize, threads: usize) -> u64 {
 /// forwarded.
 fn state_of(stage: Stage) -> i32 {
     match stage {
-        Stage::New | Stage::Waiting | Stage::Retrying | Stage::Connecting | Stage::ServerHandshake => 1,
-        Stage::Handshake | Stage::Relaying | Stage::Dummy => 2,
+        Stage::New | Stage::Queued | Stage::Retrying | Stage::Connecting | Stage::ServerHandshake => 1,
+        Stage::Handshake | Stage::Relaying | Stage::LocalResponse => 2,
         Stage::Lingering => 6,
     }
 }

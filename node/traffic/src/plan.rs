@@ -363,6 +363,20 @@ impl ServicePlan {
         self.servers.get(position).map_or(1.0, |server| server.state.back.part(now, slow_start))
     }
 
+    /// Whether the protocol requires clients to send something before a server would.
+    #[must_use]
+    pub fn client_speaks_first(&self) -> bool {
+        // A lenient service may carry another protocol, in which the server speaks first.
+        let is_http = self.http.as_ref().is_some_and(|http| http.is_strict());
+        self.tls.is_some() || self.routes.is_some() || is_http
+    }
+
+    /// Whether the proxy responds by itself, without a server.
+    #[must_use]
+    pub fn responds_locally(&self) -> bool {
+        self.settings.dummy || self.http.as_ref().is_some_and(|http| http.redirects())
+    }
+
     /// Whether the kernel sends keepalive probes to idle clients.
     #[must_use]
     pub fn probes_clients(&self) -> bool {

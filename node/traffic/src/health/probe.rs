@@ -33,7 +33,7 @@ use super::password::Password;
 use super::protocol::{Unwell, Well, printable};
 use super::verdict::Outcome;
 use crate::plan::{Ready, Start};
-use crate::proxy::{announce, is_local};
+use crate::proxy::{is_local, proxy_protocol};
 use crate::tls::{ClientContext, TlsError};
 
 /// The longest reason of a failure, characters: it is shown in tables and events.
@@ -287,7 +287,7 @@ fn origin(start: Start) -> Origin {
 async fn connect(target: &Target, start: Start) -> Result<(Stream, Addresses), Failure> {
     let (mut stream, addresses) = open(&target.address, start).await?;
     if target.proxy_protocol {
-        stream.write_all(&announce::of_check(target.proxy_v1, addresses)).await?;
+        stream.write_all(&proxy_protocol::check_header(target.proxy_v1, addresses)).await?;
     }
     Ok((stream, addresses))
 }

@@ -16,11 +16,13 @@ use rustix::io::Errno;
 use rustix::net::{SocketFlags, acceptfrom_with, sockopt};
 
 use super::capacity::Permit;
-use super::connect::is_exhaustion;
+use super::client::Client;
 use super::connection::Connection;
 use super::engine::Engine;
 use super::reactor::Token;
 use super::slots::Key;
+use super::socket::Socket;
+use super::upstream::failure::is_exhaustion;
 use super::worker::Worker;
 use crate::plan::{Limiter, ListenAt, Plan, ServicePlan};
 
@@ -73,14 +75,7 @@ const DEFER_SECONDS: i32 = 5;
 /// How many seconds the kernel waits for the first bytes of a client of this service before it hands it over;
 /// 0: not at all.
 pub(super) fn defer_seconds(service: &ServicePlan) -> i32 {
-    if client_speaks_first(service) { DEFER_SECONDS } else { 0 }
-}
-
-/// Whether clients have to send something before a server would.
-pub(super) fn client_speaks_first(service: &ServicePlan) -> bool {
-    // A lenient service may carry another protocol, in which the server speaks first.
-    let is_http = service.http.as_ref().is_some_and(|http| http.is_strict());
-    service.tls.is_some() || service.routes.is_some() || is_http
+    if service.client_speaks_first() { DEFER_SECONDS } else { 0 }
 }
 
 /// One listening socket of a worker.
@@ -318,7 +313,8 @@ impl Engine {
         service.state.shard(worker.index).accepted.add(1);
         worker.figures.accepted.fetch_add(1, Ordering::Relaxed);
         worker.figures.connections.fetch_add(1, Ordering::Relaxed);
-        let key = self.connections.insert(Connection::new(socket, is_unix, peer, service, permit));
+        let client = Client::new(Socket::accepted(socket, is_unix), peer, service);
+        let key = self.connections.insert(Connection::new(client, permit));
         let Some(connection) = self.connections.get(key) else { return };
         if let Some(outcome) = connection.start(key, &mut self.local) {
             self.end(key, outcome);

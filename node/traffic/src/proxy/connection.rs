@@ -1,77 +1,46 @@
-//! A client's connection, from accept to close.
+//! A client's connection, from accept to close: the transitions between its stages.
+//!
+//! ```text
+//! Accepted --> [ Handshake ] --+--> Connecting --> Relay --+--> Closing
+//!                              |                           |
+//!                              +--> LocalResponse ---------+
+//! ```
+//!
+//! Each stage is a type that owns the data it needs, borrows the [`Client`], and returns what is to happen next.
+//! `Handshake` and `Connecting` also go on to `Closing` when they have an alert or an error response to deliver.
+//! Every stage may end the connection at once, with an [`Outcome`].
 
-use std::net::{IpAddr, SocketAddr};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::sync::Arc;
 
 use super::capacity::Permit;
-use super::course::{Course, ending};
-use super::half::Half;
-use super::layers::Layers;
+use super::client::Client;
+use super::closing::{Closing, Leftover};
+use super::connecting::Connecting;
+use super::handshake::{self, Handshake};
 use super::local::Local;
-use super::naming::Via;
-use super::reactor::Ready;
-use super::side::Side;
+use super::local_response::LocalResponse;
+use super::reactor::{Ready, Token};
+use super::relay::Relay;
 use super::slots::Key;
-use super::splice::Lent;
-use super::trace;
-use crate::balance::Choice;
-use crate::plan::{Lease, ServicePlan};
+use super::stage::{Close, Outcome, Stage, Status, Step};
+use super::upstream::Progress;
+use crate::http::Exchanges;
+use crate::plan::{Plan, ServerState};
 
-/// How a connection ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Outcome {
-    /// Both sides have ended their direction.
-    Finished,
-    /// One side has ended, and that is enough for this service.
-    Closed,
-    /// A side was reset or failed.
-    Aborted,
-    /// No server was available. An orderly close could be mistaken for an empty answer.
-    Refused,
-    /// It was idle, or a step took too long.
-    TimedOut,
-    /// The worker stopped and its deadline is over, or an operator closed the connection.
-    Cut,
-}
-
-/// What a connection is doing.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// It has no server yet.
-    New,
-    /// Its servers are full, and it waits for a place.
-    Waiting,
-    /// No server has accepted it, and it pauses before the next attempt.
-    Retrying,
-    /// The handshake with the client is in progress.
-    Handshake,
-    /// A connect to the server is in progress.
-    Connecting,
-    /// The TLS handshake with the server is in progress.
-    ServerHandshake,
-    /// Bytes go both ways.
-    Relaying,
-    /// The client has been sent everything, and its end is awaited: closing earlier could destroy what it has
-    /// not read yet.
-    Lingering,
-    /// It gets answers that need no server.
-    Dummy,
-}
-
-/// What an operator sees of a connection.
+/// A connection as shown to an operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionInfo {
-    /// Unique among the open connections: the worker in the upper 32 bits, the lowest slot that was free in
-    /// the lower ones.
+    /// Unique among the open connections: the worker in the upper 32 bits, the slot in the lower ones.
     pub id: u64,
     pub worker: usize,
     pub service: Arc<str>,
-    /// The client; 0.0.0.0:0 for one of a Unix socket.
+    /// The client; 0.0.0.0:0 for a client of a Unix socket.
     pub peer: SocketAddr,
-    /// The balancer in front that has named the client.
+    /// The proxy in front, if the connection began with a PROXY protocol header.
     pub front: Option<SocketAddr>,
-    /// The position of its server in the service, once one was chosen.
+    /// The server's position in the service, once one is selected.
     pub server: Option<usize>,
     pub server_name: Option<Arc<str>>,
     pub client_fd: i32,
@@ -86,245 +55,354 @@ pub struct ConnectionInfo {
     pub stage: Stage,
 }
 
-/// A client's connection, with its server's if it has one. It is kept small: there may be a million.
+/// An entry in a worker's table of connections. There may be a million, so rarely used data is boxed.
+///
+/// The event handlers return an [`Outcome`] when the connection is over; the caller then calls [`Connection::end`].
 pub(super) struct Connection {
-    pub(super) client: Side,
-    pub(super) server: Option<Side>,
-    pub(super) up: Half,
-    pub(super) down: Half,
-    pub(super) lent: Option<Box<Lent>>,
-    /// TLS and HTTP between the sockets, if there are any.
-    pub(super) layers: Option<Box<Layers>>,
-    pub(super) service: Arc<ServicePlan>,
-    pub(super) peer: SocketAddr,
-    /// Set if a balancer in front has named the client.
-    pub(super) via: Option<Box<Via>>,
-    /// The address that stands for its name, where clients are not remembered by their own.
-    pub(super) named: Option<Box<IpAddr>>,
-    /// The use of a server, counted against the server's limit.
-    pub(super) lease: Option<Lease>,
-    /// Whether the lease was given back before the end of the connection.
-    pub(super) had_lease: bool,
-    /// The servers that were tried, as long as none is connected.
-    pub(super) choice: Option<Box<Choice>>,
-    /// The server's position in the service.
-    pub(super) position: u32,
-    /// Bytes from the client, and to it.
-    pub(super) sent: u64,
-    pub(super) received: u64,
-    /// The tick at which the client's sticky entry is to be renewed.
-    pub(super) refresh_at: u32,
-    /// Unacknowledged bytes to the client when last asked. Only asked once the server has gone.
-    pub(super) on_its_way: u32,
-    pub(super) course: Course,
-    pub(super) stage: Stage,
-    /// Its server has failed: the client still gets what came from there, and is then reset (broken.rs).
-    pub(super) is_broken: bool,
-    /// It is on the list for the next turn.
-    pub(super) queued: bool,
+    client: Client,
+    state: State,
+    /// The last field, so that both sockets are closed before another client is admitted.
     _permit: Permit,
 }
 
+#[derive(Default)]
+enum State {
+    /// Before the first stage, and for a moment during each transition.
+    #[default]
+    Accepted,
+    Handshake(Handshake),
+    Connecting(Connecting),
+    Relay(Relay),
+    LocalResponse(LocalResponse),
+    Closing(Closing),
+}
+
 impl Connection {
-    pub(super) fn new(
-        socket: OwnedFd,
-        is_unix: bool,
-        peer: SocketAddr,
-        service: Arc<ServicePlan>,
-        permit: Permit,
-    ) -> Self {
-        Self {
-            client: Side::accepted(socket, is_unix),
-            server: None,
-            up: Half::default(),
-            down: Half::default(),
-            lent: None,
-            layers: None,
-            service,
-            peer,
-            via: None,
-            named: None,
-            lease: None,
-            had_lease: false,
-            choice: None,
-            position: 0,
-            sent: 0,
-            received: 0,
-            refresh_at: u32::MAX,
-            on_its_way: u32::MAX,
-            course: Course::default(),
-            stage: Stage::New,
-            is_broken: false,
-            queued: false,
-            _permit: permit,
-        }
+    pub(super) fn new(client: Client, permit: Permit) -> Self {
+        Self { client, state: State::Accepted, _permit: permit }
     }
 
-    /// The address by which the client is remembered.
-    pub(super) fn name(&self) -> IpAddr {
-        self.named.as_deref().copied().unwrap_or(self.peer.ip())
-    }
-
-    /// Handles an event of the client's socket.
-    pub(super) fn client_is(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
-        self.client.is_now(ready);
-        match self.stage {
-            // A client that has gone needs no server any more.
-            Stage::New | Stage::Connecting | Stage::ServerHandshake => {
-                ready.any(Ready::ERROR).then_some(Outcome::Aborted)
-            }
-            Stage::Waiting | Stage::Retrying => self.waiting_client_is(ready),
-            Stage::Handshake => self.continue_handshake(key, local),
-            Stage::Relaying => self.relay(key, local),
-            Stage::Lingering => self.linger(key, local),
-            Stage::Dummy => self.answer_without_server(key, local),
+    /// Enters the first stage, and registers the client's socket unless the connection is over already.
+    pub(super) fn start(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let client = &mut self.client;
+        if let Some(observer) = &client.service.observer {
+            observer.opened(local.worker.index, client.peer);
         }
-    }
-
-    /// Handles an event of the server's socket.
-    pub(super) fn server_is(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
-        let server = self.server.as_mut()?;
-        server.is_now(ready);
-        match self.stage {
-            Stage::Connecting => self.connect_event(key, local),
-            Stage::ServerHandshake => self.continue_server_handshake(key, local),
-            Stage::Relaying => self.relay(key, local),
-            Stage::New
-            | Stage::Waiting
-            | Stage::Retrying
-            | Stage::Handshake
-            | Stage::Lingering
-            | Stage::Dummy => None,
+        local.timeouts.begin(key.index());
+        client.lifecycle.on_accept(local.now);
+        // A route may lead to a service with a log.
+        if client.service.is_logged || client.service.routes.is_some() {
+            local.log.on_accept(key, local.now);
         }
-    }
-
-    /// Handles a timeout.
-    pub(super) fn timed_out(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
-        match self.stage {
-            Stage::Connecting => self.no_answer(key, local),
-            Stage::ServerHandshake => {
-                self.server_handshake_failed("no end of its handshake".to_owned(), key, local)
-            }
-            Stage::Handshake => Some(Outcome::Aborted),
-            Stage::Waiting => self.waited_too_long(key, local),
-            Stage::Retrying => self.retry(key, local),
-            Stage::Lingering => self.linger_timeout(key, local),
-            // Its server has closed the connection.
-            Stage::Relaying if self.had_lease && !self.is_broken => self.half_closed_timeout(key, local),
-            Stage::New | Stage::Relaying | Stage::Dummy => Some(Outcome::TimedOut),
-        }
-    }
-
-    /// Continues what the last turn left undone.
-    pub(super) fn again(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
-        self.queued = false;
-        match self.stage {
-            Stage::Relaying => self.relay(key, local),
-            Stage::Lingering => self.linger(key, local),
-            Stage::Dummy => self.answer_without_server(key, local),
-            Stage::New
-            | Stage::Waiting
-            | Stage::Retrying
-            | Stage::Handshake
-            | Stage::Connecting
-            | Stage::ServerHandshake => None,
-        }
-    }
-
-    /// Counts the end, and closes the sockets in a way that tells both sides how it ended.
-    pub(super) fn end(mut self, key: Key, outcome: Outcome, local: &mut Local) {
-        let stage = self.stage;
-        self.leave_connecting(local);
-        self.leave_handshake(local);
-        self.stop_waiting(local);
-        local.timeouts.set(key.index(), None);
-        if let Some(layers) = &mut self.layers {
-            local.heads.account(&mut layers.long_head, 0);
-        }
-        self.give_pipes_back(local);
-        let has_backlog = self.pending_up() + self.pending_down() > 0;
-        let in_good_order = match outcome {
-            Outcome::Finished => true,
-            Outcome::Closed => {
-                // With unread bytes, close(2) would send a reset, and destroy what is still on its way.
-                let _ = self.client.recv(&mut local.buffer);
-                true
-            }
-            Outcome::TimedOut => !has_backlog,
-            Outcome::Aborted | Outcome::Refused | Outcome::Cut => false,
+        let outcome = if Handshake::is_needed(client) {
+            let Some(handshake) = Handshake::start(client, key, local) else { return Some(Outcome::Refused) };
+            self.state = State::Handshake(handshake);
+            self.advance(key, local)
+        } else {
+            self.serve(Vec::new(), key, local)
         };
-        if !in_good_order {
-            if self.down.is_over() {
-                // The client has the whole answer, or will have it: a reset would destroy the rest of it.
-                let _ = self.client.recv(&mut local.buffer);
-            } else {
-                self.client.abort();
+        outcome.or_else(|| {
+            let added = local.reactor.add_connection(self.client.stream.socket.fd(), Token::Client(key));
+            added.is_err().then_some(Outcome::Aborted)
+        })
+    }
+
+    pub(super) fn on_client_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.client.stream.socket.mark_ready(ready);
+        match &self.state {
+            State::Connecting(connecting) => connecting.on_client_event(ready, &mut self.client, key),
+            _ => self.advance(key, local),
+        }
+    }
+
+    pub(super) fn on_server_event(&mut self, ready: Ready, key: Key, local: &mut Local) -> Option<Outcome> {
+        match &mut self.state {
+            State::Connecting(connecting) => {
+                let progress = connecting.on_server_event(ready, &mut self.client, key, local);
+                self.after_connecting(progress, key, local)
             }
-            self.server.iter().filter(|_| self.stage == Stage::Relaying).for_each(Side::abort);
+            State::Relay(relay) => {
+                relay.mark_server_ready(ready);
+                self.advance(key, local)
+            }
+            // The server's socket was closed earlier in this turn.
+            State::Accepted | State::Handshake(_) | State::LocalResponse(_) | State::Closing(_) => None,
         }
-        let index = local.worker.index;
+    }
+
+    /// Handles the expiry of the connection's timeout. A retry selects among the servers of `plan`.
+    pub(super) fn on_timeout(&mut self, plan: &Plan, key: Key, local: &mut Local) -> Option<Outcome> {
+        match &mut self.state {
+            State::Handshake(_) => Some(Outcome::Aborted),
+            State::Connecting(connecting) => {
+                let progress = connecting.on_timeout(plan, &mut self.client, key, local);
+                self.after_connecting(progress, key, local)
+            }
+            State::Relay(relay) => relay.on_timeout(&self.client, key, local),
+            State::Closing(closing) => closing.on_timeout(&self.client, key, local),
+            State::Accepted | State::LocalResponse(_) => Some(Outcome::TimedOut),
+        }
+    }
+
+    /// Continues the work that did not fit into the last turn.
+    pub(super) fn on_rescheduled(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        self.client.stream.socket.is_rescheduled = false;
+        self.advance(key, local)
+    }
+
+    /// Offers a free server to a client in the queue. Returns `None` if the client stays in the queue.
+    pub(super) fn try_dequeue(&mut self, key: Key, local: &mut Local) -> Option<Option<Outcome>> {
+        let State::Connecting(connecting) = &mut self.state else { return None };
+        let progress = connecting.try_dequeue(&mut self.client, key, local)?;
+        Some(self.after_connecting(progress, key, local))
+    }
+
+    /// Lets a client in the queue select among the servers of a newer plan.
+    pub(super) fn adopt_plan(&mut self, plan: &Plan) {
+        if let State::Connecting(connecting) = &mut self.state {
+            connecting.adopt_plan(plan, &mut self.client);
+        }
+    }
+
+    /// Ends the relay to a server that is down, so that the client reconnects and gets another one.
+    pub(super) fn abandon_server(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Relay(relay) = &mut self.state else { return None };
+        relay.abandon_server(&mut self.client);
+        self.advance(key, local)
+    }
+
+    /// Checks whether a pending reset can be sent. Called once a tick.
+    pub(super) fn poll_reset(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Closing(closing) = &mut self.state else { return None };
+        closing.poll_reset(&self.client, key, local)
+    }
+
+    /// Returns idle pipes to the worker's pool, and whether the connection still has any. Called once a tick.
+    pub(super) fn release_idle_pipes(&mut self, local: &mut Local) -> bool {
+        let State::Relay(relay) = &mut self.state else { return false };
+        relay.release_idle_pipes(local)
+    }
+
+    /// Does all the work that the known readiness of the sockets allows.
+    fn advance(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
+        let client = &mut self.client;
+        let step = match &mut self.state {
+            State::Accepted | State::Connecting(_) => return None,
+            State::Handshake(handshake) => {
+                let progress = handshake.advance(client, key, local);
+                return self.after_handshake(progress, key, local);
+            }
+            State::Relay(relay) => relay.advance(client, key, local),
+            State::LocalResponse(response) => response.advance(client, key, local),
+            State::Closing(closing) => return closing.advance(client, key, local),
+        };
+        self.take_step(step, key, local)
+    }
+
+    fn after_handshake(
+        &mut self,
+        progress: handshake::Progress,
+        key: Key,
+        local: &mut Local,
+    ) -> Option<Outcome> {
+        match progress {
+            handshake::Progress::Incomplete(step) => self.take_step(step, key, local),
+            handshake::Progress::Done { early_data } => {
+                self.leave_stage(local);
+                self.serve(early_data, key, local)
+            }
+        }
+    }
+
+    /// Starts to serve the client. `early_data` was read during the handshake.
+    fn serve(&mut self, early_data: Vec<u8>, key: Key, local: &mut Local) -> Option<Outcome> {
+        if self.client.service.responds_locally() {
+            self.state = State::LocalResponse(LocalResponse::start(early_data, &self.client, key, local));
+            return self.advance(key, local);
+        }
+        let (connecting, progress) = Connecting::start(early_data, &mut self.client, key, local);
+        self.state = State::Connecting(connecting);
+        self.after_connecting(progress, key, local)
+    }
+
+    fn after_connecting(&mut self, progress: Progress, key: Key, local: &mut Local) -> Option<Outcome> {
+        let State::Connecting(connecting) = &mut self.state else { return None };
+        match progress {
+            Progress::Pending => None,
+            Progress::ClientGone => Some(Outcome::Aborted),
+            Progress::Unavailable(unavailable) => {
+                let step = connecting.refuse(&unavailable, &mut self.client, key, local);
+                self.take_step(step, key, local)
+            }
+            Progress::Connected(server) => {
+                let early_data = connecting.take_early_data();
+                self.state = State::Relay(Relay::start(server, early_data, &mut self.client, key, local));
+                self.advance(key, local)
+            }
+        }
+    }
+
+    fn take_step(&mut self, step: Step, key: Key, local: &mut Local) -> Option<Outcome> {
+        let close = match step {
+            Step::Continue => return None,
+            Step::End(outcome) => return Some(outcome),
+            Step::Close(close) => close,
+        };
+        if let (State::Relay(relay), Close::Respond(_) | Close::Reset) = (&self.state, &close) {
+            // The server may have half a request, and must not take it for a whole one.
+            relay.reset_server_on_close();
+        }
+        let leftover = self.leave_stage(local);
+        let (closing, outcome) = Closing::start(close, leftover, &mut self.client, key, local);
+        self.state = State::Closing(closing);
+        outcome
+    }
+
+    /// Drops the current stage with its server's socket, and returns what [`Closing`] needs of it.
+    fn leave_stage(&mut self, local: &mut Local) -> Leftover {
+        match std::mem::take(&mut self.state) {
+            State::Relay(relay) => relay.into_leftover(&self.client, local),
+            mut state => {
+                let client_eof = match &state {
+                    State::Connecting(connecting) => connecting.client_eof(),
+                    State::LocalResponse(response) => response.client_eof(),
+                    _ => false,
+                };
+                state.release(&self.client, local);
+                local.log.recycle(state.take_exchanges());
+                Leftover { client_eof, ..Leftover::default() }
+            }
+        }
+    }
+
+    /// Logs and counts the connection, and closes its sockets so that both peers can tell how it ended.
+    pub(super) fn end(mut self, key: Key, outcome: Outcome, local: &mut Local) {
+        local.timeouts.set(key.index(), None);
+        let status = self.state.status(&self.client);
+        let end = self.client.lifecycle.end(outcome, &status, &self.client.service);
+        let (server, output_finished) = (status.server, status.output_finished);
+        let is_orderly = match outcome {
+            Outcome::Finished | Outcome::Closed => true,
+            Outcome::TimedOut => status.pending_up + status.pending_down == 0,
+            Outcome::Aborted | Outcome::Refused | Outcome::Killed => false,
+        };
+        let socket = &mut self.client.stream.socket;
+        if outcome == Outcome::Closed || !is_orderly && output_finished {
+            // With unread input, close(2) would send a reset, and destroy the output that is still in flight.
+            let _ = socket.recv(&mut local.buffer);
+        } else if !is_orderly {
+            socket.reset_on_close();
+        }
+        if let (State::Relay(relay), false) = (&self.state, is_orderly) {
+            relay.reset_server_on_close();
+        }
         // The lease is released before the end shows in any counter or log.
-        if self.stage == Stage::Relaying {
-            self.release_lease(local);
+        self.state.release(&self.client, local);
+        let (client, worker) = (&self.client, local.worker.index);
+        if client.service.is_logged {
+            local.log.connection_end(
+                &client.log_subject(key, server),
+                self.state.take_exchanges(),
+                end,
+                local.now,
+            );
         }
-        let ending = ending(&self, outcome, stage);
-        if self.service.is_logged {
-            trace::tell_end(&mut self, ending, key, local);
-        }
-        let had_server = self.lease.take().is_some() || self.had_lease;
-        let shard = self.service.state.shard(index);
-        self.course.count(ending, local.now, shard);
+        let shard = client.service.state.shard(worker);
+        client.lifecycle.count(end, local.now, shard);
         match outcome {
             Outcome::Aborted => shard.aborted.add(1),
             Outcome::TimedOut => shard.idle.add(1),
-            Outcome::Finished | Outcome::Closed | Outcome::Refused | Outcome::Cut => {}
+            Outcome::Finished | Outcome::Closed | Outcome::Refused | Outcome::Killed => {}
         }
-        if let Some(observer) = &self.service.observer {
-            let server = had_server.then_some(self.position as usize);
-            observer.closed(index, self.peer, server, self.received, self.sent);
-        }
-    }
-
-    /// Releases the lease: the server has closed the connection, or failed.
-    pub(super) fn release_lease(&mut self, local: &Local) {
-        if self.lease.take().is_some() {
-            self.had_lease = true;
-            local.worker.refresh(&self.service, self.name(), self.position as usize);
+        if let Some(observer) = &client.service.observer {
+            let server = server.map(|position| position as usize);
+            observer.closed(worker, client.peer, server, client.bytes_out, client.bytes_in);
         }
     }
 
-    /// Bytes that wait to be written to the server.
-    pub(super) fn pending_up(&self) -> usize {
-        self.up.backlog() + self.layers.as_ref().map_or(0, |layers| layers.server.outbox.len())
+    pub(super) fn client(&self) -> &Client {
+        &self.client
     }
 
-    /// Bytes that wait to be written to the client.
-    pub(super) fn pending_down(&self) -> usize {
-        self.down.backlog() + self.layers.as_ref().map_or(0, |layers| layers.client.outbox.len())
+    pub(super) fn is_in_handshake(&self) -> bool {
+        matches!(self.state, State::Handshake(_))
     }
 
-    /// The name of its server, once one was chosen.
+    /// Whether the connection is established to this server, and counts against its limit.
+    pub(super) fn relays_to(&self, server: &Arc<ServerState>) -> bool {
+        matches!(&self.state, State::Relay(relay) if relay.has_lease_of(server))
+    }
+
+    /// The name of the server, once one is selected.
     pub(super) fn server_name(&self) -> Option<&Arc<str>> {
-        let has_server = self.lease.is_some() || self.had_lease;
-        self.service.servers.get(self.position as usize).filter(|_| has_server).map(|server| &server.name)
+        let position = self.state.status(&self.client).server?;
+        self.client.service.servers.get(position as usize).map(|server| &server.name)
     }
 
     pub(super) fn info(&self, key: Key, worker: usize) -> ConnectionInfo {
+        let (client, status) = (&self.client, self.state.status(&self.client));
         ConnectionInfo {
             id: (worker as u64) << 32 | key.index() as u64,
             worker,
-            service: Arc::clone(&self.service.name),
-            peer: self.peer,
-            front: self.via.as_ref().map(|via| via.front),
-            server: (self.lease.is_some() || self.had_lease).then_some(self.position as usize),
+            service: Arc::clone(&client.service.name),
+            peer: client.peer,
+            front: client.front(),
+            server: status.server.map(|position| position as usize),
             server_name: self.server_name().cloned(),
-            client_fd: self.client.socket().as_raw_fd(),
-            server_fd: self.server.as_ref().map(|server| server.socket().as_raw_fd()),
-            pending_down: self.pending_down(),
-            pending_up: self.pending_up(),
-            to_client: self.received,
-            from_client: self.sent,
-            stage: self.stage,
+            client_fd: client.stream.socket.fd().as_raw_fd(),
+            server_fd: status.server_fd,
+            pending_down: status.pending_down,
+            pending_up: status.pending_up,
+            to_client: client.bytes_out,
+            from_client: client.bytes_in,
+            stage: status.stage,
         }
+    }
+}
+
+impl State {
+    fn status(&self, client: &Client) -> Status<'_> {
+        let mut status = match self {
+            Self::Accepted => Status::new(Stage::New),
+            Self::Handshake(_) => Status::new(Stage::Handshake),
+            Self::Connecting(connecting) => connecting.status(),
+            Self::Relay(relay) => relay.status(),
+            Self::LocalResponse(_) => Status::new(Stage::LocalResponse),
+            Self::Closing(closing) => closing.status(),
+        };
+        status.pending_down += client.stream.pending();
+        status
+    }
+
+    /// Returns everything that the stage holds of the worker's and the server's limits. Called once for a stage.
+    fn release(&mut self, client: &Client, local: &mut Local) {
+        match self {
+            Self::Accepted => {}
+            Self::Handshake(_) => local.handshakes.finish(),
+            Self::Connecting(connecting) => connecting.cancel(client, local),
+            Self::Relay(relay) => relay.release(client, local),
+            Self::LocalResponse(response) => response.release(local),
+            Self::Closing(closing) => closing.release(local),
+        }
+    }
+
+    /// Takes the requests that are not logged yet.
+    fn take_exchanges(&mut self) -> Option<Box<Exchanges>> {
+        match self {
+            Self::Accepted | Self::Handshake(_) | Self::Connecting(_) => None,
+            Self::Relay(relay) => relay.take_exchanges(),
+            Self::LocalResponse(response) => response.take_exchanges(),
+            Self::Closing(closing) => closing.take_exchanges(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_stays_small_in_every_stage() {
+        assert!(size_of::<Connection>() <= 208, "{} bytes", size_of::<Connection>());
     }
 }

@@ -8,19 +8,23 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use super::accept::{Listener, Plans};
-use super::connection::{Connection, Outcome, Stage};
-use super::handshake::needs_handshake;
+use super::connection::Connection;
 use super::idlers::Idlers;
 use super::local::Local;
 use super::reactor::{Reactor, Token};
 use super::slots::{Key, Slots};
+use super::stage::Outcome;
 use super::udp::{self, Udp};
 use super::worker::{Command, Worker};
 use crate::log::Queue;
-use crate::plan::ServerState;
+use crate::plan::{self, ServerState};
 
 /// The most connections to a removed server that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
+
+/// The most waiting clients of one queue that are offered a server in one turn. Several are only tried without success
+/// if the servers are not the same for all clients.
+const OFFERS_PER_TURN: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
@@ -94,7 +98,7 @@ impl Engine {
         while self.turn() {}
         let left: Vec<Key> = self.connections.iter().map(|(key, _)| key).collect();
         self.local.worker.figures.cut.store(left.len(), Ordering::Relaxed);
-        left.into_iter().for_each(|key| self.end(key, Outcome::Cut));
+        left.into_iter().for_each(|key| self.end(key, Outcome::Killed));
         self.close_listeners();
     }
 
@@ -113,10 +117,10 @@ impl Engine {
             match self.local.reactor.event(n) {
                 Some((Token::Listener(key), _)) => self.accept(key),
                 Some((Token::Client(key), ready)) => {
-                    self.connection(key, |connection, local| connection.client_is(ready, key, local));
+                    self.connection(key, |connection, local| connection.on_client_event(ready, key, local));
                 }
                 Some((Token::Server(key), ready)) => {
-                    self.connection(key, |connection, local| connection.server_is(ready, key, local));
+                    self.connection(key, |connection, local| connection.on_server_event(ready, key, local));
                 }
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
                 Some((Token::Idler(key), ready)) => self.idlers.is_ready(key, ready, &self.local),
@@ -126,9 +130,9 @@ impl Engine {
         }
         // Connections that need yet another turn go into the other list; both keep their memory.
         let mut again = std::mem::take(&mut self.turns);
-        std::mem::swap(&mut again, &mut self.local.again);
+        std::mem::swap(&mut again, &mut self.local.rescheduled);
         for key in again.drain(..) {
-            self.connection(key, |connection, local| connection.again(key, local));
+            self.connection(key, |connection, local| connection.on_rescheduled(key, local));
         }
         self.turns = again;
         if has_commands {
@@ -139,10 +143,10 @@ impl Engine {
         }
         self.close_some();
         self.end_some();
-        if !self.local.waiting.is_empty() {
-            // A drain ends connections, and the clients that wait must not get these.
-            self.renew_waiting(&self.plans.current());
-            self.call_waiting(has_ticked);
+        if !self.local.queues.is_empty() {
+            // A drain frees connections of the drained server, which the waiting clients must not get.
+            self.update_queued_clients();
+            self.serve_queues(has_ticked);
         }
         self.end_datagrams();
         self.resume();
@@ -152,7 +156,7 @@ impl Engine {
 
     /// How long to wait for the kernel. The next tick ends the wait in any case.
     fn timeout(&self) -> Option<Duration> {
-        let is_busy = !self.local.again.is_empty()
+        let is_busy = !self.local.rescheduled.is_empty()
             || !self.to_close.is_empty()
             || !self.to_end.is_empty()
             || !self.closing.is_empty() && self.pause.is_none();
@@ -188,35 +192,83 @@ impl Engine {
         self.local.timeouts.take_expired(&mut expired);
         for slot in expired.drain(..) {
             if let Some(key) = self.connections.key_at(slot) {
-                self.connection(key, |connection, local| {
-                    if connection.stage == Stage::Retrying {
-                        connection.renew(&plan);
-                    }
-                    connection.timed_out(key, local)
-                });
+                self.connection(key, |connection, local| connection.on_timeout(&plan, key, local));
             }
         }
         self.expired = expired;
-        for key in std::mem::take(&mut self.local.breaking) {
-            self.connection(key, |connection, local| connection.is_delivered(key, local));
+        for key in std::mem::take(&mut self.local.pending_resets) {
+            self.connection(key, |connection, local| connection.poll_reset(key, local));
         }
-        let mut lenders = std::mem::take(&mut self.local.lenders);
-        lenders.retain(|key| {
-            self.connections.get(*key).is_some_and(|connection| connection.keep_pipes(&mut self.local))
+        let mut pipe_borrowers = std::mem::take(&mut self.local.pipe_borrowers);
+        pipe_borrowers.retain(|key| {
+            self.connections
+                .get(*key)
+                .is_some_and(|connection| connection.release_idle_pipes(&mut self.local))
         });
-        self.local.lenders = lenders;
+        self.local.pipe_borrowers = pipe_borrowers;
         let connections = &mut self.connections;
         self.local
             .handshakes
-            .forget(|key| connections.get(key).is_none_or(|connection| connection.stage != Stage::Handshake));
+            .prune(|key| connections.get(key).is_none_or(|connection| !connection.is_in_handshake()));
         self.tick_datagrams();
-        self.local.traces.queue.tick();
+        self.local.log.queue.tick();
+    }
+
+    /// Lets the waiting clients select among the servers of the current plan.
+    fn update_queued_clients(&mut self) {
+        let plan = self.plans.current();
+        if std::mem::replace(&mut self.local.queues.generation, plan.generation) == plan.generation {
+            return;
+        }
+        for key in self.local.queues.keys() {
+            if let Some(connection) = self.connections.get(key) {
+                connection.adopt_plan(&plan);
+            }
+        }
+    }
+
+    /// Offers free servers to the waiting clients. With `force` that is also done without a notification, because a
+    /// server may have become healthy.
+    fn serve_queues(&mut self, force: bool) {
+        // Backwards, because a queue that becomes empty is replaced by the last one.
+        for index in (0..self.local.queues.len()).rev() {
+            if let Some((queue, was_notified)) = self.local.queues.poll(index, self.local.worker.index, force)
+            {
+                self.serve_queue(&queue, was_notified);
+            }
+        }
+    }
+
+    /// Offers a server to the clients of one queue in their order, until none is free.
+    fn serve_queue(&mut self, queue: &Arc<plan::Queue>, was_notified: bool) {
+        let (mut skipped, mut offers, mut is_others_turn) = (0, 0, false);
+        while offers < OFFERS_PER_TURN {
+            let Some((ticket, key)) = self.local.queues.client_at(queue, skipped) else { break };
+            let Some(connection) = self.connections.get(key) else { break };
+            let is_fifo = connection.client().service.is_same_for_all();
+            if is_fifo && !queue.is_first(self.local.worker.index, ticket) {
+                is_others_turn = was_notified;
+                break;
+            }
+            offers += 1;
+            match connection.try_dequeue(key, &mut self.local) {
+                Some(Some(outcome)) => self.end(key, outcome),
+                Some(None) => {}
+                // No server is free for the clients behind this one either.
+                None if is_fifo => return,
+                None => skipped += 1,
+            }
+        }
+        // More connections may be free than this worker has used.
+        if is_others_turn || offers > skipped {
+            queue.call();
+        }
     }
 
     /// Closes the oldest handshakes when there are too many.
     pub(super) fn limit_handshakes(&mut self) {
-        while let Some(key) = self.local.handshakes.surplus() {
-            if self.connections.get(key).is_some_and(|connection| connection.stage == Stage::Handshake) {
+        while let Some(key) = self.local.handshakes.pop_excess() {
+            if self.connections.get(key).is_some_and(|connection| connection.is_in_handshake()) {
                 self.end(key, Outcome::Aborted);
             }
         }
@@ -259,7 +311,7 @@ impl Engine {
                 }
                 Command::Close(slot, answer) => {
                     let key = self.connections.key_at(slot);
-                    key.into_iter().for_each(|key| self.end(key, Outcome::Cut));
+                    key.into_iter().for_each(|key| self.end(key, Outcome::Killed));
                     let _ = answer.try_send(key.is_some());
                 }
                 Command::CloseServer(server, answer) => {
@@ -272,14 +324,10 @@ impl Engine {
     /// Closes everything that goes to this server: flows now, connections in the next turns. Returns how many
     /// there are.
     fn close_server(&mut self, server: &Arc<ServerState>) -> usize {
-        let is_there = |connection: &Connection| {
-            // A client that is still connecting gets another server if this one does not answer.
-            let lease = connection.lease.as_ref().filter(|_| connection.stage == Stage::Relaying);
-            lease.is_some_and(|lease| Arc::ptr_eq(lease.server(), server))
-        };
         let before = self.to_close.len();
-        let there = self.connections.iter().filter(|(_, connection)| is_there(connection));
-        self.to_close.extend(there.map(|(key, _)| key));
+        // A client that is still connecting is left alone: it gets another server if this one fails.
+        let affected = self.connections.iter().filter(|(_, connection)| connection.relays_to(server));
+        self.to_close.extend(affected.map(|(key, _)| key));
         self.to_close.len() - before + self.udp.close_server(server, self.local.now)
     }
 
@@ -301,33 +349,5 @@ impl Engine {
         }
         let at_rest = self.connections.is_empty() && self.listeners.is_empty();
         !at_rest && self.local.now < deadline
-    }
-}
-
-impl Connection {
-    /// Takes the first steps of a client that was just accepted.
-    pub(super) fn start(&mut self, key: Key, local: &mut Local) -> Option<Outcome> {
-        if let Some(observer) = &self.service.observer {
-            observer.opened(local.worker.index, self.peer);
-        }
-        local.timeouts.begin(key.index());
-        self.course.begin(local.now);
-        // A route may lead to a service with a log.
-        if self.service.is_logged || self.service.routes.is_some() {
-            local.traces.begin(key, local.now);
-        }
-        if needs_handshake(&self.service, self.peer) {
-            if let Some(outcome) = self.begin_handshake(key, local) {
-                return Some(outcome);
-            }
-        } else if self.needs_no_server() {
-            if let Some(outcome) = self.serve_without_server(key, local) {
-                return Some(outcome);
-            }
-        } else if let Some(outcome) = self.connect(key, local) {
-            return Some(outcome);
-        }
-        let added = local.reactor.add_connection(self.client.socket(), Token::Client(key));
-        added.is_err().then_some(Outcome::Aborted)
     }
 }

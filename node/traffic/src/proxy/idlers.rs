@@ -10,11 +10,12 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::socket::{self, Origin};
 use rustix::net::sockopt;
 
-use super::connect::{self, Failure};
+use super::events;
 use super::local::Local;
-use super::origin::{connect_from, report_origin};
 use super::reactor::{Ready, Token};
 use super::slots::{Key, Slots};
+use super::upstream::failure::Failure;
+use super::upstream::source::connect_from;
 use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, Start};
 
 /// The most connects of a worker to the servers of one service in one tick, so that servers that close at
@@ -48,11 +49,11 @@ impl Idlers {
     /// the connect and the end of the connection count.
     pub(super) fn is_ready(&mut self, key: Key, ready: Ready, local: &Local) {
         let Some(idler) = self.open.get(key) else { return };
-        if ready.any(Ready::END.with(Ready::ERROR).with(Ready::CLOSED)) {
+        if ready.any(Ready::READ_CLOSED.with(Ready::ERROR).with(Ready::CLOSED)) {
             if !idler.is_connected
                 && let Ok(Err(error)) | Err(error) = sockopt::socket_error(&idler.socket)
             {
-                idler.failed(&connect::classify(error.into()), local);
+                idler.failed(&Failure::classify(error.into()), local);
             }
             self.remove(key);
         } else if ready.any(Ready::WRITE) && !idler.is_connected {
@@ -60,7 +61,7 @@ impl Idlers {
             idler.lease.connected();
             self.connected += 1;
         }
-        self.tell(local);
+        self.publish_count(local);
     }
 
     /// Opens missing connections and closes surplus ones, according to the plan.
@@ -80,7 +81,7 @@ impl Idlers {
             let missing = wanted(service).saturating_sub(have.len());
             (0..missing.min(CONNECTS_PER_TICK)).for_each(|_| self.connect(service, local));
         }
-        self.tell(local);
+        self.publish_count(local);
     }
 
     /// Closes connections whose server has not answered in time.
@@ -90,7 +91,7 @@ impl Idlers {
         });
         for key in late {
             if let Some(idler) = self.open.get(key) {
-                idler.failed(&connect::no_answer(idler.service.settings.connect_timeout), local);
+                idler.failed(&Failure::timeout(idler.service.settings.connect_timeout), local);
             }
             self.remove(key);
         }
@@ -131,20 +132,12 @@ impl Idlers {
                     self.remove(key);
                 }
             }
-            Err(error) => {
-                connect::report_failure(
-                    &service,
-                    position,
-                    &local.worker,
-                    local.now,
-                    &connect::classify(error),
-                );
-            }
+            Err(error) => Failure::classify(error).record(&service, position, &local.worker, local.now),
         }
     }
 
     /// Publishes the number of connections.
-    fn tell(&self, local: &Local) {
+    fn publish_count(&self, local: &Local) {
         local.worker.figures.idlers.store(self.connected, Ordering::Relaxed);
     }
 }
@@ -152,7 +145,7 @@ impl Idlers {
 impl Idler {
     /// Reports the failure. As with a client's connection, the server is then blacklisted for a while.
     fn failed(&self, failure: &Failure, local: &Local) {
-        connect::report_failure(&self.service, self.position, &local.worker, local.now, failure);
+        failure.record(&self.service, self.position, &local.worker, local.now);
     }
 
     /// Whether the service still has this server, and the operator has not drained it.
@@ -184,8 +177,8 @@ fn begin(server: &ServerPlan, service: &ServicePlan, local: &Local) -> io::Resul
         Endpoint::Named(_) => Err(io::ErrorKind::AddrNotAvailable.into()),
         Endpoint::Inet(address) => {
             let connect = |origin| socket::connect(*address, origin);
-            let tell = |error: &_| report_origin(service, &local.worker, local.now, error);
-            connect_from(service, [origin, Origin::Kernel], connect, tell)
+            let report = |error: &_| events::source_replaced(service, &local.worker, local.now, error);
+            connect_from(service, [origin, Origin::Kernel], connect, report)
         }
     }
 }

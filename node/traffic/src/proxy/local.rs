@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use cygnet_ha::time::Time;
 
-use super::handshake::Handshakes;
-use super::heads::Heads;
-use super::layers::Buffers;
-use super::queue::Waiting;
+use super::access_log::AccessLog;
+use super::buffers::Buffers;
+use super::handshake::limit::HandshakeLimit;
+use super::head_budget::HeadBudget;
 use super::reactor::Reactor;
+use super::relay::splice::PipePool;
 use super::slots::Key;
-use super::splice::Pipes;
 use super::timeouts::Timeouts;
-use super::trace::Traces;
+use super::upstream::queue::LocalQueues;
 use super::worker::Worker;
 use crate::log::Queue;
 use crate::plan::ServicePlan;
@@ -27,27 +27,23 @@ pub(super) struct Local {
     pub(super) reactor: Reactor,
     pub(super) buffer: Box<[u8]>,
     pub(super) timeouts: Timeouts,
-    pub(super) pipes: Pipes,
+    pub(super) pipes: PipePool,
     /// Connections that have borrowed pipes.
-    pub(super) lenders: Vec<Key>,
+    pub(super) pipe_borrowers: Vec<Key>,
     /// Connections that had more to do than one turn allows.
-    pub(super) again: Vec<Key>,
-    /// Clients that are to be reset as soon as they have acknowledged everything.
-    pub(super) breaking: Vec<Key>,
-    /// The buffers of connections with layers, allocated for the first one.
-    pub(super) layer_buffers: Option<Box<Buffers>>,
-    /// HTTP heads that are long and incomplete.
-    pub(super) heads: Heads,
-    /// Clients in the middle of their handshake.
-    pub(super) handshakes: Handshakes,
-    /// Clients that wait for a place at a server.
-    pub(super) waiting: Waiting,
-    /// What the log is told.
-    pub(super) traces: Traces,
+    pub(super) rescheduled: Vec<Key>,
+    /// Clients that are to be reset as soon as they have acknowledged all bytes.
+    pub(super) pending_resets: Vec<Key>,
+    /// Allocated for the first connection that needs them.
+    buffers: Option<Box<Buffers>>,
+    pub(super) head_budget: HeadBudget,
+    pub(super) handshakes: HandshakeLimit,
+    pub(super) queues: LocalQueues,
+    pub(super) log: AccessLog,
     /// The number of connects in progress.
     pub(super) connecting: usize,
-    /// Whose turn it is among several source addresses.
-    pub(super) source_turn: usize,
+    /// The round-robin counter for services with several source addresses.
+    pub(super) next_source: usize,
     /// The time of this turn. The clock is read once per turn.
     pub(super) now: Time,
 }
@@ -56,25 +52,35 @@ impl Local {
     pub(super) fn new(reactor: Reactor, worker: Arc<Worker>, pipes: usize, log: Queue) -> Self {
         Self {
             now: worker.clock.now(),
-            traces: Traces::new(worker.index, log),
-            heads: Heads::of_one(worker.count),
+            log: AccessLog::new(worker.index, log),
+            head_budget: HeadBudget::per_worker(worker.count),
             worker,
-            waiting: Waiting::new(reactor.waker()),
+            queues: LocalQueues::new(reactor.waker()),
             reactor,
             buffer: vec![0; BUFFER].into_boxed_slice(),
             timeouts: Timeouts::default(),
-            pipes: Pipes::new(pipes),
-            lenders: Vec::new(),
-            again: Vec::new(),
-            breaking: Vec::new(),
-            layer_buffers: None,
-            handshakes: Handshakes::default(),
+            pipes: PipePool::new(pipes),
+            pipe_borrowers: Vec::new(),
+            rescheduled: Vec::new(),
+            pending_resets: Vec::new(),
+            buffers: None,
+            handshakes: HandshakeLimit::default(),
             connecting: 0,
-            source_turn: 0,
+            next_source: 0,
         }
     }
 
-    /// Seconds since 1970 for services with sticky clients; the others do not use it.
+    /// Lends the buffers for TLS and HTTP to `work`, and clears them afterwards, so that no bytes reach another
+    /// connection. Calls must not be nested: the inner one would allocate a second set.
+    pub(super) fn with_buffers<T>(&mut self, work: impl FnOnce(&mut Buffers, &mut Self) -> T) -> T {
+        let mut buffers = self.buffers.take().unwrap_or_default();
+        let result = work(&mut buffers, self);
+        buffers.scratch.clear();
+        self.buffers = Some(buffers);
+        result
+    }
+
+    /// The Unix time in seconds if the service has sticky clients; otherwise 0, which saves reading the clock.
     pub(super) fn unix(&self, service: &ServicePlan) -> u32 {
         if service.sticky.is_some() { self.worker.clock.unix() } else { 0 }
     }

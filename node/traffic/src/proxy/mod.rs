@@ -1,66 +1,65 @@
 //! Moving bytes: listeners, connections to servers, and the relay between them.
 //!
 //! Each worker is a thread with its own epoll loop (engine.rs, reactor.rs) and its own listening sockets
-//! (SO_REUSEPORT); the kernel spreads the clients over them. Workers share the current plan (one number to compare
-//! per client), the counters and the client table, and never wait for each other. The life of a connection:
+//! (`SO_REUSEPORT`); the kernel spreads the clients over them. Workers share the current plan, the counters and the
+//! table of sticky clients, and never wait for each other.
 //!
-//! ```text
-//! accept (accept.rs) -> handshake (handshake.rs) -> a server and a connection to it (connect.rs, with balance)
-//!                    -> relay (relay.rs, half.rs) -> end (linger.rs)
-//! ```
+//! accept.rs puts each new client into the worker's table (slots.rs) as a `Connection` (connection.rs), which passes
+//! through these stages. Each stage is a type that owns its data:
+//!
+//! | stage | job |
+//! |---|---|
+//! | handshake/ | PROXY protocol header, routing by server name, TLS with the client |
+//! | connecting.rs | waits for an `Upstream` (upstream/): selection, queue, connect, retries, TLS with the server |
+//! | relay/ | moves bytes both ways: copied, spliced, or through TLS and the HTTP filter |
+//! | local_response.rs | responds without a server |
+//! | closing.rs | lets the client receive the last bytes before its socket is closed |
 //!
 //! There is no async runtime here, though the rest of the node has one. A runtime removes each socket from epoll before
-//! it closes it (two calls per connection that the kernel does not need), it makes a wake-up and a task of each step of
-//! a small state machine, and it needs about 3 KiB per connection where 300 bytes are enough. A connection
-//! (connection.rs) is a state machine in a table (slots.rs), driven by the events of its two sockets (side.rs). No call
-//! asks for what is known already: a socket is registered once, edge-triggered, and hardly ever changed; a short read
-//! means that nothing is left; the end is known when the kernel has reported it.
-//!
-//! Bulk transfers go through pipes (splice.rs). Each worker keeps all its timeouts in one coarse clock (timeouts.rs): no
-//! timer is set for a connection, nor moved with its bytes.
+//! closing it, which costs two needless system calls per connection. It also needs about 3 KiB per connection where 300
+//! bytes are enough, and a task wake-up for each step. Here a socket is registered once, edge-triggered, and its
+//! readiness is tracked (socket.rs): a short read means that no input is left, and the end of stream is known from the
+//! kernel's event. Timeouts use one coarse clock per worker (timeouts.rs), so moving bytes touches no timer.
 
 mod accept;
-pub(crate) mod announce;
-mod announced;
-mod broken;
+mod access_log;
+mod buffers;
 mod capacity;
-mod connect;
+mod client;
+mod closing;
+mod connecting;
 mod connection;
-mod course;
 pub mod dsr;
 mod engine;
-mod half;
+mod events;
 mod handshake;
-mod heads;
+mod head_budget;
 mod idlers;
 mod inherited;
-mod layered;
-mod layers;
-mod linger;
+mod lifecycle;
 mod local;
-mod naming;
+mod local_response;
 mod open;
-mod origin;
-mod queue;
+pub(crate) mod proxy_protocol;
 mod reactor;
-mod redirect;
-mod refuse;
 mod relay;
-mod side;
 mod slots;
-mod splice;
+mod socket;
+mod stage;
 mod stats;
+mod stream;
 mod timeouts;
-mod trace;
 mod udp;
+mod upstream;
 mod worker;
 mod workers;
 
-pub(crate) use connect::is_local;
-pub use connection::{ConnectionInfo, Stage};
+pub use connection::ConnectionInfo;
 pub use inherited::InheritedSockets;
 pub use open::{Open, Which};
+pub use stage::Stage;
 pub use stats::{ServerStats, ServiceCourse, ServiceStats, Stats, WorkerStats};
+pub(crate) use upstream::failure::is_local;
 pub use workers::{ListenError, Settings, StopReport, Workers, connections_that_fit};
 
 #[cfg(test)]

@@ -7,9 +7,10 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use ipnet::IpNet;
 
-use super::connection::{Connection, Outcome};
+use super::connection::Connection;
 use super::engine::Engine;
 use super::slots::Key;
+use super::stage::Outcome;
 use super::udp::OpenFlow;
 
 /// The most connections that are ended in one turn; each takes some 10 us.
@@ -65,7 +66,8 @@ impl Engine {
         let worker = self.local.worker.index;
         self.connections.iter().filter_map(move |(key, connection)| {
             let (id, server) = (key.name(worker), connection.server_name().map(|name| &**name));
-            let is_meant = which.has(Some(id), connection.peer, &connection.service.name, server);
+            let is_meant =
+                which.has(Some(id), connection.client().peer, &connection.client().service.name, server);
             is_meant.then_some((key, id, connection))
         })
     }
@@ -76,14 +78,14 @@ impl Engine {
             let (age, idle) = self.local.timeouts.ages(key.index());
             Open {
                 id: Some(id),
-                client: connection.peer,
-                front: connection.via.as_ref().map(|via| via.front),
-                service: Arc::clone(&connection.service.name),
+                client: connection.client().peer,
+                front: connection.client().front(),
+                service: Arc::clone(&connection.client().service.name),
                 server: connection.server_name().cloned(),
                 age,
                 idle,
-                from_client: connection.sent,
-                to_client: connection.received,
+                from_client: connection.client().bytes_in,
+                to_client: connection.client().bytes_out,
                 by_kernel: false,
                 process: None,
             }
@@ -123,7 +125,7 @@ impl Engine {
     pub(super) fn end_some(&mut self) {
         for _ in 0..ENDED_PER_TURN {
             let Some(key) = self.to_end.pop() else { return };
-            self.end(key, Outcome::Cut);
+            self.end(key, Outcome::Killed);
         }
     }
 }

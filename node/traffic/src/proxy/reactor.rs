@@ -87,14 +87,14 @@ impl Ready {
     /// There may be room to write.
     pub(super) const WRITE: Self = Self(2);
     /// The other side will send no more; all it has sent has arrived.
-    pub(super) const END: Self = Self(4);
+    pub(super) const READ_CLOSED: Self = Self(4);
     /// There is an error to fetch.
     pub(super) const ERROR: Self = Self(8);
     /// Both directions are closed.
     pub(super) const CLOSED: Self = Self(16);
     /// A short read does not mean that nothing is left: the stream had urgent data, it is a Unix socket, or
     /// it has failed.
-    pub(super) const CAREFUL: Self = Self(32);
+    pub(super) const SHORT_READS: Self = Self(32);
     /// An error has been fetched. Bytes from before it may still be there, and the end after them is no
     /// orderly one.
     pub(super) const FAILED: Self = Self(64);
@@ -122,7 +122,7 @@ impl From<EventFlags> for Ready {
             ready = ready.with(Self::WRITE);
         }
         if flags.intersects(EventFlags::RDHUP) {
-            ready = ready.with(Self::END).with(Self::READ);
+            ready = ready.with(Self::READ_CLOSED).with(Self::READ);
         }
         // Reads and writes find out which error it is.
         if flags.intersects(EventFlags::ERR) {
@@ -132,7 +132,7 @@ impl From<EventFlags> for Ready {
             ready = ready.with(Self::CLOSED).with(Self::READ).with(Self::WRITE);
         }
         if flags.intersects(EventFlags::PRI) {
-            ready = ready.with(Self::CAREFUL);
+            ready = ready.with(Self::SHORT_READS);
         }
         ready
     }
@@ -195,7 +195,7 @@ impl Reactor {
 
     /// Registers a connection's socket for all events again, with an event at once if it is ready; or, when
     /// `paused`, for errors alone. Its end is not reported then either: that has to be preceded by a report
-    /// of urgent data ([`Ready::CAREFUL`]), and registering for those would report all input.
+    /// of urgent data ([`Ready::SHORT_READS`]), and registering for those would report all input.
     pub(super) fn change_connection(&self, socket: impl AsFd, token: Token, paused: bool) -> io::Result<()> {
         let flags = if paused { EventFlags::ET } else { ALL };
         Ok(epoll::modify(&self.epoll, socket, EventData::new_u64(token.to_bits()), flags)?)
@@ -339,6 +339,6 @@ mod tests {
         theirs.shutdown(std::net::Shutdown::Write).expect("the end");
         reactor.wait(Some(Duration::from_secs(20))).expect("the end");
         let (_, ready) = reactor.event(0).expect("the end");
-        assert!(ready.any(Ready::END) && ready.any(Ready::READ) && !ready.any(Ready::ERROR));
+        assert!(ready.any(Ready::READ_CLOSED) && ready.any(Ready::READ) && !ready.any(Ready::ERROR));
     }
 }

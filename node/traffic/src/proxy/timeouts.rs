@@ -56,7 +56,7 @@ impl Timeouts {
     }
 
     /// Records that bytes have moved.
-    pub(super) fn moved(&mut self, slot: usize) {
+    pub(super) fn touch(&mut self, slot: usize) {
         if let Some(entry) = self.entries.get_mut(slot) {
             entry.last = self.now;
         }
@@ -103,7 +103,7 @@ mod tests {
         table.set(2, None);
         for n in 1..=20 {
             let expired = tick(&mut table);
-            table.moved(5);
+            table.touch(5);
             // The first tick may have passed before, while the worker was delayed, and the second right
             // after: three are left.
             assert_eq!(expired, if n == 5 { vec![0] } else { vec![] }, "never early, and once");

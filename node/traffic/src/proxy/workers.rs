@@ -23,7 +23,7 @@ use super::engine::{Engine, Limits};
 use super::inherited::InheritedSockets;
 use super::open::{Open, Which};
 use super::reactor::{Reactor, Waker};
-use super::splice::PIPES_MAX;
+use super::relay::splice::PIPES_MAX;
 use super::stats::{self, ServiceCourse, Stats};
 use super::timeouts::TICK;
 use super::udp;

@@ -1,7 +1,6 @@
 //! Workers with real sockets on the loopback interface.
 
 mod alone;
-mod announce;
 mod courses;
 mod datagrams;
 mod ends;
@@ -16,6 +15,7 @@ mod logged;
 mod naming;
 mod open;
 mod pen;
+mod proxy_protocol;
 mod queue;
 mod relay;
 mod storm;

@@ -16,8 +16,8 @@ use crate::balance::{Choice, Pick, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
 use crate::plan::{ServerPlan, ServicePlan, Start};
-use crate::proxy::connect::is_local;
-use crate::proxy::origin::connect_from;
+use crate::proxy::upstream::failure::is_local;
+use crate::proxy::upstream::source::connect_from;
 
 /// EMFILE, ENFILE: no descriptor is left; EAGAIN, EADDRINUSE, EADDRNOTAVAIL: no port is.
 const USED_UP: [i32; 5] = [24, 23, 11, 98, 99];

@@ -17,10 +17,9 @@ use crate::balance::NoServer;
 use crate::log::Words;
 use crate::plan::{ListenAt, ServicePlan, Standing};
 use crate::proxy::engine::Engine;
+use crate::proxy::events;
 use crate::proxy::local::Local;
-use crate::proxy::origin::report_origin;
 use crate::proxy::reactor;
-use crate::proxy::refuse::report_refusal;
 use crate::proxy::worker::Worker;
 
 /// The shortest time between two events about the same server: if it is gone, each flow fails.
@@ -55,7 +54,7 @@ impl Host for WorkerHost<'_> {
     }
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {
-        report_refusal(service, self.worker, now, client, why, None);
+        events::no_server(service, self.worker, now, client, why, None);
     }
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {
@@ -71,7 +70,7 @@ impl Host for WorkerHost<'_> {
     }
 
     fn source_replaced(&self, service: &ServicePlan, error: &io::Error, now: Time) {
-        report_origin(service, self.worker, now, error);
+        events::source_replaced(service, self.worker, now, error);
     }
 }
 
@@ -120,7 +119,7 @@ impl Engine {
     /// Tells the log of the flows that have ended.
     fn tell_flows(&mut self) {
         for (service, record) in self.udp.told.drain(..) {
-            self.local.traces.queue.push(&service, &record, &Words::default());
+            self.local.log.queue.push(&service, &record, &Words::default());
         }
     }
 

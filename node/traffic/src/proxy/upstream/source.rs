@@ -1,41 +1,33 @@
-//! Connections to a server that cannot start from the configured source address.
+//! Fallbacks for a connect that cannot start from its intended source address.
 
 use std::io;
 use std::net::IpAddr;
-use std::time::Duration;
 
-use cygnet_ha::events::Severity;
-use cygnet_ha::time::Time;
-
-use super::connect::{is_exhaustion, is_local, more, subject};
-use super::worker::Worker;
+use super::failure::{is_exhaustion, is_local};
 use crate::plan::ServicePlan;
 
-/// The shortest time between two events about the same service.
-const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Connects from the first of the two `origins`, the address that the plan wants. If this node does not have
-/// it and the service allows that, the connection starts from the second, the kernel's choice, and `tell`
-/// gets the reason. Only Pen's services allow it: the kernel might choose a virtual address.
-pub(super) fn connect_from<O: PartialEq, T>(
+/// Connects from the first of `origins`. If this node lacks that address and the service allows it, connects from the
+/// second, the kernel's choice, and passes the error to `report`. Only Pen's services allow it, because the kernel
+/// might choose a virtual address.
+pub(in crate::proxy) fn connect_from<O: PartialEq, T>(
     service: &ServicePlan,
     origins: [O; 2],
     mut connect: impl FnMut(O) -> io::Result<T>,
-    tell: impl FnOnce(&io::Error),
+    report: impl FnOnce(&io::Error),
 ) -> io::Result<T> {
     let [wanted, any] = origins;
     let may_be_any = service.settings.quirks.any_source && wanted != any;
     match connect(wanted) {
         Err(error) if may_be_any && is_local(&error) && !is_exhaustion(&error) => {
-            tell(&error);
+            report(&error);
             connect(any)
         }
         done => done,
     }
 }
 
-/// Connects from one of several addresses of this node: from the next one with each `turn`, and from another
-/// one where no port is free towards the server, or where the address has just gone.
+/// Connects from the source address that `turn` selects, or from the next one if that has no free port towards the
+/// server, or has just been removed.
 pub(super) fn connect_from_any<T>(
     sources: &[IpAddr],
     turn: usize,
@@ -53,17 +45,6 @@ pub(super) fn connect_from_any<T>(
         }
     }
     Err(none_left)
-}
-
-/// Reports that the configured source address is not used.
-pub(super) fn report_origin(service: &ServicePlan, worker: &Worker, now: Time, error: &io::Error) {
-    if let Some(held_back) = service.state.origins.pass(now, REPORT_INTERVAL) {
-        let what = format!(
-            "connections to servers start from an address of the kernel's choice, not from that of `source` or `transparent`{}",
-            more(held_back)
-        );
-        worker.events.record(Severity::Warning, &subject(service), what, error.to_string());
-    }
 }
 
 #[cfg(test)]
@@ -89,6 +70,6 @@ mod tests {
         assert_eq!(error.kind(), io::ErrorKind::AddrNotAvailable);
         let mut refuse = |_| Err::<(), _>(io::Error::from(io::ErrorKind::ConnectionRefused));
         let error = connect_from_any(&sources, 0, &mut refuse).unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "that is the server's answer");
+        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused, "that is the server's response");
     }
 }

@@ -1,4 +1,4 @@
-//! Pipes for bulk transfers: bytes are spliced through them from socket to socket, without a copy to user
+//! PipePool for bulk transfers: bytes are spliced through them from socket to socket, without a copy to user
 //! space.
 //!
 //! A worker has few pipes. A direction borrows one after several reads in a row that nearly filled the buffer
@@ -10,12 +10,12 @@ use std::os::fd::OwnedFd;
 use rustix::io::Errno;
 use rustix::pipe::{PipeFlags, SpliceFlags, fcntl_getpipe_size, fcntl_setpipe_size, pipe_with, splice};
 
-use super::side::Side;
+use crate::proxy::socket::Socket;
 
 /// The wanted size of a pipe. The kernel may allow less (`fs.pipe-max-size`, `fs.pipe-user-pages-soft`).
 const PIPE_BYTES: usize = 1 << 20;
 /// The most pipes over all workers; each takes two descriptors.
-pub(super) const PIPES_MAX: usize = 64;
+pub(in crate::proxy) const PIPES_MAX: usize = 64;
 const FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 
 #[derive(Debug)]
@@ -32,74 +32,74 @@ impl Pipe {
         Ok(Self { output, input, size })
     }
 
-    /// Fills the empty pipe from the socket; `None`: it has nothing now, 0: it has ended, or urgent data are
-    /// next.
-    pub(super) fn fill(&self, from: &mut Side) -> Result<Option<usize>, Errno> {
+    /// Fills the empty pipe from the socket; returns `None` if the socket has no input now, and 0 at the end of stream
+    /// or at urgent data.
+    pub(super) fn fill(&self, from: &mut Socket) -> Result<Option<usize>, Errno> {
         loop {
-            match splice(from.socket(), None, &self.input, None, self.size, FLAGS) {
+            match splice(from.fd(), None, &self.input, None, self.size, FLAGS) {
                 Ok(count) => return Ok(Some(count)),
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => {
-                    from.is_dry();
+                    from.clear_readable();
                     return Ok(None);
                 }
-                Err(error) => return Err(from.failed(error)),
+                Err(error) => return Err(from.record_error(error)),
             }
         }
     }
 
-    /// Writes from the `held` bytes as many as the socket takes; 0: none now.
-    pub(super) fn drain(&self, to: &mut Side, held: usize) -> Result<usize, Errno> {
-        to.is_about_to_send()?;
+    /// Writes as many of the `held` bytes as the socket takes, possibly 0.
+    pub(super) fn drain(&self, to: &mut Socket, held: usize) -> Result<usize, Errno> {
+        to.prepare_send()?;
         loop {
-            match splice(&self.output, None, to.socket(), None, held, FLAGS) {
+            match splice(&self.output, None, to.fd(), None, held, FLAGS) {
                 Ok(0) => return Err(Errno::PIPE),
                 Ok(count) => {
                     if count < held {
-                        to.is_full();
+                        to.clear_writable();
                     }
                     return Ok(count);
                 }
                 Err(Errno::INTR) => {}
                 Err(Errno::AGAIN) => {
-                    to.is_full();
+                    to.clear_writable();
                     return Ok(0);
                 }
-                Err(error) => return Err(to.failed(error)),
+                Err(error) => return Err(to.record_error(error)),
             }
         }
     }
 }
 
 #[derive(Debug)]
-pub(super) struct Pipes {
+pub(in crate::proxy) struct PipePool {
     idle: Vec<Pipe>,
-    lent: usize,
+    borrowed: usize,
     max: usize,
 }
 
-impl Pipes {
-    /// `max` is the most pipes that may be lent at once.
-    pub(super) fn new(max: usize) -> Self {
-        Self { idle: Vec::new(), lent: 0, max }
+impl PipePool {
+    /// `max` is the most pipes that may be borrowed at once.
+    pub(in crate::proxy) fn new(max: usize) -> Self {
+        Self { idle: Vec::new(), borrowed: 0, max }
     }
 
-    /// An empty pipe; `None` when all are lent, or no descriptors are left.
-    pub(super) fn lend(&mut self) -> Option<Pipe> {
-        if self.lent >= self.max {
+    /// An empty pipe; `None` when all are borrowed, or no descriptors are left.
+    pub(super) fn acquire(&mut self) -> Option<Pipe> {
+        if self.borrowed >= self.max {
             return None;
         }
         let pipe = match self.idle.pop() {
             Some(pipe) => pipe,
             None => Pipe::new().ok()?,
         };
-        self.lent += 1;
+        self.borrowed += 1;
         Some(pipe)
     }
 
     /// Takes a pipe back. One that still holds bytes is closed; they are lost with their connection.
-    pub(super) fn take_back(&mut self, pipe: Pipe, is_empty: bool) {
-        self.lent = self.lent.saturating_sub(1);
+    pub(super) fn release(&mut self, pipe: Pipe, is_empty: bool) {
+        self.borrowed = self.borrowed.saturating_sub(1);
         if is_empty {
             self.idle.push(pipe);
         }
@@ -108,19 +108,19 @@ impl Pipes {
 
 /// The pipes of one connection.
 #[derive(Debug, Default)]
-pub(super) struct Lent {
-    /// For the direction to the server, and for that to the client.
+pub(super) struct BorrowedPipes {
+    /// Towards the server, and towards the client.
     pipes: [Option<Pipe>; 2],
-    /// Whether bytes went through it since the last tick.
+    /// Whether bytes went through each pipe since the last tick.
     used: [bool; 2],
 }
 
-impl Lent {
+impl BorrowedPipes {
     pub(super) fn put(&mut self, direction: usize, pipe: Pipe) {
         (self.pipes[direction], self.used[direction]) = (Some(pipe), true);
     }
 
-    pub(super) fn pipe(&self, direction: usize) -> Option<&Pipe> {
+    pub(super) fn get(&self, direction: usize) -> Option<&Pipe> {
         self.pipes[direction].as_ref()
     }
 
@@ -128,12 +128,12 @@ impl Lent {
         self.pipes[direction].take()
     }
 
-    pub(super) fn is_used(&mut self, direction: usize) {
+    pub(super) fn mark_used(&mut self, direction: usize) {
         self.used[direction] = true;
     }
 
     /// Whether the pipe was used since the last call.
-    pub(super) fn was_used(&mut self, direction: usize) -> bool {
+    pub(super) fn take_used(&mut self, direction: usize) -> bool {
         std::mem::take(&mut self.used[direction])
     }
 
@@ -148,17 +148,17 @@ mod tests {
 
     #[test]
     fn pipes_are_limited_and_never_reused_with_bytes_in_them() {
-        let mut pipes = Pipes::new(2);
-        let (first, second) = (pipes.lend().expect("one"), pipes.lend().expect("two"));
-        assert!(pipes.lend().is_none());
+        let mut pipes = PipePool::new(2);
+        let (first, second) = (pipes.acquire().expect("one"), pipes.acquire().expect("two"));
+        assert!(pipes.acquire().is_none());
         rustix::io::write(&first.input, b"left").expect("room");
-        pipes.take_back(first, false);
-        pipes.take_back(second, true);
-        assert_eq!((pipes.lent, pipes.idle.len()), (0, 1), "the one with bytes is closed");
+        pipes.release(first, false);
+        pipes.release(second, true);
+        assert_eq!((pipes.borrowed, pipes.idle.len()), (0, 1), "the one with bytes is closed");
         for _ in 0..2 {
-            let pipe = pipes.lend().expect("again");
+            let pipe = pipes.acquire().expect("again");
             assert_eq!(rustix::io::read(&pipe.output, &mut [0; 8]), Err(Errno::AGAIN));
         }
-        assert_eq!(pipes.lent, 2);
+        assert_eq!(pipes.borrowed, 2);
     }
 }

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::*;
-use crate::proxy::announce::{header, own};
+use crate::proxy::proxy_protocol::{check_header, client_header};
 
 /// Longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -46,7 +46,8 @@ async fn after_a_server_has_refused_the_next_one_gets_one_header_and_then_the_cl
     for _ in 0..2 {
         let mut stream = stand.connect().await;
         let expected =
-            [header(false, stream.local_addr().unwrap(), Some(stand.listen)), b"hello".to_vec()].concat();
+            [client_header(false, stream.local_addr().unwrap(), Some(stand.listen)), b"hello".to_vec()]
+                .concat();
         stream.write_all(b"hello").await.unwrap();
         stream.shutdown().await.unwrap();
         assert_eq!(next(&mut got).await, expected);
@@ -65,7 +66,7 @@ async fn a_server_that_speaks_first_gets_the_proxy_header_of_a_waiting_client() 
     let mut greeting = [0; 6];
     timeout(PATIENCE, stream.read_exact(&mut greeting)).await.expect("in time").unwrap();
     assert_eq!(&greeting, b"220 mx");
-    let expected = header(false, stream.local_addr().unwrap(), Some(stand.listen));
+    let expected = client_header(false, stream.local_addr().unwrap(), Some(stand.listen));
     drop(stream);
     assert_eq!(next(&mut got).await, expected);
 }
@@ -81,7 +82,7 @@ async fn the_header_comes_before_tls() {
     // one returns before.
     let stream = std::net::TcpStream::connect(stand.listen).unwrap();
     let bytes = next(&mut got).await;
-    assert_eq!(bytes[..HEADER], header(false, stream.local_addr().unwrap(), Some(stand.listen)));
+    assert_eq!(bytes[..HEADER], client_header(false, stream.local_addr().unwrap(), Some(stand.listen)));
     assert_eq!(bytes[HEADER..HEADER + 2], [22, 3], "a handshake");
 }
 
@@ -97,5 +98,5 @@ async fn a_client_of_a_unix_socket_has_no_address() {
     let mut stream = UnixStream::connect(&front).await.unwrap();
     stream.write_all(b"hello").await.unwrap();
     stream.shutdown().await.unwrap();
-    assert_eq!(next(&mut got).await, [own(false), b"hello".as_slice()].concat());
+    assert_eq!(next(&mut got).await, [check_header(false, None), b"hello".to_vec()].concat());
 }

@@ -14,17 +14,17 @@
 //! Bytes that could not be written at once are kept, at most one read of them, and nothing more is read until
 //! they are written: a slow reader slows its sender down, and costs one buffer.
 //!
-//! A direction with several large reads in a row is a bulk transfer: it may borrow a pipe, and then its bytes
+//! A direction with several large reads in a streak is a bulk transfer: it may borrow a pipe, and then its bytes
 //! are spliced through the kernel. [ Read ] becomes [ Fill ], [ Write ] becomes [ Drain ]. A pipe is filled
 //! only when it is empty, so "would block" can only mean that the source has nothing. The bound stays the
 //! same.
 
-/// Large reads in a row, of half a buffer at least, until a direction counts as bulk: some 256 KiB. The
+/// Large reads in a streak, of half a buffer at least, until a direction counts as bulk: some 256 KiB. The
 /// kernel returns what has arrived, often a few bytes less than the buffer holds.
 const LARGE_READS: u8 = 4;
-/// Fills in a row of less than [`SMALL_FILL`] until a direction no longer counts as bulk. A fast sender whose
+/// Fills in a streak of less than [`SMALL_FILL`] until a direction no longer counts as bulk. A fast sender whose
 /// bytes are read even faster has small fills for a moment, and should keep its pipe. 8 and 64 cost the same
-/// CPU on long answers.
+/// CPU on long responses.
 const SMALL_FILLS: u8 = 64;
 /// Below this size a splice costs more than a copy.
 const SMALL_FILL: usize = 16 * 1024;
@@ -38,11 +38,11 @@ pub(super) enum Want<'a> {
     Write(&'a [u8]),
     /// Splice from the source into the pipe, and report with [`Half::filled`] or [`Half::end_of_input`].
     Fill,
-    /// Splice so many bytes from the pipe to the destination, and report with [`Half::drained`].
+    /// Splice this many bytes from the pipe to the destination, and report with [`Half::drained`].
     Drain(usize),
-    /// Shut the destination down, and report with [`Half::passed_end_on`].
+    /// Shut the destination down, and report with [`Half::finish`].
     Shutdown,
-    /// This direction is over.
+    /// This direction has finished.
     Nothing,
 }
 
@@ -59,11 +59,11 @@ pub(super) struct Half {
     backlog: Option<Box<Backlog>>,
     /// Bytes in the pipe.
     piped: u32,
-    /// Large reads in a row; with a pipe: small fills in a row.
-    row: u8,
+    /// Large reads in a streak; with a pipe: small fills in a streak.
+    streak: u8,
     has_pipe: bool,
     eof: bool,
-    shut: bool,
+    finished: bool,
 }
 
 impl Half {
@@ -73,7 +73,7 @@ impl Half {
         } else if self.piped > 0 {
             Want::Drain(self.piped as usize)
         } else if self.eof {
-            if self.shut { Want::Nothing } else { Want::Shutdown }
+            if self.finished { Want::Nothing } else { Want::Shutdown }
         } else if self.has_pipe {
             Want::Fill
         } else {
@@ -81,23 +81,23 @@ impl Half {
         }
     }
 
-    /// `bytes` were read into a buffer of `room` bytes, and the first `accepted` of them were written.
-    pub(super) fn received(&mut self, bytes: &[u8], room: usize, accepted: usize) {
+    /// `bytes` were read into a buffer of `capacity` bytes, and the first `accepted` of them were written.
+    pub(super) fn received(&mut self, bytes: &[u8], capacity: usize, accepted: usize) {
         debug_assert!(self.backlog.is_none() && self.piped == 0);
-        self.row = if bytes.len() >= room / 2 { self.row.saturating_add(1) } else { 0 };
+        self.streak = if bytes.len() >= capacity / 2 { self.streak.saturating_add(1) } else { 0 };
         if let Some(rest @ [_, ..]) = bytes.get(accepted..) {
             self.backlog = Some(Box::new(Backlog { bytes: rest.to_vec(), written: 0 }));
         }
     }
 
-    /// Keeps bytes that were read before there was a destination.
-    pub(super) fn keep(&mut self, bytes: Vec<u8>) {
-        debug_assert!(self.backlog.is_none() && self.piped == 0);
-        self.backlog = (!bytes.is_empty()).then(|| Box::new(Backlog { bytes, written: 0 }));
+    /// A direction that starts with bytes that were read before there was a destination.
+    pub(super) fn with_early_data(bytes: Vec<u8>) -> Self {
+        let backlog = (!bytes.is_empty()).then(|| Box::new(Backlog { bytes, written: 0 }));
+        Self { backlog, ..Self::default() }
     }
 
-    /// Takes the kept bytes out, for a caller that has to change them first.
-    pub(super) fn take_kept(&mut self) -> Option<Vec<u8>> {
+    /// Takes the early data out, for a caller that has to filter or encrypt it.
+    pub(super) fn take_early_data(&mut self) -> Option<Vec<u8>> {
         self.backlog.take().map(|backlog| backlog.bytes)
     }
 
@@ -114,18 +114,18 @@ impl Half {
 
     /// Whether a pipe would pay off.
     pub(super) fn is_bulk(&self) -> bool {
-        !self.has_pipe && self.row >= LARGE_READS
+        !self.has_pipe && self.streak >= LARGE_READS
     }
 
-    /// From now on bytes go through a pipe; `false`: none was free, and the direction may ask again later.
-    pub(super) fn take_pipe(&mut self, there_is_one: bool) {
-        self.has_pipe = there_is_one;
-        self.row = 0;
+    /// Records whether the direction got a pipe. If none was free, it tries again after more large reads.
+    pub(super) fn set_pipe(&mut self, has_pipe: bool) {
+        self.has_pipe = has_pipe;
+        self.streak = 0;
     }
 
     /// Whether the pipe is empty and not needed any more.
     pub(super) fn is_done_with_pipe(&self) -> bool {
-        self.has_pipe && self.piped == 0 && (self.row >= SMALL_FILLS || self.eof)
+        self.has_pipe && self.piped == 0 && (self.streak >= SMALL_FILLS || self.eof)
     }
 
     pub(super) fn has_empty_pipe(&self) -> bool {
@@ -133,23 +133,23 @@ impl Half {
     }
 
     /// The pipe has been taken back.
-    pub(super) fn give_pipe(&mut self) {
+    pub(super) fn release_pipe(&mut self) {
         debug_assert!(self.piped == 0);
         self.has_pipe = false;
-        self.row = 0;
+        self.streak = 0;
     }
 
     /// The pipe has been taken back because it was idle. The transfer is likely to be bulk again: one large
-    /// read is enough to ask for the next pipe.
-    pub(super) fn rest_pipe(&mut self) {
-        self.give_pipe();
-        self.row = LARGE_READS - 1;
+    /// read is enough to borrow the next pipe.
+    pub(super) fn release_idle_pipe(&mut self) {
+        self.release_pipe();
+        self.streak = LARGE_READS - 1;
     }
 
     /// `count` bytes went into the pipe.
     pub(super) fn filled(&mut self, count: usize) {
         self.piped = u32::try_from(count).unwrap_or(u32::MAX);
-        self.row = if count < SMALL_FILL { self.row.saturating_add(1) } else { 0 };
+        self.streak = if count < SMALL_FILL { self.streak.saturating_add(1) } else { 0 };
     }
 
     /// `count` bytes went out of the pipe.
@@ -167,14 +167,14 @@ impl Half {
         self.eof
     }
 
-    /// The destination was shut down.
-    pub(super) fn passed_end_on(&mut self) {
-        self.shut = true;
+    /// The destination was finished down.
+    pub(super) fn finish(&mut self) {
+        self.finished = true;
     }
 
     /// Whether everything has been passed on, including the end.
-    pub(super) fn is_over(&self) -> bool {
-        self.shut
+    pub(super) fn is_finished(&self) -> bool {
+        self.finished
     }
 
     /// Bytes that wait to be written.
@@ -204,11 +204,11 @@ mod tests {
         for _ in 0..input.len() * 40 + 1_000 {
             prop_assert!(half.backlog() <= PIPE, "more than one buffer is pending");
             if half.is_bulk() {
-                half.take_pipe(dice(3) > 0);
+                half.set_pipe(dice(3) > 0);
                 pipes += u32::from(half.has_empty_pipe());
             }
             if half.is_done_with_pipe() || half.has_empty_pipe() && dice(20) == 0 {
-                half.give_pipe();
+                half.release_pipe();
             }
             match half.want() {
                 Want::Read | Want::Fill if read == input.len() && !ends => break,
@@ -245,10 +245,10 @@ mod tests {
                         "the end before the last byte"
                     );
                     end = true;
-                    half.passed_end_on();
+                    half.finish();
                 }
                 Want::Nothing => {
-                    prop_assert!(half.is_over());
+                    prop_assert!(half.is_finished());
                     break;
                 }
             }
@@ -264,7 +264,7 @@ mod tests {
             ends in any::<bool>(),
         ) {
             let mut rolls = rolls.into_iter().cycle();
-            // Some rolls are the highest, three in a row, so that the run comes to its end.
+            // Some rolls are the highest, three in a streak, so that the run comes to its end.
             let mut count = 0u32;
             let dice = |highest: usize| {
                 count += 1;
@@ -288,7 +288,7 @@ mod tests {
         let mut half = Half::default();
         (0..LARGE_READS).for_each(|_| half.received(&[0; BUFFER], BUFFER, BUFFER));
         assert!(half.is_bulk());
-        half.take_pipe(true);
+        half.set_pipe(true);
         for _ in 0..SMALL_FILLS {
             assert!(!half.is_done_with_pipe());
             assert_eq!(half.want(), Want::Fill);
@@ -297,7 +297,7 @@ mod tests {
             half.drained(SMALL_FILL - 1);
         }
         assert!(half.is_done_with_pipe());
-        half.give_pipe();
+        half.release_pipe();
         assert_eq!((half.want(), half.is_bulk()), (Want::Read, false));
     }
 
@@ -305,8 +305,8 @@ mod tests {
     fn a_direction_whose_pipe_was_taken_for_its_silence_needs_one_large_read_for_the_next() {
         for (size, expected) in [(BUFFER / 2, true), (BUFFER / 2 - 1, false)] {
             let mut half = Half::default();
-            half.take_pipe(true);
-            half.rest_pipe();
+            half.set_pipe(true);
+            half.release_idle_pipe();
             assert!(!half.is_bulk());
             half.received(&[0; BUFFER][..size], BUFFER, size);
             assert_eq!(half.is_bulk(), expected, "{size}");

@@ -1,0 +1,117 @@
+//! The client's side of a connection: the state that all stages need, from accept to close.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use rustix::io::Errno;
+
+use super::access_log::Subject;
+use super::lifecycle::Lifecycle;
+use super::local::Local;
+use super::reactor::{Ready, Token};
+use super::slots::Key;
+use super::socket::Socket;
+use super::stream::Stream;
+use crate::plan::ServicePlan;
+
+/// Reads whose bytes are discarded before the other connections of the worker get their turn.
+const DISCARDS_PER_TURN: usize = 4;
+
+pub(super) struct Client {
+    pub(super) stream: Stream,
+    pub(super) service: Arc<ServicePlan>,
+    /// The client's address: that of the socket, or the one from a PROXY protocol header.
+    pub(super) peer: SocketAddr,
+    /// Boxed, because most clients have none.
+    details: Option<Box<Details>>,
+    /// Bytes from the client so far.
+    pub(super) bytes_in: u64,
+    /// Bytes to the client so far.
+    pub(super) bytes_out: u64,
+    pub(super) lifecycle: Lifecycle,
+}
+
+/// Facts about a client that were read from its first bytes.
+#[derive(Default)]
+struct Details {
+    front: Option<SocketAddr>,
+    destination: Option<SocketAddr>,
+    sticky_key: Option<IpAddr>,
+}
+
+impl Client {
+    pub(super) fn new(socket: Socket, peer: SocketAddr, service: Arc<ServicePlan>) -> Self {
+        let (stream, lifecycle) = (Stream::new(socket), Lifecycle::default());
+        Self { stream, service, peer, details: None, bytes_in: 0, bytes_out: 0, lifecycle }
+    }
+
+    /// Records that the socket's peer is a proxy, with the source and destination from its PROXY protocol header.
+    pub(super) fn set_proxied(&mut self, addresses: Option<(SocketAddr, SocketAddr)>) {
+        let details = self.details.get_or_insert_default();
+        details.front = Some(self.peer);
+        if let Some((source, destination)) = addresses {
+            (self.peer, details.destination) = (source, Some(destination));
+        }
+    }
+
+    /// The address of the proxy in front, if the connection began with a PROXY protocol header.
+    pub(super) fn front(&self) -> Option<SocketAddr> {
+        self.details.as_ref()?.front
+    }
+
+    /// The destination address from the PROXY protocol header.
+    pub(super) fn original_destination(&self) -> Option<SocketAddr> {
+        self.details.as_ref()?.destination
+    }
+
+    pub(super) fn set_sticky_key(&mut self, key: IpAddr) {
+        self.details.get_or_insert_default().sticky_key = Some(key);
+    }
+
+    /// The client's key in the table of sticky clients: its address, or a hash of the name that `sticky_by` selects.
+    pub(super) fn sticky_key(&self) -> IpAddr {
+        self.details.as_ref().and_then(|details| details.sticky_key).unwrap_or(self.peer.ip())
+    }
+
+    /// Has the worker continue this connection in its next turn, without waiting for an event.
+    pub(super) fn reschedule(&mut self, key: Key, local: &mut Local) {
+        if !std::mem::replace(&mut self.stream.socket.is_rescheduled, true) {
+            local.rescheduled.push(key);
+        }
+    }
+
+    /// Reads and discards the client's input, and sets `eof` when it ends.
+    pub(super) fn discard_input(&mut self, eof: &mut bool, key: Key, local: &mut Local) -> Result<(), Errno> {
+        for _ in 0..DISCARDS_PER_TURN {
+            let socket = &mut self.stream.socket;
+            if *eof || !socket.ready().any(Ready::READ) {
+                // Input events may have been paused while the server took no more bytes.
+                socket.update_interest(false, Token::Client(key), &local.reactor);
+                return Ok(());
+            }
+            match socket.recv_to_end(&mut local.buffer)? {
+                Some(0) => *eof = true,
+                Some(count) if self.service.is_logged => {
+                    local.log.late_request(&self.log_subject(key, None), &local.buffer[..count], local.now);
+                }
+                _ => {}
+            }
+        }
+        self.reschedule(key, local);
+        Ok(())
+    }
+
+    /// Describes the connection for the access log. `server` is a position in the service.
+    pub(super) fn log_subject(&self, key: Key, server: Option<u32>) -> Subject<'_> {
+        Subject {
+            service: &self.service,
+            key,
+            client: self.peer,
+            server,
+            tls: self.stream.tls(),
+            bytes_in: self.bytes_in,
+            bytes_out: self.bytes_out,
+            known_end: self.lifecycle.known_end(),
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The memory budget for incomplete HTTP request heads. Each connection may hold a head of ordinary size. The bytes
+//! beyond that share one limit, so that clients who never finish a head cannot use up the memory.
+
+use crate::http::{Filter, Refusal};
+
+/// The size below which a head does not count, bytes: far more than browsers send without a Kerberos ticket.
+const ORDINARY: usize = 32 * 1024;
+/// The most that all heads may have beyond that, over all workers, bytes: some thousand Kerberos tickets at
+/// the same moment.
+const LONG_MAX: usize = 128 * 1024 * 1024;
+
+/// A worker's share of the budget.
+#[derive(Debug)]
+pub(super) struct HeadBudget {
+    bytes: usize,
+    max: usize,
+}
+
+impl HeadBudget {
+    pub(super) fn per_worker(workers: usize) -> Self {
+        Self { bytes: 0, max: LONG_MAX / workers.max(1) }
+    }
+
+    /// Updates a connection's share, `charged`, now that it holds `held` bytes. Returns false if the limit is exceeded.
+    pub(super) fn charge(&mut self, charged: &mut u32, held: usize) -> bool {
+        let long = u32::try_from(held.saturating_sub(ORDINARY)).unwrap_or(u32::MAX);
+        if long == *charged {
+            return true;
+        }
+        self.bytes = self.bytes.saturating_sub(*charged as usize) + long as usize;
+        *charged = long;
+        long == 0 || self.bytes <= self.max
+    }
+}
+
+/// An HTTP filter with its share of the budget.
+pub(super) struct MeteredFilter {
+    pub(super) filter: Filter,
+    charged: u32,
+}
+
+impl MeteredFilter {
+    pub(super) fn new(filter: Filter) -> Self {
+        Self { filter, charged: 0 }
+    }
+
+    /// Charges the budget for the filter's incomplete head, and refuses that request if the limit is exceeded.
+    pub(super) fn charge(&mut self, budget: &mut HeadBudget) -> Result<(), Refusal> {
+        if budget.charge(&mut self.charged, self.filter.held()) { Ok(()) } else { self.filter.refuse_head() }
+    }
+
+    pub(super) fn release(&mut self, budget: &mut HeadBudget) {
+        budget.charge(&mut self.charged, 0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_heads_share_their_room_and_ordinary_ones_need_none() {
+        let mut budget = HeadBudget { bytes: 0, max: 100 };
+        let (mut first, mut second, mut third) = (0, 0, 0);
+        assert!(budget.charge(&mut first, ORDINARY + 60));
+        assert!(budget.charge(&mut first, ORDINARY + 90));
+        assert!(!budget.charge(&mut second, ORDINARY + 11));
+        assert!(budget.charge(&mut third, ORDINARY), "an ordinary head is free");
+        assert!(budget.charge(&mut second, 0));
+        assert!(budget.charge(&mut third, ORDINARY + 10));
+        assert!(budget.charge(&mut first, 0) && budget.charge(&mut third, 0));
+        assert_eq!(budget.bytes, 0);
+    }
+}

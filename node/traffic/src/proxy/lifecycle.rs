@@ -1,0 +1,169 @@
+//! The timing of a connection and the cause of its end, for the counters of every service. The access log uses the
+//! same cause.
+
+use cygnet_ha::time::Time;
+
+use super::stage::{Outcome, Stage, Status};
+use crate::balance::{NoServer, QueueEnd};
+use crate::ending::{By, End, Phase};
+use crate::http::Filter;
+use crate::plan::{ServicePlan, ServiceShard};
+
+/// Part of every connection, so it is kept small.
+#[derive(Debug, Default)]
+pub(super) struct Lifecycle {
+    accepted: Time,
+    /// The start of the interval that is being measured: all connects, or the wait for a response.
+    timer: Time,
+    is_timing: bool,
+    /// The cause of the last failed connect.
+    connect_failure: Option<By>,
+    /// The cause of the end, if it was known before the connection ended.
+    end: Option<End>,
+    /// The client's end of stream was passed on while the server was still open. Servers take that for an abort.
+    client_closed_first: bool,
+}
+
+impl Lifecycle {
+    pub(super) fn on_accept(&mut self, now: Time) {
+        self.accepted = now;
+    }
+
+    fn start_timer(&mut self, now: Time) {
+        if !self.is_timing {
+            (self.timer, self.is_timing) = (now, true);
+        }
+    }
+
+    /// Starts the connect time when the first server is selected.
+    pub(super) fn on_select(&mut self, now: Time) {
+        self.start_timer(now);
+    }
+
+    pub(super) fn on_connect_failure(&mut self, by: By) {
+        self.connect_failure = Some(by);
+    }
+
+    /// Counts the connect time. The time to the first byte starts now, or with HTTP at each request.
+    pub(super) fn on_connect(&mut self, now: Time, is_http: bool, shard: &ServiceShard) {
+        shard.connect.add(now.since(self.timer));
+        (self.timer, self.is_timing) = (now, !is_http);
+    }
+
+    /// Counts the time to the server's first byte.
+    pub(super) fn on_first_byte(&mut self, now: Time, shard: &ServiceShard) {
+        if std::mem::take(&mut self.is_timing) {
+            shard.first_byte.add(now.since(self.timer));
+        }
+    }
+
+    /// Measures the time from an HTTP request to its response. To be called after each turn that made progress.
+    pub(super) fn time_requests(&mut self, filter: &mut Filter, now: Time, shard: &ServiceShard) {
+        if filter.has_begun_an_answer() {
+            self.start_timer(now);
+            self.on_first_byte(now, shard);
+        }
+        if filter.awaits_an_answer() {
+            self.start_timer(now);
+        }
+    }
+
+    pub(super) fn on_client_closed_first(&mut self) {
+        self.client_closed_first = true;
+    }
+
+    /// The side to blame when the server closes or fails: the client, if it had closed before.
+    pub(super) fn first_to_close(&self) -> By {
+        if self.client_closed_first { By::Client } else { By::Server }
+    }
+
+    /// Records the cause of the coming end. Only the first call counts.
+    pub(super) fn blame(&mut self, by: By, phase: Phase) {
+        self.end.get_or_insert(End::new(by, phase));
+    }
+
+    /// Records why no server takes the client. `has_local_error`: an error on this node prevented a connect.
+    pub(super) fn blame_refusal(&mut self, why: &NoServer, has_local_error: bool) {
+        let (by, phase) = match (self.connect_failure, why.queue) {
+            _ if why.denied || why.rate_limited.is_some() => (By::Proxy, Phase::Request),
+            (_, Some(QueueEnd::TooLong(_))) => (By::SilentServer, Phase::Queue),
+            (_, Some(QueueEnd::Full)) => (By::Proxy, Phase::Queue),
+            _ if why.no_place => (By::Proxy, Phase::Connect),
+            _ if has_local_error => (By::Exhausted, Phase::Connect),
+            (failure, None) => (failure.unwrap_or(By::Server), Phase::Connect),
+        };
+        self.blame(by, phase);
+    }
+
+    /// The cause that [`Lifecycle::blame`] has recorded.
+    pub(super) fn known_end(&self) -> Option<End> {
+        self.end
+    }
+
+    /// The cause of the end of a connection that ends now.
+    pub(super) fn end(&self, outcome: Outcome, status: &Status<'_>, service: &ServicePlan) -> End {
+        match self.end {
+            Some(end) => end,
+            // A close between two requests loses nothing, whichever side it comes from.
+            None if status.filter.is_some_and(Filter::has_answered) => End::PROPER,
+            None => self
+                .interrupted_request(outcome, status)
+                .unwrap_or_else(|| end_by_outcome(outcome, status, service)),
+        }
+    }
+
+    /// The end of a request that lacks a complete response because a side has closed.
+    fn interrupted_request(&self, outcome: Outcome, status: &Status<'_>) -> Option<End> {
+        let filter = status.filter.filter(|filter| filter.lacks_an_answer())?;
+        let by = match outcome {
+            Outcome::Finished | Outcome::Closed if status.server_eof => self.first_to_close(),
+            Outcome::Finished | Outcome::Closed | Outcome::Aborted => By::Client,
+            Outcome::TimedOut if self.client_closed_first => By::Client,
+            Outcome::TimedOut | Outcome::Refused | Outcome::Killed => return None,
+        };
+        Some(End::new(by, request_phase(filter)))
+    }
+
+    /// Counts the duration and the end of a connection.
+    pub(super) fn count(&self, end: End, now: Time, shard: &ServiceShard) {
+        shard.has_ended(now.since(self.accepted), end);
+    }
+}
+
+/// The end of a request or connection that completes without an error.
+pub(super) fn normal_end(service: &ServicePlan) -> End {
+    if service.responds_locally() { End::new(By::Answered, Phase::Request) } else { End::PROPER }
+}
+
+/// The phase of the request in progress.
+pub(super) fn request_phase(filter: &Filter) -> Phase {
+    if filter.awaits_an_answer() { Phase::Answer } else { Phase::Data }
+}
+
+/// Whether a request waits for the server, and not for a client that has stopped sending or reading.
+fn waits_for_server(status: &Status<'_>) -> bool {
+    status.filter.is_some_and(|filter| {
+        let upload_stalls = filter.awaits_a_body() && status.pending_up == 0;
+        filter.is_waiting() && !upload_stalls && status.pending_down == 0
+    })
+}
+
+fn end_by_outcome(outcome: Outcome, status: &Status<'_>, service: &ServicePlan) -> End {
+    let phase = match status.stage {
+        Stage::Handshake => Phase::Request,
+        Stage::Queued => Phase::Queue,
+        Stage::New | Stage::Retrying | Stage::Connecting | Stage::ServerHandshake => Phase::Connect,
+        Stage::Relaying | Stage::LocalResponse => Phase::Data,
+        Stage::Lingering => Phase::Rest,
+    };
+    let by = match outcome {
+        Outcome::Finished | Outcome::Closed if status.stage == Stage::Handshake => By::Client,
+        Outcome::Finished | Outcome::Closed => return normal_end(service),
+        Outcome::Aborted => By::Client,
+        Outcome::Refused => By::Proxy,
+        Outcome::TimedOut if waits_for_server(status) => By::SilentServer,
+        Outcome::TimedOut => By::SilentClient,
+        Outcome::Killed => By::Operator,
+    };
+    End::new(by, phase)
+}

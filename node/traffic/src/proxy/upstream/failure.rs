@@ -1,0 +1,86 @@
+//! Failed connects, and whether the server or this node is at fault. Only the server's faults blacklist it.
+
+use std::fmt::Display;
+use std::io;
+use std::time::Duration;
+
+use cygnet_ha::time::Time;
+use rustix::io::Errno;
+
+use crate::balance::Choice;
+use crate::ending::By;
+use crate::plan::ServicePlan;
+use crate::proxy::events;
+use crate::proxy::worker::Worker;
+
+/// Why a connect failed.
+pub(in crate::proxy) enum Failure {
+    /// The server refused the connection, timed out, is unreachable, or failed in the TLS handshake.
+    Server(io::Error),
+    /// This node lacks descriptors, ports or a source address.
+    Local(io::Error),
+}
+
+impl Failure {
+    pub(in crate::proxy) fn classify(error: io::Error) -> Self {
+        if is_local(&error) { Self::Local(error) } else { Self::Server(error) }
+    }
+
+    pub(in crate::proxy) fn timeout(limit: Duration) -> Self {
+        Self::Server(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {limit:?}")))
+    }
+
+    pub(super) fn tls(reason: impl Display) -> Self {
+        Self::Server(io::Error::other(format!("TLS: {reason}")))
+    }
+
+    /// The cause that the log names if no other server takes the client.
+    pub(super) fn blame(&self) -> By {
+        match self {
+            Self::Local(_) => By::Exhausted,
+            Self::Server(error) if error.kind() == io::ErrorKind::TimedOut => By::SilentServer,
+            Self::Server(_) => By::Server,
+        }
+    }
+
+    /// Blacklists the server at `position` if it is at fault, and records an event.
+    pub(in crate::proxy) fn record(
+        &self,
+        service: &ServicePlan,
+        position: usize,
+        worker: &Worker,
+        now: Time,
+    ) {
+        let Some(server) = service.servers.get(position) else { return };
+        match self {
+            Self::Local(error) => events::connect_not_started(service, server, worker, now, error),
+            Self::Server(error) => {
+                if Choice::failed(service, position, now) {
+                    events::server_blacklisted(service, server, worker, now, error);
+                }
+            }
+        }
+    }
+}
+
+/// Whether nothing listens at the server's address, as during a restart.
+pub(super) fn is_refusal(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::NotFound)
+}
+
+/// Whether the cause of the error is on this node and not on the server.
+pub(crate) fn is_local(error: &io::Error) -> bool {
+    is_exhaustion(error)
+        || matches!(
+            error.kind(),
+            io::ErrorKind::AddrInUse
+                | io::ErrorKind::AddrNotAvailable
+                | io::ErrorKind::InvalidInput
+                | io::ErrorKind::PermissionDenied
+        )
+}
+
+/// Whether descriptors or memory are used up.
+pub(in crate::proxy) fn is_exhaustion(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NFILE | Errno::MFILE | Errno::NOMEM | Errno::NOBUFS))
+}

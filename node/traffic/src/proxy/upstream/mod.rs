@@ -1,0 +1,519 @@
+//! Obtaining a connection to a server: selection, queueing, connect, retries, the PROXY protocol header and TLS.
+//!
+//! ```text
+//!                 all servers are full     +--------+   a server is free, or timeout
+//!              +-------------------------> | Queued | ------------------------------+
+//!              |                           +--------+                               v
+//!  --> select -+--> Connecting --> [ TlsHandshake ] --> ServerConnection         select
+//!        ^     |        |                 |
+//!        +-----|--------+-----------------+  failure or timeout: the next server
+//!        |     v
+//!        +-- Backoff   all servers have refused, and `connect_retry` allows another round
+//! ```
+//!
+//! An [`Upstream`] knows its owner only as a [`Downstream`], and reads no data from the client. So the owner may be a
+//! whole connection or a single request. The owner passes events and timeouts on, and gets a [`Progress`] back.
+
+pub(super) mod failure;
+pub(super) mod queue;
+mod server;
+pub(super) mod source;
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::Duration;
+
+use cygnet_config::model::Endpoint;
+use cygnet_netlink::socket::{self, Origin};
+use rustix::net::{RecvFlags, getsockname, recv, sockopt};
+
+use self::failure::{Failure, is_refusal};
+pub(super) use self::server::ServerConnection;
+use self::source::{connect_from, connect_from_any};
+use super::lifecycle::Lifecycle;
+use super::local::Local;
+use super::reactor::{Ready, Token};
+use super::slots::Key;
+use super::socket::Socket;
+use super::stage::{Stage, Status};
+use super::stream::{HANDSHAKE_TIMEOUT, Stream};
+use super::{events, proxy_protocol};
+use crate::balance::{Choice, NoServer, Pick, QueueEnd};
+use crate::plan::{Lease, ServerPlan, ServicePlan, Standing, Start};
+use crate::tls::{self, Scratch, Session};
+
+/// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+
+/// The client on whose behalf an [`Upstream`] connects. Each call must pass the same service, unless
+/// [`Upstream::change_service`] has replaced it.
+pub(super) struct Downstream<'a> {
+    /// Identifies the owner in events, timeouts, the queue and the access log.
+    pub(super) key: Key,
+    pub(super) service: &'a ServicePlan,
+    pub(super) peer: SocketAddr,
+    pub(super) sticky_key: IpAddr,
+    /// The destination address from the client's PROXY protocol header.
+    pub(super) original_destination: Option<SocketAddr>,
+    pub(super) stream: &'a Stream,
+    /// Whether the owner has bytes that it will send as soon as the server is connected.
+    pub(super) has_data: bool,
+    pub(super) lifecycle: &'a mut Lifecycle,
+}
+
+impl Downstream<'_> {
+    /// Whether the client has given up. A plain TCP client that has sent data and shut down its direction may still
+    /// expect a response; HTTP and TLS clients do not do that.
+    pub(super) fn has_closed(&self) -> bool {
+        let socket = &self.stream.socket;
+        if !socket.ready().any(Ready::READ_CLOSED) {
+            return false;
+        }
+        let never_half_closes = self.service.http.is_some() || self.stream.tls().is_some() || self.has_data;
+        let peek = || recv(socket.fd(), &mut [0u8; 1], RecvFlags::PEEK | RecvFlags::DONTWAIT);
+        never_half_closes || peek().is_ok_and(|(count, _)| count == 0)
+    }
+}
+
+/// The result of a call of [`Upstream`]. After any result but `Pending`, the `Upstream` holds nothing any more.
+pub(super) enum Progress {
+    /// An event, a timeout or a free server is awaited.
+    Pending,
+    Connected(ServerConnection),
+    Unavailable(Unavailable),
+    /// The client closed its connection before it could enter the queue.
+    ClientGone,
+}
+
+/// Why no server takes the client.
+pub(super) struct Unavailable {
+    pub(super) why: NoServer,
+    /// An error on this node that prevented a connect, with the source address of the last attempt.
+    pub(super) local_error: Option<(io::Error, Option<Start>)>,
+}
+
+/// The attempts to connect one client to a server. The owner calls [`Upstream::cancel`] before it drops a pending one.
+pub(super) struct Upstream {
+    /// The servers that were tried. Boxed, because it is larger than all the state of an established connection.
+    choice: Box<Choice>,
+    /// The position in the service of the server that was selected last.
+    position: u32,
+    state: State,
+}
+
+#[derive(Default)]
+enum State {
+    #[default]
+    Idle,
+    Queued,
+    Backoff,
+    Connecting(Attempt),
+    TlsHandshake(Attempt),
+}
+
+/// A connection to a server that is not established yet.
+struct Attempt {
+    stream: Stream,
+    lease: Lease,
+}
+
+impl Upstream {
+    /// Looks the client up in the sticky table, and counts it against `client_rate`.
+    pub(super) fn new(downstream: &Downstream<'_>, local: &Local) -> Self {
+        let (service, client) = (downstream.service, (downstream.peer, downstream.sticky_key));
+        let choice = Choice::begin(service, &local.worker.clients, client, local.now, local.unix(service));
+        Self { choice: Box::new(choice), position: 0, state: State::Idle }
+    }
+
+    /// Selects the next server, and starts to connect to it.
+    pub(super) fn connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        let selected = self.select(downstream.service, local);
+        self.try_servers(selected, downstream, local)
+    }
+
+    /// Handles an event of the server's socket.
+    pub(super) fn on_event(
+        &mut self,
+        ready: Ready,
+        downstream: &mut Downstream<'_>,
+        local: &mut Local,
+    ) -> Progress {
+        match &mut self.state {
+            State::Connecting(attempt) => {
+                let socket = &mut attempt.stream.socket;
+                socket.mark_ready(ready);
+                // A failed connect sets one of these flags, so a successful one needs no getsockopt(2).
+                let may_have_failed = socket.ready().any(Ready::ERROR.with(Ready::CLOSED));
+                match may_have_failed.then(|| socket.take_error()).flatten() {
+                    Some(error) => self.fail_over(&Failure::classify(error.into()), downstream, local),
+                    None if socket.ready().any(Ready::WRITE) => self.on_connect(downstream, local),
+                    None => Progress::Pending,
+                }
+            }
+            State::TlsHandshake(attempt) => {
+                attempt.stream.socket.mark_ready(ready);
+                self.continue_tls(downstream, local)
+            }
+            State::Idle | State::Queued | State::Backoff => Progress::Pending,
+        }
+    }
+
+    /// Handles the expiry of the timeout that this `Upstream` has set.
+    pub(super) fn on_timeout(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        let settings = &downstream.service.settings;
+        match self.state {
+            State::Connecting(_) => {
+                self.fail_over(&Failure::timeout(settings.connect_timeout), downstream, local)
+            }
+            State::TlsHandshake(_) => {
+                self.fail_over(&Failure::tls("no end of its handshake"), downstream, local)
+            }
+            State::Queued => {
+                self.cancel(downstream.service, local);
+                let queue = Some(QueueEnd::TooLong(settings.queue_timeout));
+                self.overflow(NoServer { queue, ..NoServer::default() }, downstream, local)
+            }
+            State::Idle | State::Backoff => {
+                self.state = State::Idle;
+                self.connect(downstream, local)
+            }
+        }
+    }
+
+    /// Leaves the queue if a server has room now. Returns `None` if the client stays in the queue.
+    pub(super) fn try_dequeue(
+        &mut self,
+        downstream: &mut Downstream<'_>,
+        local: &mut Local,
+    ) -> Option<Progress> {
+        let selected = self.select(downstream.service, local);
+        if selected.as_ref().is_err_and(|why| may_queue(downstream.service, why)) {
+            return None;
+        }
+        self.cancel(downstream.service, local);
+        Some(self.try_servers(selected, downstream, local))
+    }
+
+    /// Continues with a newer plan of the same service. Only allowed in the queue and before a retry.
+    pub(super) fn change_service(&mut self, old: &ServicePlan, new: &ServicePlan) {
+        self.choice.renew(old, new);
+    }
+
+    /// Leaves the queue, or closes the socket of the current attempt and releases its lease.
+    pub(super) fn cancel(&mut self, service: &ServicePlan, local: &mut Local) {
+        if let (State::Queued, Some(ticket)) = (&self.state, self.choice.ticket()) {
+            local.queues.remove(local.worker.index, service.state.queue(), ticket);
+        }
+        self.take_attempt(local);
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        match self.state {
+            State::Idle => Stage::New,
+            State::Queued => Stage::Queued,
+            State::Backoff => Stage::Retrying,
+            State::Connecting(_) => Stage::Connecting,
+            State::TlsHandshake(_) => Stage::ServerHandshake,
+        }
+    }
+
+    pub(super) fn status(&self) -> Status<'static> {
+        let status = Status::new(self.stage());
+        let (State::Connecting(attempt) | State::TlsHandshake(attempt)) = &self.state else { return status };
+        let server_fd = Some(attempt.stream.socket.fd().as_raw_fd());
+        Status { server: Some(self.position), server_fd, pending_up: attempt.stream.pending(), ..status }
+    }
+
+    fn select(&mut self, service: &ServicePlan, local: &Local) -> Result<Pick, NoServer> {
+        self.choice.next(service, &local.worker.clients, local.now, local.unix(service))
+    }
+
+    fn server<'a>(&self, service: &'a ServicePlan) -> &'a ServerPlan {
+        &service.servers[self.position as usize]
+    }
+
+    /// Tries `selected` and then further servers, until a connect has started or no server is left.
+    fn try_servers(
+        &mut self,
+        mut selected: Result<Pick, NoServer>,
+        downstream: &mut Downstream<'_>,
+        local: &mut Local,
+    ) -> Progress {
+        let (service, slot) = (downstream.service, downstream.key.index());
+        let mut local_error = None;
+        loop {
+            let Pick { server: position, lease, .. } = match selected {
+                Ok(pick) => pick,
+                Err(why) if may_queue(service, &why) => return self.enqueue(why, downstream, local),
+                Err(_) if self.choice.retry(service, local.now) => {
+                    self.state = State::Backoff;
+                    local.timeouts.set(slot, Some(RETRY_PAUSE));
+                    return Progress::Pending;
+                }
+                Err(why) => {
+                    let server = service.servers.get(self.position as usize);
+                    let source = server.and_then(|server| server.source.as_ref().ok().copied());
+                    let local_error = local_error.map(|error| (error, source));
+                    return Progress::Unavailable(Unavailable { why, local_error });
+                }
+            };
+            self.position = u32::try_from(position).unwrap_or(u32::MAX);
+            downstream.lifecycle.on_select(local.now);
+            if service.is_logged {
+                local.log.on_select(downstream.key, local.now);
+            }
+            let server = self.server(service);
+            match open_socket(server, downstream, local) {
+                Ok(fd) => {
+                    let is_unix = matches!(server.address, Endpoint::Unix(_));
+                    let stream = Stream::new(Socket::connecting(fd, is_unix));
+                    self.state = State::Connecting(Attempt { stream, lease });
+                    local.connecting += 1;
+                    if is_unix {
+                        // A Unix socket is connected at once.
+                        return self.on_connect(downstream, local);
+                    }
+                    local.timeouts.set(slot, Some(service.settings.connect_timeout));
+                    return Progress::Pending;
+                }
+                Err(failure) => {
+                    drop(lease);
+                    self.record_failure(&failure, downstream, local);
+                    if let Failure::Local(error) = failure {
+                        local_error = Some(error);
+                    }
+                }
+            }
+            selected = self.select(service, local);
+        }
+    }
+
+    fn enqueue(&mut self, why: NoServer, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        if downstream.has_closed() {
+            return Progress::ClientGone;
+        }
+        let (settings, queue) = (&downstream.service.settings, downstream.service.state.queue());
+        let Some((ticket, since)) = self.choice.enter(queue, settings.queue, local.now) else {
+            return self.overflow(NoServer { queue: Some(QueueEnd::Full), ..why }, downstream, local);
+        };
+        let time_left = settings.queue_timeout.saturating_sub(local.now.since(since));
+        self.state = State::Queued;
+        local.queues.add(local.worker.index, queue, ticket, downstream.key);
+        local.timeouts.set(downstream.key.index(), Some(time_left.max(Duration::from_millis(1))));
+        Progress::Pending
+    }
+
+    /// Tries the emergency server for a client that cannot wait in the queue.
+    fn overflow(&mut self, why: NoServer, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        self.choice.overflow();
+        match self.select(downstream.service, local) {
+            Ok(pick) => self.try_servers(Ok(pick), downstream, local),
+            Err(_) => Progress::Unavailable(Unavailable { why, local_error: None }),
+        }
+    }
+
+    /// Continues after the connect: sends the PROXY protocol header and starts TLS, if the server expects them.
+    fn on_connect(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        let server = self.server(downstream.service);
+        let State::Connecting(attempt) = &mut self.state else { return Progress::Pending };
+        if let Err(failure) = attempt.prepare(server, downstream) {
+            return self.fail_over(&failure, downstream, local);
+        }
+        if server.tls.is_none() {
+            return self.establish(downstream, local);
+        }
+        if let State::Connecting(attempt) = std::mem::take(&mut self.state) {
+            self.state = State::TlsHandshake(attempt);
+        }
+        local.timeouts.set(downstream.key.index(), Some(HANDSHAKE_TIMEOUT));
+        self.continue_tls(downstream, local)
+    }
+
+    fn continue_tls(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        let State::TlsHandshake(attempt) = &mut self.state else { return Progress::Pending };
+        match local.with_buffers(|buffers, _| attempt.tls_handshake(&mut buffers.scratch)) {
+            Ok(tls::Handshake::NeedsInput) => Progress::Pending,
+            Ok(tls::Handshake::Done) => self.establish(downstream, local),
+            Err(failure) => self.fail_over(&failure, downstream, local),
+        }
+    }
+
+    /// Counts the successful attempt, and hands its connection to the owner.
+    fn establish(&mut self, downstream: &mut Downstream<'_>, local: &mut Local) -> Progress {
+        let (service, position) = (downstream.service, self.position as usize);
+        // Health checks may have taken the server out since it was selected.
+        let is_admitted =
+            !matches!(service.standing(position, local.now), Standing::Closed | Standing::Pending);
+        let Some(Attempt { stream, mut lease }) = self.take_attempt(local).filter(|_| is_admitted) else {
+            return self.connect(downstream, local);
+        };
+        if service.is_logged {
+            local.log.on_connect(downstream.key, local.now);
+        }
+        let (worker, server) = (&local.worker, self.server(service));
+        let shard = service.state.shard(worker.index);
+        downstream.lifecycle.on_connect(local.now, service.http.is_some(), shard);
+        server.state.shard(worker.index).connected.add(1);
+        let connected =
+            self.choice.connected(service, &worker.clients, position, &mut lease, local.unix(service));
+        if connected.returned {
+            events::server_recovered(service, server, worker);
+        }
+        if connected.failed_over {
+            shard.failovers.add(1);
+        }
+        Progress::Connected(ServerConnection::new(stream, lease, self.position, service, local))
+    }
+
+    /// Gives up the current attempt, and tries the next server.
+    fn fail_over(
+        &mut self,
+        failure: &Failure,
+        downstream: &mut Downstream<'_>,
+        local: &mut Local,
+    ) -> Progress {
+        self.take_attempt(local);
+        self.record_failure(failure, downstream, local);
+        self.connect(downstream, local)
+    }
+
+    fn record_failure(&mut self, failure: &Failure, downstream: &mut Downstream<'_>, local: &mut Local) {
+        let (service, position) = (downstream.service, self.position as usize);
+        downstream.lifecycle.on_connect_failure(failure.blame());
+        if service.is_logged {
+            local.log.on_connect_failure(downstream.key);
+        }
+        let server = self.server(service);
+        server.state.shard(local.worker.index).failed.add(1);
+        if !matches!(failure, Failure::Server(error) if is_refusal(error)) {
+            self.choice.give_up(position);
+        } else if service.settings.needs_passed_check() {
+            server.state.suspect();
+        }
+        failure.record(service, position, &local.worker, local.now);
+    }
+
+    /// Returns to [`State::Idle`], with the attempt that was in progress.
+    fn take_attempt(&mut self, local: &mut Local) -> Option<Attempt> {
+        let (State::Connecting(attempt) | State::TlsHandshake(attempt)) = std::mem::take(&mut self.state)
+        else {
+            return None;
+        };
+        local.connecting -= 1;
+        Some(attempt)
+    }
+}
+
+impl Attempt {
+    /// Sends the PROXY protocol header, and creates the TLS session, as far as the server expects them.
+    fn prepare(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
+        if server.settings.proxy_protocol {
+            self.send_proxy_header(server, downstream)?;
+        }
+        if let Some(context) = &server.tls {
+            let context = context.as_ref().map_err(Failure::tls)?;
+            let alpn = downstream.stream.tls().and_then(|session| session.info().alpn);
+            let name = server.address.inet().map(|address| address.ip().to_string());
+            let session = Session::connect_offering(context, name.as_deref(), alpn.as_deref());
+            self.stream.start_tls(session.map_err(Failure::tls)?);
+        }
+        Ok(())
+    }
+
+    /// A new socket has room for the whole header, so a short write counts as a failure.
+    fn send_proxy_header(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
+        let destination = match downstream.original_destination {
+            Some(destination) => Some(destination),
+            None => {
+                let own = getsockname(downstream.stream.socket.fd());
+                SocketAddr::try_from(own.map_err(|error| Failure::Local(error.into()))?).ok()
+            }
+        };
+        let header = proxy_protocol::client_header(server.settings.proxy_v1, downstream.peer, destination);
+        match self.stream.socket.send(&header, false) {
+            Ok(count) if count == header.len() => Ok(()),
+            Ok(_) => Err(Failure::Server(io::Error::other("no room for a header of the PROXY protocol"))),
+            Err(error) => Err(Failure::classify(error.into())),
+        }
+    }
+
+    /// Continues the TLS handshake as far as the socket allows.
+    fn tls_handshake(&mut self, scratch: &mut Scratch) -> Result<tls::Handshake, Failure> {
+        let closed = || Failure::tls("it hung up in the handshake");
+        loop {
+            // The first step needs no input: it produces the ClientHello.
+            if let tls::Handshake::Done = self.stream.handshake_step(scratch).map_err(Failure::tls)? {
+                return Ok(tls::Handshake::Done);
+            }
+            self.stream.flush().map_err(|_| closed())?;
+            if !self.stream.socket.ready().any(Ready::READ) {
+                return Ok(tls::Handshake::NeedsInput);
+            }
+            match self.stream.socket.recv_to_end(scratch.space()) {
+                Ok(None) => return Ok(tls::Handshake::NeedsInput),
+                Ok(Some(0)) | Err(_) => return Err(closed()),
+                Ok(Some(count)) => scratch.filled(count),
+            }
+        }
+    }
+}
+
+fn may_queue(service: &ServicePlan, why: &NoServer) -> bool {
+    service.settings.queue > 0 && why.is_full()
+}
+
+/// Starts a connect to `server`, and registers the socket.
+fn open_socket(
+    server: &ServerPlan,
+    downstream: &Downstream<'_>,
+    local: &mut Local,
+) -> Result<OwnedFd, Failure> {
+    // Servers without a source address are never selected, because the kernel might choose a virtual address.
+    let source =
+        *server.source.as_ref().map_err(|reason| Failure::Local(io::Error::other(reason.to_string())))?;
+    let fd = match &server.address {
+        Endpoint::Inet(address) => connect_tcp(server, *address, source, downstream, local)?,
+        Endpoint::Unix(path) => socket::connect_unix(path).map_err(Failure::classify)?,
+        Endpoint::Named(_) => return Err(Failure::Local(io::ErrorKind::AddrNotAvailable.into())),
+    };
+    local.reactor.add_connection(&fd, Token::Server(downstream.key)).map_err(Failure::Local)?;
+    Ok(fd)
+}
+
+fn connect_tcp(
+    server: &ServerPlan,
+    address: SocketAddr,
+    source: Start,
+    downstream: &Downstream<'_>,
+    local: &mut Local,
+) -> Result<OwnedFd, Failure> {
+    let (service, client) = (downstream.service, downstream.peer.ip().to_canonical());
+    let is_same_family = client.is_ipv4() == address.is_ipv4() && !client.is_unspecified();
+    let origin = match source {
+        _ if service.settings.transparent && is_same_family => Origin::Foreign(client),
+        Start::At(source) => Origin::Address(source),
+        Start::Kernel => Origin::Kernel,
+    };
+    let sends_first = server.settings.proxy_protocol
+        || server.tls.is_some()
+        || downstream.has_data
+        || service.state.shard(local.worker.index).is_client_first();
+    let connect = if sends_first { socket::connect_to_speak } else { socket::connect };
+    let connect = |origin| connect(address, origin);
+    let connected = match origin {
+        Origin::Address(_) if !server.sources.is_empty() => {
+            local.next_source = local.next_source.wrapping_add(1);
+            connect_from_any(&server.sources, local.next_source, |source| connect(Origin::Address(source)))
+        }
+        _ => {
+            let report = |error: &_| events::source_replaced(service, &local.worker, local.now, error);
+            connect_from(service, [origin, Origin::Kernel], connect, report)
+        }
+    };
+    let fd = connected.map_err(Failure::classify)?;
+    if service.settings.keepalive {
+        sockopt::set_socket_keepalive(&fd, true).map_err(|error| Failure::Local(error.into()))?;
+    }
+    Ok(fd)
+}

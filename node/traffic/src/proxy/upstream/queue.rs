@@ -1,0 +1,102 @@
+//! A worker's clients that wait because all servers of their service are at their limit.
+//!
+//! Each worker keeps its own clients in the order of their tickets. [`Queue`] decides whose turn it is among all
+//! workers.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use crate::plan::{Bell, Queue};
+use crate::proxy::slots::Key;
+
+/// The waiting clients of one worker.
+pub(in crate::proxy) struct LocalQueues {
+    waker: Arc<dyn Bell>,
+    /// One for each service that has waiting clients.
+    queues: Vec<LocalQueue>,
+    /// The generation of the plan that the clients select their servers from.
+    pub(in crate::proxy) generation: u64,
+}
+
+struct LocalQueue {
+    shared: Arc<Queue>,
+    /// Sorted by ticket.
+    clients: VecDeque<(u64, Key)>,
+    /// The first client has just arrived. A server may have become free before the other workers knew of it.
+    has_new_head: bool,
+}
+
+impl LocalQueues {
+    pub(in crate::proxy) fn new(waker: Arc<dyn Bell>) -> Self {
+        Self { waker, queues: Vec::new(), generation: 0 }
+    }
+
+    /// The number of services that have waiting clients.
+    pub(in crate::proxy) fn len(&self) -> usize {
+        self.queues.len()
+    }
+
+    pub(in crate::proxy) fn is_empty(&self) -> bool {
+        self.queues.is_empty()
+    }
+
+    pub(super) fn add(&mut self, worker: usize, shared: &Arc<Queue>, ticket: u64, key: Key) {
+        let index = self.index_of(shared).unwrap_or_else(|| {
+            self.queues.push(LocalQueue {
+                shared: Arc::clone(shared),
+                clients: VecDeque::new(),
+                has_new_head: false,
+            });
+            self.queues.len() - 1
+        });
+        let queue = &mut self.queues[index];
+        // Nearly always at the back: only a client whose server has failed returns with an older ticket.
+        let position = queue.clients.partition_point(|(earlier, _)| *earlier < ticket);
+        queue.clients.insert(position, (ticket, key));
+        if position == 0 {
+            queue.has_new_head = true;
+            shared.show(worker, Some(ticket), &self.waker);
+        }
+    }
+
+    /// Removes a client. If its queue becomes empty, the last queue moves to that index.
+    pub(super) fn remove(&mut self, worker: usize, shared: &Arc<Queue>, ticket: u64) {
+        let Some(index) = self.index_of(shared) else { return };
+        let clients = &mut self.queues[index].clients;
+        if let Ok(position) = clients.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
+            clients.remove(position);
+            shared.leave();
+            shared.show(worker, clients.front().map(|(ticket, _)| *ticket), &self.waker);
+        }
+        if clients.is_empty() {
+            self.queues.swap_remove(index);
+        }
+    }
+
+    /// The queue at `index` if its clients should try to get a server now, and whether a worker has notified it.
+    /// `force` returns the queue in any case.
+    pub(in crate::proxy) fn poll(
+        &mut self,
+        index: usize,
+        worker: usize,
+        force: bool,
+    ) -> Option<(Arc<Queue>, bool)> {
+        let queue = self.queues.get_mut(index)?;
+        let was_notified = queue.shared.was_called(worker);
+        let is_due = std::mem::take(&mut queue.has_new_head) || was_notified || force;
+        is_due.then(|| (Arc::clone(&queue.shared), was_notified))
+    }
+
+    /// The ticket and key of the client at `position` in this worker's part of a queue.
+    pub(in crate::proxy) fn client_at(&self, shared: &Arc<Queue>, position: usize) -> Option<(u64, Key)> {
+        self.queues[self.index_of(shared)?].clients.get(position).copied()
+    }
+
+    pub(in crate::proxy) fn keys(&self) -> impl Iterator<Item = Key> {
+        self.queues.iter().flat_map(|queue| &queue.clients).map(|(_, key)| *key)
+    }
+
+    fn index_of(&self, shared: &Arc<Queue>) -> Option<usize> {
+        self.queues.iter().position(|queue| Arc::ptr_eq(&queue.shared, shared))
+    }
+}

@@ -1,0 +1,92 @@
+//! An established connection to a server, with its share of the server's limit.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use crate::balance;
+use crate::plan::{Lease, ServerState, ServicePlan};
+use crate::proxy::local::Local;
+use crate::proxy::stream::Stream;
+use crate::proxy::timeouts::TICK;
+
+pub(in crate::proxy) struct ServerConnection {
+    pub(in crate::proxy) stream: Stream,
+    /// `None` once the server has closed or failed: the client may stay much longer.
+    lease: Option<Lease>,
+    position: u32,
+    /// The tick at which the client's sticky entry is due to be refreshed.
+    refresh_at: u32,
+}
+
+impl ServerConnection {
+    pub(super) fn new(
+        stream: Stream,
+        lease: Lease,
+        position: u32,
+        service: &ServicePlan,
+        local: &Local,
+    ) -> Self {
+        Self { stream, lease: Some(lease), position, refresh_at: next_refresh(service, local) }
+    }
+
+    /// The server's position in the service.
+    pub(in crate::proxy) fn position(&self) -> u32 {
+        self.position
+    }
+
+    /// The server, as long as this connection counts against its limit.
+    pub(in crate::proxy) fn leased(&self) -> Option<&Arc<ServerState>> {
+        self.lease.as_ref().map(Lease::server)
+    }
+
+    /// Adds relayed bytes to the server's counters.
+    pub(in crate::proxy) fn count(&self, up: u64, down: u64, service: &ServicePlan, local: &Local) {
+        // Bytes may still flow after the lease is released, if the server has shut down only its direction.
+        let server = self.leased().unwrap_or_else(|| &service.servers[self.position as usize].state);
+        let shard = server.shard(local.worker.index);
+        if up > 0 {
+            shard.to_server.add(up);
+        }
+        if down > 0 {
+            shard.to_client.add(down);
+        }
+    }
+
+    /// Refreshes the client's sticky entry if that is due, so that it does not expire during a long connection.
+    pub(in crate::proxy) fn keep_sticky(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+        if local.timeouts.now() >= self.refresh_at {
+            self.refresh_at = next_refresh(service, local);
+            refresh_sticky(sticky_key, self.position, service, local);
+        }
+    }
+
+    /// Stops counting the connection against the server's limit, and leaves the socket open.
+    pub(in crate::proxy) fn release(&mut self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+        if self.lease.take().is_some() {
+            refresh_sticky(sticky_key, self.position, service, local);
+        }
+    }
+
+    /// Closes the socket, and then releases the lease.
+    pub(in crate::proxy) fn close(self, sticky_key: IpAddr, service: &ServicePlan, local: &Local) {
+        let Self { stream, mut lease, position, .. } = self;
+        drop(stream);
+        if lease.take().is_some() {
+            refresh_sticky(sticky_key, position, service, local);
+        }
+    }
+}
+
+fn next_refresh(service: &ServicePlan, local: &Local) -> u32 {
+    let ticks_per_second = 1_000 / TICK.as_millis() as u32;
+    let ticks =
+        service.sticky.map_or(u32::MAX, |sticky| sticky.refresh.saturating_mul(ticks_per_second).max(1));
+    local.timeouts.now().saturating_add(ticks)
+}
+
+fn refresh_sticky(sticky_key: IpAddr, position: u32, service: &ServicePlan, local: &Local) {
+    if service.sticky.is_some() {
+        let worker = &local.worker;
+        balance::refresh(service, &worker.clients, sticky_key, position as usize, worker.clock.unix());
+    }
+}
