@@ -2,11 +2,11 @@
 //! matter, and a set of statuses means the same when it is written and read again.
 
 use cygnet_config::model::Statuses;
-use cygnet_traffic::http::Answer;
+use cygnet_traffic::http::ResponseParser;
 
 /// The outcome over pieces of these lengths, again and again.
 fn fed(bytes: &[u8], cuts: &[u8]) -> Result<Option<u16>, &'static str> {
-    let mut answer = Answer::default();
+    let mut answer = ResponseParser::default();
     let (mut rest, mut cuts) = (bytes, cuts.iter().cycle());
     while !rest.is_empty() {
         let length = cuts.next().map_or(rest.len(), |cut| usize::from(*cut) + 1).min(rest.len());

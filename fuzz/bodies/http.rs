@@ -95,7 +95,7 @@ pub fn again(settings: u8, requests: &[u8]) {
 pub fn redirect(requests: &[u8], cuts: &[u8]) {
     let answers = |cuts: &[u8]| {
         let (mut redirects, mut out) = (Redirects::default(), Vec::new());
-        let goes_on = pieces(requests, cuts).all(|piece| redirects.answer(piece, &mut out));
+        let goes_on = pieces(requests, cuts).all(|piece| redirects.respond(piece, &mut out));
         (out, goes_on)
     };
     let (whole, goes_on) = answers(&[]);

@@ -10,15 +10,15 @@ use std::path::{Path, PathBuf};
 use cygnet_config::model::Transport;
 use cygnet_pen::options::{self, Parsed};
 use cygnet_pen::{
-    ACLS, ClientFigures, ConnectionFigures, Facts, Files, Names, Pen, SLOTS_MAX, ServerFigures, ServerId,
-    Surroundings, first_line,
+    ACLS, ClientStats, ConnectionStats, Environment, Files, Names, Pen, SLOTS_MAX, ServerId, ServerStats,
+    Statistics, first_line,
 };
 
 /// A machine with files in memory, and nothing else.
 #[derive(Default)]
 struct Machine(RefCell<BTreeMap<PathBuf, Vec<u8>>>);
 
-impl Facts for Machine {
+impl Statistics for Machine {
     fn unix_time(&self) -> i64 {
         1_000_000_000
     }
@@ -28,16 +28,16 @@ impl Facts for Machine {
     fn pid(&self) -> u32 {
         1
     }
-    fn server(&self, _: ServerId) -> ServerFigures {
-        ServerFigures::default()
+    fn server(&self, _: ServerId) -> ServerStats {
+        ServerStats::default()
     }
     fn current_server(&self) -> ServerId {
         ServerId::Regular(0)
     }
-    fn clients(&self) -> Vec<ClientFigures> {
+    fn clients(&self) -> Vec<ClientStats> {
         Vec::new()
     }
-    fn connections(&self) -> Vec<ConnectionFigures> {
+    fn connections(&self) -> Vec<ConnectionStats> {
         Vec::new()
     }
     fn newest_connection(&self) -> usize {
@@ -71,8 +71,8 @@ impl Files for Machine {
 }
 
 impl Machine {
-    fn around(&self) -> Surroundings<'_> {
-        Surroundings { facts: self, names: self, files: self }
+    fn around(&self) -> Environment<'_> {
+        Environment { statistics: self, names: self, files: self }
     }
 }
 

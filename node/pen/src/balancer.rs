@@ -11,7 +11,7 @@ use cygnet_traffic::access::Permits;
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::access::geo::Countries;
 use cygnet_traffic::clients::{CLIENTS_MAX, ClientTable};
-use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, Start, check_files};
+use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, SourceAddress, check_files};
 use cygnet_traffic::proxy::{ListenError, Settings, Workers};
 use cygnet_traffic::tls::TICKET_ROTATION;
 use tokio::time::Instant;
@@ -19,36 +19,36 @@ use tokio::time::Instant;
 use super::accounts::Accounts;
 use super::control::{Control, ControlEvent, Request};
 use super::direct::Direct;
-use super::figures::{self, Figures};
 use super::logs::{Logs, Sink, Writer};
 use super::messages::Messages;
-use super::observe::Watch;
+use super::observe::TrafficObserver;
 use super::signals::{SignalAction, Signals};
+use super::stats::{self, LiveStatistics};
 use super::system::System;
 use super::{
-    COUNTRIES, Effect, Files, LogTarget, Names, Outcome, Pen, ServerId, Surroundings, pages, penctl_words,
+    COUNTRIES, Effect, Environment, Files, LogTarget, Names, Outcome, Pen, ServerId, pages, penctl_refusals,
 };
 
 /// Interval for reading new events of the data path.
 const EVENTS_EVERY: Duration = Duration::from_secs(1);
 /// Interval for checking certificates and OCSP responses.
 const FILES_EVERY: Duration = Duration::from_secs(10);
-/// Time limit for the last answers when the process ends.
-const ANSWER_PATIENCE: Duration = Duration::from_millis(500);
+/// Time limit for the last responses when the process ends.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(super) struct Balancer {
     pen: Pen,
     workers: Workers,
     registry: Registry,
     clients: Arc<ClientTable>,
-    watch: Arc<Watch>,
+    observer: Arc<TrafficObserver>,
     writer: Writer,
     messages: Messages,
     events: EventLog,
     /// The sequence number of the last reported event.
-    told: u64,
+    last_reported_event: u64,
     /// How often the configuration file was read.
-    readings: u64,
+    config_reads: u64,
     /// Set if `dsr_if` was given before the start.
     direct: Option<Direct>,
     ending: bool,
@@ -65,7 +65,7 @@ impl Balancer {
         let clients = if slots > CLIENTS_MAX { ClientTable::new(2 * slots) } else { ClientTable::default() };
         let clients = Arc::new(clients);
         let (logs, writer) = Logs::start(messages.clone()).map_err(|error| format!("log: {error}"))?;
-        let watch = Arc::new(Watch::new(Accounts::new(pen.workers, slots), logs));
+        let observer = Arc::new(TrafficObserver::new(Accounts::new(pen.workers, slots), logs));
         let settings = Settings {
             workers: pen.workers,
             connections_max: usize::try_from(pen.conn_max).ok(),
@@ -77,18 +77,18 @@ impl Balancer {
             ..Settings::default()
         };
         let workers = Workers::start(settings, &clients).map_err(|error| format!("workers: {error}"))?;
-        let registry = Registry::new(pen.workers).observed_by(Arc::clone(&watch) as _);
+        let registry = Registry::new(pen.workers).observed_by(Arc::clone(&observer) as _);
         let mut balancer = Self {
             pen,
             workers,
             registry,
             clients,
-            watch,
+            observer,
             writer,
             messages,
             events,
-            told: 0,
-            readings: 1,
+            last_reported_event: 0,
+            config_reads: 1,
             direct: None,
             ending: false,
         };
@@ -128,7 +128,7 @@ impl Balancer {
                         }
                     }
                     ControlEvent::Request(Request { line, reply }) => {
-                        // If the client has disconnected, nobody needs the answer.
+                        // The response is dropped if the client has disconnected.
                         let _ = reply.send(self.command(&line));
                     }
                 },
@@ -136,24 +136,24 @@ impl Balancer {
                 _ = files.tick() => self.refresh_files(),
                 _ = tickets.tick() => {
                     if let Err(error) = self.registry.rotate_tickets() {
-                        self.messages.tell(error);
+                        self.messages.report(error);
                     }
                 }
             }
         }
         control.close();
-        control.finish(ANSWER_PATIENCE).await;
+        control.finish(RESPONSE_TIMEOUT).await;
     }
 
     /// Shuts down: closes the connections, and writes the rest of the log.
     pub(super) fn end(self) {
         if self.pen.debug > 0 {
-            self.messages.tell("Quitting");
-            self.messages.tell(format_args!("Read configuration {} times", self.readings));
-            self.messages.tell("Exiting, cleaning up...");
+            self.messages.report("Quitting");
+            self.messages.report(format_args!("Read configuration {} times", self.config_reads));
+            self.messages.report("Exiting, cleaning up...");
         }
         self.workers.stop(Duration::ZERO);
-        self.watch.logs.end(self.writer);
+        self.observer.logs.end(self.writer);
     }
 
     /// Whether the access list for control connections permits this address.
@@ -178,52 +178,52 @@ impl Balancer {
         if let Some(LogTarget::File(_)) = &log
             && let Err(why) = self.switch_log(log.as_ref())
         {
-            self.messages.tell(why);
+            self.messages.report(why);
         }
         if self.pen.config_file.is_none() {
             return;
         }
-        self.readings += 1;
-        let answer = self.run(Pen::read_configuration);
-        print(&answer);
+        self.config_reads += 1;
+        let response = self.run(Pen::read_configuration);
+        print(&response);
     }
 
     fn statistics(&mut self) {
-        let figures = self.figures();
+        let stats = self.stats();
         let Some(file) = &self.pen.web_stats else {
-            pages::text(&self.pen, &figures).iter().for_each(|line| self.messages.tell(line));
+            pages::text(&self.pen, &stats).iter().for_each(|line| self.messages.report(line));
             return;
         };
-        let page = pages::html(&self.pen, &figures);
+        let page = pages::html(&self.pen, &stats);
         if let Err(error) = std::fs::write(file, page) {
-            self.messages.tell(format_args!("{}: {error}", file.display()));
+            self.messages.report(format_args!("{}: {error}", file.display()));
         }
     }
 
     fn command(&mut self, line: &str) -> String {
-        self.run(|pen, around| pen.command(line, around))
+        self.run(|pen, environment| pen.command(line, environment))
     }
 
     /// Runs commands and performs their effects. If an effect fails, the previous state is restored. If only
     /// the TLS settings are unusable, only these are restored.
-    fn run(&mut self, commands: impl FnOnce(&mut Pen, Surroundings<'_>) -> Outcome) -> String {
+    fn run(&mut self, commands: impl FnOnce(&mut Pen, Environment<'_>) -> Outcome) -> String {
         let before = self.pen.clone();
         let mut pen = self.pen.clone();
-        let figures = self.figures();
-        let outcome = commands(&mut pen, Surroundings { facts: &figures, names: &System, files: &System });
+        let stats = self.stats();
+        let outcome = commands(&mut pen, Environment { statistics: &stats, names: &System, files: &System });
         let tls = check_tls(&mut pen, &before);
         self.pen = pen;
         let done = outcome.effects.into_iter().try_for_each(|effect| self.perform(effect));
         let failed = done.is_err();
-        let Err(why) = done.and(tls) else { return outcome.answer };
-        self.messages.tell(&why);
+        let Err(why) = done.and(tls) else { return outcome.response };
+        self.messages.report(&why);
         if failed {
             self.pen = before;
             if let Err(why) = self.apply() {
-                self.messages.tell(why);
+                self.messages.report(why);
             }
         }
-        penctl_words::refusal(why)
+        penctl_refusals::refusal(why)
     }
 
     fn perform(&mut self, effect: Effect) -> Result<(), String> {
@@ -236,8 +236,8 @@ impl Balancer {
                 Ok(())
             }
             Effect::Close(number) => {
-                // It is no error if the connection has ended already.
-                let _ = self.workers.close(figures::id_of(number, self.pen.workers));
+                // The connection may have ended already, which is no error.
+                let _ = self.workers.close(stats::id_of(number, self.pen.workers));
                 Ok(())
             }
             Effect::Blacklist { server, seconds } => {
@@ -253,7 +253,7 @@ impl Balancer {
                 Ok(())
             }
             Effect::Message(text) => {
-                self.messages.tell(text);
+                self.messages.report(text);
                 Ok(())
             }
         }
@@ -303,9 +303,9 @@ impl Balancer {
     fn apply(&mut self) -> Result<(), String> {
         self.try_listener()?;
         let Pen { clients_max, tracking, debug, ascii, foreground, .. } = self.pen;
-        self.watch.accounts.grow(usize::try_from(clients_max).unwrap_or(0));
-        self.watch.accounts.set_tracking(i64::from(tracking));
-        self.watch.set_dumping(debug >= 3 && foreground, ascii);
+        self.observer.accounts.grow(usize::try_from(clients_max).unwrap_or(0));
+        self.observer.accounts.set_tracking(i64::from(tracking));
+        self.observer.set_dumping(debug >= 3 && foreground, ascii);
         self.find_countries()?;
         let limit = |max: i32| usize::try_from(max).ok();
         self.workers.limit(limit(self.pen.conn_max), limit(self.pen.pending_max));
@@ -313,9 +313,9 @@ impl Balancer {
         if let Some(fault) = plan.faults.iter().find(|fault| !fault.kept) {
             return Err(format!("Unable to create default context: {}", fault.text));
         }
-        plan.faults.iter().for_each(|fault| self.messages.tell(&fault.text));
+        plan.faults.iter().for_each(|fault| self.messages.report(&fault.text));
         if let Some(service) = plan.services.first() {
-            self.watch.set_servers(shown_addresses(service));
+            self.observer.set_servers(shown_addresses(service));
             if let Some(direct) = &self.direct {
                 direct.update(&self.pen, service, self.registry.countries().as_ref());
             }
@@ -325,7 +325,7 @@ impl Balancer {
 
     /// Reads certificates and OCSP responses again if they have changed.
     fn refresh_files(&self) {
-        self.registry.refresh_files().faults.iter().for_each(|fault| self.messages.tell(&fault.text));
+        self.registry.refresh_files().faults.iter().for_each(|fault| self.messages.report(&fault.text));
     }
 
     /// Tests a new listener before the old one is closed, because a process without root could not open the
@@ -341,25 +341,25 @@ impl Balancer {
 
     fn switch_log(&mut self, target: Option<&LogTarget>) -> Result<(), String> {
         let sink = target.map(open_sink).transpose()?;
-        self.watch.logs.switch(sink);
+        self.observer.logs.switch(sink);
         Ok(())
     }
 
     /// Blacklists a server for this many seconds from now; 0: removes it from the blacklist.
     pub(super) fn blacklist(&self, id: ServerId, seconds: u32) {
-        let Some(service) = figures::service(&self.workers) else { return };
-        if let Some(server) = figures::find(&service, id) {
+        let Some(service) = stats::service(&self.workers) else { return };
+        if let Some(server) = stats::find(&service, id) {
             let time = Duration::from_secs(u64::from(seconds));
             server.state.blacklist_for(self.workers.now(), time, service.settings.blacklist);
         }
     }
 
-    fn figures(&self) -> Figures<'_> {
+    fn stats(&self) -> LiveStatistics<'_> {
         let conn_max = usize::try_from(self.pen.conn_max).unwrap_or(0);
         let has_countries = self.registry.countries().is_some();
-        Figures {
+        LiveStatistics {
             workers: &self.workers,
-            watch: &self.watch,
+            observer: &self.observer,
             conn_max,
             threads: self.pen.workers,
             has_countries,
@@ -368,10 +368,10 @@ impl Balancer {
 
     /// Reports new events of the data path to the administrator.
     fn report_events(&mut self) {
-        for event in self.events.after(self.told) {
-            self.told = event.sequence;
+        for event in self.events.after(self.last_reported_event) {
+            self.last_reported_event = event.sequence;
             let because = if event.why.is_empty() { String::new() } else { format!(": {}", event.why) };
-            self.messages.tell(format_args!("{}{because}", event.what));
+            self.messages.report(format_args!("{}{because}", event.what));
         }
     }
 }
@@ -395,15 +395,15 @@ fn unbound(errors: &[ListenError]) -> String {
 
 fn print(text: &str) {
     use std::io::Write;
-    // In the background nobody reads it.
+    // A write error is ignored, because a daemon has no standard output.
     let _ = std::io::stdout().write_all(text.as_bytes());
 }
 
 /// The source address of connections to a server: the kernel's choice, unless `source` sets one.
-fn start_of(service: &Service, server: &Server) -> Result<Start, String> {
+fn start_of(service: &Service, server: &Server) -> Result<SourceAddress, String> {
     let fits =
         |source: &IpAddr| server.address.inet().is_some_and(|address| address.is_ipv4() == source.is_ipv4());
-    Ok(service.source.filter(fits).map_or(Start::Kernel, Start::At))
+    Ok(service.source.filter(fits).map_or(SourceAddress::Kernel, SourceAddress::Fixed))
 }
 
 /// The server addresses for the log, without ports.

@@ -1,14 +1,14 @@
 //! Pen's commands, from the control socket, files, and `-O`.
 
 mod acl;
-mod figures;
 mod files;
 mod server;
 mod settings;
+mod stats;
 
-use super::answers::{Effect, Outcome, Surroundings};
+use super::environment::{Effect, Environment, Outcome};
 use super::model::Pen;
-use super::penctl_words::refusal;
+use super::penctl_refusals::refusal;
 use super::words::{LINE_BYTES_MAX, number, words};
 
 /// Maximum number of commands that one command can run through `include`.
@@ -28,8 +28,8 @@ pub(super) enum Refusal {
     Pens(String),
 }
 
-/// The answer to a command that was carried out; usually empty.
-type Answer = Result<String, Refusal>;
+/// The response to a command that was carried out; usually empty.
+type Response = Result<String, Refusal>;
 
 fn refuse<T>(why: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Ours(why.into()))
@@ -39,19 +39,19 @@ fn line(value: impl std::fmt::Display) -> String {
     format!("{value}\n")
 }
 
-/// An empty answer.
-fn done() -> Answer {
+/// An empty response.
+fn done() -> Response {
     Ok(String::new())
 }
 
 /// The execution of one command, with those that it includes.
 pub(super) struct Run<'a> {
     pen: &'a mut Pen,
-    around: Surroundings<'a>,
+    environment: Environment<'a>,
     effects: Vec<Effect>,
     /// Whether a setting of the data path has changed.
     changed: bool,
-    /// The answers of commands in files.
+    /// The responses of commands in files.
     printed: String,
     /// Number of nested files.
     depth: usize,
@@ -61,60 +61,60 @@ pub(super) struct Run<'a> {
 
 impl Pen {
     /// Runs a command of the control socket. Only the first line of `line` counts.
-    pub fn command(&mut self, line: &str, around: Surroundings<'_>) -> Outcome {
-        let mut run = Run::new(self, around);
-        let answer = match run.line(line) {
-            Ok(answer) | Err(Refusal::Pens(answer)) => answer,
+    pub fn command(&mut self, line: &str, environment: Environment<'_>) -> Outcome {
+        let mut run = Run::new(self, environment);
+        let response = match run.line(line) {
+            Ok(response) | Err(Refusal::Pens(response)) => response,
             Err(Refusal::Ours(why)) => refusal(why),
         };
         let printed = std::mem::take(&mut run.printed);
-        let mut outcome = run.end(answer);
+        let mut outcome = run.end(response);
         if !printed.is_empty() {
             outcome.effects.push(Effect::Print(printed));
         }
         outcome
     }
 
-    /// Runs a command of the command line (`-O`). Its answer is for standard output, and the reason of a
+    /// Runs a command of the command line (`-O`). Its response is for standard output, and the reason of a
     /// refusal for the administrator.
-    pub fn option_command(&mut self, line: &str, around: Surroundings<'_>) -> Outcome {
-        let mut run = Run::new(self, around);
-        let mut answer = String::new();
+    pub fn option_command(&mut self, line: &str, environment: Environment<'_>) -> Outcome {
+        let mut run = Run::new(self, environment);
+        let mut response = String::new();
         match run.line(line) {
-            Ok(text) | Err(Refusal::Pens(text)) => answer = text,
+            Ok(text) | Err(Refusal::Pens(text)) => response = text,
             Err(Refusal::Ours(why)) => run.effects.push(Effect::Message(why)),
         }
-        let answer = std::mem::take(&mut run.printed) + &answer;
-        run.end(answer)
+        let response = std::mem::take(&mut run.printed) + &response;
+        run.end(response)
     }
 
     /// Runs the configuration file (`-F`), if there is one: at the start, and after SIGHUP.
-    pub fn read_configuration(&mut self, around: Surroundings<'_>) -> Outcome {
+    pub fn read_configuration(&mut self, environment: Environment<'_>) -> Outcome {
         let Some(file) = self.config_file.clone() else { return Outcome::default() };
-        let mut run = Run::new(self, around);
+        let mut run = Run::new(self, environment);
         // Refused commands are reported by the effects.
         let _ = run.file(&file);
-        let answer = std::mem::take(&mut run.printed);
-        run.end(answer)
+        let response = std::mem::take(&mut run.printed);
+        run.end(response)
     }
 }
 
 impl<'a> Run<'a> {
-    fn new(pen: &'a mut Pen, around: Surroundings<'a>) -> Self {
+    fn new(pen: &'a mut Pen, environment: Environment<'a>) -> Self {
         let printed = String::new();
-        Self { pen, around, effects: Vec::new(), changed: false, printed, depth: 0, lines: 0 }
+        Self { pen, environment, effects: Vec::new(), changed: false, printed, depth: 0, lines: 0 }
     }
 
-    fn end(mut self, answer: String) -> Outcome {
+    fn end(mut self, response: String) -> Outcome {
         if self.changed {
-            // It comes first, because other effects may refer to a new server.
+            // Applying comes first, because other effects may refer to a new server.
             self.effects.insert(0, Effect::Apply);
         }
-        Outcome { answer, effects: self.effects }
+        Outcome { response, effects: self.effects }
     }
 
-    /// Runs one line, and returns its answer.
-    fn line(&mut self, line: &str) -> Answer {
+    /// Runs one line, and returns its response.
+    fn line(&mut self, line: &str) -> Response {
         let line = line.split(['\r', '\n']).next().unwrap_or_default();
         if line.len() > LINE_BYTES_MAX {
             return refuse(format!("a command of more than {LINE_BYTES_MAX} bytes"));
@@ -128,31 +128,31 @@ impl<'a> Run<'a> {
     }
 
     /// Adds a message for the administrator, up to [`MESSAGES_MAX`].
-    fn tell(&mut self, what: String) {
+    fn report(&mut self, what: String) {
         if self.effects.len() < MESSAGES_MAX {
             self.effects.push(Effect::Message(what));
         }
     }
 
-    fn dispatch(&mut self, word: &str, args: &[&str]) -> Answer {
-        if let Some(answer) = self.flag(word, true) {
-            return answer;
+    fn dispatch(&mut self, word: &str, args: &[&str]) -> Response {
+        if let Some(response) = self.flag(word, true) {
+            return response;
         }
         match word {
             "acl" => self.acl(args),
             "no" => self.no(args),
             "server" => self.server(args),
             "close" | "connection" | "control" | "idlers" | "mode" | "pid" | "recent" | "servers"
-            | "socket" | "status" => self.figure(word, args),
+            | "socket" | "status" => self.statistic(word, args),
             "exit" | "include" | "log" | "web_stats" | "write" => self.files(word, args),
             _ => self.setting(word, args),
         }
     }
 
-    fn no(&mut self, args: &[&str]) -> Answer {
+    fn no(&mut self, args: &[&str]) -> Response {
         let Some(word) = args.first() else { return refuse("no: what?") };
-        if let Some(answer) = self.flag(word, false) {
-            return answer;
+        if let Some(response) = self.flag(word, false) {
+            return response;
         }
         match *word {
             "acl" => self.no_acl(&args[1..]),
@@ -172,7 +172,7 @@ impl<'a> Run<'a> {
     }
 
     /// Settings that are switched on by their name, and off by `no`.
-    fn flag(&mut self, word: &str, on: bool) -> Option<Answer> {
+    fn flag(&mut self, word: &str, on: bool) -> Option<Response> {
         let pen = &mut *self.pen;
         let flag = match word {
             "abort_on_error" => &mut pen.abort_on_error,

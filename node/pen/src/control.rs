@@ -1,7 +1,7 @@
-//! The control socket: one command and one answer per connection.
+//! The control socket: one command and one response per connection.
 //!
-//! A client that sends nothing occupies one of [`CLIENTS_MAX`] places until [`READ_PATIENCE`] is over, or
-//! until another client needs the place. Neither the traffic nor other control clients wait for it.
+//! A silent client occupies one of [`CLIENTS_MAX`] slots until [`READ_TIMEOUT`] expires, or until another
+//! client needs the slot. It delays neither the traffic nor other control clients.
 
 use std::collections::VecDeque;
 use std::io;
@@ -25,20 +25,20 @@ const CLIENTS_MAX: usize = 64;
 /// Length of the accept queue.
 const BACKLOG: i32 = 128;
 /// Time limit for a client to send its command.
-const READ_PATIENCE: Duration = Duration::from_secs(60);
-/// Time limit for a client to read its answer.
-const WRITE_PATIENCE: Duration = Duration::from_secs(60);
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time limit for a client to read its response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause after an error of accept, which usually means that there are no free file descriptors.
-const ACCEPT_REST: Duration = Duration::from_millis(100);
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// Maximum number of commands that wait to be run.
 const REQUESTS_MAX: usize = CLIENTS_MAX;
 
-/// A command, with a channel for its answer.
+/// A command, with a channel for its response.
 #[derive(Debug)]
 pub(super) struct Request {
     /// The command line, without its end.
     pub(super) line: String,
-    /// The channel for the answer. Dropping it closes the connection.
+    /// The channel for the response. Dropping it closes the connection.
     pub(super) reply: oneshot::Sender<String>,
 }
 
@@ -145,7 +145,7 @@ impl Control {
         }
         let queue = self.queue.clone();
         let task = tokio::spawn(async move {
-            // An error means that the client has disconnected or is too slow. Nobody needs to know.
+            // An error only means that the client has disconnected or is too slow, so it is ignored.
             let _ = match stream {
                 Stream::Inet(stream) => converse(stream, queue).await,
                 Stream::Unix(stream) => converse(stream, queue).await,
@@ -154,9 +154,9 @@ impl Control {
         self.clients.push_back(task.abort_handle());
     }
 
-    /// Waits until the pending answers are written, at most for `patience`.
-    pub(super) async fn finish(&mut self, patience: Duration) {
-        let _ = timeout(patience, async {
+    /// Waits until the pending responses are written, at most for `limit`.
+    pub(super) async fn finish(&mut self, limit: Duration) {
+        let _ = timeout(limit, async {
             while self.clients.iter().any(|client| !client.is_finished()) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -185,26 +185,26 @@ impl Listener {
             };
             match accepted {
                 Ok(accepted) => return accepted,
-                Err(_) => tokio::time::sleep(ACCEPT_REST).await,
+                Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
             }
         }
     }
 }
 
-/// Reads one command, has it run, and writes the answer.
+/// Reads one command, has it run, and writes the response.
 async fn converse(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     queue: mpsc::Sender<Request>,
 ) -> io::Result<()> {
-    let Ok(command) = timeout(READ_PATIENCE, read_line(&mut stream)).await else { return Ok(()) };
+    let Ok(command) = timeout(READ_TIMEOUT, read_line(&mut stream)).await else { return Ok(()) };
     let line = String::from_utf8_lossy(first_line(&command?)).into_owned();
-    let (reply, answer) = oneshot::channel();
+    let (reply, response) = oneshot::channel();
     if queue.send(Request { line, reply }).await.is_err() {
         return Ok(());
     }
-    let Ok(answer) = answer.await else { return Ok(()) };
-    let written = timeout(WRITE_PATIENCE, async {
-        stream.write_all(answer.as_bytes()).await?;
+    let Ok(response) = response.await else { return Ok(()) };
+    let written = timeout(WRITE_TIMEOUT, async {
+        stream.write_all(response.as_bytes()).await?;
         stream.shutdown().await
     });
     written.await.unwrap_or(Ok(()))

@@ -11,7 +11,7 @@ use cygnet_netlink::process::{self, Side};
 use super::Pen;
 
 /// How long the original process waits for the daemon to be ready. After that it exits in any case.
-const READY_PATIENCE: Duration = Duration::from_secs(10);
+const READY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The role of this process after going into the background.
 #[derive(Debug)]
@@ -28,14 +28,14 @@ pub(super) fn daemonize(foreground: bool) -> io::Result<Role> {
     if foreground {
         return Ok(Role::Balancer(None));
     }
-    let (ready, tell) = io::pipe()?;
+    let (ready, report) = io::pipe()?;
     match process::into_background()? {
         Side::Daemon => {
             drop(ready);
-            Ok(Role::Balancer(Some(tell)))
+            Ok(Role::Balancer(Some(report)))
         }
         Side::Parent => {
-            drop(tell);
+            drop(report);
             wait_ready(ready);
             Ok(Role::Parent)
         }
@@ -51,7 +51,7 @@ fn wait_ready(mut ready: PipeReader) {
         let _ = told.send(());
     });
     if waiting.is_ok() {
-        let _ = heard.recv_timeout(READY_PATIENCE);
+        let _ = heard.recv_timeout(READY_TIMEOUT);
     }
 }
 
@@ -115,7 +115,8 @@ impl Drop for PidFile {
     }
 }
 
-/// Whether the control socket may be opened. It accepts commands from anybody, and must not do so as root.
+/// Whether the control socket may be opened. The socket has no authentication, so it must not be served as
+/// root.
 pub(super) fn may_open_control(pen: &Pen) -> bool {
     pen.user.is_some() || !process::is_root()
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use cygnet_config::model::Transport;
 
 use super::{
-    COUNTRIES, ClientFigures, ConnectionFigures, Facts, Files, Names, ServerFigures, ServerId, Surroundings,
+    COUNTRIES, ClientStats, ConnectionStats, Environment, Files, Names, ServerId, ServerStats, Statistics,
 };
 
 /// 2026-11-22 21:53:21 UTC.
@@ -17,10 +17,10 @@ pub(super) const NOW: i64 = 1_795_384_401;
 
 #[derive(Default)]
 pub(super) struct World {
-    pub(super) servers: BTreeMap<ServerId, ServerFigures>,
+    pub(super) servers: BTreeMap<ServerId, ServerStats>,
     pub(super) current: usize,
-    pub(super) clients: Vec<ClientFigures>,
-    pub(super) connections: Vec<ConnectionFigures>,
+    pub(super) clients: Vec<ClientStats>,
+    pub(super) connections: Vec<ConnectionStats>,
     pub(super) newest: usize,
     pub(super) files: RefCell<BTreeMap<PathBuf, String>>,
     pub(super) lacks_countries: bool,
@@ -28,8 +28,8 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn around(&self) -> Surroundings<'_> {
-        Surroundings { facts: self, names: self, files: self }
+    pub(super) fn environment(&self) -> Environment<'_> {
+        Environment { statistics: self, names: self, files: self }
     }
 
     pub(super) fn with_file(self, path: &str, text: &str) -> Self {
@@ -42,7 +42,7 @@ impl World {
     }
 }
 
-impl Facts for World {
+impl Statistics for World {
     fn unix_time(&self) -> i64 {
         NOW
     }
@@ -52,16 +52,16 @@ impl Facts for World {
     fn pid(&self) -> u32 {
         1828
     }
-    fn server(&self, server: ServerId) -> ServerFigures {
+    fn server(&self, server: ServerId) -> ServerStats {
         self.servers.get(&server).copied().unwrap_or_default()
     }
     fn current_server(&self) -> ServerId {
         ServerId::Regular(self.current)
     }
-    fn clients(&self) -> Vec<ClientFigures> {
+    fn clients(&self) -> Vec<ClientStats> {
         self.clients.clone()
     }
-    fn connections(&self) -> Vec<ConnectionFigures> {
+    fn connections(&self) -> Vec<ConnectionStats> {
         self.connections.clone()
     }
     fn newest_connection(&self) -> usize {

@@ -74,7 +74,7 @@ impl Logs {
             lost: Arc::clone(&logs.lost),
             messages,
             sink: None,
-            told: None,
+            last_drop_report: None,
             failing: false,
         };
         let thread =
@@ -131,7 +131,7 @@ struct LogThread {
     messages: Messages,
     sink: Option<Sink>,
     /// The time of the last report about dropped lines.
-    told: Option<Instant>,
+    last_drop_report: Option<Instant>,
     /// Whether the last write failed, which was reported.
     failing: bool,
 }
@@ -171,19 +171,21 @@ impl LogThread {
             Ok(()) => self.failing = false,
             Err(error) if !self.failing => {
                 self.failing = true;
-                self.messages.tell(format_args!("cannot write the log: {error}"));
+                self.messages.report(format_args!("cannot write the log: {error}"));
             }
             Err(_) => {}
         }
     }
 
     fn report_dropped(&mut self) {
-        if self.lost.load(Ordering::Relaxed) == 0 || self.told.is_some_and(|at| at.elapsed() < REPORT_EVERY) {
+        if self.lost.load(Ordering::Relaxed) == 0
+            || self.last_drop_report.is_some_and(|at| at.elapsed() < REPORT_EVERY)
+        {
             return;
         }
-        self.told = Some(Instant::now());
+        self.last_drop_report = Some(Instant::now());
         let lost = self.lost.swap(0, Ordering::Relaxed);
-        self.messages.tell(format_args!("{lost} lines are missing in the log, which could not keep up"));
+        self.messages.report(format_args!("{lost} lines are missing in the log, which could not keep up"));
     }
 }
 

@@ -46,7 +46,7 @@ impl Messages {
     }
 
     /// Reports something to the administrator.
-    pub(super) fn tell(&self, what: impl Display) {
+    pub(super) fn report(&self, what: impl Display) {
         match &*self.0 {
             Destination::Stderr => {
                 // If this fails, there is nowhere left to report it.

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use cygnet_config::model::{AclEntry, Endpoint, FastClose, PenRules, Transport};
 
-use super::answers::Names;
+use super::environment::Names;
 use super::words::{ipv4, number};
 
 /// Number of access lists.
@@ -258,7 +258,7 @@ pub struct Pen {
     pub client_acl: usize,
     /// The access list for control connections.
     pub control_acl: usize,
-    /// The access list of addresses for which the tarpit answers.
+    /// The access list of the addresses that the tarpit responds for.
     pub tarpit_acl: Option<usize>,
     /// How long a failed server is blacklisted, seconds.
     pub blacklist: i32,
@@ -292,7 +292,7 @@ pub struct Pen {
     pub source: Option<IpAddr>,
     /// `-H`.
     pub http: bool,
-    /// Answers requests itself, for tests (`dummy`).
+    /// Whether Pen responds to requests itself, for tests (`dummy`).
     pub dummy: bool,
     /// TLS towards clients.
     pub tls: TlsSettings,

@@ -14,7 +14,7 @@ use super::clock;
 use super::logs::{Line, Logs, TEXT_MAX, beginning};
 
 #[derive(Debug)]
-pub(super) struct Watch {
+pub(super) struct TrafficObserver {
     pub(super) accounts: Accounts,
     pub(super) logs: Logs,
     /// The addresses of the servers by position, for the log.
@@ -25,7 +25,7 @@ pub(super) struct Watch {
     ascii: AtomicBool,
 }
 
-impl Watch {
+impl TrafficObserver {
     pub(super) fn new(accounts: Accounts, logs: Logs) -> Self {
         let (dumping, ascii) = (AtomicBool::new(false), AtomicBool::new(false));
         Self { accounts, logs, servers: ArcSwap::default(), dumping, ascii }
@@ -43,7 +43,7 @@ impl Watch {
     }
 }
 
-impl Observer for Watch {
+impl Observer for TrafficObserver {
     fn blacklisting(&self, server: &str, error: &io::Error) -> Option<String> {
         Some(blacklisting(server, error))
     }

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 
 use cygnet_config::model::{Endpoint, Transport};
 
-use super::answers::{Effect, Surroundings};
+use super::environment::{Effect, Environment};
 use super::model::{
     CLIENTS_DEFAULT, CLIENTS_MAX, CONNECTIONS_DEFAULT, CONNECTIONS_MAX, Events, Host, LogTarget, Pen,
     SLOTS_MAX, ServerId, Slot, listen_address,
@@ -54,7 +54,7 @@ pub struct Start {
     pub pen: Pen,
     /// The listening address and the servers, as given.
     pub addresses: Vec<String>,
-    /// Text for standard output: the answers to `-O`.
+    /// Text for standard output: the responses to `-O`.
     pub out: String,
     /// Text for standard error.
     pub err: String,
@@ -64,7 +64,7 @@ pub struct Start {
 
 /// Parses the options. `program` is the name in error messages.
 #[must_use]
-pub fn parse(program: &str, arguments: &[String], around: Surroundings<'_>) -> Parsed {
+pub fn parse(program: &str, arguments: &[String], environment: Environment<'_>) -> Parsed {
     let start = Start {
         pen: Pen::default(),
         addresses: Vec::new(),
@@ -72,7 +72,7 @@ pub fn parse(program: &str, arguments: &[String], around: Surroundings<'_>) -> P
         err: String::new(),
         effects: Vec::new(),
     };
-    let mut reader = Reader { program, start, around };
+    let mut reader = Reader { program, start, environment };
     match reader.all(arguments) {
         Ok(()) => Parsed::Start(Box::new(reader.start)),
         Err(end) => Parsed::Stop(reader.stop(end)),
@@ -90,7 +90,7 @@ enum End {
 struct Reader<'a> {
     program: &'a str,
     start: Start,
-    around: Surroundings<'a>,
+    environment: Environment<'a>,
 }
 
 impl Reader<'_> {
@@ -272,8 +272,8 @@ impl Reader<'_> {
     }
 
     fn command(&mut self, line: &str) {
-        let outcome = self.start.pen.option_command(line, self.around);
-        self.start.out.push_str(&outcome.answer);
+        let outcome = self.start.pen.option_command(line, self.environment);
+        self.start.out.push_str(&outcome.response);
         self.start.effects.extend(outcome.effects);
     }
 }
@@ -291,9 +291,9 @@ fn value_of<'w>(behind: &'w str, rest: &mut impl Iterator<Item = &'w String>) ->
 impl Start {
     /// Reads the configuration file, then the addresses: first the listening address, which is ignored if a
     /// command has set it already, and then the servers, into the slots from 0 on.
-    pub fn finish(mut self, around: Surroundings<'_>) -> Result<Self, Stop> {
-        let outcome = self.pen.read_configuration(around);
-        self.out.push_str(&outcome.answer);
+    pub fn finish(mut self, environment: Environment<'_>) -> Result<Self, Stop> {
+        let outcome = self.pen.read_configuration(environment);
+        self.out.push_str(&outcome.response);
         self.effects.extend(outcome.effects);
         let mut addresses = std::mem::take(&mut self.addresses).into_iter();
         let first = addresses.next();
@@ -302,14 +302,14 @@ impl Start {
                 let (out, err) = (std::mem::take(&mut self.out) + USAGE, std::mem::take(&mut self.err));
                 return Err(Stop { out, err, code: 0 });
             };
-            match listen_address(&words, self.pen.transport, self.pen.dsr_if.is_some(), around.names) {
+            match listen_address(&words, self.pen.transport, self.pen.dsr_if.is_some(), environment.names) {
                 Ok(endpoint) => self.pen.listen = Some(endpoint),
                 Err(why) => return Err(self.fatal(why)),
             }
             self.pen.listen_words = Some(words);
         }
         let given = addresses.len();
-        if let Err(why) = self.servers(addresses, around) {
+        if let Err(why) = self.servers(addresses, environment) {
             return Err(self.fatal(why));
         }
         // The servers of the command line replace those of the file, so blacklistings by the file do not
@@ -338,7 +338,7 @@ impl Start {
     fn servers(
         &mut self,
         addresses: impl Iterator<Item = String>,
-        around: Surroundings<'_>,
+        environment: Environment<'_>,
     ) -> Result<(), String> {
         let port = match self.pen.listen {
             Some(Endpoint::Inet(address)) => address.port(),
@@ -348,7 +348,7 @@ impl Start {
             if number >= SLOTS_MAX {
                 return Err(format!("more than {SLOTS_MAX} servers"));
             }
-            let slot = self.server(&words, port, around)?;
+            let slot = self.server(&words, port, environment)?;
             match self.pen.servers.get_mut(number) {
                 // The access list from the file stays, while the other settings are replaced.
                 Some(known) => *known = Slot { acl: known.acl, ..slot },
@@ -356,22 +356,22 @@ impl Start {
             }
         }
         if let Some(words) = self.pen.emergency_words.clone() {
-            self.pen.emergency = Some(self.server(&words, port, around)?);
+            self.pen.emergency = Some(self.server(&words, port, environment)?);
         }
         if let Some(words) = self.pen.abuse_words.clone() {
-            self.pen.abuse = Some(self.server(&words, port, around)?);
+            self.pen.abuse = Some(self.server(&words, port, environment)?);
         }
         Ok(())
     }
 
     /// Parses `HOST[:PORT[:MAX[:HARD[:WEIGHT[:PRIO]]]]]`, `[IPV6]:…`, an IPv6 address alone, or `/PATH`.
-    fn server(&mut self, words: &str, default: u16, around: Surroundings<'_>) -> Result<Slot, String> {
+    fn server(&mut self, words: &str, default: u16, environment: Environment<'_>) -> Result<Slot, String> {
         let (host, fields) = match words.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, fields)) => (host, fields.strip_prefix(':').unwrap_or(fields)),
             None if words.parse::<std::net::Ipv6Addr>().is_ok() => (words, ""),
             None => words.split_once(':').unwrap_or((words, "")),
         };
-        let found = Host::find(host, around.names);
+        let found = Host::find(host, environment.names);
         let host = found.ok_or_else(|| format!("unknown or invalid address [{host}]"))?;
         let mut fields = fields.split(':');
         let port = fields.next().unwrap_or_default();
@@ -379,7 +379,7 @@ impl Start {
         let words_end_early = port.is_empty();
         let port = match port {
             "" => default,
-            word => self.port(word, words, around),
+            word => self.port(word, words, environment),
         };
         // As in Pen, a field that is not entirely a number ends the list, but its leading digits still count.
         let mut over = words_end_early;
@@ -392,10 +392,10 @@ impl Start {
     }
 
     /// Parses a port. An invalid one does not prevent the start, but the server never gets a connection.
-    fn port(&mut self, word: &str, of: &str, around: Surroundings<'_>) -> u16 {
+    fn port(&mut self, word: &str, of: &str, environment: Environment<'_>) -> u16 {
         let found = match number(word) {
             Some(number) => u16::try_from(number).ok(),
-            None => around.names.port(word, self.pen.transport),
+            None => environment.names.port(word, self.pen.transport),
         };
         found.unwrap_or_else(|| {
             self.effects.push(Effect::Message(format!("{of}: '{word}' is not a port")));

@@ -2,7 +2,7 @@
 
 use std::fmt::{Display, Write};
 
-use super::answers::{ClientFigures, ConnectionFigures, Facts};
+use super::environment::{ClientStats, ConnectionStats, Statistics};
 use super::model::{Pen, ServerId, Slot};
 
 const HEADER_COLOUR: &str = "#80f080";
@@ -27,7 +27,7 @@ const CLIENT_HEADERS: &[&str] =
 const CONNECTION_HEADERS: &[&str] =
     &["connection", "downfd", "upfd", "pending data down", "pending data up", "client", "server"];
 
-/// The answer to `mode`.
+/// The response to `mode`.
 pub(super) fn mode(pen: &Pen) -> String {
     let word = |on: bool, name: &str| if on { name.to_owned() } else { format!("no {name}") };
     let words = [
@@ -40,42 +40,42 @@ pub(super) fn mode(pen: &Pen) -> String {
     words.join(" ") + "\n"
 }
 
-/// The answer to `recent`.
-pub(super) fn recent(facts: &dyn Facts, seconds: i32) -> String {
-    let since = facts.unix_time().saturating_sub(i64::from(seconds));
-    let clients = facts.clients();
+/// The response to `recent`.
+pub(super) fn recent(statistics: &dyn Statistics, seconds: i32) -> String {
+    let since = statistics.unix_time().saturating_sub(i64::from(seconds));
+    let clients = statistics.clients();
     let recent = clients.iter().filter(|client| client.last_used >= since);
     recent
         .map(|client| {
-            let ClientFigures { connects, sent, received, .. } = client;
+            let ClientStats { connects, sent, received, .. } = client;
             let address = client_word(client);
             format!("{address} connects {connects} sx {sent} rx {received}\n")
         })
         .collect()
 }
 
-/// The answer to `servers`.
-pub(super) fn servers(pen: &Pen, facts: &dyn Facts) -> String {
+/// The response to `servers`.
+pub(super) fn servers(pen: &Pen, statistics: &dyn Statistics) -> String {
     let mut out = String::new();
     for (number, slot) in pen.servers.iter().enumerate() {
         let Slot { host, max, hard, weight, prio, .. } = slot;
-        let figures = facts.server(ServerId::Regular(number));
+        let stats = statistics.server(ServerId::Regular(number));
         add(
             &mut out,
             format_args!(
                 "{number} addr {host} port {} conn {} max {max} hard {hard} weight {weight} prio {prio} sx {} rx {}\n",
                 slot.shown_port(),
-                figures.connections,
-                figures.sent,
-                figures.received,
+                stats.connections,
+                stats.sent,
+                stats.received,
             ),
         );
     }
     out
 }
 
-/// The answer to `connection`. An unused number has no sockets.
-pub(super) fn connection(place: usize, found: Option<&ConnectionFigures>) -> String {
+/// The response to `connection`. An unused number has no sockets.
+pub(super) fn connection(place: usize, found: Option<&ConnectionStats>) -> String {
     let state = found.map_or(0, |found| found.state);
     let down = found.map_or(-1, |found| found.client_fd);
     let up = found.map_or(-1, |found| found.server_fd);
@@ -89,47 +89,47 @@ pub(super) fn connection(place: usize, found: Option<&ConnectionFigures>) -> Str
 }
 
 /// Clients of a Unix socket count as one client without an address.
-fn client_word(client: &ClientFigures) -> String {
+fn client_word(client: &ClientStats) -> String {
     if client.address.is_unspecified() { String::new() } else { client.address.to_string() }
 }
 
 /// A connection without a server shows the number of the emergency server, as in Pen.
-fn server_word(connection: &ConnectionFigures) -> String {
+fn server_word(connection: &ConnectionStats) -> String {
     connection.server.map_or_else(|| "-1".to_owned(), |server| server.to_string())
 }
 
 /// The statistics as HTML, for `status` and for the file of `-w`.
 #[must_use]
-pub fn html(pen: &Pen, facts: &dyn Facts) -> String {
+pub fn html(pen: &Pen, statistics: &dyn Statistics) -> String {
     let mut out = format!(
         "<html>\n<head>\n<title>Pen status page</title>\n</head>\n\
          <body bgcolor=\"{PAGE_COLOUR}\"><h1>Pen status page</h1>\n\
          Time {}, {} servers, {} current<p>\n",
-        facts.local_time(),
+        statistics.local_time(),
         pen.servers.len(),
-        facts.current_server()
+        statistics.current_server()
     );
-    html_servers(&mut out, pen, facts);
-    html_clients(&mut out, pen, facts);
-    html_connections(&mut out, pen, facts);
+    html_servers(&mut out, pen, statistics);
+    html_clients(&mut out, pen, statistics);
+    html_connections(&mut out, pen, statistics);
     out.push_str("</body>\n</html>\n");
     out
 }
 
-fn html_servers(out: &mut String, pen: &Pen, facts: &dyn Facts) {
+fn html_servers(out: &mut String, pen: &Pen, statistics: &dyn Statistics) {
     table(out, SERVER_HEADERS);
     for (number, slot) in pen.servers.iter().enumerate() {
-        let figures = facts.server(ServerId::Regular(number));
+        let stats = statistics.server(ServerId::Regular(number));
         let cells: [&dyn Display; 11] = [
             &number,
             &Escaped(&slot.host.to_string()),
-            &figures.blacklisted_at,
+            &stats.blacklisted_at,
             &slot.shown_port(),
-            &figures.connections,
+            &stats.connections,
             &slot.max,
             &slot.hard,
-            &figures.sent,
-            &figures.received,
+            &stats.sent,
+            &stats.received,
             &slot.weight,
             &slot.prio,
         ];
@@ -138,32 +138,32 @@ fn html_servers(out: &mut String, pen: &Pen, facts: &dyn Facts) {
     out.push_str("</table>\n");
 }
 
-fn html_clients(out: &mut String, pen: &Pen, facts: &dyn Facts) {
-    let now = facts.unix_time();
+fn html_clients(out: &mut String, pen: &Pen, statistics: &dyn Statistics) {
+    let now = statistics.unix_time();
     add(out, format_args!("<h2>Active clients</h2>Max number of clients: {}<p>", pen.clients_max));
     table(out, CLIENT_HEADERS);
-    for client in facts.clients() {
+    for client in statistics.clients() {
         let age = now.saturating_sub(client.last_used);
-        let ClientFigures { slot, server, connects, sent, received, .. } = &client;
+        let ClientStats { slot, server, connects, sent, received, .. } = &client;
         row(out, &[slot, &client_word(&client), &age, server, connects, sent, received]);
     }
     out.push_str("</table>\n");
 }
 
-fn html_connections(out: &mut String, pen: &Pen, facts: &dyn Facts) {
-    let connections = facts.connections();
+fn html_connections(out: &mut String, pen: &Pen, statistics: &dyn Statistics) {
+    let connections = statistics.connections();
     add(
         out,
         format_args!(
             "<h2>Active connections</h2>Number of connections: {} max, {} used, {} last<p>",
             pen.conn_max,
             connections.len(),
-            facts.newest_connection()
+            statistics.newest_connection()
         ),
     );
     table(out, CONNECTION_HEADERS);
     for connection in &connections {
-        let ConnectionFigures { number, client_fd, server_fd, pending_down, pending_up, client, .. } =
+        let ConnectionStats { number, client_fd, server_fd, pending_down, pending_up, client, .. } =
             connection;
         row(out, &[number, client_fd, server_fd, pending_down, pending_up, client, &server_word(connection)]);
     }
@@ -206,29 +206,29 @@ impl Display for Escaped<'_> {
 
 /// The statistics as text, one item per message (SIGUSR1 without a file).
 #[must_use]
-pub fn text(pen: &Pen, facts: &dyn Facts) -> Vec<String> {
-    let (time, servers) = (facts.local_time(), pen.servers.len());
-    let mut out = vec![format!("Time {time}, {servers} servers, {} current", facts.current_server())];
+pub fn text(pen: &Pen, statistics: &dyn Statistics) -> Vec<String> {
+    let (time, servers) = (statistics.local_time(), pen.servers.len());
+    let mut out = vec![format!("Time {time}, {servers} servers, {} current", statistics.current_server())];
     for (number, slot) in pen.servers.iter().enumerate() {
-        let figures = facts.server(ServerId::Regular(number));
+        let stats = statistics.server(ServerId::Regular(number));
         out.push(format!(
             "Server {number} status:\naddress {}\n{}\nport {}\n{} connections ({} soft, {} hard)\n\
              {} sent, {} received\n",
             slot.host,
-            figures.blacklisted_at,
+            stats.blacklisted_at,
             slot.shown_port(),
-            figures.connections,
+            stats.connections,
             slot.max,
             slot.hard,
-            figures.sent,
-            figures.received
+            stats.sent,
+            stats.received
         ));
     }
     out.push(format!("Max number of clients: {}", pen.clients_max));
     out.push("Active clients:".to_owned());
-    for client in facts.clients() {
+    for client in statistics.clients() {
         let address = client_word(&client);
-        let ClientFigures { slot, last_used, server, connects, sent, received, .. } = client;
+        let ClientStats { slot, last_used, server, connects, sent, received, .. } = client;
         out.push(format!(
             "Client {slot} status:\naddress {address}\nlast used {last_used}\nlast server {server}\n\
              connects {connects}\n{sent} sent, {received} received\n"
@@ -236,9 +236,9 @@ pub fn text(pen: &Pen, facts: &dyn Facts) -> Vec<String> {
     }
     out.push(format!("Max number of connections: {}", pen.conn_max));
     out.push("Active connections:".to_owned());
-    for connection in facts.connections() {
+    for connection in statistics.connections() {
         let server = server_word(&connection);
-        let ConnectionFigures { number, client_fd, server_fd, pending_down, pending_up, client, .. } =
+        let ConnectionStats { number, client_fd, server_fd, pending_down, pending_up, client, .. } =
             connection;
         out.push(format!(
             "Connection {number} status:\ndownfd = {client_fd}, upfd = {server_fd}\n\

@@ -1,4 +1,4 @@
-//! `penctl`: sends a command to a running pen, and prints the answer.
+//! `penctl`: sends a command to a running pen, and prints the response.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -10,14 +10,14 @@ use std::str::from_utf8;
 
 use cygnet_config::model::Transport;
 
-use super::penctl_words::is_refusal;
+use super::penctl_refusals::is_refusal;
 
 /// Maximum length of a command without its newline, bytes.
 const COMMAND_BYTES_MAX: usize = 1021;
-/// Length of the beginning of an answer that is needed to recognise a refusal, bytes.
+/// Length of the beginning of a response that is needed to recognise a refusal, bytes.
 const HEAD_BYTES: usize = 4096;
 
-/// The reason why there is no answer.
+/// The reason why there is no response.
 #[derive(Debug, thiserror::Error)]
 enum Error {
     #[error("no port given")]
@@ -33,7 +33,7 @@ enum Error {
     #[error("error writing to socket")]
     Write,
     #[error("error writing the answer")]
-    Answer,
+    Response,
 }
 
 /// Runs the program with its arguments, without the program's name. The exit status is 1 if the command was
@@ -80,7 +80,7 @@ impl Stream for UnixStream {
     }
 }
 
-/// Sends the command and copies the answer. Returns whether the command was refused.
+/// Sends the command and copies the response. Returns whether the command was refused.
 fn send_command(server: &OsString, words: &[OsString], out: &mut dyn Write) -> Result<bool, Error> {
     let mut stream = connect(server)?;
     let mut command = words.iter().map(|word| word.as_bytes()).collect::<Vec<_>>().join(&b' ');
@@ -132,11 +132,11 @@ fn copy(stream: &mut dyn Stream, out: &mut dyn Write) -> Result<bool, Error> {
         match out.write_all(&buffer[..length]) {
             // The reader has seen enough (`| head`).
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => break,
-            other => other.map_err(|_| Error::Answer)?,
+            other => other.map_err(|_| Error::Response)?,
         }
     }
     match out.flush() {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Error::Answer),
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(Error::Response),
         _ => Ok(is_refusal(&head)),
     }
 }
@@ -149,7 +149,7 @@ mod tests {
 
     /// Sends a command to a server that answers with `answer`. Returns what the server read, what was
     /// printed, and the result.
-    fn given(words: &[&str], answer: &'static [u8]) -> (Vec<u8>, Vec<u8>, Result<bool, Error>) {
+    fn given(words: &[&str], response: &'static [u8]) -> (Vec<u8>, Vec<u8>, Result<bool, Error>) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ctl");
         let listener = UnixListener::bind(&path).unwrap();
@@ -158,7 +158,7 @@ mod tests {
             let mut read = Vec::new();
             stream.read_to_end(&mut read).unwrap();
             // The client may have disconnected.
-            let _ = stream.write_all(answer);
+            let _ = stream.write_all(response);
             read
         });
         let mut out = Vec::new();

@@ -12,12 +12,12 @@ use cygnet_netlink::process;
 
 use super::balancer::Balancer;
 use super::daemon::{self, PidFile, Role};
-use super::figures::Before;
 use super::messages::Messages;
 use super::options::{self, Parsed, Start, Stop};
 use super::signals::Signals;
+use super::stats::StartupStatistics;
 use super::system::System;
-use super::{Effect, Pen, Surroundings, control, listen_address};
+use super::{Effect, Environment, Pen, control, listen_address};
 
 /// Runs the program. `program` is the name by which it was called, and `arguments` are the rest of the
 /// command line.
@@ -25,9 +25,9 @@ use super::{Effect, Pen, Surroundings, control, listen_address};
 pub fn main(program: &str, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let arguments: Vec<String> =
         arguments.into_iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    let around = Surroundings { facts: &Before, names: &System, files: &System };
-    let parsed = match options::parse(program, &arguments, around) {
-        Parsed::Start(start) => start.finish(around),
+    let environment = Environment { statistics: &StartupStatistics, names: &System, files: &System };
+    let parsed = match options::parse(program, &arguments, environment) {
+        Parsed::Start(start) => start.finish(environment),
         Parsed::Stop(stop) => Err(stop),
     };
     match parsed {
@@ -37,11 +37,11 @@ pub fn main(program: &str, arguments: impl IntoIterator<Item = OsString>) -> Exi
 }
 
 fn stopped(stop: &Stop) -> ExitCode {
-    say(&stop.out, &stop.err);
+    print_line(&stop.out, &stop.err);
     ExitCode::from(stop.code)
 }
 
-fn say(out: &str, err: &str) {
+fn print_line(out: &str, err: &str) {
     // The caller may have closed either stream. The exit status has the essential result.
     let _ = io::stdout().write_all(out.as_bytes()).and_then(|()| io::stdout().flush());
     let _ = io::stderr().write_all(err.as_bytes());
@@ -49,12 +49,12 @@ fn say(out: &str, err: &str) {
 
 fn begin(start: Start) -> ExitCode {
     process::load_time_zone();
-    say(&start.out, &start.err);
+    print_line(&start.out, &start.err);
     let ready = match daemon::daemonize(start.pen.foreground) {
         Ok(Role::Parent) => return ExitCode::SUCCESS,
         Ok(Role::Balancer(ready)) => ready,
         Err(error) => {
-            say("", &format!("cannot go into the background: {error}\n"));
+            print_line("", &format!("cannot go into the background: {error}\n"));
             return ExitCode::FAILURE;
         }
     };
@@ -84,8 +84,8 @@ async fn run_balancer(start: Start, messages: &Messages, ready: impl FnOnce()) -
     let (mut exit, mut blacklisted) = (false, Vec::new());
     for effect in effects {
         match effect {
-            Effect::Message(text) => messages.tell(text),
-            Effect::Print(text) => say(&text, ""),
+            Effect::Message(text) => messages.report(text),
+            Effect::Print(text) => print_line(&text, ""),
             Effect::Exit => exit = true,
             Effect::Blacklist { server, seconds } => blacklisted.push((server, seconds)),
             // The start performs the other effects anyway.
@@ -94,14 +94,14 @@ async fn run_balancer(start: Start, messages: &Messages, ready: impl FnOnce()) -
     }
     let bound = open_control(&pen, messages)?;
     let mut control = control::Control::new(bound).map_err(|error| format!("control socket: {error}"))?;
-    tell_sizes(&pen, messages);
+    report_sizes(&pen, messages);
     let mut balancer = Balancer::start(pen, messages.clone())?;
     blacklisted.into_iter().for_each(|(server, seconds)| balancer.blacklist(server, seconds));
     daemon::drop_privileges(balancer.pen())?;
     balancer.open_log()?;
     let pid_file = balancer.pen().pid_file.as_deref().map(PidFile::write).transpose()?;
     balancer.open()?;
-    tell_start(balancer.pen(), messages);
+    report_start(balancer.pen(), messages);
     ready();
     if !exit {
         balancer.serve(&mut control, &mut signals).await;
@@ -114,7 +114,7 @@ async fn run_balancer(start: Start, messages: &Messages, ready: impl FnOnce()) -
 fn open_control(pen: &Pen, messages: &Messages) -> Result<Option<control::Bound>, String> {
     let Some(words) = &pen.control else { return Ok(None) };
     if !daemon::may_open_control(pen) {
-        messages.tell("Won't open control port running as root; use -u to run as different user");
+        messages.report("Won't open control port running as root; use -u to run as different user");
         return Ok(None);
     }
     let endpoint = listen_address(words, Transport::Tcp, false, &System)?;
@@ -122,21 +122,21 @@ fn open_control(pen: &Pen, messages: &Messages) -> Result<Option<control::Bound>
 }
 
 /// Prints two messages at every start, as Pen does.
-fn tell_sizes(pen: &Pen, messages: &Messages) {
-    messages.tell("Before: connections_max = 0, clients_max = 0");
+fn report_sizes(pen: &Pen, messages: &Messages) {
+    messages.report("Before: connections_max = 0, clients_max = 0");
     let Pen { conn_max, clients_max, .. } = pen;
-    messages.tell(format_args!("After: connections_max = {conn_max}, clients_max = {clients_max}"));
+    messages.report(format_args!("After: connections_max = {conn_max}, clients_max = {clients_max}"));
 }
 
-fn tell_start(pen: &Pen, messages: &Messages) {
+fn report_start(pen: &Pen, messages: &Messages) {
     if pen.debug < 1 {
         return;
     }
-    messages.tell(format_args!("cygnet pen {} starting", env!("CARGO_PKG_VERSION")));
-    messages.tell("servers:");
+    messages.report(format_args!("cygnet pen {} starting", env!("CARGO_PKG_VERSION")));
+    messages.report("servers:");
     for (number, slot) in pen.servers.iter().enumerate() {
         let (host, port) = (&slot.host, slot.shown_port());
         let (max, hard, weight, prio) = (slot.max, slot.hard, slot.weight, slot.prio);
-        messages.tell(format_args!("{number:2} {host}:{port}:{max}:{hard}:{weight}:{prio}"));
+        messages.report(format_args!("{number:2} {host}:{port}:{max}:{hard}:{weight}:{prio}"));
     }
 }

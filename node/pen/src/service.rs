@@ -13,9 +13,9 @@ use super::model::{ACLS, Host, Pen, ServerId, Slot};
 
 /// The name of the only service.
 pub const SERVICE: &str = "pen";
-/// The access list of servers that no client may use, because Pen would refuse everybody for their list or
-/// limit.
-pub const NOBODY: &str = "nobody";
+/// The name of the access list that denies all clients. Servers get it if Pen would refuse every client
+/// because of their list or limit.
+pub const DENY_ALL: &str = "nobody";
 /// Default ciphers of TLS 1.2 and older: the library's own choice, as in Pen.
 const CIPHERS_DEFAULT: &str = "DEFAULT";
 
@@ -40,9 +40,9 @@ impl Pen {
         }
     }
 
-    /// The service, with Pen's exact order of choices. Its servers are named by their numbers ([`ServerId`]),
-    /// in the order of the slots. Slots without an address are included with the address 0.0.0.0:0, to which
-    /// nobody connects, because `hash` counts them.
+    /// The service, with Pen's exact order of selection. Its servers are named by their numbers
+    /// ([`ServerId`]), in the order of the slots. Empty slots are included with the unused address 0.0.0.0:0,
+    /// because `hash` counts them.
     #[must_use]
     pub fn service(&self) -> Service {
         let mut service = self.service_without_servers();
@@ -96,21 +96,21 @@ impl Pen {
         server.max = u32::try_from(slot.max).unwrap_or(0);
         server.hard = u32::try_from(slot.hard).unwrap_or(0);
         // A negative limit is always exceeded.
-        server.acl = if slot.max < 0 { Some(NOBODY.to_owned()) } else { self.list_name(slot.acl) };
+        server.acl = if slot.max < 0 { Some(DENY_ALL.to_owned()) } else { self.list_name(slot.acl) };
         server
     }
 
-    /// The name of an access list; `None`: it permits everybody.
+    /// The name of an access list, or `None` if the list permits all clients.
     fn list_name(&self, number: i32) -> Option<String> {
         let list = usize::try_from(number).ok().and_then(|number| self.acls.get(number));
         match list {
-            None => Some(NOBODY.to_owned()),
+            None => Some(DENY_ALL.to_owned()),
             Some(entries) if entries.is_empty() => None,
             Some(_) => Some(number.to_string()),
         }
     }
 
-    /// The access lists with entries, named by their numbers, and [`NOBODY`] if it is needed.
+    /// The access lists with entries, named by their numbers, and [`DENY_ALL`] if it is needed.
     fn access_lists(&self) -> Vec<Acl> {
         let lists = self.acls.iter().take(ACLS).enumerate();
         let mut lists: Vec<_> = lists
@@ -124,7 +124,7 @@ impl Pen {
                 AclMatch::V6 { address: Ipv6Addr::UNSPECIFIED, prefix: 0 },
             ];
             let entries = all.map(|who| AclEntry { permit: false, who }).into();
-            lists.push(Acl { name: NOBODY.to_owned(), entries });
+            lists.push(Acl { name: DENY_ALL.to_owned(), entries });
         }
         lists
     }
@@ -264,7 +264,7 @@ fn is_unset(server: &Server) -> bool {
 
 /// Names in files start with a letter, to distinguish them from numbers.
 pub(super) fn file_name(what: &str, name: &str) -> String {
-    if name == NOBODY { name.to_owned() } else { format!("{what}{name}") }
+    if name == DENY_ALL { name.to_owned() } else { format!("{what}{name}") }
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use cygnet_config::model::{ClusterConfig, NodeConfig};
 use cygnet_config::{FileKind, Problem, TEXT_BYTES_MAX};
 use cygnet_ha::names::FirstNames;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::doubts;
+use cygnet_traffic::plan::warnings;
 use serde::Serialize;
 
 use super::client::with_query;
@@ -143,7 +143,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 /// Notes about settings that are valid but probably mistakes.
 fn notes(cluster: &ClusterConfig) -> Vec<String> {
     let note = |doubt: Problem| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy);
-    doubts(cluster).into_iter().map(note).collect()
+    warnings(cluster).into_iter().map(note).collect()
 }
 
 /// The result for a valid file.

@@ -10,7 +10,7 @@ use cygnet_config::model::{Acl, AclEntry, AclMatch, Certificate, Server, Service
 use cygnet_config::{CONNECTIONS_MAX, IDLERS_MAX, WEIGHT_MAX, parse_cluster, to_toml};
 use cygnet_pen::options::{Parsed, Stop, parse};
 use cygnet_pen::service::Translation;
-use cygnet_pen::{Before, COUNTRIES, Effect, Files, Pen, Surroundings, System};
+use cygnet_pen::{COUNTRIES, Effect, Environment, Files, Pen, StartupStatistics, System};
 
 use super::Session;
 use super::exit::{Exit, Outcome};
@@ -19,7 +19,7 @@ use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// Prints a cluster file that is equivalent to these files or arguments.
 pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {
-    let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
+    let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
     let (pen, messages) =
         if files.is_empty() { of_arguments(arguments, around)? } else { of_files(files, around) };
     for line in text(&pen, &messages).lines() {
@@ -28,7 +28,7 @@ pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session
     Ok(Exit::Ok)
 }
 
-fn of_files(files: &[PathBuf], around: Surroundings<'_>) -> (Pen, Vec<String>) {
+fn of_files(files: &[PathBuf], around: Environment<'_>) -> (Pen, Vec<String>) {
     let (mut pen, mut messages) = (Pen::default(), Vec::new());
     for file in files {
         pen.config_file = Some(file.clone());
@@ -37,7 +37,7 @@ fn of_files(files: &[PathBuf], around: Surroundings<'_>) -> (Pen, Vec<String>) {
     (pen, messages)
 }
 
-fn of_arguments(arguments: &[String], around: Surroundings<'_>) -> Result<(Pen, Vec<String>), ApiError> {
+fn of_arguments(arguments: &[String], around: Environment<'_>) -> Result<(Pen, Vec<String>), ApiError> {
     let arguments = match arguments {
         // The whole command, as in a unit file.
         [program, rest @ ..] if Path::new(program).file_name().is_some_and(|name| name == "pen") => rest,
@@ -213,7 +213,7 @@ mod tests {
     /// Converts these arguments, and returns the file with its only service.
     fn of(arguments: &str) -> (String, Service) {
         let words: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
-        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
+        let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
         let (pen, messages) = of_arguments(&words, around).unwrap();
         let text = text(&pen, &messages);
         let config = parse_cluster(&text, "c").map_err(|problems| format!("{problems:?}\n{text}")).unwrap();
@@ -253,7 +253,7 @@ mod tests {
         fs::write(&first, format!("listen 127.0.0.1:8000\nserver 0 address 10.0.0.1 port 80\n{acl}"))
             .unwrap();
         fs::write(&second, format!("server 0 port 81\nweight\nwrite {}\n", written.display())).unwrap();
-        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
+        let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
         let (pen, messages) = of_files(&[first, second], around);
         let text = text(&pen, &messages);
         let config = parse_cluster(&text, "c").unwrap();
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn what_is_no_start_of_a_pen_is_refused_with_its_words() {
-        let around = Surroundings { facts: &Before, names: &System, files: &ReadOnlyFiles };
+        let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
         let error = of_arguments(&["99999".to_owned()], around).unwrap_err();
         assert_eq!((error.code, error.error.as_str()), (ErrorCode::Usage, "Port 99999 out of range"));
     }

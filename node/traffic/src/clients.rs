@@ -1,11 +1,11 @@
 //! Which client was served by which server: a table of fixed size that all workers share without waiting.
 //!
-//! The table is an array of buckets of 32 entries, each allocated with its first client. Before it is half
-//! full it gets a second, larger array, once; entries of the first one stay there. A sequence number guards
-//! each bucket (a seqlock): a reader copies, and starts again if a writer was active; writers take turns.
-//! Every attempt is bounded, and whoever fails continues without (a reader finds nothing, a writer's entry is
-//! lost and counted). Entries about clients are soft state: losing one is better than delaying traffic. A
-//! full bucket evicts its oldest entry.
+//! The table is an array of buckets of 32 entries, each allocated with its first client. Before the table is
+//! half full it gets a second, larger array, once; entries of the first one stay there. A sequence number
+//! guards each bucket (a seqlock): a reader copies, and starts again if a writer was active; writers take
+//! turns. Retries are bounded: after the last one, a reader finds nothing, and a writer's entry is lost and
+//! counted. Entries about clients are soft state: losing one is better than delaying traffic. A full bucket
+//! evicts its oldest entry.
 //!
 //! New, changed and refreshed entries of this node are replicated to the others: each is marked in its
 //! bucket, and its position goes into a bounded queue. When the queue is full the mark stays, and
@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use bucket::{Bucket, Entry, SLOTS, Words};
+use bucket::{Bucket, Entry, PackedKey, SLOTS};
 use names::Names;
 
 pub use names::NameId;
@@ -48,8 +48,8 @@ pub struct ClientEntry {
     pub client: IpAddr,
     /// The server that it is bound to.
     pub server: Arc<str>,
-    /// When it was last seen, seconds since 1970. An entry is updated only now and then, so the client may
-    /// have been active up to `sticky / 16` later.
+    /// When the client was last seen, in Unix time. An entry is refreshed only now and then, so the client
+    /// may have been active up to `sticky / 16` later.
     pub seen: u32,
 }
 
@@ -58,7 +58,7 @@ pub struct ClientEntry {
 pub struct Remembered {
     /// The server that it is bound to.
     pub server: NameId,
-    /// When it was last seen, seconds since 1970.
+    /// When the client was last seen, in Unix time.
     pub seen: u32,
 }
 
@@ -90,7 +90,7 @@ pub struct ClientTable {
 
 type Buckets = Box<[OnceLock<Box<Bucket>>]>;
 
-/// Buckets for so many entries, rounded up to a power of two.
+/// Allocates buckets for `capacity` entries, rounded up to a power of two.
 fn buckets(capacity: usize) -> Buckets {
     (0..capacity.div_ceil(SLOTS).max(1).next_power_of_two()).map(|_| OnceLock::new()).collect()
 }
@@ -153,14 +153,14 @@ impl ClientTable {
     /// The server of a client, however long ago it was seen.
     #[must_use]
     pub fn lookup(&self, service: NameId, client: IpAddr) -> Option<Remembered> {
-        let words = Words::new(service, client);
-        let hash = self.hash(words);
-        let entry = self.homes(hash).find_map(|home| self.find(home, hash, words))?;
+        let packed = PackedKey::new(service, client);
+        let hash = self.hash(packed);
+        let entry = self.homes(hash).find_map(|home| self.find(home, hash, packed))?;
         Some(Remembered { server: entry.server(), seen: entry.seen })
     }
 
-    fn find(&self, home: usize, hash: u64, words: Words) -> Option<Entry> {
-        let found = self.bucket(home)?.read(|view| view.find(hash, words).map(|slot| view.entry(slot)));
+    fn find(&self, home: usize, hash: u64, packed: PackedKey) -> Option<Entry> {
+        let found = self.bucket(home)?.read(|view| view.find(hash, packed).map(|slot| view.entry(slot)));
         if found.is_none() {
             self.contended.fetch_add(1, Ordering::Relaxed);
         }
@@ -214,8 +214,8 @@ impl ClientTable {
             if service.is_none() || server.is_none() {
                 continue;
             }
-            let words = Words::new(service, client);
-            let (home, hash) = self.home(words);
+            let packed = PackedKey::new(service, client);
+            let (home, hash) = self.home(packed);
             let Some(bucket) = self.make_bucket(home) else { continue };
             // Entries of this node come back from the log, too, and change nothing.
             let fact = |known: Option<Entry>| {
@@ -225,7 +225,7 @@ impl ClientTable {
             };
             // This is not the data path, so it may wait, within bounds.
             let done = (0..REMOTE_ATTEMPTS).any(|_| {
-                let written = bucket.write(hash, words, fact);
+                let written = bucket.write(hash, packed, fact);
                 if written.is_none() {
                     std::thread::yield_now();
                 }
@@ -317,11 +317,11 @@ impl ClientTable {
         client: IpAddr,
         decide: impl Fn(Option<Entry>) -> Option<(NameId, u32)>,
     ) -> Option<Entry> {
-        let words = Words::new(service, client);
-        let (home, hash) = self.home(words);
+        let packed = PackedKey::new(service, client);
+        let (home, hash) = self.home(packed);
         let bucket = self.make_bucket(home)?;
         let decide = |known| decide(known).map(|(server, seen)| (server.number(), seen));
-        let Some(written) = bucket.write(hash, words, decide) else {
+        let Some(written) = bucket.write(hash, packed, decide) else {
             self.contended.fetch_add(1, Ordering::Relaxed);
             return None;
         };
@@ -345,8 +345,8 @@ impl ClientTable {
             self.evicted.fetch_add(1, Ordering::Relaxed);
         } else if written.added {
             let before = self.entries.fetch_add(1, Ordering::Relaxed);
-            // One thread makes the second array, and the others do not wait: the first one has room until it
-            // is there.
+            // One thread allocates the second array. The others need not wait, because the first array still
+            // has room.
             if let Some((_, later)) = self.grows.filter(|(when, _)| *when == before) {
                 let _ = self.more.set(buckets(later));
             }
@@ -361,20 +361,20 @@ impl ClientTable {
     }
 
     /// The bucket of a client's entry, present or new, and the client's hash.
-    fn home(&self, words: Words) -> (usize, u64) {
-        let hash = self.hash(words);
+    fn home(&self, packed: PackedKey) -> (usize, u64) {
+        let hash = self.hash(packed);
         let mut homes = self.homes(hash);
         let newest = homes.next().unwrap_or_default();
         let is_there = |home: &usize| {
             self.bucket(*home)
-                .and_then(|bucket| bucket.read(|view| view.find(hash, words)))
+                .and_then(|bucket| bucket.read(|view| view.find(hash, packed)))
                 .flatten()
                 .is_some()
         };
         (homes.find(is_there).unwrap_or(newest), hash)
     }
 
-    fn place_of(&self, position: usize) -> Option<&OnceLock<Box<Bucket>>> {
+    fn bucket_index_of(&self, position: usize) -> Option<&OnceLock<Box<Bucket>>> {
         match position.checked_sub(self.buckets.len()) {
             None => self.buckets.get(position),
             Some(position) => self.more.get()?.get(position),
@@ -382,11 +382,11 @@ impl ClientTable {
     }
 
     fn bucket(&self, position: usize) -> Option<&Bucket> {
-        self.place_of(position)?.get().map(|bucket| &**bucket)
+        self.bucket_index_of(position)?.get().map(|bucket| &**bucket)
     }
 
     fn make_bucket(&self, position: usize) -> Option<&Bucket> {
-        self.place_of(position).map(|place| &**place.get_or_init(Box::default))
+        self.bucket_index_of(position).map(|place| &**place.get_or_init(Box::default))
     }
 
     fn bucket_count(&self) -> usize {
@@ -394,14 +394,14 @@ impl ClientTable {
     }
 
     /// The low bits choose the bucket, the high ones are the tag in it.
-    fn hash(&self, words: Words) -> u64 {
-        self.hasher.hash_one(words)
+    fn hash(&self, packed: PackedKey) -> u64 {
+        self.hasher.hash_one(packed)
     }
 
     fn entry(&self, entry: &Entry) -> Option<ClientEntry> {
         Some(ClientEntry {
-            service: self.names.name(entry.words.service())?,
-            client: entry.words.client(),
+            service: self.names.name(entry.packed.service())?,
+            client: entry.packed.client(),
             server: self.names.name(entry.server())?,
             seen: entry.seen,
         })
@@ -417,7 +417,7 @@ impl Entry {
 /// How often a bounded attempt is repeated, with a yield between, for entries from the log.
 const REMOTE_ATTEMPTS: usize = 64;
 
-impl Words {
+impl PackedKey {
     fn new(service: NameId, client: IpAddr) -> Self {
         Self { service: service.number(), ..Self::of(client) }
     }

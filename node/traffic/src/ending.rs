@@ -1,46 +1,46 @@
 //! How connections and requests end, for the counters and the log.
 
-/// Who or what ended a connection or request.
+/// The cause of the end of a connection or request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum By {
-    /// It came to its proper end.
-    Nobody,
+    /// A normal end.
+    Completion,
     Client,
     Server,
     /// This program refused it.
     Proxy,
-    /// This program answered it without a server.
-    Answered,
-    /// Descriptors, ports or memory are used up, or no address is there to connect from.
+    /// The proxy responded by itself, without a server.
+    LocalResponse,
+    /// Descriptors, ports or memory are used up, or this node has no source address.
     Exhausted,
     /// The server is down by its health checks.
-    Down,
+    ServerDown,
     /// An operator, or the end of this process.
     Operator,
     /// The client was silent for too long.
-    SilentClient,
+    ClientTimeout,
     /// The server was silent for too long, or the client waited too long for one.
-    SilentServer,
+    ServerTimeout,
 }
 
-/// What was in progress at the end.
+/// The phase in which a connection or request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
     /// Nothing.
     Done,
-    /// The client had not said yet what it wants.
+    /// The handshake or the request was incomplete.
     Request,
-    /// It waited for a place at a server.
+    /// The client waited in the queue.
     Queue,
     Connect,
-    /// The head of the answer was awaited.
-    Answer,
+    /// The head of the response was awaited.
+    Response,
     Data,
-    /// The server had ended; the client was still to get the rest.
-    Rest,
+    /// The server had closed, and the client was still receiving.
+    Closing,
 }
 
-/// How it ended.
+/// The cause and the phase of an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct End {
     pub by: By,
@@ -48,7 +48,7 @@ pub struct End {
 }
 
 impl End {
-    pub const PROPER: Self = Self { by: By::Nobody, phase: Phase::Done };
+    pub const NORMAL: Self = Self { by: By::Completion, phase: Phase::Done };
 
     #[must_use]
     pub fn new(by: By, phase: Phase) -> Self {
@@ -59,32 +59,32 @@ impl End {
 impl By {
     /// In the order in which they are declared.
     pub const ALL: [Self; 10] = [
-        Self::Nobody,
+        Self::Completion,
         Self::Client,
         Self::Server,
         Self::Proxy,
-        Self::Answered,
+        Self::LocalResponse,
         Self::Exhausted,
-        Self::Down,
+        Self::ServerDown,
         Self::Operator,
-        Self::SilentClient,
-        Self::SilentServer,
+        Self::ClientTimeout,
+        Self::ServerTimeout,
     ];
 
-    /// In a word: `end` of a log's line.
+    /// The value of `end` in the access log and in metrics.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
-            Self::Nobody => "done",
+            Self::Completion => "done",
             Self::Client => "client",
             Self::Server => "server",
             Self::Proxy => "refused",
-            Self::Answered => "answered",
+            Self::LocalResponse => "answered",
             Self::Exhausted => "exhausted",
-            Self::Down => "server-down",
+            Self::ServerDown => "server-down",
             Self::Operator => "operator",
-            Self::SilentClient => "client-timeout",
-            Self::SilentServer => "server-timeout",
+            Self::ClientTimeout => "client-timeout",
+            Self::ServerTimeout => "server-timeout",
         }
     }
 }

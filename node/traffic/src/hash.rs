@@ -35,9 +35,10 @@ pub fn number_of_forwarded(client: SocketAddr, service: SocketAddr, is_udp: bool
     mix(hash_of_client(client, true) ^ service) >> 12 | 0x3ff
 }
 
-/// The hash of a place in the kernel's table, which stands for the clients that come to it.
-pub(super) fn hash_of_place(place: usize) -> u64 {
-    mix(place as u64 ^ 0x9e37_79b9_7f4a_7c15)
+/// The hash of a bucket in the kernel's table. It replaces the hashes of the clients that fall into the
+/// bucket.
+pub(super) fn hash_of_bucket(bucket: usize) -> u64 {
+    mix(bucket as u64 ^ 0x9e37_79b9_7f4a_7c15)
 }
 
 /// Draws a number, at least 0 and below 1.

@@ -2,11 +2,11 @@
 //! plans.
 //!
 //! A plan is made from the cluster's configuration, the state that the operator has set for each server, and
-//! the source address towards each server. The last two are passed in, so that nothing here asks the kernel
-//! or the log. State that changes while traffic runs is in [`ServerState`] and [`ServiceState`]: atomics,
-//! which the next plan finds again by (service, server, address), or for slots of Pen by their numbers alone.
+//! the source address towards each server. The last two are passed in, so that this module queries neither
+//! the kernel nor the replicated log. State that changes while traffic runs is in [`ServerState`] and
+//! [`ServiceState`]: atomics, which the next plan finds again by (service, server, address), or for Pen's
+//! slots by their numbers alone.
 
-mod doubts;
 mod files;
 mod histogram;
 mod last_time;
@@ -17,6 +17,7 @@ mod routes;
 mod schedule;
 mod slow_start;
 mod state;
+mod warnings;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -33,18 +34,18 @@ use crate::http::HttpPlan;
 use crate::observer::Observer;
 use crate::tls::{ClientContext, ServerContext};
 
-pub use doubts::doubts;
 pub use files::{Fault, Ready, Refreshed, check_files, tls_of_check};
-pub use histogram::{BOUNDS, Histogram, Spread};
+pub use histogram::{BOUNDS, Distribution, Histogram};
 pub use last_time::LastTime;
-pub use queue::{Bell, Queue};
+pub use queue::{Queue, Wake};
 pub use registry::{AdminOf, Registry, SourceOf};
 pub use routes::Routes;
 pub use schedule::Schedule;
-pub use slow_start::Return;
+pub use slow_start::SlowStart;
 pub use state::{
-    Admission, Counter, Lease, Limiter, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
+    Admission, Counter, EventLimiter, Lease, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
 };
+pub use warnings::warnings;
 
 /// Into how many parts the `sticky` time is divided: a client that connects again and again has its entry
 /// renewed (and replicated) once in `sticky / 16`, not once a connection.
@@ -56,7 +57,7 @@ pub enum Admin {
     #[default]
     Ready,
     /// Gets no new clients. Its connections continue, and clients with a sticky entry still get it, as with
-    /// other balancers; but new connections do not renew the entry, so that a drain comes to its end.
+    /// other balancers. New connections do not refresh the entry, so that a drain ends eventually.
     Drain,
     /// Gets no clients at all. Who has it connected is to be sent elsewhere, by [`crate::proxy::Workers::close_server`].
     Away,
@@ -70,7 +71,7 @@ pub struct Plan {
     /// The services, in the order of the configuration.
     pub services: Vec<Arc<ServicePlan>>,
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
-    /// What could not be loaded from this node's files.
+    /// The errors in loading this node's files.
     pub faults: Vec<Fault>,
 }
 
@@ -101,18 +102,18 @@ impl fmt::Display for ListenAt {
 
 /// The source address of connections to a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Start {
-    At(IpAddr),
+pub enum SourceAddress {
+    Fixed(IpAddr),
     /// The kernel chooses: for Unix sockets, and for Pen's front end, which has no virtual addresses.
     Kernel,
 }
 
-impl Start {
+impl SourceAddress {
     /// The address, if it is fixed.
     #[must_use]
     pub fn address(self) -> Option<IpAddr> {
         match self {
-            Self::At(address) => Some(address),
+            Self::Fixed(address) => Some(address),
             Self::Kernel => None,
         }
     }
@@ -124,7 +125,7 @@ pub struct ServicePlan {
     /// The settings from the configuration; the other fields are derived from them.
     pub settings: Arc<Service>,
     pub name: Arc<str>,
-    /// Its name in the client table.
+    /// The service's id in the client table.
     pub id: NameId,
     /// How long a client is bound to its server.
     pub sticky: Option<Sticky>,
@@ -150,8 +151,7 @@ pub struct ServicePlan {
     pub tls: Option<Ready<ServerContext>>,
     /// Routes for TLS that passes through: which server names belong to which other service.
     pub routes: Option<Routes>,
-    /// Its servers, in the order of the configuration; after the first `regular` ones come `emergency` and
-    /// `abuse`.
+    /// The servers, in the order of the configuration: `regular` ones first, then `emergency` and `abuse`.
     pub servers: Vec<ServerPlan>,
     /// How many servers take part in the usual choice.
     pub regular: usize,
@@ -196,10 +196,10 @@ impl From<Duration> for Sticky {
 /// A server with everything that the data path needs.
 #[derive(Debug)]
 pub struct ServerPlan {
-    /// What the configuration says of it.
+    /// The server's configuration.
     pub settings: Server,
     pub name: Arc<str>,
-    /// Its name in the client table.
+    /// The server's id in the client table.
     pub id: NameId,
     pub address: Endpoint,
     /// The clients that the server permits.
@@ -208,8 +208,8 @@ pub struct ServerPlan {
     pub hash: u64,
     pub admin: Admin,
     /// The source address of connections to it, or why there is none. Never a virtual address.
-    pub source: Result<Start, Arc<str>>,
-    /// Where connections to it start in turn, if there are several such addresses.
+    pub source: Result<SourceAddress, Arc<str>>,
+    /// The source addresses that connections use in turn, if there are several.
     pub sources: Box<[IpAddr]>,
     /// TLS towards the server, or why it is not available, in which case every attempt fails.
     pub tls: Option<Ready<ClientContext>>,
@@ -226,10 +226,10 @@ impl ServerPlan {
         Arc::ptr_eq(&self.state, &other.state) && self.address == other.address
     }
 
-    /// Whether it gets no new clients now, for whatever reason that passes.
+    /// Whether the server gets no new clients now, because it is drained, down or blacklisted.
     #[must_use]
-    pub fn is_away(&self, now: Time, rest: Duration) -> bool {
-        self.admin != Admin::Ready || self.state.standing(now, rest).is_left_alone()
+    pub fn is_away(&self, now: Time, blacklist_time: Duration) -> bool {
+        self.admin != Admin::Ready || self.state.standing(now, blacklist_time).is_excluded()
     }
 
     /// The most connections at once, 0: no limit. `own`: for a client that is remembered with this server.
@@ -268,11 +268,11 @@ impl Plan {
 /// The role of a server in its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes part in the usual choice.
+    /// A server that the algorithm selects from.
     Regular,
-    /// It is used when no other is available.
+    /// The server that is used when no other is available.
     Emergency,
-    /// It gets the clients that the service does not permit.
+    /// The server for clients that the service does not permit.
     Abuse,
 }
 
@@ -307,18 +307,18 @@ impl ServicePlan {
         of_server.or_else(|| self.check_tls.clone())
     }
 
-    /// Takes a place of the service, of which there are at most `max`; false: there is none. Connections from
-    /// before there was a limit count, too.
-    pub(crate) fn take_place(&self) -> bool {
+    /// Counts a connection against the service's `max`. Returns false if the limit is reached. Connections
+    /// from before the limit was set count too.
+    pub(crate) fn acquire_connection(&self) -> bool {
         let max = self.settings.max;
         let ours = self.servers.iter().enumerate().filter(|(at, _)| self.role(*at) != Role::Abuse);
         let open: u64 = ours.map(|(_, server)| u64::from(server.state.connections())).sum();
-        open < u64::from(max) && self.state.queue().take_place(max)
+        open < u64::from(max) && self.state.queue().acquire_connection(max)
     }
 
-    /// Whether a server that has a place for one client has it for every client.
+    /// Whether a server that can take one client can take any client.
     #[must_use]
-    pub fn is_same_for_all(&self) -> bool {
+    pub fn has_same_servers_for_all(&self) -> bool {
         !self.settings.stubborn && self.regular().iter().all(|server| server.acl.is_none())
     }
 
@@ -349,18 +349,18 @@ impl ServicePlan {
             .filter(|until| *until > now)
     }
 
-    /// Notes which servers are there and which are away, for the slow start of those that return.
-    pub fn look_for_returns(&self, now: Time) {
+    /// Records which servers are available, so that those that return get a slow start.
+    pub fn update_slow_start(&self, now: Time) {
         for server in self.regular() {
-            server.state.back.look(now, server.is_away(now, self.settings.blacklist));
+            server.state.slow_start.observe(now, server.is_away(now, self.settings.blacklist));
         }
     }
 
     /// The part of its share of new connections that the server at this position gets, above 0 and up to 1.
     #[must_use]
-    pub fn part(&self, position: usize, now: Time) -> f64 {
+    pub fn slow_start_fraction(&self, position: usize, now: Time) -> f64 {
         let Some(slow_start) = self.settings.slow_start else { return 1.0 };
-        self.servers.get(position).map_or(1.0, |server| server.state.back.part(now, slow_start))
+        self.servers.get(position).map_or(1.0, |server| server.state.slow_start.fraction(now, slow_start))
     }
 
     /// Whether the protocol requires clients to send something before a server would.

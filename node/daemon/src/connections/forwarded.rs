@@ -11,7 +11,7 @@ use cygnet_ha::clock::unix_ms;
 use cygnet_netlink::conntrack::{Counted, Table};
 use cygnet_netlink::forward::reset;
 use cygnet_traffic::ending::By;
-use cygnet_traffic::proxy::{Open, Which};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
 use super::types::EXAMINED_MAX;
 use crate::context::NodeContext;
@@ -21,9 +21,9 @@ use crate::forward::{self, ForwardState, number};
 pub(super) fn list(
     node: &NodeContext,
     forward: &ForwardState,
-    which: &Which,
+    which: &ConnectionFilter,
     limit: usize,
-) -> Vec<(Counted, Open)> {
+) -> Vec<(Counted, OpenConnection)> {
     let services = forward.services();
     if services.is_empty() {
         return Vec::new();
@@ -58,7 +58,7 @@ pub(super) fn list(
     let open = listed.into_iter().filter_map(|counted| {
         let service = services.of(&counted.connection)?;
         let [from_client, to_client] = counted.bytes.unwrap_or_default();
-        let open = Open {
+        let open = OpenConnection {
             id: Some(number(&counted.connection)),
             client: counted.connection.client,
             service: Arc::clone(names.get(service)?),
@@ -77,7 +77,7 @@ pub(super) fn list(
 }
 
 /// Resets them, and returns how many were reached. Blocks for up to 1.4 s.
-pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &Which) -> io::Result<usize> {
+pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &ConnectionFilter) -> io::Result<usize> {
     let selected = list(node, forward, which, EXAMINED_MAX);
     if selected.is_empty() {
         return Ok(0);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_traffic::plan::Admin;
-use cygnet_traffic::proxy::Open;
+use cygnet_traffic::proxy::OpenConnection;
 
 use crate::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::context::{NodeContext, Traffic};
@@ -101,7 +101,10 @@ impl ConnectionsApi for OpenConnections {
         self.node.config.name.clone()
     }
 
-    async fn connections(&self, selection: Selection) -> Result<(Vec<Open>, Vec<SilentNode>), ApiError> {
+    async fn connections(
+        &self,
+        selection: Selection,
+    ) -> Result<(Vec<OpenConnection>, Vec<SilentNode>), ApiError> {
         let (in_this, in_old) = processes(&selection);
         let (mut open, mut missing) = (Vec::new(), Vec::new());
         if in_this {
@@ -133,7 +136,7 @@ impl ConnectionsApi for OpenConnections {
         if in_this {
             let (node, forward, which) = (Arc::clone(&self.node), Arc::clone(&self.forward), selection.which);
             let end = move |traffic: &Traffic| {
-                (traffic.workers.end_those(&which), forwarded::end(&node, &forward, &which))
+                (traffic.workers.close_matching(&which), forwarded::end(&node, &forward, &which))
             };
             let (proxied, forwarded) =
                 Traffic::blocking(self.traffic.as_ref(), end).await.ok_or_else(on_a_witness)?;

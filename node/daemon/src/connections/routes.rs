@@ -11,7 +11,7 @@ use axum::response::Response;
 use axum::routing::get;
 use cygnet_config::shortened;
 use cygnet_ha::time::milliseconds;
-use cygnet_traffic::proxy::{Open, Which};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 use ipnet::IpNet;
 
 use super::counts::{Counts, CountsQuery};
@@ -30,13 +30,13 @@ const OVER_MAX_MS: u64 = 10_000;
 impl EndConnections {
     fn selection(&self) -> ApiResult<Selection> {
         let id = self.id.as_deref().map(number).transpose()?;
-        let which = Which {
+        let which = ConnectionFilter {
             id: id.map(|(number, _)| number),
             client: self.client.as_deref().map(network).transpose()?,
             service: self.service.clone(),
             server: self.server.clone(),
         };
-        if which == Which::default() {
+        if which == ConnectionFilter::default() {
             let remedy = "say which: a number, --client, --service or --server";
             return Err(ApiError::new(ErrorCode::Usage, "this would end all connections", remedy));
         }
@@ -85,7 +85,7 @@ pub trait ConnectionsApi: Send + Sync + 'static {
     fn connections(
         &self,
         selection: Selection,
-    ) -> impl Future<Output = ApiResult<(Vec<Open>, Vec<SilentNode>)>> + Send;
+    ) -> impl Future<Output = ApiResult<(Vec<OpenConnection>, Vec<SilentNode>)>> + Send;
 
     /// The connections through each other node that carries traffic. `query.cluster` does not matter. Takes little longer
     /// than `query.over_ms`.
@@ -143,7 +143,8 @@ async fn list<A: ConnectionsApi>(State(api): State<Arc<A>>, query: Params<Connec
 pub(crate) async fn here<A: ConnectionsApi>(api: &A, query: &ConnectionsQuery) -> ApiResult<Connections> {
     let ConnectionsQuery { client, service, server, .. } = query.clone();
     let client = client.as_deref().map(network).transpose()?;
-    let selection = Selection { which: Which { id: None, client, service, server }, process: None };
+    let selection =
+        Selection { which: ConnectionFilter { id: None, client, service, server }, process: None };
     let over = Duration::from_millis(query.over_ms);
     let (mut before, since) = (None, Instant::now());
     if !over.is_zero() {
@@ -253,12 +254,12 @@ pub(crate) async fn end_here<A: ConnectionsApi>(
 }
 
 /// Identifies a connection in two lists.
-fn key(open: &Open) -> (Option<u32>, Option<u64>, SocketAddr, &str) {
+fn key(open: &OpenConnection) -> (Option<u32>, Option<u64>, SocketAddr, &str) {
     (open.process, open.id, open.client, &open.service)
 }
 
 /// Groups connections into rows. For rates, `before` has an earlier list and the time since then.
-fn rows(now: &[Open], before: Option<&(Vec<Open>, Duration)>, by: By) -> Vec<Row> {
+fn rows(now: &[OpenConnection], before: Option<&(Vec<OpenConnection>, Duration)>, by: By) -> Vec<Row> {
     let empty = (Vec::new(), Duration::ZERO);
     let (earlier, over) = before.unwrap_or(&empty);
     let earlier: HashMap<_, _> =
@@ -267,7 +268,7 @@ fn rows(now: &[Open], before: Option<&(Vec<Open>, Duration)>, by: By) -> Vec<Row
         0.0 => 0,
         seconds => (now.saturating_sub(before) as f64 / seconds) as u64,
     };
-    let one = |open: &Open| {
+    let one = |open: &OpenConnection| {
         let (client_before, server_before) = earlier.get(&key(open)).copied().unwrap_or_default();
         Row {
             connections: 1,
@@ -281,13 +282,13 @@ fn rows(now: &[Open], before: Option<&(Vec<Open>, Duration)>, by: By) -> Vec<Row
             ..Row::default()
         }
     };
-    let client = |open: &Open| match open.client.ip().to_canonical() {
+    let client = |open: &OpenConnection| match open.client.ip().to_canonical() {
         ip if ip.is_unspecified() => "unix".to_owned(),
         ip => ip.to_string(),
     };
-    let server = |open: &Open| open.server.as_ref().map(ToString::to_string);
+    let server = |open: &OpenConnection| open.server.as_ref().map(ToString::to_string);
     if by == By::Connection {
-        let named = |open: &Open| {
+        let named = |open: &OpenConnection| {
             let ip = open.client.ip().to_canonical();
             Row {
                 id: open
@@ -354,8 +355,8 @@ impl Command for EndConnections {
 mod tests {
     use super::*;
 
-    fn open(id: u64, client: &str, server: &str, bytes: u64) -> Open {
-        Open {
+    fn open(id: u64, client: &str, server: &str, bytes: u64) -> OpenConnection {
+        OpenConnection {
             id: Some(id),
             client: client.parse().unwrap(),
             service: "web".into(),

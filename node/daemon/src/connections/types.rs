@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::ValueEnum;
-use cygnet_traffic::proxy::Which;
+use cygnet_traffic::proxy::ConnectionFilter;
 use serde::{Deserialize, Serialize};
 
 /// Maximum number of connections that one request examines. The workers list them between two iterations of their
@@ -132,7 +132,7 @@ pub enum Gap {
 /// The connections of a node that a command refers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Selection {
-    pub which: Which,
+    pub which: ConnectionFilter,
     /// The old process that has given out `which.id`. Each process numbers its own connections.
     pub process: Option<u32>,
 }

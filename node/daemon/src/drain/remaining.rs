@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use cygnet_ha::vip::driver::{Leftover, VipHandle};
 use cygnet_netlink::flows::{self, Idle};
-use cygnet_traffic::proxy::Open;
+use cygnet_traffic::proxy::OpenConnection;
 
 use super::types::{Drain, LeftConnection};
 use crate::connections::OpenConnections;
@@ -29,11 +29,11 @@ pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limi
     known.await.unwrap_or_default()
 }
 
-type Known = HashMap<SocketAddr, Option<Open>>;
+type Known = HashMap<SocketAddr, Option<OpenConnection>>;
 
 /// Connections by the client's address and port. A client with two of them from the same port, to two of our
 /// addresses, is left out.
-fn by_client(infos: Vec<Open>) -> Known {
+fn by_client(infos: Vec<OpenConnection>) -> Known {
     let mut known = Known::with_capacity(infos.len());
     for info in infos.into_iter().filter(|info| info.id.is_some() && !info.by_kernel) {
         let peer = info.front.unwrap_or(info.client);

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_netlink::socket::Origin;
-use cygnet_traffic::health::probe::knock;
+use cygnet_traffic::health::probe::syn_probe;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
@@ -63,7 +63,7 @@ pub(crate) async fn run(targets: &[SocketAddr], end: impl Future<Output = ()>) -
 }
 
 async fn connect(target: SocketAddr) -> End {
-    match timeout(TIMEOUT, knock(target, Origin::Kernel)).await {
+    match timeout(TIMEOUT, syn_probe(target, Origin::Kernel)).await {
         Err(_) => End::Failed(format!("not accepted within {} ms", TIMEOUT.as_millis())),
         Ok(Err(error)) => End::Failed(error.to_string()),
         // A connection to an address of this machine has that address at both ends.

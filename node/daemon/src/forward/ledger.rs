@@ -69,7 +69,7 @@ impl Ledger {
     /// Marks a connection as closed. Returns whether its counters must be read and passed to [`Ledger::counted`].
     pub(super) fn closed(&mut self, connection: &Connection, reset: bool) -> bool {
         let open = self.entries.get_mut(&key(connection)).filter(|entry| entry.state == State::Open);
-        open.map(|entry| entry.state = State::Closed(if reset { End::RESET } else { End::PROPER })).is_some()
+        open.map(|entry| entry.state = State::Closed(if reset { End::RESET } else { End::NORMAL })).is_some()
     }
 
     pub(super) fn counted(&mut self, counted: Counted) -> Option<Line> {
@@ -84,8 +84,8 @@ impl Ledger {
         let end = match (entry.state, counted.connection.transport) {
             (State::Cut, _) => return None,
             (State::Closed(end), _) => end,
-            (State::Open, Transport::Udp) => End::PROPER,
-            (State::Open, Transport::Tcp) => End::new(By::SilentClient, Phase::Data),
+            (State::Open, Transport::Udp) => End::NORMAL,
+            (State::Open, Transport::Tcp) => End::new(By::ClientTimeout, Phase::Data),
         };
         Some(entry.line(counted, end))
     }
@@ -93,7 +93,7 @@ impl Ledger {
     /// The same for an entry without a reply, which is normal for many UDP flows.
     pub(super) fn unreplied(&self, counted: Counted) -> Option<Line> {
         let end = match counted.connection.transport {
-            Transport::Udp => End::PROPER,
+            Transport::Udp => End::NORMAL,
             Transport::Tcp if self.entries.contains_key(&key(&counted.connection)) => return None,
             Transport::Tcp => End::new(By::Server, Phase::Connect),
         };
@@ -160,7 +160,7 @@ mod tests {
     fn an_end_that_is_reported_three_times_gets_one_line() {
         let (mut ledger, one) = with_one();
         assert!(ledger.closed(&one.connection, false) && !ledger.closed(&one.connection, true));
-        assert_eq!(ledger.counted(one).map(|line| line.end), Some(End::PROPER));
+        assert_eq!(ledger.counted(one).map(|line| line.end), Some(End::NORMAL));
         assert_eq!(ledger.forgotten(one), None);
     }
 
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn the_last_segments_of_a_client_that_was_cut_off_are_no_failed_attempt() {
         let (mut ledger, one) = with_one();
-        assert_eq!(ledger.cut(one, By::Down).map(|line| line.end.by), Some(By::Down));
+        assert_eq!(ledger.cut(one, By::ServerDown).map(|line| line.end.by), Some(By::ServerDown));
         assert_eq!(ledger.unreplied(one), None);
         assert!((0..2).all(|_| ledger.listed(Time(2), &[], |_, _| true, |_| false).is_empty()));
         assert_eq!(ledger.unreplied(one).map(|line| line.end.phase), Some(Phase::Connect));

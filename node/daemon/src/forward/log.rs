@@ -9,7 +9,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use cygnet_netlink::conntrack::{Connection, Counted, Event, Table, Transport};
 use cygnet_traffic::ending::By;
 use cygnet_traffic::hash::number_of_forwarded;
-use cygnet_traffic::log::{Kind, Queue, Record, Spans, Words};
+use cygnet_traffic::log::{ClientText, Kind, Queue, Record, Spans};
 use cygnet_traffic::plan::ServicePlan;
 use cygnet_traffic::proxy::Workers;
 
@@ -145,6 +145,6 @@ impl<'w> ConnectionLog<'w> {
             status: 0,
             tls: "",
         };
-        self.queue.push(service, &record, &Words::default());
+        self.queue.push(service, &record, &ClientText::default());
     }
 }

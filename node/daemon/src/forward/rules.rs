@@ -8,7 +8,7 @@ use cygnet_config::model::{Acl, AclMatch, Algorithm, ClusterConfig, DataPath, En
 use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack;
 use cygnet_netlink::forward::{Access, BUCKETS, Buckets, Network, Proxied, Rate, Service};
-use cygnet_traffic::balance::{places, serving};
+use cygnet_traffic::balance::{bucket_table, serving};
 use cygnet_traffic::plan::{Admin, Plan, ServerPlan, ServicePlan};
 
 use super::state::Listen;
@@ -113,7 +113,7 @@ fn rule(service: &ServicePlan, cluster: &ClusterConfig, (v4, v6): (&[usize], &[u
     let owners = |positions: &[usize]| {
         let servers: Vec<&ServerPlan> =
             positions.iter().map(|position| &service.servers[*position]).collect();
-        let owners = places(&servers, BUCKETS).into_iter();
+        let owners = bucket_table(&servers, BUCKETS).into_iter();
         owners.filter_map(|owner| servers[owner].address.inet()).collect::<Vec<SocketAddr>>()
     };
     let as_v4 = |address| if let SocketAddr::V4(address) = address { Some(address) } else { None };

@@ -106,7 +106,7 @@ fn reset_connections(
     };
     let counted = Table::open()?.counted(usize::MAX, |connection| server_of(connection).is_some())?;
     let connections: Vec<Connection> = counted.iter().map(|counted| counted.connection).collect();
-    let cause = |server: &&Dead| if server.is_away { By::Operator } else { By::Down };
+    let cause = |server: &&Dead| if server.is_away { By::Operator } else { By::ServerDown };
     let unreachable = reset(&connections, || {
         blocked();
         state.record_ended(counted.iter().filter_map(|it| Some((*it, cause(server_of(&it.connection)?)))));

@@ -9,7 +9,7 @@ use cygnet_ha::time::Time;
 use cygnet_netlink::conntrack::{self, Connection};
 use cygnet_netlink::forward::{Access, BUCKETS, Network, Proxied, Rate};
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::{Admin, Plan, Registry, Start};
+use cygnet_traffic::plan::{Admin, Plan, Registry, SourceAddress};
 
 use super::ForwardState;
 use super::rules::{dead, proxied, rules, serving_now, udp_ports};
@@ -41,7 +41,8 @@ server = [{ name = "s1", address = "192.0.2.11:5433" }, { name = "s2", address =
 fn plan(drained: &str) -> (ClusterConfig, Plan) {
     let cluster = parse_cluster(CLUSTER, "c").unwrap();
     let admin = |_: &str, server: &str| if server == drained { Admin::Drain } else { Admin::Ready };
-    let plan = Registry::new(1).plan(&cluster, &ClientTable::new(64), &admin, &|_, _| Ok(Start::Kernel));
+    let plan =
+        Registry::new(1).plan(&cluster, &ClientTable::new(64), &admin, &|_, _| Ok(SourceAddress::Kernel));
     (cluster, plan)
 }
 
@@ -85,7 +86,8 @@ fn a_server_that_dies_loses_its_buckets_and_its_clients_and_a_drained_one_only_i
 fn clients_leave_a_machine_also_in_services_that_the_kernel_has_forwarded_before() {
     let proxied = parse_cluster(&CLUSTER.replace("forward = \"kernel\"\n", ""), "c").unwrap();
     let admin = |_: &str, server: &str| if server == "s1" { Admin::Away } else { Admin::Ready };
-    let plan = Registry::new(1).plan(&proxied, &ClientTable::new(64), &admin, &|_, _| Ok(Start::Kernel));
+    let plan =
+        Registry::new(1).plan(&proxied, &ClientTable::new(64), &admin, &|_, _| Ok(SourceAddress::Kernel));
     let ended = |ends: &dyn Fn(&str, &str) -> bool| {
         dead(&plan, &["db", "gone"].into(), ends).into_iter().map(|dead| dead.name).collect::<Vec<_>>()
     };
@@ -141,7 +143,7 @@ fn an_address_that_leaves_the_rules_stays_ours_until_its_last_connection_has_end
 fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
     let cluster = parse_cluster(&CLUSTER.replace("192.0.2.100:80", "0.0.0.0:80"), "c").unwrap();
     let own: IpAddr = "192.0.2.1".parse().unwrap();
-    let start = |_: &_, _: &_| Ok(Start::At(own));
+    let start = |_: &_, _: &_| Ok(SourceAddress::Fixed(own));
     let plan = Registry::new(1).plan(&cluster, &ClientTable::new(64), &|_, _| Admin::Ready, &start);
     let only = |text| BTreeSet::from([(conntrack::Transport::Tcp, at(text))]);
     let expected =

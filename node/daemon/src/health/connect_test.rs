@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use cygnet_config::model::{Endpoint, Server, Service, Transport};
 use cygnet_netlink::socket::Origin;
-use cygnet_traffic::health::probe::knock;
-use cygnet_traffic::plan::Start;
+use cygnet_traffic::health::probe::syn_probe;
+use cygnet_traffic::plan::SourceAddress;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -41,16 +41,20 @@ fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
     let target = |(service, server): (&Service, &Server)| {
         let key = (service.name.clone(), server.name.clone());
         match (&server.address, running.sources.get(&key)?) {
-            (Endpoint::Inet(address), Ok(Start::At(source))) => Some((key, Some((*address, *source)))),
+            (Endpoint::Inet(address), Ok(SourceAddress::Fixed(source))) => {
+                Some((key, Some((*address, *source))))
+            }
             (Endpoint::Inet(_), Err(_)) => Some((key, None)),
-            (Endpoint::Inet(_), Ok(Start::Kernel)) | (Endpoint::Unix(_) | Endpoint::Named(_), _) => None,
+            (Endpoint::Inet(_), Ok(SourceAddress::Kernel)) | (Endpoint::Unix(_) | Endpoint::Named(_), _) => {
+                None
+            }
         }
     };
     servers.filter_map(target).collect()
 }
 
 async fn can_connect(target: SocketAddr, source: IpAddr) -> Result<(), String> {
-    let connected = timeout(TIMEOUT, knock(target, Origin::Address(source))).await;
+    let connected = timeout(TIMEOUT, syn_probe(target, Origin::Address(source))).await;
     let describe = |error: io::Error| match error.kind() {
         io::ErrorKind::ConnectionRefused => REFUSED.to_owned(),
         io::ErrorKind::HostUnreachable => "the host does not answer".to_owned(),

@@ -119,9 +119,9 @@ impl Driver {
                     (Some(target), None) => probe(&target).await,
                     (Some(target), Some(password)) => match password.await {
                         Ok(found) => probe(&Target { password: Some(found), ..(*target).clone() }).await,
-                        Err(reason) => Outcome::NotAsked(reason),
+                        Err(reason) => Outcome::Skipped(reason),
                     },
-                    (None, _) => Outcome::NotAsked("it is not configured any more".to_owned()),
+                    (None, _) => Outcome::Skipped("it is not configured any more".to_owned()),
                 }
             });
             self.tickets.insert(task.id(), ticket);
@@ -137,9 +137,9 @@ impl Driver {
 
     fn record_result(&mut self, ended: Result<(Id, Outcome), JoinError>) {
         let (id, outcome) =
-            ended.unwrap_or_else(|error| (error.id(), Outcome::NotAsked(format!("internal error: {error}"))));
+            ended.unwrap_or_else(|error| (error.id(), Outcome::Skipped(format!("internal error: {error}"))));
         let Some(ticket) = self.tickets.remove(&id) else { return };
-        if let Outcome::NotAsked(reason) = &outcome {
+        if let Outcome::Skipped(reason) = &outcome {
             tracing::debug!(
                 service = &*ticket.service,
                 server = &*ticket.server,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use cygnet_config::model::{Endpoint, LocalCheck, TlsConnect, Vip};
 use cygnet_ha::events::Severity;
 use cygnet_traffic::health::probe::Target;
-use cygnet_traffic::plan::{Ready, Start, tls_of_check};
+use cygnet_traffic::plan::{Ready, SourceAddress, tls_of_check};
 use cygnet_traffic::tls::ClientContext;
 
 use super::types::CheckView;
@@ -44,7 +44,7 @@ impl Contexts {
             // The connection stays on this node, so the kernel may choose the source.
             let target = Target {
                 tls,
-                ..Target::new(local.address.clone(), Ok(Start::Kernel), Arc::new(local.check.clone()))
+                ..Target::new(local.address.clone(), Ok(SourceAddress::Kernel), Arc::new(local.check.clone()))
             };
             (key, target)
         };

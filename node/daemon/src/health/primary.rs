@@ -8,7 +8,7 @@ use cygnet_config::model::{Role, Service};
 use cygnet_ha::events::{EventLog, Severity};
 use cygnet_ha::names::FirstNames;
 use cygnet_ha::time::Time;
-use cygnet_traffic::health::{EventLimit, Figures, State};
+use cygnet_traffic::health::{CheckStats, EventLimit, State};
 
 use super::servers::Servers;
 use crate::why::primaries::SERVING;
@@ -31,8 +31,8 @@ fn role(service: &Service) -> Option<Role> {
 
 /// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be
 /// found dead must not be taken for a second one.
-fn describe(role: Role, servers: &[(&str, Figures)]) -> Option<(String, String)> {
-    let is_open = |figures: &Figures| match figures.state {
+fn describe(role: Role, servers: &[(&str, CheckStats)]) -> Option<(String, String)> {
+    let is_open = |figures: &CheckStats| match figures.state {
         State::Unknown => true,
         state => state.serves() && figures.failed_row > 0,
     };
@@ -88,8 +88,8 @@ mod tests {
     fn a_primary_that_is_about_to_be_found_dead_is_no_second_one() {
         let beside_pg2 = |state, failed_row| {
             let reason = (failed_row > 0).then(|| "connection refused".to_owned());
-            let pg1 = Figures { state, failed_row, reason, ..Figures::default() };
-            let pg2 = Figures { state: State::Up, ..Figures::default() };
+            let pg1 = CheckStats { state, failed_row, reason, ..CheckStats::default() };
+            let pg2 = CheckStats { state: State::Up, ..CheckStats::default() };
             describe(Role::Primary, &[("pg1", pg1), ("pg2", pg2)])
         };
         assert_eq!(beside_pg2(State::Up, 1), None);

@@ -9,8 +9,8 @@ use cygnet_ha::clock::unix_ms;
 use cygnet_ha::time::Time;
 use cygnet_traffic::health::probe::Target;
 use cygnet_traffic::health::{
-    Checks, Claim, Decision, Doubt, Flip, Health, Heard, Member, Outcome, Peers, Pool, Rules, State, Verdict,
-    Wanted,
+    ActiveReport, CheckedServer, Checks, Claim, Decision, Flip, Health, Member, Outcome, Peers, Pool, Rules,
+    State, Suspicion, Verdict,
 };
 use cygnet_traffic::plan::{Admin, Admission, Plan, ServerPlan, ServerState, ServicePlan};
 
@@ -175,7 +175,7 @@ impl Servers {
                 .map(move |(position, server)| (key(service, server), target(service, position, check)))
         });
         let targets: Vec<(Key, Target)> = targets.chain(self.contexts.targets(vips)).collect();
-        let wanted = targets.iter().map(|((service, server), target)| Wanted {
+        let wanted = targets.iter().map(|((service, server), target)| CheckedServer {
             service: Arc::clone(service),
             server: Arc::clone(server),
             address: target.address.clone(),
@@ -224,7 +224,7 @@ impl Servers {
                 let is_unused = server.state.connections() == 0 && !has_old_sessions(key, &server.address);
                 (is_shared(server) && is_unused).then(|| active.heard(&key.0, &key.1))
             };
-            heard().unwrap_or(Heard::Nothing)
+            heard().unwrap_or(ActiveReport::Nothing)
         })
     }
 
@@ -373,12 +373,12 @@ impl Service {
                 server.state.clear_suspicion();
             }
             let doubt = match server.state.is_suspect() {
-                true => Some(Doubt::Suspect),
-                false => self.plan.blacklisted_until(position, worker_time).map(|_| Doubt::Blacklisted),
+                true => Some(Suspicion::Suspect),
+                false => self.plan.blacklisted_until(position, worker_time).map(|_| Suspicion::Blacklisted),
             };
             if self.plan.check.is_some() && checks.weigh(now, &key(&self.plan, server), doubt) {
                 server.state.clear_suspicion();
-                server.state.exonerate();
+                server.state.clear_blacklisting();
             }
         }
     }
@@ -395,7 +395,8 @@ impl Service {
         let members = plan.servers.iter().enumerate().map(|(position, server)| {
             let verdict = self.verdict(position, checks);
             let passes = |report: &HealthReport| {
-                let listed = || plan.check.is_some() && report.heard(&plan.name, &server.name) == Heard::Up;
+                let listed =
+                    || plan.check.is_some() && report.heard(&plan.name, &server.name) == ActiveReport::Up;
                 report
                     .passing
                     .as_ref()

@@ -42,7 +42,7 @@ fn authority(server: &Server) -> Option<String> {
 mod tests {
     use cygnet_config::model::{ClusterConfig, SendExpect, Service};
     use cygnet_traffic::clients::ClientTable;
-    use cygnet_traffic::plan::{Admin, Registry, Start};
+    use cygnet_traffic::plan::{Admin, Registry, SourceAddress};
 
     use super::*;
 
@@ -54,7 +54,7 @@ mod tests {
         let service = Service { servers: vec![server], ..Service::new("mail") };
         let config = ClusterConfig { services: vec![service], ..ClusterConfig::default() };
         let (registry, clients) = (Registry::new(1), ClientTable::new(64));
-        let plan = registry.plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::Kernel));
+        let plan = registry.plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
         target(&plan.services[0], 0, &Arc::new(Check::new(kind)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cygnet_traffic::health::{Claim, Heard};
+use cygnet_traffic::health::{ActiveReport, Claim};
 use serde::{Deserialize, Serialize};
 
 use crate::status::age;
@@ -104,13 +104,13 @@ impl HealthReport {
     }
 
     /// The state of a checked server from there, if the report also says whether the last check agrees with it.
-    pub(crate) fn heard(&self, service: &str, server: &str) -> Heard {
+    pub(crate) fn heard(&self, service: &str, server: &str) -> ActiveReport {
         let is_it = |(of, name): &(String, String)| of == service && name == server;
         match (self.is_up(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
-            (_, Some(true)) => Heard::Wavering,
-            (Some(true), Some(false)) => Heard::Up,
-            (Some(false), Some(false)) => Heard::Down,
-            (None, _) | (_, None) => Heard::Nothing,
+            (_, Some(true)) => ActiveReport::Wavering,
+            (Some(true), Some(false)) => ActiveReport::Up,
+            (Some(false), Some(false)) => ActiveReport::Down,
+            (None, _) | (_, None) => ActiveReport::Nothing,
         }
     }
 }
@@ -297,9 +297,9 @@ mod tests {
             let report: HealthReport = serde_json::from_str(text).unwrap();
             ["s1", "s2", "s3"].map(|server| report.heard("web", server))
         };
-        assert_eq!(all(r#"{"down":{"web":["s1"]},"cut":false}"#), [Heard::Nothing; 3]);
+        assert_eq!(all(r#"{"down":{"web":["s1"]},"cut":false}"#), [ActiveReport::Nothing; 3]);
         let heard = all(r#"{"down":{"web":["s1"]},"wavering":[["web","s2"]]}"#);
-        assert_eq!(heard, [Heard::Down, Heard::Wavering, Heard::Up]);
+        assert_eq!(heard, [ActiveReport::Down, ActiveReport::Wavering, ActiveReport::Up]);
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl LoadHistory {
 
     /// Calls `work` with the current counters; `None` on a witness.
     fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Sample<'_>) -> T) -> Option<T> {
-        let (stats, courses) = (self.servers.stats()?, self.traffic.as_ref()?.workers.courses());
+        let (stats, courses) = (self.servers.stats()?, self.traffic.as_ref()?.workers.timings());
         // A poisoned lock spoils one point at most.
         let mut recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
         let sample =

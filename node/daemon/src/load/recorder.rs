@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use cygnet_traffic::plan::Spread;
-use cygnet_traffic::proxy::{ServerStats, ServiceCourse, Stats};
+use cygnet_traffic::plan::Distribution;
+use cygnet_traffic::proxy::{ServerStats, ServiceTimings, Stats};
 
 use super::types::Point;
 
@@ -24,8 +24,8 @@ struct Sums {
     failed: u64,
     from_clients: u64,
     to_clients: u64,
-    connect: Spread,
-    first_byte: Spread,
+    connect: Distribution,
+    first_byte: Distribution,
 }
 
 /// The points of all services.
@@ -47,7 +47,7 @@ pub(super) struct Sample<'m> {
     pub(super) at: Duration,
     pub(super) unix_ms: u64,
     pub(super) stats: &'m Stats,
-    pub(super) courses: &'m [ServiceCourse],
+    pub(super) courses: &'m [ServiceTimings],
 }
 
 impl Recorder {
@@ -155,7 +155,7 @@ impl Sums {
     fn point(&self, over: Duration, unix_ms: u64) -> Point {
         let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         let rate = |bytes: u64| (bytes as f64 / over.as_secs_f64().max(0.001)) as f32;
-        let quantile = |of: &Spread, part| Some((of.quantile(part)?.as_secs_f64() * 1000.0) as f32);
+        let quantile = |of: &Distribution, part| Some((of.quantile(part)?.as_secs_f64() * 1000.0) as f32);
         Point {
             unix_ms,
             over_ms: u32::try_from(over.as_millis()).unwrap_or(u32::MAX),
@@ -176,7 +176,7 @@ mod tests {
     use crate::tests::fake::course;
     use crate::tests::stats::service_stats;
 
-    fn sample<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceCourse]) -> Sample<'m> {
+    fn sample<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceTimings]) -> Sample<'m> {
         Sample { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, courses }
     }
 

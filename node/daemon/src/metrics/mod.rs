@@ -52,7 +52,7 @@ impl Metrics {
         routes(move || Snapshot {
             status: Status::of(self.status.facts()),
             servers: self.servers.list().unwrap_or_default(),
-            courses: self.traffic.as_ref().map(|traffic| traffic.workers.courses()).unwrap_or_default(),
+            courses: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
             hooks: self.hooks.list().hooks,
         })
     }

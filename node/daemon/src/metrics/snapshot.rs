@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cygnet_ha::events::{ConditionKind, Severity};
 use cygnet_ha::vip::{Role, VipView};
-use cygnet_traffic::plan::{BOUNDS, Spread};
-use cygnet_traffic::proxy::ServiceCourse;
+use cygnet_traffic::plan::{BOUNDS, Distribution};
+use cygnet_traffic::proxy::ServiceTimings;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{
     DescriptorEncoder, EncodeCounterValue, EncodeGaugeValue, MetricEncoder, NoLabelSet,
@@ -24,7 +24,7 @@ use crate::status::{Condition, Facts, ServiceFacts, SoftFacts, Status, Verdict};
 pub(super) struct Snapshot {
     pub(super) status: Status,
     pub(super) servers: Vec<ServerView>,
-    pub(super) courses: Vec<ServiceCourse>,
+    pub(super) courses: Vec<ServiceTimings>,
     pub(super) hooks: Vec<HookView>,
 }
 
@@ -148,7 +148,7 @@ fn services(out: &mut Out<'_>, services: &[ServiceFacts]) -> fmt::Result {
     )
 }
 
-fn courses(out: &mut Out<'_>, courses: &[ServiceCourse]) -> fmt::Result {
+fn courses(out: &mut Out<'_>, courses: &[ServiceTimings]) -> fmt::Result {
     let ends = courses.iter().flat_map(|course| course.ends.iter().map(move |end| (course, end)));
     out.counters(
         "service_ended",
@@ -156,7 +156,7 @@ fn courses(out: &mut Out<'_>, courses: &[ServiceCourse]) -> fmt::Result {
         ends,
         |(course, (word, count))| ([("service", &*course.service), ("end", *word)], *count),
     )?;
-    let mut histogram = |name: &str, help: &str, of: fn(&ServiceCourse) -> &Spread| {
+    let mut histogram = |name: &str, help: &str, of: fn(&ServiceTimings) -> &Distribution| {
         out.histograms(name, help, courses, |course| ([("service", &*course.service)], of(course)))
     };
     histogram("service_connect_seconds", "Time to connect to a server", |course| &course.connect)?;
@@ -324,7 +324,7 @@ impl Out<'_> {
         name: &str,
         help: &str,
         items: impl IntoIterator<Item = T>,
-        value: impl Fn(T) -> Labelled<'l, N, &'l Spread>,
+        value: impl Fn(T) -> Labelled<'l, N, &'l Distribution>,
     ) -> fmt::Result {
         let values = items.into_iter().map(value);
         self.family(name, help, MetricType::Histogram, values, |mut metric, spread| {

@@ -20,7 +20,7 @@ use cygnet_ha::events::Severity;
 use cygnet_ha::vip::VipSettings;
 use cygnet_ha::vip::driver::Cluster;
 use cygnet_traffic::access::geo::Countries;
-use cygnet_traffic::plan::{Admin, ListenAt, Registry, Start};
+use cygnet_traffic::plan::{Admin, ListenAt, Registry, SourceAddress};
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -329,9 +329,9 @@ impl Reconciler {
             let setting = own.as_ref().unwrap_or(setting);
             let source = match &server.address {
                 Endpoint::Inet(address) => {
-                    source_towards(address.ip(), setting, snapshot, &known).map(Start::At)
+                    source_towards(address.ip(), setting, snapshot, &known).map(SourceAddress::Fixed)
                 }
-                Endpoint::Unix(_) => Ok(Start::Kernel),
+                Endpoint::Unix(_) => Ok(SourceAddress::Kernel),
                 // The status reports it as an unresolved name.
                 Endpoint::Named(_) => return None,
             };

@@ -10,7 +10,7 @@ use cygnet_config::model::{ClusterConfig, NodeConfig, Service};
 use cygnet_config::{Problem, parse_cluster_for, vip_settings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipSettings;
-use cygnet_traffic::plan::{Fault, ListenAt, Plan, Start};
+use cygnet_traffic::plan::{Fault, ListenAt, Plan, SourceAddress};
 
 use crate::cluster::replica::Replicated;
 use crate::network::address_check::AddressCheck;
@@ -56,7 +56,7 @@ pub(crate) struct Running {
 }
 
 /// The source addresses towards all servers, by (service, server).
-pub(crate) type Sources = BTreeMap<(String, String), Result<Start, String>>;
+pub(crate) type Sources = BTreeMap<(String, String), Result<SourceAddress, String>>;
 
 /// A configuration that this node can run.
 pub(crate) struct Checked {

@@ -53,7 +53,7 @@ use cygnet_ha::consensus::authority::Authority;
 use cygnet_ha::events::{Event, EventLog, Severity};
 use cygnet_ha::vip::Role;
 use cygnet_ha::vip::driver::{Kept, Moved};
-use cygnet_traffic::proxy::Open;
+use cygnet_traffic::proxy::OpenConnection;
 use cygnet_traffic::tls::Stage;
 use openssl::pkey::PKey;
 use openssl::x509::X509;
@@ -84,7 +84,7 @@ pub(crate) struct World {
     /// The other nodes' connections.
     pub(crate) elsewhere: Vec<Result<Connections, SilentNode>>,
     /// The open connections.
-    pub(crate) open: Vec<Open>,
+    pub(crate) open: Vec<OpenConnection>,
     /// Connections that continue here although their address has moved.
     pub(crate) drains: Vec<Drain>,
     pub(crate) hooks: Vec<HookView>,
@@ -331,7 +331,7 @@ impl ConnectionsApi for FakeNode {
         self.config.name.clone()
     }
 
-    async fn connections(&self, selection: Selection) -> ApiResult<(Vec<Open>, Vec<SilentNode>)> {
+    async fn connections(&self, selection: Selection) -> ApiResult<(Vec<OpenConnection>, Vec<SilentNode>)> {
         let mut open = self.world().open.clone();
         open.retain(|one| selection.which.id.is_none_or(|id| one.id == Some(id)));
         Ok((open, Vec::new()))

@@ -9,8 +9,8 @@ use cygnet_daemon::status::{
     ConfigFacts, Facts, MemberFacts, NodeReport, QuorumFacts, ServiceFacts, SoftFacts,
 };
 use cygnet_ha::vip::{Mode, MovedView, Protocol, Role, VipView, WireView};
-use cygnet_traffic::plan::Spread;
-use cygnet_traffic::proxy::{Open, ServiceCourse};
+use cygnet_traffic::plan::Distribution;
+use cygnet_traffic::proxy::{OpenConnection, ServiceTimings};
 
 pub(crate) const NODE: &str = r#"name = "lb1"
 interface = "eth0"
@@ -232,16 +232,16 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
 }
 
 /// 100 connections that took 5 ms, and 2 that a server broke off.
-pub(crate) fn course() -> ServiceCourse {
-    let mut spread = Spread { total: Duration::from_millis(510), ..Spread::default() };
+pub(crate) fn course() -> ServiceTimings {
+    let mut spread = Distribution { total: Duration::from_millis(510), ..Distribution::default() };
     spread.counts[3] = 102;
     let [connect, first_byte, duration] = [spread.clone(), spread.clone(), spread];
     let ends = vec![("done", 100), ("server", 2)];
-    ServiceCourse { service: "web".into(), connect, first_byte, duration, ends }
+    ServiceTimings { service: "web".into(), connect, first_byte, duration, ends }
 }
 
-pub(crate) fn open((id, last, port): (u64, u8, u16)) -> Open {
-    Open {
+pub(crate) fn open((id, last, port): (u64, u8, u16)) -> OpenConnection {
+    OpenConnection {
         id: Some(id),
         client: ([192, 0, 2, last], port).into(),
         service: "web".into(),

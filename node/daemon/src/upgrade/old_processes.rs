@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::Plan;
-use cygnet_traffic::proxy::{Open, Stats, Which};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection, Stats};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
@@ -315,10 +315,10 @@ impl OldProcesses {
     /// Lists at most `limit` connections of the old processes, or `only` of one.
     pub(crate) async fn list(
         &self,
-        which: &Which,
+        which: &ConnectionFilter,
         only: Option<u32>,
         limit: usize,
-    ) -> (Vec<Open>, Vec<Missing>) {
+    ) -> (Vec<OpenConnection>, Vec<Missing>) {
         let (mut open, mut missing) = (Vec::new(), Vec::new());
         for (pid, response) in self.broadcast(only, Request::List { filter: Filter::new(which), limit }).await
         {
@@ -332,7 +332,7 @@ impl OldProcesses {
     }
 
     /// Resets connections, and returns how many there were. `only`: in this process alone.
-    pub(crate) async fn end(&self, which: &Which, only: Option<u32>) -> (usize, Vec<Missing>) {
+    pub(crate) async fn end(&self, which: &ConnectionFilter, only: Option<u32>) -> (usize, Vec<Missing>) {
         ended(self.broadcast(only, Request::End(Filter::new(which))).await)
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use cygnet_ha::time::milliseconds;
 use cygnet_traffic::plan::ServicePlan;
-use cygnet_traffic::proxy::{Open, Which};
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
@@ -58,7 +58,7 @@ pub(super) fn listener(service: &ServicePlan) -> Option<String> {
     service.addresses().next().map(|address| address.to_string())
 }
 
-/// [`Which`] on the wire.
+/// [`ConnectionFilter`] on the wire.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Filter {
     id: Option<u64>,
@@ -68,18 +68,23 @@ pub(super) struct Filter {
 }
 
 impl Filter {
-    pub(super) fn new(which: &Which) -> Self {
-        let Which { id, client, service, server } = which.clone();
+    pub(super) fn new(which: &ConnectionFilter) -> Self {
+        let ConnectionFilter { id, client, service, server } = which.clone();
         Self { id, client: client.map(|network| network.to_string()), service, server }
     }
 
-    fn which(self) -> Option<Which> {
+    fn which(self) -> Option<ConnectionFilter> {
         let Self { id, client, service, server } = self;
-        Some(Which { id, client: client.map(|network| network.parse()).transpose().ok()?, service, server })
+        Some(ConnectionFilter {
+            id,
+            client: client.map(|network| network.parse()).transpose().ok()?,
+            service,
+            server,
+        })
     }
 }
 
-/// [`Open`] on the wire.
+/// [`OpenConnection`] on the wire.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Connection {
     id: Option<u64>,
@@ -94,7 +99,7 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    fn new(open: &Open) -> Self {
+    fn new(open: &OpenConnection) -> Self {
         Self {
             id: open.id,
             client: open.client,
@@ -108,8 +113,8 @@ impl Connection {
         }
     }
 
-    pub(super) fn into_open(self, pid: u32) -> Open {
-        Open {
+    pub(super) fn into_open(self, pid: u32) -> OpenConnection {
+        OpenConnection {
             id: self.id,
             client: self.client,
             front: self.front,
@@ -189,7 +194,7 @@ fn respond(traffic: &Traffic, request: Request) -> Option<Response> {
         Request::List { filter, limit } => {
             Response::Connections(workers.list(&filter.which()?, limit).iter().map(Connection::new).collect())
         }
-        Request::End(filter) => Response::Ended(workers.end_those(&filter.which()?)),
+        Request::End(filter) => Response::Ended(workers.close_matching(&filter.which()?)),
         Request::CloseServers(upstreams) => {
             let meant = servers().filter(|(upstream, _)| upstreams.contains(upstream));
             Response::Ended(meant.map(|(_, state)| workers.close_server(&state)).sum())

@@ -40,12 +40,15 @@ fn tls_settings_are_refused_when_the_key_cannot_be_read_and_the_rest_of_a_file_c
     let (certificate, key) = (pki.path("default.crt"), pki.path("default.key"));
     let mut balancer = balancer(&format!("-E {} -K {}", certificate.display(), key.display()), folder.path());
     std::fs::remove_file(key).unwrap();
-    let answer = balancer.command("ssl_option no_tlsv1");
-    assert!(penctl_words::is_refusal(answer.as_bytes()) && answer.contains("default.key"), "{answer:?}");
+    let response = balancer.command("ssl_option no_tlsv1");
+    assert!(
+        penctl_refusals::is_refusal(response.as_bytes()) && response.contains("default.key"),
+        "{response:?}"
+    );
     let file = folder.path().join("file");
     std::fs::write(&file, "blacklist 7\nssl_option no_tlsv1\ntracking 9\n").unwrap();
-    let answer = balancer.command(&format!("include {}", file.display()));
-    assert!(penctl_words::is_refusal(answer.as_bytes()), "{answer:?}");
+    let response = balancer.command(&format!("include {}", file.display()));
+    assert!(penctl_refusals::is_refusal(response.as_bytes()), "{response:?}");
     let Pen { blacklist, tracking, tls, .. } = &balancer.pen;
     assert_eq!((*blacklist, *tracking, tls.no_tls10), (7, 9, false));
     assert_eq!(balancer.command("timeout 5"), "5\n", "later commands have nothing to do with it");

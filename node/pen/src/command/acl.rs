@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 use cygnet_config::model::{AclEntry, AclMatch};
 
-use super::{Answer, Refusal, Run, done, refuse, whole};
+use super::{Refusal, Response, Run, done, refuse, whole};
 use crate::model::{ACL_ENTRIES_MAX, ACLS, COUNTRIES};
 use crate::words::{atoi, ipv4};
 
@@ -12,7 +12,7 @@ use crate::words::{atoi, ipv4};
 const IPV6_BITS: u8 = 128;
 
 impl Run<'_> {
-    pub(super) fn acl(&mut self, args: &[&str]) -> Answer {
+    pub(super) fn acl(&mut self, args: &[&str]) -> Response {
         let [list, verb, what @ ..] = args else {
             return refuse("acl: expected acl N permit|deny ADDRESS");
         };
@@ -22,7 +22,7 @@ impl Run<'_> {
             "deny" => false,
             _ => return refuse("acl: expected permit|deny"),
         };
-        let who = self.who(what)?;
+        let who = self.acl_match(what)?;
         let entries = &mut self.pen.acls[list];
         if entries.len() >= ACL_ENTRIES_MAX {
             return refuse(format!("acl: list {list} is full; {ACL_ENTRIES_MAX} entries are the limit"));
@@ -32,7 +32,7 @@ impl Run<'_> {
         done()
     }
 
-    pub(super) fn no_acl(&mut self, args: &[&str]) -> Answer {
+    pub(super) fn no_acl(&mut self, args: &[&str]) -> Response {
         let Some(list) = args.first() else { return refuse("no acl: which list?") };
         let list = list_number("del_acl", list)?;
         self.pen.acls[list].clear();
@@ -40,7 +40,7 @@ impl Run<'_> {
         done()
     }
 
-    fn who(&self, what: &[&str]) -> Result<AclMatch, Refusal> {
+    fn acl_match(&self, what: &[&str]) -> Result<AclMatch, Refusal> {
         match what {
             [] => refuse("acl: an address is missing"),
             ["country", code, ..] => self.country(code),
@@ -67,7 +67,7 @@ impl Run<'_> {
     fn country(&self, code: &str) -> Result<AclMatch, Refusal> {
         let who = country(code)?;
         let named = self.pen.countries.as_deref();
-        if self.around.facts.has_countries() || self.around.files.countries(named).is_some() {
+        if self.environment.statistics.has_countries() || self.environment.files.countries(named).is_some() {
             return Ok(who);
         }
         let places = named.map_or_else(|| COUNTRIES.join(" or "), |file| file.display().to_string());

@@ -2,16 +2,16 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Answer, INCLUDES_DEPTH_MAX, LINES_MAX, Refusal, Run, done, line, needed, refuse};
-use crate::answers::Effect;
+use super::{INCLUDES_DEPTH_MAX, LINES_MAX, Refusal, Response, Run, done, line, needed, refuse};
+use crate::environment::Effect;
 use crate::model::LogTarget;
 use crate::write;
 
-/// Maximum length of the answers of commands in files, bytes; the rest is dropped.
+/// Maximum length of the responses of commands in files, bytes; the rest is dropped.
 const PRINTED_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 impl Run<'_> {
-    pub(super) fn files(&mut self, word: &str, args: &[&str]) -> Answer {
+    pub(super) fn files(&mut self, word: &str, args: &[&str]) -> Response {
         match word {
             "exit" => self.exit(),
             "include" => {
@@ -36,39 +36,39 @@ impl Run<'_> {
         }
     }
 
-    fn exit(&mut self) -> Answer {
+    fn exit(&mut self) -> Response {
         if !self.pen.exit_enabled {
-            let answer = "Exit is not enabled; restart with -X flag\n";
-            return Err(Refusal::Pens(answer.to_owned()));
+            let response = "Exit is not enabled; restart with -X flag\n";
+            return Err(Refusal::Pens(response.to_owned()));
         }
         self.effects.push(Effect::Exit);
         done()
     }
 
-    fn write(&mut self, args: &[&str]) -> Answer {
+    fn write(&mut self, args: &[&str]) -> Response {
         let file = args.first().map(PathBuf::from).or_else(|| self.pen.config_file.clone());
         let Some(file) = file else { return refuse("write: no file") };
-        let text = write::file(self.pen, &file, &self.around.facts.local_time());
-        match self.around.files.write(&file, text.as_bytes()) {
+        let text = write::file(self.pen, &file, &self.environment.statistics.local_time());
+        match self.environment.files.write(&file, text.as_bytes()) {
             Ok(()) => done(),
             Err(error) => refuse(format!("Can't open file '{}': {error}", file.display())),
         }
     }
 
-    fn include(&mut self, file: &Path) -> Answer {
+    fn include(&mut self, file: &Path) -> Response {
         match self.file(file)? {
             0 => done(),
             wrong => refuse(format!("include: {wrong} wrong lines in {}", file.display())),
         }
     }
 
-    /// Runs the commands in a file. Answers are collected, and refusals are reported with their line. Returns
-    /// the number of refusals.
+    /// Runs the commands in a file. Responses are collected, and refusals are reported with their line
+    /// number. Returns the number of refusals.
     pub(super) fn file(&mut self, file: &Path) -> Result<usize, Refusal> {
         if self.depth >= INCLUDES_DEPTH_MAX {
             return refuse(format!("include: files are nested deeper than {INCLUDES_DEPTH_MAX}"));
         }
-        let text = match self.around.files.read(file) {
+        let text = match self.environment.files.read(file) {
             Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
             Err(error) => {
                 let why = format!("Can't read config file '{}'", file.display());
@@ -91,14 +91,14 @@ impl Run<'_> {
                 return refuse(why);
             }
             match self.line(line) {
-                Ok(answer) | Err(Refusal::Pens(answer)) => {
-                    if self.printed.len() + answer.len() <= PRINTED_BYTES_MAX {
-                        self.printed.push_str(&answer);
+                Ok(response) | Err(Refusal::Pens(response)) => {
+                    if self.printed.len() + response.len() <= PRINTED_BYTES_MAX {
+                        self.printed.push_str(&response);
                     }
                 }
                 Err(Refusal::Ours(why)) => {
                     wrong += 1;
-                    self.tell(format!("{}:{}: {why}", file.display(), at + 1));
+                    self.report(format!("{}:{}: {why}", file.display(), at + 1));
                 }
             }
         }

@@ -1,7 +1,7 @@
 //! `server N …`.
 
-use super::{Answer, Refusal, Run, done, refuse, whole};
-use crate::answers::Effect;
+use super::{Refusal, Response, Run, done, refuse, whole};
+use crate::environment::Effect;
 use crate::model::{Host, SLOTS_MAX, ServerId, Slot};
 use crate::words::number;
 
@@ -11,7 +11,7 @@ const UNSET_WORD: &str = "(unknown";
 impl Run<'_> {
     /// Sets any number of pairs in any order. As in Pen, pairs before a wrong one take effect, unknown keys
     /// are skipped, and an invalid address ends the command.
-    pub(super) fn server(&mut self, args: &[&str]) -> Answer {
+    pub(super) fn server(&mut self, args: &[&str]) -> Response {
         let Some((slot, pairs)) = args.split_first() else { return refuse("server: which one?") };
         let given = whole("server", slot)?;
         let Some(slot) = usize::try_from(given).ok().filter(|slot| *slot < SLOTS_MAX) else {
@@ -73,14 +73,14 @@ impl Run<'_> {
     }
 
     fn host(&self, word: &str) -> Result<Host, Refusal> {
-        let found = Host::find(word, self.around.names);
+        let found = Host::find(word, self.environment.names);
         found.map_or_else(|| refuse(format!("server: unknown or invalid address [{word}]")), Ok)
     }
 
     fn port(&self, word: &str) -> Option<u16> {
         match number(word) {
             Some(port) => u16::try_from(port).ok(),
-            None => self.around.names.port(word, self.pen.transport),
+            None => self.environment.names.port(word, self.pen.transport),
         }
     }
 }

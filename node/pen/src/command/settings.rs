@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use cygnet_config::model::FastClose;
 
-use super::{Answer, Refusal, Run, done, line, needed, refuse, whole};
-use crate::answers::Effect;
+use super::{Refusal, Response, Run, done, line, needed, refuse, whole};
+use crate::environment::Effect;
 use crate::model::{ACLS, CLIENTS_MAX, CONNECTIONS_MAX, Events, Pen, listen_address};
 
 impl Run<'_> {
-    pub(super) fn setting(&mut self, word: &str, args: &[&str]) -> Answer {
+    pub(super) fn setting(&mut self, word: &str, args: &[&str]) -> Response {
         match word {
             "blacklist" | "debug" | "timeout" | "tracking" => self.number(word, args),
             "client_acl" | "control_acl" | "tarpit_acl" => self.list(word, args),
@@ -37,16 +37,16 @@ impl Run<'_> {
 
     /// Direct server return needs privileges that are given up at the start, so it cannot be enabled
     /// afterwards. The configuration file may repeat the setting when it is read again.
-    fn direct(&mut self, args: &[&str]) -> Answer {
+    fn direct(&mut self, args: &[&str]) -> Response {
         let interface = needed("dsr_if", args)?;
-        if self.around.facts.is_running() && self.pen.dsr_if.as_deref() != Some(interface) {
+        if self.environment.statistics.is_running() && self.pen.dsr_if.as_deref() != Some(interface) {
             return refuse("dsr_if: only at the start, with -O or in the file of -F");
         }
         self.pen.dsr_if = Some(interface.to_owned());
         done()
     }
 
-    fn number(&mut self, word: &str, args: &[&str]) -> Answer {
+    fn number(&mut self, word: &str, args: &[&str]) -> Response {
         let value = match word {
             "blacklist" => &mut self.pen.blacklist,
             "debug" => &mut self.pen.debug,
@@ -60,7 +60,7 @@ impl Run<'_> {
         Ok(line(*value))
     }
 
-    fn list(&mut self, word: &str, args: &[&str]) -> Answer {
+    fn list(&mut self, word: &str, args: &[&str]) -> Response {
         if let Some(given) = args.first() {
             let given = whole(word, given)?;
             let list = usize::try_from(given).ok().filter(|list| *list < ACLS).unwrap_or(0);
@@ -82,7 +82,7 @@ impl Run<'_> {
         }
     }
 
-    fn limit(&mut self, word: &str, args: &[&str]) -> Answer {
+    fn limit(&mut self, word: &str, args: &[&str]) -> Response {
         let given = args.first().map(|given| whole(word, given)).transpose()?;
         self.changed |= given.is_some();
         let pen = &mut *self.pen;
@@ -107,14 +107,15 @@ impl Run<'_> {
         }
     }
 
-    fn events(&mut self, events: Events) -> Answer {
+    fn events(&mut self, events: Events) -> Response {
         self.pen.events = events;
         done()
     }
 
-    fn listen(&mut self, args: &[&str]) -> Answer {
+    fn listen(&mut self, args: &[&str]) -> Response {
         if let Some(words) = args.first() {
-            match listen_address(words, self.pen.transport, self.pen.dsr_if.is_some(), self.around.names) {
+            match listen_address(words, self.pen.transport, self.pen.dsr_if.is_some(), self.environment.names)
+            {
                 Ok(endpoint) => self.pen.listen = Some(endpoint),
                 Err(why) => return refuse(format!("listen: {why}")),
             }
@@ -127,9 +128,9 @@ impl Run<'_> {
         Ok(line(self.pen.listen_words.as_deref().unwrap_or_default()))
     }
 
-    fn source(&mut self, args: &[&str]) -> Answer {
+    fn source(&mut self, args: &[&str]) -> Response {
         let word = needed("source", args)?;
-        self.pen.source = self.around.names.address(word);
+        self.pen.source = self.environment.names.address(word);
         self.changed = true;
         match self.pen.source {
             Some(_) => done(),
@@ -137,10 +138,10 @@ impl Run<'_> {
         }
     }
 
-    fn fast_close(&mut self, args: &[&str]) -> Answer {
+    fn fast_close(&mut self, args: &[&str]) -> Response {
         let Some(word) = args.first() else {
-            let answer = "do_cmd: ignoring tcp_fastclose without argument\n";
-            return Err(Refusal::Pens(answer.to_owned()));
+            let response = "do_cmd: ignoring tcp_fastclose without argument\n";
+            return Err(Refusal::Pens(response.to_owned()));
         };
         self.changed = true;
         let (side, known) = match *word {
@@ -157,7 +158,7 @@ impl Run<'_> {
         }
     }
 
-    fn tls(&mut self, word: &str, args: &[&str]) -> Answer {
+    fn tls(&mut self, word: &str, args: &[&str]) -> Response {
         let value = needed(word, args)?;
         let tls = &mut self.pen.tls;
         match word {

@@ -7,7 +7,7 @@ use crate::{LogTarget, ServerId};
 fn effects(lines: &[&str]) -> Vec<Effect> {
     let world = World::default().with_file("/file", "blacklist 5\nnonsense\nserver 1 max x\nblacklist\n");
     let mut pen = Pen { exit_enabled: true, conn_max: 500, ..Pen::default() };
-    lines.iter().flat_map(|line| pen.command(line, world.around()).effects).collect()
+    lines.iter().flat_map(|line| pen.command(line, world.environment()).effects).collect()
 }
 
 #[test]
@@ -42,8 +42,8 @@ fn effects_are_those_of_the_command() {
 fn a_listener_that_cannot_be_is_refused_and_the_old_one_stays() {
     let world = World::default();
     let mut pen = Pen { listen_words: Some("8000".to_owned()), ..Pen::default() };
-    let outcome = pen.command("listen 127.0.0.1:99999", world.around());
-    assert_eq!(outcome.answer, "error: listen: Port 99999 out of range\n");
+    let outcome = pen.command("listen 127.0.0.1:99999", world.environment());
+    assert_eq!(outcome.response, "error: listen: Port 99999 out of range\n");
     assert_eq!((outcome.effects, pen.listen_words.as_deref()), (vec![], Some("8000")));
 }
 
@@ -51,12 +51,12 @@ fn a_listener_that_cannot_be_is_refused_and_the_old_one_stays() {
 fn direct_server_return_is_refused_once_it_is_too_late_and_may_be_said_again() {
     let mut pen = Pen::default();
     let early = World::default();
-    assert_eq!(pen.command("dsr_if eth0", early.around()).answer, "");
+    assert_eq!(pen.command("dsr_if eth0", early.environment()).response, "");
     let late = World { is_running: true, ..World::default() };
-    let refused = pen.command("dsr_if eth1", late.around());
-    assert_eq!(refused.answer, "error: dsr_if: only at the start, with -O or in the file of -F\n");
+    let refused = pen.command("dsr_if eth1", late.environment());
+    assert_eq!(refused.response, "error: dsr_if: only at the start, with -O or in the file of -F\n");
     assert_eq!(pen.dsr_if.as_deref(), Some("eth0"));
-    let again = pen.command("dsr_if eth0", late.around()).answer;
+    let again = pen.command("dsr_if eth0", late.environment()).response;
     assert_eq!(again, "", "a file that is read again says it again");
 }
 
@@ -69,22 +69,22 @@ fn what_an_included_file_says_goes_to_our_stdout_and_its_errors_have_a_place() {
     ];
     assert_eq!(effects(&["include /file"]), expected);
     let world = World::default().with_file("/file", "blacklist x\n");
-    let outcome = Pen::default().command("include /file", world.around());
-    assert_eq!(outcome.answer, "error: include: 1 wrong lines in /file\n");
+    let outcome = Pen::default().command("include /file", world.environment());
+    assert_eq!(outcome.response, "error: include: 1 wrong lines in /file\n");
 }
 
 #[test]
 fn only_the_first_line_counts_and_only_spaces_part_words() {
     let world = World::default();
     let mut pen = Pen::default();
-    let mut answer = |line: &str| pen.command(line, world.around()).answer;
-    assert_eq!(answer("  blacklist   7 8\r\nblacklist 9\n"), "7\n");
-    assert_eq!(answer("blacklist \t8"), "8\n");
-    assert_eq!(answer("\tblacklist"), "do_cmd: ignoring command starting with '\tblacklist'\n");
-    assert_eq!(answer("# blacklist 9"), "");
-    assert_eq!(answer(""), "");
-    assert_eq!(answer("\nblacklist 9"), "");
-    assert_eq!(answer("blacklist"), "8\n");
+    let mut response = |line: &str| pen.command(line, world.environment()).response;
+    assert_eq!(response("  blacklist   7 8\r\nblacklist 9\n"), "7\n");
+    assert_eq!(response("blacklist \t8"), "8\n");
+    assert_eq!(response("\tblacklist"), "do_cmd: ignoring command starting with '\tblacklist'\n");
+    assert_eq!(response("# blacklist 9"), "");
+    assert_eq!(response(""), "");
+    assert_eq!(response("\nblacklist 9"), "");
+    assert_eq!(response("blacklist"), "8\n");
 }
 
 #[test]
@@ -107,9 +107,9 @@ fn a_switch_changes_only_itself() {
         "weight",
     ];
     for switch in switches {
-        pen.command(switch, world.around());
+        pen.command(switch, world.environment());
         assert_ne!(pen, before, "{switch}");
-        pen.command(&format!("no {switch}"), world.around());
+        pen.command(&format!("no {switch}"), world.environment());
         assert_eq!(pen, before, "no {switch}");
     }
 }

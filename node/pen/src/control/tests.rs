@@ -19,8 +19,8 @@ async fn echoing() -> Fixture {
     answering(|line| line.chars().rev().collect()).await
 }
 
-/// A control socket with these answers.
-async fn answering(mut answer: impl FnMut(&str) -> String + Send + 'static) -> Fixture {
+/// A control socket with these responses.
+async fn answering(mut response: impl FnMut(&str) -> String + Send + 'static) -> Fixture {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ctl");
     let mut control = Control::new(Some(bind(&Endpoint::Unix(path.clone())).unwrap())).unwrap();
@@ -32,7 +32,7 @@ async fn answering(mut answer: impl FnMut(&str) -> String + Send + 'static) -> F
                     control.serve(stream);
                 }
                 ControlEvent::Request(request) => {
-                    let _ = request.reply.send(answer(&request.line));
+                    let _ = request.reply.send(response(&request.line));
                 }
             }
         }
@@ -43,9 +43,9 @@ async fn answering(mut answer: impl FnMut(&str) -> String + Send + 'static) -> F
 async fn ask(path: &Path, command: &[u8]) -> String {
     let mut stream = UnixStream::connect(path).await.unwrap();
     stream.write_all(command).await.unwrap();
-    let mut answer = String::new();
-    timeout(LIMIT, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
-    answer
+    let mut response = String::new();
+    timeout(LIMIT, stream.read_to_string(&mut response)).await.unwrap().unwrap();
+    response
 }
 
 #[tokio::test]
@@ -60,10 +60,10 @@ async fn a_connection_is_one_line_and_one_answer() {
 #[tokio::test]
 async fn a_command_that_is_too_long_is_refused_and_not_cut() {
     let mut pen = Pen::default();
-    let fixture = answering(move |line| pen.command(line, World::default().around()).answer).await;
+    let fixture = answering(move |line| pen.command(line, World::default().environment()).response).await;
     let long = format!("{:<1$}", "blacklist 7", LINE_BYTES_MAX + 1);
-    let answer = ask(&fixture.path, long.as_bytes()).await;
-    assert!(answer.starts_with("error: "), "{answer:?}");
+    let response = ask(&fixture.path, long.as_bytes()).await;
+    assert!(response.starts_with("error: "), "{response:?}");
 }
 
 #[tokio::test]
@@ -74,9 +74,9 @@ async fn a_command_in_pieces_is_one_command() {
         stream.write_all(piece.as_bytes()).await.unwrap();
         tokio::task::yield_now().await;
     }
-    let mut answer = String::new();
-    timeout(LIMIT, stream.read_to_string(&mut answer)).await.unwrap().unwrap();
-    assert_eq!(answer, "cba");
+    let mut response = String::new();
+    timeout(LIMIT, stream.read_to_string(&mut response)).await.unwrap().unwrap();
+    assert_eq!(response, "cba");
 }
 
 #[tokio::test]
@@ -91,7 +91,7 @@ async fn silent_clients_neither_stop_others_nor_keep_their_place() {
     // The first ones were closed to make room.
     let mut nothing = [0; 1];
     assert_eq!(timeout(LIMIT, silent[0].read(&mut nothing)).await.unwrap().unwrap_or(0), 0);
-    assert!(begun.elapsed() < READ_PATIENCE);
+    assert!(begun.elapsed() < READ_TIMEOUT);
 }
 
 #[tokio::test]

@@ -8,8 +8,8 @@ fn pen(lines: &[&str]) -> Pen {
     let world = World::default();
     let mut pen = Pen::default();
     for line in lines {
-        let outcome = pen.command(line, world.around());
-        assert!(!outcome.answer.starts_with("error"), "{line}: {}", outcome.answer);
+        let outcome = pen.command(line, world.environment());
+        assert!(!outcome.response.starts_with("error"), "{line}: {}", outcome.response);
     }
     pen
 }
@@ -72,10 +72,10 @@ fn a_list_out_of_range_and_a_negative_limit_let_nobody_pass() {
     ]);
     let config = pen.config();
     let acls: Vec<_> = config.services[0].servers.iter().map(|server| server.acl.as_deref()).collect();
-    assert_eq!(acls, [Some(NOBODY), Some(NOBODY), Some("3"), None]);
+    assert_eq!(acls, [Some(DENY_ALL), Some(DENY_ALL), Some("3"), None]);
     assert_eq!(config.services[0].clients.as_deref(), Some("3"));
     let names: Vec<_> = config.acls.iter().map(|list| list.name.as_str()).collect();
-    assert_eq!(names, ["3", NOBODY]);
+    assert_eq!(names, ["3", DENY_ALL]);
     assert!(config.acls[1].entries.iter().all(|entry| !entry.permit));
 }
 

@@ -37,7 +37,7 @@ proptest! {
         let world = World::default();
         let mut pen = started("-F /file 8000 127.0.0.1:80", &world);
         for line in &lines {
-            let outcome = pen.command(line, world.around());
+            let outcome = pen.command(line, world.environment());
             let applies = outcome.effects.iter().filter(|effect| **effect == Effect::Apply).count();
             prop_assert!(applies <= 1);
         }
@@ -47,9 +47,9 @@ proptest! {
         // The resulting state can be shown, written, and passed to the data path.
         prop_assert!(!pen.config().services.is_empty());
         prop_assert!(!pen.to_config().config.services.is_empty());
-        answer(&mut pen, "web_stats /stats", &world);
+        response(&mut pen, "web_stats /stats", &world);
         for command in ["status", "servers", "mode", "write /written"] {
-            answer(&mut pen, command, &world);
+            response(&mut pen, command, &world);
         }
     }
 
@@ -66,7 +66,7 @@ proptest! {
     fn no_bytes_panic(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
         let world = World::default();
         let mut pen = started("8000", &world);
-        answer(&mut pen, &String::from_utf8_lossy(crate::first_line(&bytes)), &world);
+        response(&mut pen, &String::from_utf8_lossy(crate::first_line(&bytes)), &world);
     }
 
     #[test]
@@ -74,13 +74,13 @@ proptest! {
         let world = World::default();
         let mut pen = started("-F /first 127.0.0.1:8000 127.0.0.1:80", &world);
         for line in &lines {
-            answer(&mut pen, line, &world);
+            response(&mut pen, line, &world);
         }
         pen.listen_words = Some("127.0.0.1:8000".to_owned());
         (pen.clients_max, pen.conn_max) = (2048, 500);
-        answer(&mut pen, "write /first", &world);
+        response(&mut pen, "write /first", &world);
         let mut again = started("-F /first 127.0.0.1:8000", &world);
-        answer(&mut again, "write /second", &world);
+        response(&mut again, "write /second", &world);
         let second = world.file("/second").replace("/second", "/first");
         prop_assert_eq!(second, world.file("/first"));
     }
@@ -90,8 +90,8 @@ proptest! {
 fn files_that_include_themselves_come_to_an_end() {
     let world = World::default().with_file("/loop", &"include /loop\nblacklist 5\n".repeat(50));
     let mut pen = started("8000", &world);
-    let outcome = pen.command("include /loop", world.around());
-    assert!(outcome.answer.starts_with("error: "), "{}", outcome.answer);
+    let outcome = pen.command("include /loop", world.environment());
+    assert!(outcome.response.starts_with("error: "), "{}", outcome.response);
     assert!(outcome.effects.len() < 2000, "{} effects", outcome.effects.len());
 }
 
@@ -100,7 +100,7 @@ fn a_line_that_is_too_long_is_refused() {
     let world = World::default();
     let mut pen = started("8000", &world);
     let long = format!("blacklist {}", "7".repeat(LINE_BYTES_MAX));
-    assert!(answer(&mut pen, &long, &world).starts_with("error: a command of "));
+    assert!(response(&mut pen, &long, &world).starts_with("error: a command of "));
     assert_eq!(pen.blacklist, 30);
 }
 
@@ -109,7 +109,7 @@ fn a_table_that_would_take_all_memory_is_refused() {
     let world = World::default();
     let mut pen = started("8000", &world);
     for line in ["server 2000000000 max 1", "clients_max 2000000000", "conn_max 2000000000"] {
-        assert!(answer(&mut pen, line, &world).starts_with("error: "), "{line}");
+        assert!(response(&mut pen, line, &world).starts_with("error: "), "{line}");
     }
     assert!(pen.servers.is_empty());
 }

@@ -1,11 +1,11 @@
-//! `commands.txt` has the answers of Pen 0.34.1, line by line, and ours where they differ.
+//! `commands.txt` has the responses of Pen 0.34.1, line by line, and ours where they differ.
 //!
-//! `= OPTIONS` starts a balancer, and `> COMMAND` sends it a command. `|` is a line of Pen's answer, and `~`
+//! `= OPTIONS` starts a balancer, and `> COMMAND` sends it a command. `|` is a line of Pen's response, and `~`
 //! a last line without its newline. `!` and `?` are the same for our answer, if it differs; the `#` above
 //! explains why.
 
 use super::*;
-use crate::penctl_words;
+use crate::penctl_refusals;
 
 pub(super) const TABLE: &str = include_str!("commands.txt");
 
@@ -63,10 +63,10 @@ fn every_command_is_answered_as_pen_does_or_for_a_reason_otherwise() {
         let mut pen = started(&format!("-f -u root -C /run/pen.ctl {options}"), &before);
         let world = World { is_running: true, ..before };
         for row in rows {
-            let answer = answer(&mut pen, &row.command, &world);
+            let response = response(&mut pen, &row.command, &world);
             let expected = filled_in(row.ours.as_ref().unwrap_or(&row.pens));
-            if answer != expected {
-                wrong.push(format!("> {}\n{answer}instead of\n{expected}", row.command));
+            if response != expected {
+                wrong.push(format!("> {}\n{response}instead of\n{expected}", row.command));
             }
             if row.ours.is_some() && !row.reason {
                 wrong.push(format!("> {}: no reason for our own answer", row.command));
@@ -84,7 +84,7 @@ fn an_answer_of_our_own_is_one_that_penctl_fails_on_or_a_value() {
         for row in rows {
             let Some(ours) = row.ours else { continue };
             let value = row.command.starts_with("log ") || row.command.starts_with("servers");
-            assert!(value || penctl_words::is_refusal(ours.as_bytes()), "{}: {ours}", row.command);
+            assert!(value || penctl_refusals::is_refusal(ours.as_bytes()), "{}: {ours}", row.command);
         }
     }
 }

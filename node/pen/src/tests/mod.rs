@@ -1,4 +1,4 @@
-//! Compares the whole pure part with the answers of Pen 0.34.1.
+//! Compares the whole pure part with the responses of Pen 0.34.1.
 
 mod any_input;
 mod commands;
@@ -16,8 +16,8 @@ fn arguments(line: &str) -> Vec<String> {
 }
 
 fn parse(arguments: &[String], world: &World) -> Result<Start, Stop> {
-    match options::parse("pen", arguments, world.around()) {
-        Parsed::Start(start) => start.finish(world.around()),
+    match options::parse("pen", arguments, world.environment()) {
+        Parsed::Start(start) => start.finish(world.environment()),
         Parsed::Stop(stop) => Err(stop),
     }
 }
@@ -27,6 +27,6 @@ pub(super) fn started(line: &str, world: &World) -> Pen {
     parse(&arguments(line), world).unwrap_or_else(|stop| panic!("{line}: {stop:?}")).pen
 }
 
-fn answer(pen: &mut Pen, line: &str, world: &World) -> String {
-    pen.command(line, world.around()).answer
+fn response(pen: &mut Pen, line: &str, world: &World) -> String {
+    pen.command(line, world.environment()).response
 }

@@ -4,12 +4,12 @@ use std::net::IpAddr;
 
 use super::*;
 use crate::fixture::NOW;
-use crate::{ClientFigures, ConnectionFigures, ServerFigures, pages};
+use crate::{ClientStats, ConnectionStats, ServerStats, pages};
 
 /// Two servers, three clients, two current connections and two that have ended.
 fn busy() -> (Pen, World) {
-    let server = |blacklisted_at| ServerFigures { connections: 1, sent: 42, received: 56, blacklisted_at };
-    let client = |slot: usize, address: &str, server, connects: u64| ClientFigures {
+    let server = |blacklisted_at| ServerStats { connections: 1, sent: 42, received: 56, blacklisted_at };
+    let client = |slot: usize, address: &str, server, connects: u64| ClientStats {
         slot,
         address: address.parse::<IpAddr>().expect("an address"),
         last_used: NOW - 1,
@@ -18,7 +18,7 @@ fn busy() -> (Pen, World) {
         sent: 28 * connects,
         received: 21 * connects,
     };
-    let connection = |number, client_fd, server_fd, client, server| ConnectionFigures {
+    let connection = |number, client_fd, server_fd, client, server| ConnectionStats {
         number,
         state: 2,
         client_fd,
@@ -49,7 +49,7 @@ fn busy() -> (Pen, World) {
 fn the_html_page_is_pens_to_the_byte() {
     let (mut pen, world) = busy();
     let page = include_str!("status.html");
-    assert_eq!(answer(&mut pen, "status", &world), page);
+    assert_eq!(response(&mut pen, "status", &world), page);
     assert_eq!(world.file("/stats"), page, "the file is the page");
 }
 
@@ -81,7 +81,7 @@ fn clients_servers_and_connections_are_shown_as_pen_shows_them() {
         ("socket -1", "Socket -1 belongs to connection -1\n"),
     ];
     for (command, expected) in cases {
-        assert_eq!(answer(&mut pen, command, &world), expected, "{command}");
+        assert_eq!(response(&mut pen, command, &world), expected, "{command}");
     }
 }
 
@@ -108,7 +108,7 @@ fn the_text_is_pens_but_for_the_clients_where_pen_shows_garbage() {
 #[test]
 fn a_page_cannot_be_bent_by_the_path_of_a_server() {
     let (mut pen, world) = busy();
-    answer(&mut pen, "server 0 address /<script>&", &world);
+    response(&mut pen, "server 0 address /<script>&", &world);
     let page = pages::html(&pen, &world);
     assert!(page.contains("<td>/&lt;script&gt;&amp;</td>"), "{page}");
 }

@@ -180,7 +180,7 @@ fn service_names_are_looked_up_for_the_transport_that_is_served() {
     let world = World::default();
     let mut pen = started("-U 127.0.0.1:ntp 127.0.0.1:ntp", &world);
     assert_eq!(pen.listen, Some(Endpoint::Inet("127.0.0.1:123".parse().expect("an address"))));
-    assert_eq!(answer(&mut pen, "server 1 address 127.0.0.1 port ntp", &world), "");
+    assert_eq!(response(&mut pen, "server 1 address 127.0.0.1 port ntp", &world), "");
     assert_eq!(pen.servers.iter().map(|slot| slot.port).collect::<Vec<_>>(), [123, 123]);
     assert_eq!(stop("127.0.0.1:ntp").err, "Port 0 out of range\n");
 }

@@ -73,10 +73,10 @@ fn the_file_is_pens_to_the_byte() {
         &world,
     );
     for line in COMMANDS.lines() {
-        let answer = answer(&mut pen, line, &world);
-        assert!(!answer.starts_with("error"), "{line}: {answer}");
+        let response = response(&mut pen, line, &world);
+        assert!(!response.starts_with("error"), "{line}: {response}");
     }
-    assert_eq!(answer(&mut pen, "write /run/lab/w1", &world), "");
+    assert_eq!(response(&mut pen, "write /run/lab/w1", &world), "");
     assert_eq!(world.file("/run/lab/w1"), PENS);
 }
 
@@ -86,7 +86,7 @@ fn every_option_that_is_saved_stands_in_the_comment() {
     let line = "-U -f -X -c 3000 -e 127.0.0.1:7 -B 127.0.0.1:9:1 -j /j -p /p -u u -x 7 -F /f 127.0.0.1:8000";
     let world = world.with_file("/f", "");
     let mut pen = started(line, &world);
-    answer(&mut pen, "write", &world);
+    response(&mut pen, "write", &world);
     let expected = "# pen -U -f -X -c 3000 -e 127.0.0.1:7 -B 127.0.0.1:9:1 -j '/j' -p '/p' -u 'u' -x 7 -F '/f' -C (null) \
         127.0.0.1:8000";
     assert_eq!(world.file("/f").lines().nth(1), Some(expected));
@@ -96,7 +96,7 @@ fn every_option_that_is_saved_stands_in_the_comment() {
 fn again(first: &str, world: World) -> String {
     let world = world.with_file("/first", first);
     let mut pen = started("-f -F /first 127.0.0.1:8000", &world);
-    answer(&mut pen, "write /second", &world);
+    response(&mut pen, "write /second", &world);
     world.file("/second").replace("/second", "/first")
 }
 
@@ -125,9 +125,9 @@ web_stats /stats.html
 prio
 hash";
     for line in more.lines() {
-        answer(&mut pen, line, &world);
+        response(&mut pen, line, &world);
     }
-    answer(&mut pen, "write /first", &world);
+    response(&mut pen, "write /first", &world);
     let first = world.file("/first");
     assert_eq!(again(&first, world), first);
 }
@@ -136,8 +136,8 @@ hash";
 fn a_slot_that_has_only_a_weight_and_a_priority_is_written_as_empty_where_neither_counts() {
     let world = World::default();
     let mut pen = started("-f -F /first 127.0.0.1:8000 127.0.0.1:8001", &World::default());
-    answer(&mut pen, "server 1 weight 1 prio 1", &world);
-    answer(&mut pen, "write /first", &world);
+    response(&mut pen, "server 1 weight 1 prio 1", &world);
+    response(&mut pen, "write /first", &world);
     let first = world.file("/first");
     assert_eq!(again(&first, world), first);
 }
@@ -146,9 +146,9 @@ fn a_slot_that_has_only_a_weight_and_a_priority_is_written_as_empty_where_neithe
 fn pens_own_file_is_read_without_complaint() {
     let world = World::default().with_file("/pens", PENS);
     let mut pen = Pen { config_file: Some("/pens".into()), ..Pen::default() };
-    let outcome = pen.read_configuration(world.around());
+    let outcome = pen.read_configuration(world.environment());
     // Commands like `client_acl 3` answer with their value, as always.
-    assert_eq!(outcome.answer, "30\n3\n0\n0\n3\n20\n/run/lab/st2\n");
+    assert_eq!(outcome.response, "30\n3\n0\n0\n3\n20\n/run/lab/st2\n");
     assert!(outcome.effects.iter().all(|effect| !matches!(effect, crate::Effect::Message(_))));
     assert_eq!(pen.servers.len(), 4);
 }

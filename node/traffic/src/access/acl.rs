@@ -24,13 +24,13 @@ pub struct AccessList {
     v4: Vec<Masked<u32>>,
     v6: Vec<Masked<u128>>,
     /// Sorted; each country once, with the first entry that names it.
-    places: Vec<([u8; 2], u32)>,
-    /// The lowest index in `places`.
-    first_place: u32,
+    country_entries: Vec<([u8; 2], u32)>,
+    /// The lowest index in `country_entries`.
+    first_country_entry: u32,
     countries: Option<Arc<Countries>>,
     /// Whether each entry permits.
     permits: Vec<bool>,
-    /// What applies when no entry matches.
+    /// Whether a client that matches no entry is permitted.
     otherwise: bool,
 }
 
@@ -48,10 +48,10 @@ struct Masked<Address> {
 const NONE: u32 = u32::MAX;
 
 impl AccessList {
-    /// Compiles a configured list. Without `countries`, entries that name one match nobody.
+    /// Compiles a configured list. Without a database in `countries`, entries with a country never match.
     #[must_use]
     pub fn new(acl: &Acl, countries: Option<&Arc<Countries>>) -> Self {
-        let (mut v4, mut v6, mut places) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut v4, mut v6, mut country_entries) = (Vec::new(), Vec::new(), Vec::new());
         for (entry, index) in acl.entries.iter().zip(0..NONE) {
             match entry.who {
                 AclMatch::V4 { address, mask } => v4.push((mask.to_bits(), address.to_bits(), index)),
@@ -59,15 +59,15 @@ impl AccessList {
                     let mask = u128::MAX.checked_shl(128 - u32::from(prefix.min(128))).unwrap_or(0);
                     v6.push((mask, address.to_bits() & mask, index));
                 }
-                AclMatch::Country(code) => places.push((code, index)),
+                AclMatch::Country(code) => country_entries.push((code, index)),
             }
         }
         Self {
-            // An IPv4 entry with address bits outside its mask matches nobody.
+            // An IPv4 entry with address bits outside its mask never matches.
             v4: by_mask(v4.into_iter().filter(|(mask, address, _)| address & mask == *address).collect()),
             v6: by_mask(v6),
-            first_place: places.iter().map(|(_, index)| *index).min().unwrap_or(NONE),
-            places: each_once(places),
+            first_country_entry: country_entries.iter().map(|(_, index)| *index).min().unwrap_or(NONE),
+            country_entries: each_once(country_entries),
             countries: countries.map(Arc::clone),
             permits: acl.entries.iter().map(|entry| entry.permit).collect(),
             otherwise: acl.entries.last().is_none_or(|entry| !entry.permit),
@@ -81,12 +81,12 @@ impl Permits for AccessList {
             IpAddr::V4(address) => first_fit(&self.v4, |mask| address.to_bits() & mask),
             IpAddr::V6(address) => first_fit(&self.v6, |mask| address.to_bits() & mask),
         };
-        if self.first_place < best
+        if self.first_country_entry < best
             && let Some(countries) = &self.countries
             && let Some(country) = countries.country(client)
-            && let Ok(found) = self.places.binary_search_by_key(&country, |(code, _)| *code)
+            && let Ok(found) = self.country_entries.binary_search_by_key(&country, |(code, _)| *code)
         {
-            best = best.min(self.places[found].1);
+            best = best.min(self.country_entries[found].1);
         }
         self.permits.get(best as usize).copied().unwrap_or(self.otherwise)
     }

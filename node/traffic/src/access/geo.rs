@@ -18,9 +18,9 @@ use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader, WithinOptions
 const FILE_MAX: u64 = 1024 * 1024 * 1024;
 /// How many networks at its beginning may be without a country until a database counts as one of another
 /// kind.
-const NETWORKS_LOOKED_AT: usize = 10_000;
-/// The places of the two letters: in the databases of MaxMind and DB-IP, in IPinfo's today, and in its older
-/// ones. `country` is the code in one of them, and a name or a map in another.
+const NETWORKS_SAMPLED: usize = 10_000;
+/// The paths to the two-letter country code: in the databases of MaxMind and DB-IP, in IPinfo's current ones,
+/// and in its older ones. `country` is the code in one format, and a name or a map in another.
 const CODES: [&[PathElement<'static>]; 3] = [
     &[PathElement::Key("country"), PathElement::Key("iso_code")],
     &[PathElement::Key("country_code")],
@@ -32,12 +32,12 @@ pub struct Countries {
     file: PathBuf,
     /// The database that was read last; empty until the file could be used.
     reader: ArcSwapOption<Reader<Vec<u8>>>,
-    looked: Mutex<Looked>,
+    file_state: Mutex<FileState>,
 }
 
 /// The result of the last check of the file.
 #[derive(Clone, Default)]
-struct Looked {
+struct FileState {
     /// The file's length and time of change, to notice a new one.
     version: Option<(u64, SystemTime)>,
     problem: Option<GeoError>,
@@ -54,7 +54,7 @@ pub enum GeoError {
 }
 
 impl GeoError {
-    /// What is wrong with which file.
+    /// The error message, with the file's name.
     #[must_use]
     pub fn what(&self) -> String {
         match self {
@@ -65,7 +65,7 @@ impl GeoError {
         }
     }
 
-    /// What to do about it.
+    /// The remedy for the administrator.
     #[must_use]
     pub fn remedy(&self) -> &'static str {
         match self {
@@ -84,7 +84,7 @@ impl Countries {
     /// The database in `file`, which [`Countries::refresh`] reads. Before that no address is in any country.
     #[must_use]
     pub fn of(file: impl Into<PathBuf>) -> Self {
-        Self { file: file.into(), reader: ArcSwapOption::empty(), looked: Mutex::default() }
+        Self { file: file.into(), reader: ArcSwapOption::empty(), file_state: Mutex::default() }
     }
 
     /// Reads the database in `file`. If `previous` has the same file, it is reused, and read again if the
@@ -112,9 +112,9 @@ impl Countries {
     /// Reads the file if it has changed, and uses it from now on; a file that is no database changes nothing.
     /// True if there is a new database or a new problem. Blocks on the file.
     pub fn refresh(&self) -> bool {
-        // The lock is not held while the file is read: it may be on a slow disk, and a status asks for the
-        // problem.
-        let before = self.looked().clone();
+        // The lock is not held while the file is read: the disk may be slow, and status requests need the
+        // lock.
+        let before = self.file_state().clone();
         let written = |facts: fs::Metadata| Some((facts.len(), facts.modified().ok()?));
         let version = fs::metadata(&self.file).ok().and_then(written);
         // A file that could not be read may be readable now without having changed.
@@ -130,14 +130,14 @@ impl Countries {
             Err(error) => Some(error),
         };
         let news = problem.is_none() || problem != before.problem;
-        *self.looked() = Looked { version, problem };
+        *self.file_state() = FileState { version, problem };
         news
     }
 
     /// Why the file could not be used at the last check.
     #[must_use]
     pub fn problem(&self) -> Option<GeoError> {
-        self.looked().problem.clone()
+        self.file_state().problem.clone()
     }
 
     /// Whether a database has ever been read.
@@ -151,8 +151,8 @@ impl Countries {
         &self.file
     }
 
-    fn looked(&self) -> MutexGuard<'_, Looked> {
-        self.looked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn file_state(&self) -> MutexGuard<'_, FileState> {
+        self.file_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The country of an address: two capital letters. An IPv4 address within an IPv6 one is looked up as
@@ -187,7 +187,7 @@ fn reader(file: &Path, bytes: Vec<u8>) -> Result<Reader<Vec<u8>>, GeoError> {
 
 /// Whether the database names any country.
 fn names_one(reader: &Reader<Vec<u8>>) -> Result<bool, MaxMindDbError> {
-    for found in reader.networks(WithinOptions::default())?.take(NETWORKS_LOOKED_AT) {
+    for found in reader.networks(WithinOptions::default())?.take(NETWORKS_SAMPLED) {
         let found = found?;
         // A damaged record is an error here, and no country later.
         if code(&found)?.is_some() {

@@ -1,4 +1,4 @@
-//! What all rules for choosing a server share: the client, its attempts, their result.
+//! The types that all selection algorithms share: the client, its attempts and their result.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -11,7 +11,7 @@ use crate::plan::{Admin, Admission, Lease, ServicePlan};
 /// The client that needs a server.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
-    /// Its address; 0.0.0.0:0 for a client of a Unix socket.
+    /// The client's address; 0.0.0.0:0 for a client of a Unix socket.
     pub(super) peer: SocketAddr,
     /// The address by which it is remembered.
     pub(super) name: IpAddr,
@@ -70,16 +70,16 @@ pub struct Pick {
     /// The server's position in the service.
     pub server: usize,
     pub lease: Lease,
-    /// Whether it is blacklisted or down, and was chosen because nothing else is left.
+    /// Whether the server is blacklisted or down, and was selected because no other is left.
     pub last_resort: bool,
 }
 
-/// Why a client does not wait for a place any more.
+/// Why a client cannot wait in the queue, or not any longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueueEnd {
-    /// As many wait already as may.
+    /// The queue is full.
     Full,
-    /// It has waited for this time.
+    /// The client has waited for this long.
     TooLong(Duration),
 }
 
@@ -93,7 +93,7 @@ pub struct NoServer {
     /// The service is stubborn, and tries one server only.
     pub stubborn: bool,
     /// The service is at its `max`, or others wait already.
-    pub no_place: bool,
+    pub service_full: bool,
     /// The client could not wait, or not any longer.
     pub queue: Option<QueueEnd>,
     /// Tried and failed for this connection.
@@ -121,11 +121,11 @@ impl fmt::Display for NoServer {
             return out.write_str("the access list of the service denies the client");
         }
         match self.queue {
-            Some(QueueEnd::Full) => return out.write_str("as many clients wait already as `queue` allows"),
+            Some(QueueEnd::Full) => return out.write_str("the queue is full (`queue`)"),
             Some(QueueEnd::TooLong(time)) => {
-                return write!(out, "no place became free within {time:?} (`queue_timeout`)");
+                return write!(out, "no server became free within {time:?} (`queue_timeout`)");
             }
-            None if self.no_place => return out.write_str("the service is at its `max`"),
+            None if self.service_full => return out.write_str("the service is at its `max`"),
             None => {}
         }
         let mut parts = Vec::new();
@@ -135,7 +135,7 @@ impl fmt::Display for NoServer {
             (self.full, "at their limit"),
             (self.drained, "drained"),
             (self.blacklisted, "blacklisted"),
-            (self.not_permitted, "not for this client"),
+            (self.not_permitted, "denied by their access lists"),
         ];
         parts.extend(counted.iter().filter(|(n, _)| *n > 0).map(|(n, what)| format!("{n} {what}")));
         if let Some((servers, reason)) = &self.without_source {
@@ -145,7 +145,7 @@ impl fmt::Display for NoServer {
             parts.push("the service has no servers".to_owned());
         }
         if self.stubborn {
-            parts.push("the service is stubborn".to_owned());
+            parts.push("the service tries only one server (`stubborn`)".to_owned());
         }
         out.write_str(&parts.join(", "))
     }
@@ -156,7 +156,7 @@ impl NoServer {
     #[must_use]
     pub fn is_full(&self) -> bool {
         let is_lost = self.stubborn && self.tried > 0;
-        self.no_place || (self.full > 0 && !self.denied && !is_lost)
+        self.service_full || (self.full > 0 && !self.denied && !is_lost)
     }
 
     /// Finds the reasons among the regular servers, after none was chosen.

@@ -25,19 +25,19 @@ pub struct Choice {
     retrying_since: Option<Time>,
     /// The client cannot wait in the queue, and may only get the emergency server.
     overflows: bool,
-    /// For Pen's rules.
+    /// The state of the selection under Pen's rules.
     progress: pen::Progress,
     attempts: u32,
-    /// Its place in the queue, and since when it has that.
+    /// The client's ticket for the queue, and when it first entered the queue.
     ticket: Option<(u64, Time)>,
 }
 
-/// What a completed connect means for the events and counters.
+/// The consequences of a completed connect, for events and counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Connected {
     /// The server was blacklisted before.
     pub returned: bool,
-    /// It is not the server that was tried first.
+    /// The server is not the one that was tried first.
     pub failed_over: bool,
 }
 
@@ -85,8 +85,8 @@ impl Choice {
         unix: u32,
     ) -> Result<Pick, NoServer> {
         let is_limited = service.settings.max > 0 && self.client.permitted;
-        if self.comes_after_others(service) || (is_limited && !service.take_place()) {
-            return Err(NoServer { no_place: true, ..NoServer::default() });
+        if self.must_queue_first(service) || (is_limited && !service.acquire_connection()) {
+            return Err(NoServer { service_full: true, ..NoServer::default() });
         }
         let mut picked = match service.settings.algorithm {
             Algorithm::Pen(rules) => self.next_by_pen(service, rules, clients, now, unix),
@@ -96,8 +96,8 @@ impl Choice {
             _ => self.next_by_algorithm(service, clients, now, unix),
         };
         match &mut picked {
-            Ok(pick) if is_limited => pick.lease.with_place(),
-            Err(_) if is_limited => service.state.queue().free_place(),
+            Ok(pick) if is_limited => pick.lease.count_against_service(),
+            Err(_) if is_limited => service.state.queue().release_connection(),
             _ => {}
         }
         let pick = picked?;
@@ -143,9 +143,9 @@ impl Choice {
         self.overflows = true;
     }
 
-    /// Whether other clients wait for a place, and this one has not waited yet. One with a server that has more
-    /// places for its own clients (`hard`) does not have to.
-    fn comes_after_others(&self, service: &ServicePlan) -> bool {
+    /// Whether a new client has to queue behind clients that wait already. A sticky client does not, if its
+    /// server has a `hard` limit above `max`.
+    fn must_queue_first(&self, service: &ServicePlan) -> bool {
         service.settings.queue > 0
             && self.ticket.is_none()
             && !self.overflows
@@ -163,14 +163,14 @@ impl Choice {
         Some(*self.ticket.get_or_insert((ticket, now)))
     }
 
-    /// Its ticket, if it waits or has waited.
+    /// The client's ticket, if it is or was in the queue.
     #[must_use]
     pub fn ticket(&self) -> Option<u64> {
         self.ticket.map(|(ticket, _)| ticket)
     }
 
     /// Goes on with another plan of the same service, before any server was chosen from it.
-    pub fn renew(&mut self, before: &ServicePlan, service: &ServicePlan) {
+    pub fn change_service(&mut self, before: &ServicePlan, service: &ServicePlan) {
         let own = self.client.remembered.and_then(|own| before.servers.get(own));
         self.client.remembered = own.and_then(|own| service.position(own.id));
         self.client.permitted = !self.client.rate_limited && self.client.may_pass(service.clients.as_ref());
@@ -236,7 +236,7 @@ impl Choice {
         unix: u32,
     ) -> Connected {
         lease.connected();
-        let returned = !service.settings.quirks.fixed_blacklist && lease.server().exonerate();
+        let returned = !service.settings.quirks.fixed_blacklist && lease.server().clear_blacklisting();
         if let (false, Some((sticky, id))) =
             (service.settings.quirks.remembers_attempts, sticky_entry(service, server))
         {
@@ -245,13 +245,12 @@ impl Choice {
         Connected { returned, failed_over: self.attempts > 1 && self.first != Some(server) }
     }
 
-    /// Blacklists a server that refused, did not answer in time, or cannot be reached. True if it was not
-    /// blacklisted before. Not to be called for an error of this node.
+    /// Blacklists a server that refused the connection, timed out or is unreachable. Returns true if it was
+    /// not blacklisted before. Must not be called for an error on this node.
     #[must_use]
     pub fn failed(service: &ServicePlan, server: usize, now: Time) -> bool {
         // If no success lifts a blacklisting, a new one starts when none was active.
-        let begins =
-            service.settings.quirks.fixed_blacklist && !service.standing(server, now).is_left_alone();
+        let begins = service.settings.quirks.fixed_blacklist && !service.standing(server, now).is_excluded();
         let state = service.servers.get(server).map(|server| &server.state);
         state.is_some_and(|state| state.blacklist(now, service.settings.blacklist) || begins)
     }

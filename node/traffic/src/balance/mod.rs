@@ -15,14 +15,14 @@
 //!
 //! A client tries each server once. If that leaves it without one, it retries those that refused, for `connect_retry`. A `stubborn`
 //! service tries one server. Pen's rules differ, and are kept apart (`pen.rs`). Where the kernel forwards, it has a table instead
-//! (`places.rs`).
+//! (`buckets.rs`).
 
 mod attempt;
+mod buckets;
 mod choice;
 mod pen;
-mod places;
 mod select;
 
 pub use attempt::{NoServer, Pick, QueueEnd, Tried};
+pub use buckets::{bucket_table, serving};
 pub use choice::{Choice, Connected, refresh};
-pub use places::{places, serving};

@@ -110,7 +110,7 @@ impl Inputs<'_> {
     }
 
     fn is_blacklisted(&self, server: &ServerPlan) -> bool {
-        server.state.standing(self.now, self.service.settings.blacklist).is_left_alone()
+        server.state.standing(self.now, self.service.settings.blacklist).is_excluded()
     }
 
     fn by_priority(&self) -> Option<usize> {
@@ -125,7 +125,7 @@ impl Inputs<'_> {
         weighty.min_by_key(|(_, server)| load(server)).map(|(position, _)| position)
     }
 
-    /// The next one after the one chosen last; the same one again if there is no other.
+    /// The server after the one selected last, or the same server if there is no other.
     fn round_robin(&self) -> Option<usize> {
         let last = self.service.state.last_in_turn();
         let after = self.available().map(|(position, _)| position).find(|position| *position > last);

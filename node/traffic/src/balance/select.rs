@@ -49,7 +49,7 @@ pub(super) fn overflow(service: &ServicePlan, client: &Client, tried: &Tried, no
 /// Which servers are candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
-    /// Those in good standing, and those whose blacklisting is over.
+    /// Servers in good standing, and those whose blacklisting has expired.
     Ordinary,
     LastResort,
 }
@@ -199,12 +199,12 @@ impl Inputs<'_> {
             return 1.0;
         }
         let candidates = (0..self.service.regular).filter(|n| self.is_candidate(*n, tried, round));
-        candidates.map(|n| self.service.part(n, self.now)).fold(0.0, f64::max)
+        candidates.map(|n| self.service.slow_start_fraction(n, self.now)).fold(0.0, f64::max)
     }
 
     /// Whether a server in its slow start misses this turn. Those that get the largest part miss none.
     fn sits_out(&self, position: usize, turn: u64, most: f64) -> bool {
-        let part = self.service.part(position, self.now);
+        let part = self.service.slow_start_fraction(position, self.now);
         part < most && part <= draw(turn ^ self.server(position).hash) * most
     }
 
@@ -212,7 +212,7 @@ impl Inputs<'_> {
     fn is_less(&self, one: Load, other: Load) -> bool {
         let scaled = |connections: u32, of: usize| {
             let weight = f64::from(self.server(of).settings.weight.max(1));
-            f64::from(connections) * weight * self.service.part(of, self.now)
+            f64::from(connections) * weight * self.service.slow_start_fraction(of, self.now)
         };
         scaled(one.0, other.1) < scaled(other.0, one.1)
     }
@@ -231,7 +231,7 @@ impl Inputs<'_> {
                 .filter(|n| self.is_candidate(*n, &passed_over, round))
                 .map(|n| {
                     let score = score(client, self.server(n).hash, self.server(n).settings.weight);
-                    (score / self.service.part(n, self.now), n)
+                    (score / self.service.slow_start_fraction(n, self.now), n)
                 })
                 .min_by(|one, other| one.0.total_cmp(&other.0));
             let (_, position) = best?;

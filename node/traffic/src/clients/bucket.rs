@@ -16,7 +16,7 @@ const ATTEMPTS: usize = 400;
 
 /// The key of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Words {
+pub(super) struct PackedKey {
     pub(super) service: u32,
     /// The upper half of the IPv6 address (IPv4 addresses are mapped).
     pub(super) high: u64,
@@ -26,10 +26,11 @@ pub(super) struct Words {
 /// A copy of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
-    pub(super) words: Words,
+    pub(super) packed: PackedKey,
     /// The number of the client's server, or how often the client has connected.
     pub(super) value: u32,
-    /// When it was last seen, by the clock of the table. A full bucket evicts the lowest.
+    /// When the client was last seen, by the clock of the table. A full bucket evicts the entry with the
+    /// lowest value.
     pub(super) seen: u32,
 }
 
@@ -78,15 +79,15 @@ fn tag(hash: u64) -> u8 {
 pub(super) struct View<'a>(&'a Bucket);
 
 impl View<'_> {
-    pub(super) fn find(&self, hash: u64, words: Words) -> Option<usize> {
+    pub(super) fn find(&self, hash: u64, packed: PackedKey) -> Option<usize> {
         let tag = tag(hash);
-        (0..SLOTS).find(|slot| self.tag(*slot) == tag && self.entry(*slot).words == words)
+        (0..SLOTS).find(|slot| self.tag(*slot) == tag && self.entry(*slot).packed == packed)
     }
 
     pub(super) fn entry(&self, slot: usize) -> Entry {
         let slot = &self.0.slots[slot];
         Entry {
-            words: Words {
+            packed: PackedKey {
                 service: slot.service.load(Ordering::Relaxed),
                 high: slot.high.load(Ordering::Relaxed),
                 low: slot.low.load(Ordering::Relaxed),
@@ -134,28 +135,28 @@ impl Bucket {
     pub(super) fn write(
         &self,
         hash: u64,
-        words: Words,
+        packed: PackedKey,
         decide: impl Fn(Option<Entry>) -> Option<(u32, u32)>,
     ) -> Option<Written> {
         let guard = self.lock()?;
         let view = View(self);
-        let found = view.find(hash, words);
+        let found = view.find(hash, packed);
         let known = found.map(|slot| view.entry(slot));
         let slot = found.unwrap_or_else(|| view.victim());
         let Some((value, seen)) = decide(known) else {
-            let entry = known.unwrap_or(Entry { words, value: 0, seen: 0 });
+            let entry = known.unwrap_or(Entry { packed, value: 0, seen: 0 });
             return Some(Written { slot, entry, changed: false, added: false, evicted: false });
         };
         let evicted = found.is_none() && view.tag(slot) != 0;
         let target = &self.slots[slot];
         self.tags[slot].store(tag(hash), Ordering::Relaxed);
-        target.service.store(words.service, Ordering::Relaxed);
-        target.high.store(words.high, Ordering::Relaxed);
-        target.low.store(words.low, Ordering::Relaxed);
+        target.service.store(packed.service, Ordering::Relaxed);
+        target.high.store(packed.high, Ordering::Relaxed);
+        target.low.store(packed.low, Ordering::Relaxed);
         target.value.store(value, Ordering::Relaxed);
         target.seen.store(seen, Ordering::Relaxed);
         drop(guard);
-        let entry = Entry { words, value, seen };
+        let entry = Entry { packed, value, seen };
         Some(Written { slot, entry, changed: true, added: found.is_none(), evicted })
     }
 

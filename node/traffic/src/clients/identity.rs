@@ -1,4 +1,5 @@
-//! Who a client says it is, by its first bytes: the name by which it is remembered instead of its address.
+//! Extracts a name from a client's first bytes, for services whose clients are sticky by name instead of by
+//! address.
 
 use std::net::{IpAddr, Ipv6Addr};
 
@@ -12,12 +13,12 @@ pub const FIRST_BYTES_MAX: usize = client_hello::HELLO_MAX;
 /// The first octet of the addresses that stand for names: multicast, from which no client ever connects.
 const NAMES: u8 = 0xff;
 
-/// What the first bytes of a client tell.
+/// The result of searching a client's first bytes for its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Identity {
     /// More bytes are needed.
     Incomplete,
-    /// It has no name, or does not speak this protocol: its address counts.
+    /// The client sends no name, or uses another protocol, so it is sticky by its address.
     Unnamed,
     /// The address that stands for its name in the client table, the same on all nodes.
     Named(IpAddr),
@@ -63,25 +64,25 @@ enum Found {
 }
 
 impl Found {
-    /// A field that may end beyond the bytes that are there.
+    /// Takes a field of `length` bytes, which may not have arrived completely.
     fn field<'b>(bytes: &mut &'b [u8], length: usize) -> Result<&'b [u8], Self> {
         let (field, rest) = bytes.split_at_checked(length).ok_or(Self::Incomplete)?;
         *bytes = rest;
         Ok(field)
     }
 
-    /// A number of two octets, the higher first.
+    /// Takes a big-endian 16-bit number.
     fn short(bytes: &mut &[u8]) -> Result<usize, Self> {
         let field = Self::field(bytes, 2)?;
         Ok(usize::from(field[0]) << 8 | usize::from(field[1]))
     }
 
-    /// MQTT's number of one to four octets.
+    /// Takes an MQTT Variable Byte Integer.
     fn varying(bytes: &mut &[u8]) -> Result<usize, Self> {
         let mut number = 0;
-        for place in 0..4 {
+        for index in 0..4 {
             let octet = Self::field(bytes, 1)?[0];
-            number |= usize::from(octet & 0x7f) << (7 * place);
+            number |= usize::from(octet & 0x7f) << (7 * index);
             if octet & 0x80 == 0 {
                 return Ok(number);
             }

@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cygnet_config::model::ClientRate;
 use cygnet_ha::time::Time;
 
-use super::bucket::{Bucket, Entry, Words, Written};
+use super::bucket::{Bucket, Entry, PackedKey, Written};
 use super::{Buckets, buckets};
 
 /// The most clients that are counted at a time, in 2.3 MiB. Beyond that, the client that was quiet for the
@@ -25,14 +25,14 @@ pub struct Rates {
     buckets: Buckets,
     hasher: RandomState,
     /// Whether other nodes have reported clients. Until then no look-up is made for them.
-    told: AtomicBool,
+    has_remote_counts: AtomicBool,
 }
 
-/// Where the connections of an entry were made.
+/// Which nodes have counted the connections of an entry.
 #[derive(Clone, Copy)]
-enum Place {
-    Here = 0,
-    Elsewhere = 1,
+enum Origin {
+    Local = 0,
+    Remote = 1,
 }
 
 impl std::fmt::Debug for Rates {
@@ -43,7 +43,11 @@ impl std::fmt::Debug for Rates {
 
 impl Default for Rates {
     fn default() -> Self {
-        Self { buckets: buckets(COUNTED_MAX), hasher: RandomState::new(), told: AtomicBool::new(false) }
+        Self {
+            buckets: buckets(COUNTED_MAX),
+            hasher: RandomState::new(),
+            has_remote_counts: AtomicBool::new(false),
+        }
     }
 }
 
@@ -53,20 +57,24 @@ impl Rates {
     #[must_use]
     pub fn admit(&self, client: IpAddr, rate: ClientRate, now: Time) -> bool {
         let moment = Moment::new(rate, now);
-        let elsewhere = if self.told.load(Ordering::Relaxed) { self.elsewhere(client, &moment) } else { 0 };
+        let remote_count = if self.has_remote_counts.load(Ordering::Relaxed) {
+            self.remote_count(client, &moment)
+        } else {
+            0
+        };
         let one_more = |known: Option<Entry>| {
             let counts = Counts::of(known, &moment);
-            let may = counts.sum(&moment) + elsewhere < u32::from(rate.connections);
+            let may = counts.sum(&moment) + remote_count < u32::from(rate.connections);
             may.then(|| Counts { now: counts.now.saturating_add(1), ..counts }.pack(&moment))
         };
-        self.write(Place::Here, client, one_more).is_none_or(|written| written.changed)
+        self.write(Origin::Local, client, one_more).is_none_or(|written| written.changed)
     }
 
     /// Records how many connections of the client the other nodes have counted within the time that ends now.
     pub fn tell(&self, client: IpAddr, connections: u16, rate: ClientRate, now: Time) {
-        self.told.store(true, Ordering::Relaxed);
+        self.has_remote_counts.store(true, Ordering::Relaxed);
         let counts = Counts { before: 0, now: connections };
-        self.write(Place::Elsewhere, client, |_| Some(counts.pack(&Moment::new(rate, now))));
+        self.write(Origin::Remote, client, |_| Some(counts.pack(&Moment::new(rate, now))));
     }
 
     /// The clients that have made at least half of their allowed connections on this node; the busiest first,
@@ -79,14 +87,14 @@ impl Rates {
             busy.sort_unstable_by_key(|(client, count)| (std::cmp::Reverse(*count), *client));
             busy.truncate(most);
         };
-        for bucket in self.buckets.iter().filter_map(|place| place.get()) {
+        for bucket in self.buckets.iter().filter_map(|origin| origin.get()) {
             let entries = bucket.read(|view| view.entries()).unwrap_or_default();
             for entry in
-                entries.into_iter().flatten().filter(|entry| entry.words.service == Place::Here as u32)
+                entries.into_iter().flatten().filter(|entry| entry.packed.service == Origin::Local as u32)
             {
                 let sum = Counts::of(Some(entry), &moment).sum(&moment);
                 if sum > 0 && 2 * sum >= u32::from(rate.connections) {
-                    busy.push((entry.words.client(), u16::try_from(sum).unwrap_or(u16::MAX)));
+                    busy.push((entry.packed.client(), u16::try_from(sum).unwrap_or(u16::MAX)));
                 }
             }
             // A flood of clients must not build a long list first.
@@ -98,31 +106,31 @@ impl Rates {
         busy
     }
 
-    fn elsewhere(&self, client: IpAddr, moment: &Moment) -> u32 {
-        let (words, hash) = self.key(Place::Elsewhere, client);
-        let find = |bucket: &Bucket| bucket.read(|view| view.find(hash, words).map(|slot| view.entry(slot)));
+    fn remote_count(&self, client: IpAddr, moment: &Moment) -> u32 {
+        let (packed, hash) = self.key(Origin::Remote, client);
+        let find = |bucket: &Bucket| bucket.read(|view| view.find(hash, packed).map(|slot| view.entry(slot)));
         let known = self.buckets[self.home(hash)].get().and_then(|bucket| find(bucket)).flatten();
         Counts::of(known, moment).sum(moment)
     }
 
     fn write(
         &self,
-        place: Place,
+        origin: Origin,
         client: IpAddr,
         decide: impl Fn(Option<Entry>) -> Option<(u32, u32)>,
     ) -> Option<Written> {
-        let (words, hash) = self.key(place, client);
-        self.buckets[self.home(hash)].get_or_init(Box::default).write(hash, words, decide)
+        let (packed, hash) = self.key(origin, client);
+        self.buckets[self.home(hash)].get_or_init(Box::default).write(hash, packed, decide)
     }
 
     /// A host has a whole /64 of IPv6 addresses (RFC 4291 section 2.5.4), and counts as one client.
-    fn key(&self, place: Place, client: IpAddr) -> (Words, u64) {
+    fn key(&self, origin: Origin, client: IpAddr) -> (PackedKey, u64) {
         let client = match client.to_canonical() {
             IpAddr::V6(v6) => IpAddr::V6(Ipv6Addr::from_bits(v6.to_bits() >> 64 << 64)),
             v4 @ IpAddr::V4(_) => v4,
         };
-        let words = Words { service: place as u32, ..Words::of(client) };
-        (words, self.hasher.hash_one(words))
+        let packed = PackedKey { service: origin as u32, ..PackedKey::of(client) };
+        (packed, self.hasher.hash_one(packed))
     }
 
     fn home(&self, hash: u64) -> usize {

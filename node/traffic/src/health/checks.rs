@@ -10,16 +10,16 @@ use cygnet_config::model::{Check, Endpoint, Role};
 use cygnet_ha::time::Time;
 
 use super::verdict::{Flip, Outcome, State, Verdict};
-pub use standby::Heard;
+pub use standby::ActiveReport;
 
-/// The most checks in progress. Each has a socket, and lasts as long as its timeout if the server does not
-/// answer: at 1 s this is 256 silent servers a second. Further checks wait, the longest overdue first.
+/// The most checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
+/// at 1 s, that allows 256 silent servers a second. Further checks wait, the longest overdue first.
 pub const PROBES_AT_ONCE: usize = 256;
 /// The first checks after a start are spread over this time at most: soon enough for a verdict before clients
 /// connect, and without a burst.
 const FIRST_WITHIN: Duration = Duration::from_millis(500);
-/// A server that has just failed is asked again after this time at the latest, while this node hears no other one: then it may be this
-/// node that is cut off, and its clients wait for another one to take over.
+/// The longest interval for a server that has just failed, while this node reaches no other node. This node
+/// may then be the one that is cut off, and its clients wait for another node to take over.
 const ALONE_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval of extra checks while clients wait for a suspect server.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
@@ -29,7 +29,7 @@ const JITTER_PART: u64 = 10;
 
 /// A server that is to be checked.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct CheckedServer {
     pub service: Arc<str>,
     pub server: Arc<str>,
     /// The address that is checked.
@@ -50,8 +50,8 @@ pub struct Ticket {
 
 /// The doubt that a failed connect casts on a server whose checks pass.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Doubt {
-    /// It takes `rise` checks that pass to end the blacklisting.
+pub enum Suspicion {
+    /// The blacklisting ends after `rise` checks have passed.
     Blacklisted,
     /// Clients wait for one check to pass, so extra checks are made.
     Suspect,
@@ -59,7 +59,7 @@ pub enum Doubt {
 
 /// The health of a server, for status and metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Figures {
+pub struct CheckStats {
     pub state: State,
     /// How long it has been in this state.
     pub lasted: Duration,
@@ -94,15 +94,15 @@ struct Target {
     /// Identifies this target: results of an earlier one with the same name do not count.
     serial: u64,
     verdict: Verdict,
-    heard: Heard,
+    report: ActiveReport,
     /// When the next check is due; `None`: one is in progress.
     due: Option<Time>,
     /// When the latest check began.
     began: Time,
     /// When the next regular check is due, while an extra one comes before it.
     regular_due: Option<Time>,
-    /// Since when there is a [`Doubt`], and how many checks in a row have passed that began after that.
-    doubted: Option<(Time, u32)>,
+    /// Since when there is a [`Suspicion`], and how many checks in a row have passed that began after that.
+    suspected: Option<(Time, u32)>,
     passed: u64,
     failed: u64,
     not_asked: u64,
@@ -118,11 +118,12 @@ pub struct Checks {
     in_flight: usize,
     serial: u64,
     random: u64,
-    /// This node hears no other one.
+    /// Whether this node has lost contact with all other nodes.
     alone: bool,
     /// When all servers that rested were last given their usual interval back.
-    rest_ended: Option<Time>,
-    /// The servers that were not up for the process before this one; `None`: there was none, or its states have been taken over.
+    resumed_at: Option<Time>,
+    /// The servers that were not up in the previous process. `None` if there was no such process, or once the
+    /// states are applied.
     inherited: Option<HashMap<Key, Option<State>>>,
 }
 
@@ -138,7 +139,7 @@ impl Checks {
             serial: 0,
             random: seed,
             alone: false,
-            rest_ended: None,
+            resumed_at: None,
             inherited: None,
         }
     }
@@ -153,14 +154,14 @@ impl Checks {
 
     /// Replaces the servers to be checked. The state of a server is kept as long as its address and the
     /// wanted role stay the same.
-    pub fn configure(&mut self, now: Time, wanted: impl IntoIterator<Item = Wanted>) {
+    pub fn configure(&mut self, now: Time, wanted: impl IntoIterator<Item = CheckedServer>) {
         let mut before = std::mem::take(&mut self.targets);
-        for Wanted { service, server, address, check } in wanted {
+        for CheckedServer { service, server, address, check } in wanted {
             let key = (service, server);
             let target = match before.remove(&key) {
                 Some(mut old) if old.address == address && old.check.role() == check.role() => {
                     if old.check != check {
-                        self.hasten(&key, &mut old, now, check.interval);
+                        self.shorten_interval(&key, &mut old, now, check.interval);
                     }
                     old.check = check;
                     old
@@ -203,11 +204,11 @@ impl Checks {
             check,
             serial: self.serial,
             verdict,
-            heard: Heard::Nothing,
+            report: ActiveReport::Nothing,
             due: Some(due),
             began: now,
             regular_due: None,
-            doubted: None,
+            suspected: None,
             passed: 0,
             failed: 0,
             not_asked: 0,
@@ -216,23 +217,26 @@ impl Checks {
         }
     }
 
-    /// The other nodes have fallen silent, or one is heard again. In the first case all servers are asked at once.
+    /// Records whether this node has lost contact with all other nodes. When that happens, all servers are
+    /// checked at once.
     pub fn set_alone(&mut self, now: Time, alone: bool) {
         if alone && !self.alone {
             let mut targets = std::mem::take(&mut self.targets);
-            targets.iter_mut().for_each(|(key, target)| self.hasten(key, target, now, FIRST_WITHIN));
+            targets
+                .iter_mut()
+                .for_each(|(key, target)| self.shorten_interval(key, target, now, FIRST_WITHIN));
             self.targets = targets;
         }
         self.alone = alone;
     }
 
     /// Applies a shorter interval at once, not when the longer one is over.
-    fn hasten(&mut self, key: &Key, old: &mut Target, now: Time, interval: Duration) {
+    fn shorten_interval(&mut self, key: &Key, old: &mut Target, now: Time, interval: Duration) {
         let soonest = now + self.part_of(interval);
-        self.ask_by(key, old, soonest);
+        self.schedule_by(key, old, soonest);
     }
 
-    fn ask_by(&mut self, key: &Key, old: &mut Target, soonest: Time) {
+    fn schedule_by(&mut self, key: &Key, old: &mut Target, soonest: Time) {
         if let Some(due) = old.due.filter(|due| *due > soonest) {
             self.due.remove(&(due, key.clone()));
             self.due.insert((soonest, key.clone()));
@@ -240,20 +244,21 @@ impl Checks {
         }
     }
 
-    /// Notes the doubt that clients have raised about a server, if any, and returns whether checks since then have cleared it.
-    pub fn weigh(&mut self, now: Time, key: &(Arc<str>, Arc<str>), doubt: Option<Doubt>) -> bool {
+    /// Records whether failed connects have made a server suspect, and returns whether checks since then have
+    /// cleared it.
+    pub fn weigh(&mut self, now: Time, key: &(Arc<str>, Arc<str>), suspicion: Option<Suspicion>) -> bool {
         let Some(target) = self.targets.get_mut(key) else { return false };
-        let Some(doubt) = doubt else {
-            target.doubted = None;
+        let Some(suspicion) = suspicion else {
+            target.suspected = None;
             return false;
         };
-        let (_, passes) = *target.doubted.get_or_insert((now, 0));
-        if passes >= if doubt == Doubt::Suspect { 1 } else { target.check.rise } {
-            target.doubted = None;
+        let (_, passes) = *target.suspected.get_or_insert((now, 0));
+        if passes >= if suspicion == Suspicion::Suspect { 1 } else { target.check.rise } {
+            target.suspected = None;
             return true;
         }
         let soon = target.began + RECHECK_INTERVAL;
-        if let Some(due) = target.due.filter(|due| doubt == Doubt::Suspect && *due > soon) {
+        if let Some(due) = target.due.filter(|due| suspicion == Suspicion::Suspect && *due > soon) {
             (target.regular_due, target.due) = (Some(due), Some(soon));
             self.due.remove(&(due, key.clone()));
             self.due.insert((soon, key.clone()));
@@ -266,7 +271,7 @@ impl Checks {
     pub fn is_watched(&self, key: &(Arc<str>, Arc<str>)) -> bool {
         self.targets
             .get(key)
-            .is_some_and(|target| target.doubted.is_some() || target.check.role() != Role::Any)
+            .is_some_and(|target| target.suspected.is_some() || target.check.role() != Role::Any)
     }
 
     /// The checks that are due, as many as the limit allows.
@@ -283,7 +288,8 @@ impl Checks {
         tickets
     }
 
-    /// When [`Checks::start`] will return something; `None`: not before a result, or another configuration.
+    /// When [`Checks::start`] will next return a check. `None` means not before a result or a new
+    /// configuration.
     #[must_use]
     pub fn next(&self) -> Option<Time> {
         let room = self.in_flight < PROBES_AT_ONCE;
@@ -299,14 +305,14 @@ impl Checks {
         if target.serial != ticket.serial || target.due.is_some() {
             return None;
         }
-        if let Some((since, passes)) = &mut target.doubted {
+        if let Some((since, passes)) = &mut target.suspected {
             let counts =
                 target.began >= *since && (outcome.has_passed() || matches!(outcome, Outcome::Full(_)));
             *passes = if counts { passes.saturating_add(1) } else { 0 };
         }
         if let Some(due) = target.regular_due.take()
             && ticket.is_extra
-            && matches!(outcome, Outcome::Failed(_) | Outcome::NotAsked(_))
+            && matches!(outcome, Outcome::Failed(_) | Outcome::Skipped(_))
         {
             target.due = Some(due);
             self.due.insert((due, key));
@@ -318,10 +324,10 @@ impl Checks {
             }
             Outcome::OtherRole(_) | Outcome::Full(_) => target.passed += 1,
             Outcome::Failed(_) | Outcome::NotReady(_) | Outcome::Starting(_) => target.failed += 1,
-            Outcome::NotAsked(_) => target.not_asked += 1,
+            Outcome::Skipped(_) => target.not_asked += 1,
         }
         let rules = (target.check.rise, target.check.fall);
-        let was_resting = target.rests();
+        let was_resting = target.agrees_with_active();
         let is_first_failure = !target.verdict.state().has_failed() && matches!(outcome, Outcome::Failed(_));
         let flip = target.verdict.take((target.began, now), rules, outcome);
         let counts = |flip: &Flip| flip.from != State::Unknown && !(flip.from.serves() && flip.to.serves());
@@ -330,7 +336,7 @@ impl Checks {
         let interval = match target.verdict.is_uncertain() {
             true if self.alone => target.check.fast_interval.unwrap_or(usual).min(ALONE_INTERVAL),
             true => target.check.fast_interval.unwrap_or(usual),
-            false if target.rests() => target.check.interval_on_standby(),
+            false if target.agrees_with_active() => target.check.interval_on_standby(),
             false => usual,
         };
         // A check that took longer than the interval is followed by the next at once: there are never two of
@@ -339,7 +345,7 @@ impl Checks {
         target.due = Some(due);
         self.due.insert((due, key));
         if was_resting && is_first_failure {
-            self.end_all_rest(now);
+            self.resume_all(now);
         }
         flip
     }
@@ -358,11 +364,11 @@ impl Checks {
 
     /// The figures of a server; `None` if it is not checked.
     #[must_use]
-    pub fn figures(&self, service: &str, server: &str, now: Time) -> Option<Figures> {
+    pub fn figures(&self, service: &str, server: &str, now: Time) -> Option<CheckStats> {
         let target = self.targets.get(&key_of(service, server))?;
         let row = target.verdict.row();
         let (passed_row, failed_row) = if row.found.has_failed() { (0, row.count) } else { (row.count, 0) };
-        Some(Figures {
+        Some(CheckStats {
             state: target.verdict.state(),
             lasted: now.since(target.verdict.since()),
             reason: target.verdict.reason().map(ToString::to_string),

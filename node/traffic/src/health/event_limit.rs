@@ -14,7 +14,7 @@ pub const WINDOW: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub struct EventLimit {
     began: Option<Time>,
-    told: u32,
+    count: u32,
     ups: u64,
     downs: u64,
 }
@@ -23,11 +23,11 @@ impl EventLimit {
     /// Whether this change gets an event of its own.
     pub fn pass(&mut self, now: Time, up: bool) -> bool {
         self.began.get_or_insert(now);
-        self.told += 1;
-        if self.told <= EVENTS_AT_ONCE {
+        self.count += 1;
+        if self.count <= EVENTS_AT_ONCE {
             return true;
         }
-        self.told = EVENTS_AT_ONCE;
+        self.count = EVENTS_AT_ONCE;
         *(if up { &mut self.ups } else { &mut self.downs }) += 1;
         false
     }
@@ -54,8 +54,8 @@ mod tests {
     #[test]
     fn the_first_changes_of_a_window_are_reported_and_the_others_counted() {
         let mut event_limit = EventLimit::default();
-        let told = (0..100).filter(|n| event_limit.pass(Time(5), n % 4 == 0)).count();
-        assert_eq!(told, EVENTS_AT_ONCE as usize);
+        let count = (0..100).filter(|n| event_limit.pass(Time(5), n % 4 == 0)).count();
+        assert_eq!(count, EVENTS_AT_ONCE as usize);
         assert_eq!(event_limit.close(Time(5)), None);
         assert_eq!(event_limit.close(Time(5) + WINDOW), Some((51, 17)));
         assert_eq!(event_limit.ends(), None);

@@ -33,7 +33,7 @@ impl Password {
             return Err("it has no password".to_owned());
         }
         if line.iter().any(|byte| matches!(byte, b'\n' | b'\r' | 0)) {
-            return Err("it has more than one line, and a password is one".to_owned());
+            return Err("it has more than one line".to_owned());
         }
         if line.len() > PASSWORD_BYTES_MAX {
             return Err(format!("it has more than {PASSWORD_BYTES_MAX} bytes"));

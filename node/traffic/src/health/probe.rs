@@ -28,28 +28,30 @@ use tokio::net::{TcpStream, UdpSocket, UnixStream};
 use tokio::time::{Instant, timeout};
 use tokio_openssl::SslStream;
 
-pub use self::memory::Memory;
+pub use self::memory::CheckMemory;
 use super::password::Password;
-use super::protocol::{Unwell, Well, printable};
+use super::protocol::{Healthy, Unhealthy, printable};
 use super::verdict::Outcome;
-use crate::plan::{Ready, Start};
+use crate::plan::{Ready, SourceAddress};
 use crate::proxy::{is_local, proxy_protocol};
 use crate::tls::{ClientContext, TlsError};
 
 /// The longest reason of a failure, characters: it is shown in tables and events.
 const REASON_MAX: usize = 300;
-/// How long a conversation may go on after its check has timed out. Servers log clients that leave without a goodbye.
-const AFTERWARDS: Duration = Duration::from_secs(1);
-/// The same for one conversation per server. MySQL blocks a host whose logins all break off, and one that completes resets the count.
-const AFTERWARDS_ONE: Duration = Duration::from_secs(30);
+/// How long a dialog may go on after its check has timed out. Servers log clients that disconnect without
+/// logging out.
+const OVERRUN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Replaces [`OVERRUN_TIMEOUT`] for one dialog per server. MySQL blocks a host whose logins all break off,
+/// and a completed login resets the count.
+const LONG_OVERRUN_TIMEOUT: Duration = Duration::from_secs(30);
 /// Added to the timeout once a mail server has begun its greeting. Postfix's postscreen delays the rest by 6 s, for each client
 /// that has not waited for it within the last day.
 const GREET_PAUSE: Duration = Duration::from_secs(10);
-/// How long a server may take to close the connection after the goodbye, before it is reset.
-const GOODBYE: Duration = Duration::from_secs(1);
+/// How long a server may take to close the connection after the logout, before it is reset.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most that is read and discarded after the verdict, bytes.
 const DISCARD_MAX: usize = 1024 * 1024;
-/// Bytes per read. The heads of answers are usually shorter.
+/// Bytes per read. The heads of responses are usually shorter.
 const READ_BYTES: usize = 2048;
 
 /// The server to check, and how.
@@ -58,10 +60,10 @@ pub struct Target {
     /// The server, with the port that is checked.
     pub address: Endpoint,
     /// The source address, or why there is none.
-    pub start: Result<Start, Arc<str>>,
+    pub start: Result<SourceAddress, Arc<str>>,
     /// Whether the server expects a header of the PROXY protocol.
     pub proxy_protocol: bool,
-    /// That header is of version 1.
+    /// Whether the PROXY protocol header is of version 1.
     pub proxy_v1: bool,
     /// The TLS of the check, or why it cannot be used.
     pub tls: Option<Ready<ClientContext>>,
@@ -72,14 +74,14 @@ pub struct Target {
     /// With which the check logs in.
     pub password: Option<Password>,
     /// Shared by all checks of this server.
-    pub memory: Memory,
+    pub memory: CheckMemory,
     pub check: Arc<Check>,
 }
 
 impl Target {
     /// A server without a name, TLS, PROXY protocol or password.
     #[must_use]
-    pub fn new(address: Endpoint, start: Result<Start, Arc<str>>, check: Arc<Check>) -> Self {
+    pub fn new(address: Endpoint, start: Result<SourceAddress, Arc<str>>, check: Arc<Check>) -> Self {
         Self {
             address,
             start,
@@ -89,7 +91,7 @@ impl Target {
             tls_name: None,
             authority: None,
             password: None,
-            memory: Memory::default(),
+            memory: CheckMemory::default(),
             check,
         }
     }
@@ -99,27 +101,27 @@ impl Target {
 const CONNECT: u8 = 0;
 const HANDSHAKE: u8 = 1;
 const GREETING: u8 = 2;
-const ANSWER: u8 = 3;
+const RESPONSE: u8 = 3;
 
 enum Failure {
     /// The server does not work.
     Server(String),
     /// The verdict of a protocol.
-    Unwell(Unwell),
+    Unhealthy(Unhealthy),
     /// This node cannot make the check.
     Local(String),
 }
 
 impl From<io::Error> for Failure {
     fn from(error: io::Error) -> Self {
-        let text = words(&error);
+        let text = error_text(&error);
         if is_local(&error) { Self::Local(text) } else { Self::Server(text) }
     }
 }
 
-impl From<Unwell> for Failure {
-    fn from(unwell: Unwell) -> Self {
-        Self::Unwell(unwell)
+impl From<Unhealthy> for Failure {
+    fn from(unhealthy: Unhealthy) -> Self {
+        Self::Unhealthy(unhealthy)
     }
 }
 
@@ -130,7 +132,7 @@ impl From<TlsError> for Failure {
 }
 
 /// The error's text without its number.
-fn words(error: &io::Error) -> String {
+fn error_text(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
     let mut letters = text.chars();
@@ -142,40 +144,44 @@ pub async fn probe(target: &Target) -> Outcome {
     let began = Instant::now();
     let stage = Arc::new(AtomicU8::new(CONNECT));
     let (asked, reached) = (target.clone(), Arc::clone(&stage));
-    let mut asking = Box::pin(async move { ask(&asked, &reached).await });
-    let mut ended = timeout(target.check.timeout, &mut asking).await;
+    let mut checking = Box::pin(async move { run_check(&asked, &reached).await });
+    let mut ended = timeout(target.check.timeout, &mut checking).await;
     if ended.is_err() && stage.load(Ordering::Relaxed) == GREETING {
-        ended = timeout(GREET_PAUSE, &mut asking).await;
+        ended = timeout(GREET_PAUSE, &mut checking).await;
     }
     let result = ended.unwrap_or_else(|_| {
         let stage = stage.load(Ordering::Relaxed);
         if stage != CONNECT {
-            let straggler = target.memory.straggler();
+            let overrun_permit = target.memory.overrun_permit();
             tokio::spawn(async move {
-                let _ = timeout(if straggler.is_some() { AFTERWARDS_ONE } else { AFTERWARDS }, asking).await;
-                drop(straggler);
+                let _ = timeout(
+                    if overrun_permit.is_some() { LONG_OVERRUN_TIMEOUT } else { OVERRUN_TIMEOUT },
+                    checking,
+                )
+                .await;
+                drop(overrun_permit);
             });
         }
-        Err(Failure::Server(late(stage, target)))
+        Err(Failure::Server(timeout_reason(stage, target)))
     });
     match result {
-        Ok(Well::Serving) => Outcome::Passed(began.elapsed()),
-        Ok(Well::MultiPrimary) => Outcome::MultiPrimary(began.elapsed()),
-        Err(Failure::Server(reason) | Failure::Unwell(Unwell::Failed(reason))) => {
+        Ok(Healthy::Serving) => Outcome::Passed(began.elapsed()),
+        Ok(Healthy::MultiPrimary) => Outcome::MultiPrimary(began.elapsed()),
+        Err(Failure::Server(reason) | Failure::Unhealthy(Unhealthy::Failed(reason))) => {
             target.memory.forget_redis();
-            Outcome::Failed(cut(reason))
+            Outcome::Failed(truncate_reason(reason))
         }
-        Err(Failure::Unwell(Unwell::NotReady(reason))) => Outcome::NotReady(cut(reason)),
-        Err(Failure::Unwell(Unwell::Starting(reason))) => Outcome::Starting(cut(reason)),
-        Err(Failure::Unwell(Unwell::Full(reason))) => Outcome::Full(cut(reason)),
-        Err(Failure::Unwell(Unwell::OtherRole(reason))) => Outcome::OtherRole(reason),
-        Err(Failure::Local(reason)) => Outcome::NotAsked(cut(reason)),
+        Err(Failure::Unhealthy(Unhealthy::NotReady(reason))) => Outcome::NotReady(truncate_reason(reason)),
+        Err(Failure::Unhealthy(Unhealthy::Starting(reason))) => Outcome::Starting(truncate_reason(reason)),
+        Err(Failure::Unhealthy(Unhealthy::Full(reason))) => Outcome::Full(truncate_reason(reason)),
+        Err(Failure::Unhealthy(Unhealthy::OtherRole(reason))) => Outcome::OtherRole(reason),
+        Err(Failure::Local(reason)) => Outcome::Skipped(truncate_reason(reason)),
     }
 }
 
-fn late(stage: u8, target: &Target) -> String {
+fn timeout_reason(stage: u8, target: &Target) -> String {
     let limit = target.check.timeout;
-    if let Some(step) = stage.checked_sub(ANSWER + 1).map(usize::from) {
+    if let Some(step) = stage.checked_sub(RESPONSE + 1).map(usize::from) {
         let expected = printable(target.check.steps.get(step).map_or(&[][..], |step| &step.expect));
         return format!("no \"{expected}\" in step {} within {limit:?}", step + 1);
     }
@@ -186,7 +192,7 @@ fn late(stage: u8, target: &Target) -> String {
         (HANDSHAKE, _) => format!("no TLS handshake within {limit:?}"),
         (GREETING, _) => format!("pauses in its greeting for more than {:?}", limit + GREET_PAUSE),
         (_, Some(ServerProtocol::Radius)) => {
-            format!("no answer within {limit:?} (it gives none to strangers, nor with another secret)")
+            format!("no answer within {limit:?} (RADIUS servers ignore unknown clients and wrong secrets)")
         }
         (_, Some(ServerProtocol::Smtp)) => {
             format!("no answer within {limit:?} (a pause before the greeting needs a longer `timeout`)")
@@ -195,7 +201,7 @@ fn late(stage: u8, target: &Target) -> String {
     }
 }
 
-fn cut(mut reason: String) -> String {
+fn truncate_reason(mut reason: String) -> String {
     if let Some((end, _)) = reason.char_indices().nth(REASON_MAX) {
         reason.truncate(end);
         reason.push('…');
@@ -203,45 +209,52 @@ fn cut(mut reason: String) -> String {
     reason
 }
 
-async fn ask(target: &Target, stage: &AtomicU8) -> Result<Well, Failure> {
+async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure> {
     let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
     match &target.check.kind {
-        CheckKind::Protocol(asked) => return known::ask(asked, target, start, stage).await,
+        CheckKind::Protocol(asked) => return known::run_check(asked, target, start, stage).await,
         CheckKind::Udp(talk) => {
-            stage.store(ANSWER, Ordering::Relaxed);
+            stage.store(RESPONSE, Ordering::Relaxed);
             datagram(&upstream(target, start)?, talk).await?;
         }
         CheckKind::Tcp(talk) if *talk == SendExpect::default() && target.check.steps.is_empty() => {
-            look(target, start).await?;
+            check_port(target, start).await?;
         }
         CheckKind::Tcp(talk) => {
             let (stream, _) = connect(target, start).await?;
-            stage.store(ANSWER, Ordering::Relaxed);
+            stage.store(RESPONSE, Ordering::Relaxed);
             converse(stream, talk, target, stage).await?;
         }
         CheckKind::Tls(talk) => {
             let (stream, _) = connect(target, start).await?;
             converse(secure(stream, target, stage).await?, talk, target, stage).await?;
         }
-        CheckKind::Http(check) => http::ask(reach(target, start, stage).await?.0, check, target).await?,
+        CheckKind::Http(check) => {
+            http::run_check(reach(target, start, stage).await?.0, check, target).await?;
+        }
         CheckKind::Patroni(check) => {
-            http::ask_patroni(reach(target, start, stage).await?.0, check, target).await?;
+            http::check_patroni(reach(target, start, stage).await?.0, check, target).await?;
         }
         CheckKind::Grpc(service) => {
             let (stream, _) = reach(target, start, stage).await?;
-            grpc::ask(stream, service.as_deref(), &http::authority(target), target.tls.is_some()).await?;
+            grpc::run_check(stream, service.as_deref(), &http::authority(target), target.tls.is_some())
+                .await?;
         }
     }
-    Ok(Well::Serving)
+    Ok(Healthy::Serving)
 }
 
 /// Opens a connection, over TLS if the check or the server has it.
-async fn reach(target: &Target, start: Start, stage: &AtomicU8) -> Result<(Stream, Addresses), Failure> {
+async fn reach(
+    target: &Target,
+    start: SourceAddress,
+    stage: &AtomicU8,
+) -> Result<(Stream, Addresses), Failure> {
     let (stream, addresses) = connect(target, start).await?;
     if target.tls.is_some() {
         return Ok((secure(stream, target, stage).await?, addresses));
     }
-    stage.store(ANSWER, Ordering::Relaxed);
+    stage.store(RESPONSE, Ordering::Relaxed);
     Ok((stream, addresses))
 }
 
@@ -257,9 +270,9 @@ type Stream = Box<dyn Bytes>;
 
 /// Checks only whether the port is open, without completing the connect. Databases lock clients out that
 /// connect and send nothing, and other programs log them. So it needs no PROXY protocol header either.
-async fn look(target: &Target, start: Start) -> Result<(), Failure> {
+async fn check_port(target: &Target, start: SourceAddress) -> Result<(), Failure> {
     match &target.address {
-        Endpoint::Inet(address) => Ok(knock(*address, origin(start)).await.map(drop)?),
+        Endpoint::Inet(address) => Ok(syn_probe(*address, origin(start)).await.map(drop)?),
         // For a Unix socket there is only a complete connect.
         Endpoint::Unix(_) | Endpoint::Named(_) => connect(target, start).await.map(drop),
     }
@@ -269,7 +282,7 @@ async fn look(target: &Target, start: Start) -> Result<(), Failure> {
 ///
 /// # Errors
 /// Why the kernel could not connect, as for any connection.
-pub async fn knock(address: SocketAddr, origin: Origin) -> io::Result<TcpStream> {
+pub async fn syn_probe(address: SocketAddr, origin: Origin) -> io::Result<TcpStream> {
     connected(TcpStream::from_std(socket::connect_unseen(address, origin)?.into())?).await
 }
 
@@ -279,12 +292,12 @@ async fn connected(stream: TcpStream) -> io::Result<TcpStream> {
     stream.take_error()?.map_or(Ok(stream), Err)
 }
 
-fn origin(start: Start) -> Origin {
+fn origin(start: SourceAddress) -> Origin {
     start.address().map_or(Origin::Kernel, Origin::Address)
 }
 
 /// Opens a connection on which the server expects a request or a TLS handshake.
-async fn connect(target: &Target, start: Start) -> Result<(Stream, Addresses), Failure> {
+async fn connect(target: &Target, start: SourceAddress) -> Result<(Stream, Addresses), Failure> {
     let (mut stream, addresses) = open(&target.address, start).await?;
     if target.proxy_protocol {
         stream.write_all(&proxy_protocol::check_header(target.proxy_v1, addresses)).await?;
@@ -292,7 +305,7 @@ async fn connect(target: &Target, start: Start) -> Result<(Stream, Addresses), F
     Ok((stream, addresses))
 }
 
-async fn open(address: &Endpoint, start: Start) -> Result<(Stream, Addresses), Failure> {
+async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addresses), Failure> {
     match address {
         Endpoint::Inet(address) => {
             let socket = socket::connect(*address, origin(start))?;
@@ -313,7 +326,8 @@ async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Str
     Ok(Box::new(handshake(tls_session(target)?, stream, stage).await?))
 }
 
-/// The same, but completes the handshake with any certificate, and returns why it is not to be trusted.
+/// Like [`secure`], but completes the handshake with any certificate, and returns why the certificate is not
+/// trusted.
 async fn secure_leniently(
     stream: Stream,
     target: &Target,
@@ -326,7 +340,7 @@ async fn secure_leniently(
     let stream = handshake(ssl, stream, stage).await?;
     let fault = match stream.ssl().verify_result() {
         _ if !verifies => None,
-        X509VerifyResult::OK => stream.ssl().peer_certificate().is_none().then_some("none was shown"),
+        X509VerifyResult::OK => stream.ssl().peer_certificate().is_none().then_some("none was presented"),
         result => Some(result.error_string()),
     };
     Ok((Box::new(stream), fault.map(|fault| format!("TLS: {}", TlsError::Certificate(fault.to_owned())))))
@@ -348,11 +362,11 @@ async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStre
     let mut stream = SslStream::new(ssl, stream).map_err(TlsError::from)?;
     if let Err(error) = Pin::new(&mut stream).connect().await {
         return Err(match error.io_error() {
-            Some(error) => Failure::Server(format!("during the TLS handshake: {}", words(error))),
+            Some(error) => Failure::Server(format!("during the TLS handshake: {}", error_text(error))),
             None => TlsError::of(stream.ssl(), &error, false).into(),
         });
     }
-    stage.store(ANSWER, Ordering::Relaxed);
+    stage.store(RESPONSE, Ordering::Relaxed);
     Ok(stream)
 }
 
@@ -366,14 +380,15 @@ async fn send(stream: &mut Stream, bytes: &[u8]) -> io::Result<()> {
     stream.flush().await
 }
 
-/// Sends the goodbye, and reads until the server has closed the connection: it would log a reset before that.
-async fn part(mut stream: Stream, goodbye: &[u8]) {
+/// Sends the logout message, and reads until the server has closed the connection. The server would log an
+/// earlier reset.
+async fn close_gracefully(mut stream: Stream, goodbye: &[u8]) {
     let parting = async {
         stream.write_all(goodbye).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut (&mut stream).take(DISCARD_MAX as u64), &mut tokio::io::sink()).await
     };
-    let _ = timeout(GOODBYE, parting).await;
+    let _ = timeout(CLOSE_TIMEOUT, parting).await;
 }
 
 async fn converse(
@@ -382,12 +397,12 @@ async fn converse(
     target: &Target,
     stage: &AtomicU8,
 ) -> Result<(), Failure> {
-    let conversation = async {
+    let dialog = async {
         exchange(&mut stream, talk).await?;
-        steps::go_on(&mut stream, &target.check.steps, stage).await
+        steps::run_steps(&mut stream, &target.check.steps, stage).await
     };
-    let result = conversation.await;
-    tokio::spawn(part(stream, b""));
+    let result = dialog.await;
+    tokio::spawn(close_gracefully(stream, b""));
     result
 }
 
@@ -415,9 +430,9 @@ fn unexpected(answer: &[u8], talk: &SendExpect) -> Failure {
 }
 
 /// A socket for datagrams to the server.
-fn upstream(target: &Target, start: Start) -> Result<UdpSocket, Failure> {
+fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, Failure> {
     let Endpoint::Inet(address) = target.address else {
-        return Err(Failure::Local("a Unix socket carries no datagrams here".to_owned()));
+        return Err(Failure::Local("UDP checks do not support Unix sockets".to_owned()));
     };
     let origin = match start.address() {
         Some(source) => udp::Origin::Own(source),
@@ -436,7 +451,7 @@ async fn datagram(socket: &UdpSocket, talk: &SendExpect) -> Result<(), Failure> 
     }
     let shown = &answer[..count.min(talk.expect.len().max(1))];
     Err(match shown {
-        [] => Failure::Server("answered an empty datagram".to_owned()),
+        [] => Failure::Server("answered with an empty datagram".to_owned()),
         shown => unexpected(shown, talk),
     })
 }

@@ -1,4 +1,4 @@
-//! What the checks of one server come to.
+//! Turns the results of a server's checks into its state.
 //!
 //! | the checks find | checks in a row that change the state |
 //! |---|---|
@@ -30,10 +30,10 @@ pub enum Outcome {
     Starting(String),
     /// The server does not work; with the reason.
     Failed(String),
-    /// The server says itself that it cannot serve, with its reason: there is no need to ask again.
+    /// The server reports that it cannot serve, with its reason, so no further check has to confirm that.
     NotReady(String),
     /// This node could not make the check (no descriptors, no ports), which says nothing about the server.
-    NotAsked(String),
+    Skipped(String),
 }
 
 impl Outcome {
@@ -186,13 +186,13 @@ impl Verdict {
         (rise, fall): (u32, u32),
         outcome: Outcome,
     ) -> Option<Flip> {
-        self.is_unable = matches!(outcome, Outcome::NotAsked(_));
+        self.is_unable = matches!(outcome, Outcome::Skipped(_));
         if outcome.has_passed() {
             (self.has_role, self.is_multi_primary) = (true, matches!(outcome, Outcome::MultiPrimary(_)));
         }
         let recovery = if self.state.has_failed() { rise } else { 1 };
         let (found, needed, reason) = match outcome {
-            Outcome::NotAsked(reason) => {
+            Outcome::Skipped(reason) => {
                 if self.state == State::Unknown {
                     self.reason = Some(Arc::from(format!("this node cannot check it: {reason}")));
                 }
@@ -321,7 +321,7 @@ mod tests {
     fn a_check_that_this_node_could_not_make_says_nothing_of_the_server() {
         let mut verdict = Verdict::default();
         assert!(verdict.is_awaited());
-        assert_eq!(states(&mut verdict, [Outcome::NotAsked("no descriptors".into())]), [Unknown]);
+        assert_eq!(states(&mut verdict, [Outcome::Skipped("no descriptors".into())]), [Unknown]);
         assert!(!verdict.is_awaited());
     }
 

@@ -24,7 +24,7 @@ pub(super) enum Body {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Chunked {
     phase: Phase,
-    /// The chunk's size, then the rest of it.
+    /// The chunk's size, and later the number of its remaining bytes.
     size: u64,
     digits: u8,
     /// The bytes of the line so far.
@@ -44,7 +44,7 @@ enum Phase {
     DataLf,
 }
 
-/// What follows the bytes that were read.
+/// The part of the message that follows the scanned bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// More of this body.
@@ -90,7 +90,7 @@ impl Body {
     }
 
     /// Reads `input`. Returns how many of its bytes belong to this body, and what follows them.
-    pub(super) fn look(&mut self, input: &[u8]) -> (usize, Result<Next, Fault>) {
+    pub(super) fn scan(&mut self, input: &[u8]) -> (usize, Result<Next, Fault>) {
         let mut at = 0;
         while at < input.len() {
             let data = usize::try_from(self.data()).unwrap_or(usize::MAX).min(input.len() - at);
@@ -124,7 +124,7 @@ impl Chunked {
     fn byte(&mut self, byte: u8) -> Result<Next, Fault> {
         self.line += 1;
         if usize::from(self.line) > CHUNK_LINE_MAX {
-            return Err(bad("the line before a chunk is too long"));
+            return Err(bad("the chunk size line is too long"));
         }
         match (self.phase, byte) {
             (Phase::Size, _) if byte.is_ascii_hexdigit() => self.digit(byte)?,
@@ -140,9 +140,9 @@ impl Chunked {
             (Phase::SizeLf, b'\n') => (self.phase, self.line) = (Phase::Data, 0),
             (Phase::DataCr, b'\r') => self.phase = Phase::DataLf,
             (Phase::DataLf, b'\n') => *self = Self::new(self.padded),
-            (Phase::SizeLf, _) => return Err(bad("a bare CR in the line before a chunk")),
+            (Phase::SizeLf, _) => return Err(bad("a bare CR in a chunk size line")),
             (Phase::Data | Phase::DataCr | Phase::DataLf, _) => {
-                return Err(bad("a chunk does not end where its size says"));
+                return Err(bad("a chunk is longer than its declared size"));
             }
         }
         Ok(Next::More)

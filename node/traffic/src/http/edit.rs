@@ -7,22 +7,22 @@ use cygnet_config::model::Forwarded;
 
 use super::output::Output;
 use super::request::RequestHead;
-use super::section::{Name, Place, elements, field, name_of};
+use super::section::{Location, Name, elements, field, name_of};
 
 /// A complete head, and the output for it.
 pub(super) struct Head<'a> {
     bytes: &'a [u8],
-    /// Its start in the input; `None` if it was held back, and has to be copied.
+    /// The head's offset in the input; `None` if it was buffered, and has to be copied.
     input: Option<usize>,
     out: &'a mut Output,
 }
 
 impl<'a> Head<'a> {
     /// `held` is the content of the section's buffer.
-    pub(super) fn new(input: &'a [u8], held: &'a [u8], place: &Place, out: &'a mut Output) -> Self {
-        match place {
-            Place::Input(range) => Self { bytes: &input[range.clone()], input: Some(range.start), out },
-            Place::Held => Self { bytes: held, input: None, out },
+    pub(super) fn new(input: &'a [u8], held: &'a [u8], location: &Location, out: &'a mut Output) -> Self {
+        match location {
+            Location::Input(range) => Self { bytes: &input[range.clone()], input: Some(range.start), out },
+            Location::Held => Self { bytes: held, input: None, out },
         }
     }
 
@@ -38,22 +38,22 @@ impl<'a> Head<'a> {
         self.keep(end..self.bytes.len());
     }
 
-    /// The same, and applies `fate` to each line.
+    /// Like [`Self::with_lines`], and applies `action` to each header line.
     pub(super) fn with_each<'b>(
         &mut self,
         from: usize,
         lines: &[&[u8]],
-        mut fate: impl FnMut(&[u8]) -> Fate<'b>,
+        mut action: impl FnMut(&[u8]) -> Action<'b>,
     ) {
         let end = self.end();
         let mut start = from;
         while start < end {
             let next = memchr::memchr(b'\n', &self.bytes[start..end]).map_or(end, |found| start + found + 1);
             let text = without_end(&self.bytes[start..next]);
-            match fate(text) {
-                Fate::Keep => self.keep(start..next),
-                Fate::Drop => {}
-                Fate::Extend(more) => {
+            match action(text) {
+                Action::Keep => self.keep(start..next),
+                Action::Drop => {}
+                Action::Extend(more) => {
                     self.keep(start..start + text.len());
                     more.iter().for_each(|bytes| self.out.insert(bytes));
                     self.keep(start + text.len()..next);
@@ -83,12 +83,12 @@ fn without_end(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// What happens to a line.
+/// The change to a header line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fate<'a> {
+pub(super) enum Action<'a> {
     Keep,
     Drop,
-    /// These are appended to it.
+    /// Append these bytes to the line.
     Extend([&'a [u8]; 2]),
 }
 
@@ -129,30 +129,30 @@ impl OwnLines {
 pub(super) fn request(
     head: &mut Head<'_>,
     from: usize,
-    facts: &RequestHead,
+    parsed: &RequestHead,
     rule: Forwarded,
     own: &OwnLines,
 ) {
-    let (there_for, there_proto) = (facts.forwarded_for > 0, facts.forwarded_proto);
+    let (there_for, there_proto) = (parsed.forwarded_for > 0, parsed.forwarded_proto);
     let dropped = rule == Forwarded::Replace;
     let adds = |there: bool| rule != Forwarded::Keep && (!there || dropped);
     let proto: &[u8] = if adds(there_proto) { own.proto() } else { b"" };
     let client: &[u8] = if adds(there_for) { own.client() } else { b"" };
     let touched = match rule {
         Forwarded::Keep | Forwarded::IfAbsent => false,
-        Forwarded::Replace => there_for || there_proto || facts.forwarded_alias,
-        Forwarded::Append => there_for || facts.forwarded_alias,
+        Forwarded::Replace => there_for || there_proto || parsed.forwarded_alias,
+        Forwarded::Append => there_for || parsed.forwarded_alias,
     };
-    if touched || facts.superfluous {
-        let mut editor = Editor { facts, rule, own, lengths: 0, forwarded: 0 };
-        head.with_each(from, &[proto, client], |line| editor.fate(line));
+    if touched || parsed.superfluous {
+        let mut editor = Editor { parsed, rule, own, lengths: 0, forwarded: 0 };
+        head.with_each(from, &[proto, client], |line| editor.action(line));
     } else {
         head.with_lines(from, &[proto, client]);
     }
 }
 
 struct Editor<'a> {
-    facts: &'a RequestHead,
+    parsed: &'a RequestHead,
     rule: Forwarded,
     own: &'a OwnLines,
     /// How many Content-Length fields were read.
@@ -162,41 +162,41 @@ struct Editor<'a> {
 }
 
 impl<'a> Editor<'a> {
-    fn fate(&mut self, line: &[u8]) -> Fate<'a> {
-        let Some((name, value)) = field(line) else { return Fate::Keep };
+    fn action(&mut self, line: &[u8]) -> Action<'a> {
+        let Some((name, value)) = field(line) else { return Action::Keep };
         match (name_of(name), self.rule) {
-            (Some((Name::ContentLength, false)), _) if self.facts.superfluous => {
+            (Some((Name::ContentLength, false)), _) if self.parsed.superfluous => {
                 self.lengths += 1;
-                if self.lengths > 1 { Fate::Drop } else { Fate::Keep }
+                if self.lengths > 1 { Action::Drop } else { Action::Keep }
             }
-            (Some((Name::Upgrade, false)), _) if self.facts.superfluous && names_h2c(value) => Fate::Drop,
+            (Some((Name::Upgrade, false)), _) if self.parsed.superfluous && names_h2c(value) => Action::Drop,
             (Some((Name::XForwardedFor | Name::XForwardedProto, _)), Forwarded::Replace)
-            | (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => Fate::Drop,
+            | (Some((Name::XForwardedFor | Name::XForwardedProto, true)), Forwarded::Append) => Action::Drop,
             (Some((Name::XForwardedFor, false)), Forwarded::Append) => {
                 self.forwarded += 1;
                 let between: &[u8] = if value.is_empty() { b" " } else { b", " };
-                if self.forwarded < self.facts.forwarded_for {
-                    Fate::Keep
+                if self.forwarded < self.parsed.forwarded_for {
+                    Action::Keep
                 } else {
-                    Fate::Extend([between, self.own.address()])
+                    Action::Extend([between, self.own.address()])
                 }
             }
-            _ => Fate::Keep,
+            _ => Action::Keep,
         }
     }
 }
 
-/// Whether an Upgrade asks for HTTP/2 without TLS.
+/// Whether an Upgrade header offers HTTP/2 without TLS.
 pub(super) fn names_h2c(value: &[u8]) -> bool {
     elements(value).any(|protocol| protocol.eq_ignore_ascii_case(b"h2c"))
 }
 
-/// Writes the head of an answer with `line` added, and without its Content-Length if that is to be ignored.
+/// Writes the head of a response with `line` added, and without its Content-Length if that is to be ignored.
 pub(super) fn response(head: &mut Head<'_>, drops_length: bool, line: &[u8]) {
     if drops_length {
         head.with_each(0, &[line], |line| match field(line).and_then(|(name, _)| name_of(name)) {
-            Some((Name::ContentLength, false)) => Fate::Drop,
-            _ => Fate::Keep,
+            Some((Name::ContentLength, false)) => Action::Drop,
+            _ => Action::Keep,
         });
     } else {
         head.with_lines(0, &[line]);

@@ -1,4 +1,5 @@
-//! Requests and their answers as a log tells of them: what was asked, what came of it, and when.
+//! The data about requests and their responses that the access log needs: request line, headers, status,
+//! sizes and times.
 
 use std::collections::VecDeque;
 
@@ -6,32 +7,32 @@ use cygnet_ha::time::Time;
 
 use super::section::field;
 
-/// The most requests of a connection without an answer of which a log can tell.
+/// The most pending requests of a connection that can be logged.
 const WAITING_MAX: usize = 256;
-/// Longer words of clients are cut in a log, bytes.
-pub const WORD_MAX: usize = 1024;
-/// What is kept of all requests that wait, bytes.
+/// Longer values from clients are truncated in the log, in bytes.
+pub const LOGGED_VALUE_MAX: usize = 1024;
+/// The most text that is kept for all pending requests, in bytes.
 const TEXT_MAX: usize = 64 * 1024;
 /// How much memory a connection may leave to the next one, bytes.
 const TEXT_KEPT: usize = 4 * 1024;
 
-/// A request, and its answer as far as it came.
+/// A request, and its response as far as it came.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exchange {
     /// When the first byte of the request arrived.
     pub begun: Time,
     /// When its head was complete.
-    pub asked: Time,
-    /// When the head of the answer was complete.
-    pub answered: Option<Time>,
-    /// When the answer was complete.
+    pub request_head: Time,
+    /// When the head of the response was complete.
+    pub response_head: Option<Time>,
+    /// When the response was complete.
     pub ended: Time,
-    /// Of the answer; 0: there was none.
+    /// The response's status, or 0 if there was no response.
     pub status: u16,
     /// Bytes, with the heads.
     pub to_client: u64,
     pub from_client: u64,
-    /// Where the words begin, and how long each is.
+    /// The offset of the logged values in the text, and their lengths.
     start: u32,
     lengths: [u16; 4],
 }
@@ -50,17 +51,17 @@ pub struct Exchanges {
 
 impl Exchanges {
     /// Sets the time for what happens next.
-    pub fn turn(&mut self, now: Time) {
+    pub fn set_time(&mut self, now: Time) {
         self.now = now;
     }
 
-    /// The first byte of a request is there.
-    pub(super) fn begins(&mut self) {
+    /// Records the arrival of a request's first byte.
+    pub(super) fn on_request_start(&mut self) {
         self.begun.get_or_insert(self.now);
     }
 
     /// A request is complete. `head`: from its first line on.
-    pub fn asks(&mut self, head: &[u8]) {
+    pub fn on_request_head(&mut self, head: &[u8]) {
         let begun = self.begun.take().unwrap_or(self.now);
         if self.waiting.is_empty() && self.done.is_empty() {
             self.text.clear();
@@ -70,67 +71,73 @@ impl Exchanges {
             return;
         }
         let start = self.text.len() as u32;
-        let lengths = words(head).map(|word| {
-            let word = &word[..word.len().min(WORD_MAX)];
-            self.text.extend_from_slice(word);
-            word.len() as u16
+        let lengths = logged_values(head).map(|value| {
+            let value = &value[..value.len().min(LOGGED_VALUE_MAX)];
+            self.text.extend_from_slice(value);
+            value.len() as u16
         });
-        self.waiting.push_back(Exchange { begun, asked: self.now, start, lengths, ..Exchange::default() });
+        self.waiting.push_back(Exchange {
+            begun,
+            request_head: self.now,
+            start,
+            lengths,
+            ..Exchange::default()
+        });
     }
 
     /// Bytes of the latest request were passed on.
-    pub(super) fn sends(&mut self, bytes: usize) {
+    pub(super) fn on_request_bytes(&mut self, bytes: usize) {
         if let Some(exchange) = self.waiting.back_mut() {
             exchange.from_client += bytes as u64;
         }
     }
 
-    /// The next answer has a head.
-    pub fn answers(&mut self, status: u16) {
+    /// The next response has a head.
+    pub fn on_response_head(&mut self, status: u16) {
         if let Some(exchange) = self.waiting.front_mut() {
-            (exchange.answered, exchange.status) = (Some(self.now), status);
+            (exchange.response_head, exchange.status) = (Some(self.now), status);
         }
     }
 
-    /// Bytes of that answer were passed on.
-    pub fn receives(&mut self, bytes: usize) {
+    /// Counts bytes of the response that were passed on.
+    pub fn on_response_bytes(&mut self, bytes: usize) {
         if let Some(exchange) = self.waiting.front_mut() {
             exchange.to_client += bytes as u64;
         }
     }
 
-    /// That answer is complete.
-    pub fn ends(&mut self) {
+    /// Records that the oldest pending response is complete.
+    pub fn on_response_end(&mut self) {
         if let Some(exchange) = self.waiting.pop_front() {
             self.done.push_back(Exchange { ended: self.now, ..exchange });
         }
     }
 
-    /// The next one that is complete.
+    /// Removes the next exchange that is complete.
     pub fn next_done(&mut self) -> Option<Exchange> {
         self.done.pop_front()
     }
 
-    /// The next one that will not be completed, because its connection has ended.
-    pub fn next_broken(&mut self) -> Option<Exchange> {
+    /// Removes the next exchange that will not be completed, because its connection has ended.
+    pub fn next_aborted(&mut self) -> Option<Exchange> {
         self.begun = None;
         self.waiting.pop_front().map(|exchange| Exchange { ended: self.now, ..exchange })
     }
 
-    /// Whether there are requests without a complete answer.
+    /// Whether there are requests without a complete response.
     #[must_use]
     pub fn has_waiting(&self) -> bool {
         !self.waiting.is_empty()
     }
 
-    /// How many did not fit, since this was last asked.
+    /// Returns how many requests could not be recorded since the last call.
     pub fn missed(&mut self) -> u64 {
         std::mem::take(&mut self.missed)
     }
 
     /// The first line of the request, `Host`, `Referer` and `User-Agent`; empty where there was none.
     #[must_use]
-    pub fn words(&self, exchange: &Exchange) -> [&[u8]; 4] {
+    pub fn logged_values(&self, exchange: &Exchange) -> [&[u8]; 4] {
         let mut at = exchange.start as usize;
         exchange.lengths.map(|length| {
             let start = at;
@@ -139,7 +146,7 @@ impl Exchanges {
         })
     }
 
-    /// Makes it fit for another connection.
+    /// Resets the list for reuse by another connection.
     pub fn clear(&mut self) {
         (self.begun, self.missed) = (None, 0);
         self.waiting.clear();
@@ -149,23 +156,23 @@ impl Exchanges {
     }
 }
 
-fn words(head: &[u8]) -> [&[u8]; 4] {
+fn logged_values(head: &[u8]) -> [&[u8]; 4] {
     let head = head.trim_ascii_start();
     let mut lines = head.split(|byte| *byte == b'\n').map(|line| line.strip_suffix(b"\r").unwrap_or(line));
     let mut found = [lines.next().unwrap_or_default(), b"", b"", b""];
     for line in lines {
         // Few lines begin with one of these letters.
-        let place = match line.first() {
+        let index = match line.first() {
             Some(b'h' | b'H') => 1,
             Some(b'r' | b'R') => 2,
             Some(b'u' | b'U') => 3,
             _ => continue,
         };
-        let name = [b"".as_slice(), b"host", b"referer", b"user-agent"][place];
+        let name = [b"".as_slice(), b"host", b"referer", b"user-agent"][index];
         if let Some((given, value)) = field(line)
             && given.eq_ignore_ascii_case(name)
         {
-            found[place] = value;
+            found[index] = value;
         }
     }
     found
@@ -178,41 +185,44 @@ mod tests {
     #[test]
     fn what_is_asked_is_found_in_any_case_and_long_words_are_cut() {
         let mut exchanges = Exchanges::default();
-        exchanges.turn(Time(5));
-        exchanges.begins();
-        exchanges.turn(Time(7));
+        exchanges.set_time(Time(5));
+        exchanges.on_request_start();
+        exchanges.set_time(Time(7));
         let long = "x".repeat(5000);
-        exchanges.asks(
+        exchanges.on_request_head(
             format!("GET / HTTP/1.1\r\nHOST: a.example\r\nreferer:{long}\r\nUser-Agent: b c\r\n\r\n")
                 .as_bytes(),
         );
-        exchanges.sends(80);
-        exchanges.answers(204);
-        exchanges.receives(30);
-        exchanges.turn(Time(9));
-        exchanges.ends();
+        exchanges.on_request_bytes(80);
+        exchanges.on_response_head(204);
+        exchanges.on_response_bytes(30);
+        exchanges.set_time(Time(9));
+        exchanges.on_response_end();
         let exchange = exchanges.next_done().unwrap();
-        assert_eq!((exchange.begun, exchange.asked, exchange.answered), (Time(5), Time(7), Some(Time(7))));
+        assert_eq!(
+            (exchange.begun, exchange.request_head, exchange.response_head),
+            (Time(5), Time(7), Some(Time(7)))
+        );
         assert_eq!((exchange.status, exchange.from_client, exchange.to_client), (204, 80, 30));
         assert_eq!(exchange.ended, Time(9));
-        let [line, host, referer, agent] = exchanges.words(&exchange);
+        let [line, host, referer, agent] = exchanges.logged_values(&exchange);
         assert_eq!(
             (line, host, agent),
             (b"GET / HTTP/1.1".as_slice(), b"a.example".as_slice(), b"b c".as_slice())
         );
-        assert_eq!(referer.len(), WORD_MAX);
-        assert_eq!((exchanges.next_done(), exchanges.next_broken(), exchanges.missed()), (None, None, 0));
+        assert_eq!(referer.len(), LOGGED_VALUE_MAX);
+        assert_eq!((exchanges.next_done(), exchanges.next_aborted(), exchanges.missed()), (None, None, 0));
     }
 
     #[test]
     fn a_client_that_asks_on_and_on_takes_no_more_memory_and_the_rest_is_counted() {
         let mut exchanges = Exchanges::default();
-        (0..100_000).for_each(|_| exchanges.asks(b"GET / HTTP/1.1\r\n\r\n"));
+        (0..100_000).for_each(|_| exchanges.on_request_head(b"GET / HTTP/1.1\r\n\r\n"));
         assert_eq!(exchanges.missed(), 100_000 - WAITING_MAX as u64);
-        assert_eq!(std::iter::from_fn(|| exchanges.next_broken()).count(), WAITING_MAX);
+        assert_eq!(std::iter::from_fn(|| exchanges.next_aborted()).count(), WAITING_MAX);
         let head = [b"GET /".as_slice(), &[b'x'; 2000]].concat();
-        (0..1000).for_each(|_| exchanges.asks(&head));
-        assert!(exchanges.text.len() <= TEXT_MAX + 4 * WORD_MAX);
+        (0..1000).for_each(|_| exchanges.on_request_head(&head));
+        assert!(exchanges.text.len() <= TEXT_MAX + 4 * LOGGED_VALUE_MAX);
         exchanges.clear();
         assert!(exchanges.text.capacity() <= TEXT_KEPT);
     }

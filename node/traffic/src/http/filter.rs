@@ -1,6 +1,6 @@
 //! The HTTP of one connection: both directions, and the state that they share.
 
-mod answers;
+mod responses;
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use std::sync::Arc;
 use cygnet_config::model::Forwarded;
 
 use super::HttpPlan;
-use super::awaited::{Awaited, Kind};
 use super::body::{Body, Next};
 use super::edit::{self, Head, OwnLines};
 use super::exchange::Exchanges;
 use super::output::Output;
+use super::pending::{Kind, PendingRequests};
 use super::refusal::{Fault, Refusal, bad};
 use super::request::{RequestHead, Trailer, hosts_agree};
 use super::response::ResponseHead;
-use super::section::{Place, Section, is_token};
+use super::section::{Location, Section, is_token};
 
 /// The methods with which a request may begin in lenient mode. Anything else is another protocol, whose first
 /// bytes must not wait for the end of a head. Each has its space.
@@ -59,23 +59,23 @@ pub struct Filter {
     kind: Kind,
     /// Whether the client waits for 100 (Continue), and has sent nothing of the body.
     expecting: bool,
-    awaited: Awaited,
+    pending: PendingRequests,
     /// How many requests had their head sent on.
     sent: u64,
-    /// How many of these have their complete answer.
-    answered: u64,
+    /// How many of these have their complete response.
+    completed: u64,
     refusal: Option<Pending>,
-    /// Whether an answer has begun since that was last asked.
-    has_begun: bool,
-    /// For the log; `None` costs nothing.
+    /// Whether a response has begun since the last call of [`Self::take_response_started`].
+    response_started: bool,
+    /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
 }
 
 /// The part of a direction that is read in lines.
 #[derive(Debug)]
-pub(super) struct Reading<Facts> {
+pub(super) struct Reading<Parsed> {
     pub(super) section: Section,
-    head: Facts,
+    head: Parsed,
     trailer: Trailer,
 }
 
@@ -85,7 +85,7 @@ enum Up {
     Head,
     Body(Body),
     Trailer,
-    /// The answer decides whether the next bytes belong to a tunnel or to another request.
+    /// The response decides whether the next bytes belong to a tunnel or to another request.
     Waiting,
     Copy,
     Refused,
@@ -100,7 +100,7 @@ enum Down {
     Copy,
 }
 
-/// A refusal that has to wait for the answers to this many requests.
+/// A refusal that has to wait for the responses to this many requests.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     fault: Fault,
@@ -108,7 +108,7 @@ struct Pending {
 }
 
 impl Filter {
-    /// For a client with this address, over TLS or not.
+    /// A filter for the client with this address.
     #[must_use]
     pub fn new(plan: &Arc<HttpPlan>, client: IpAddr, https: bool) -> Self {
         let own = match plan.forwarded {
@@ -126,11 +126,11 @@ impl Filter {
             response: Reading::new(ResponseHead::default(), false),
             kind: Kind::Plain,
             expecting: false,
-            awaited: Awaited::default(),
+            pending: PendingRequests::default(),
             sent: 0,
-            answered: 0,
+            completed: 0,
             refusal: None,
-            has_begun: false,
+            response_started: false,
             exchanges: None,
         }
     }
@@ -139,7 +139,7 @@ impl Filter {
     /// handled.
     ///
     /// # Errors
-    /// The request is refused, and no answer before it is outstanding. The client is to get
+    /// The request is refused, and no response before it is outstanding. The client is to get
     /// [`Refusal::response`], and both connections are to be closed. What is in `out` need not be sent.
     pub fn request(&mut self, input: &[u8], out: &mut Output) -> Result<(), Refusal> {
         let mut at = 0;
@@ -147,7 +147,7 @@ impl Filter {
             let before = out.len();
             let outcome = self.request_part(input, &mut at, out);
             if let Some(exchanges) = &mut self.exchanges {
-                exchanges.sends(out.len() - before);
+                exchanges.on_request_bytes(out.len() - before);
             }
             if let Err(fault) = outcome {
                 if self.plan.strict {
@@ -168,13 +168,13 @@ impl Filter {
         if !self.plan.strict || self.up == Up::Copy {
             out.insert(&held);
         } else if self.up == Up::Head && held.iter().any(|byte| !matches!(byte, b'\r' | b'\n')) {
-            return self.refuse(bad("the request ends within its head"));
+            return self.refuse(bad("the request ends within its headers"));
         }
         Ok(())
     }
 
-    /// Whether the client's input is still needed. `false`: its last request is refused. It is told so after
-    /// the answers before; until then nothing has to be read from it.
+    /// Whether the client's input is still needed. Returns false after a refused request, whose error
+    /// response follows the responses to the earlier requests.
     #[must_use]
     pub fn wants_requests(&self) -> bool {
         self.up != Up::Refused
@@ -191,54 +191,58 @@ impl Filter {
     /// # Errors
     /// Like [`Self::request`].
     pub fn refuse_head(&mut self) -> Result<(), Refusal> {
-        self.refuse(Fault { status: 503, reason: "too many long heads are on their way; try again" })
+        self.refuse(Fault {
+            status: 503,
+            reason: "too many requests with large headers are in progress; try again",
+        })
     }
 
-    /// Whether every request has its complete answer, so that nothing is lost if the server closes now.
+    /// Whether every request has its complete response, so that nothing is lost if the server closes now.
     #[must_use]
-    pub fn is_at_rest(&self) -> bool {
-        self.down == Down::Head && self.answered == self.sent && self.response.section.held().is_empty()
+    pub fn has_no_open_request(&self) -> bool {
+        self.down == Down::Head && self.completed == self.sent && self.response.section.held().is_empty()
     }
 
-    /// Whether also no request is in progress: one may be answered before its body is complete.
+    /// Whether all responses are complete, and no request is in progress. A response may be complete before
+    /// its request's body is.
     #[must_use]
     pub fn is_idle(&self) -> bool {
-        self.up == Up::Head && self.is_at_rest()
+        self.up == Up::Head && self.has_no_open_request()
     }
 
-    /// Whether a request was sent on that has not got its complete answer.
+    /// Whether a request was sent on that has not got its complete response.
     #[must_use]
     pub fn is_waiting(&self) -> bool {
-        self.answered < self.sent
+        self.completed < self.sent
     }
 
-    /// Whether an answer is missing, or shorter than it should be.
+    /// Whether a response is missing, or shorter than it should be.
     #[must_use]
-    pub fn lacks_an_answer(&self) -> bool {
+    pub fn has_incomplete_response(&self) -> bool {
         self.is_waiting() && !matches!(self.down, Down::Body(Body::UntilClose))
     }
 
-    /// Whether the next thing to come from the server is the head of an answer.
+    /// Whether the next thing to come from the server is the head of a response.
     #[must_use]
-    pub fn awaits_an_answer(&self) -> bool {
+    pub fn awaits_response(&self) -> bool {
         self.down == Down::Head && self.is_waiting()
     }
 
     /// Whether it is the client's turn to send more of a request's body.
     #[must_use]
-    pub fn awaits_a_body(&self) -> bool {
+    pub fn awaits_request_body(&self) -> bool {
         matches!(self.up, Up::Body(_) | Up::Trailer) && !self.expecting
     }
 
-    /// Whether an answer has begun since this was last asked.
-    pub fn has_begun_an_answer(&mut self) -> bool {
-        std::mem::take(&mut self.has_begun)
+    /// Whether a response has begun since the last call.
+    pub fn take_response_started(&mut self) -> bool {
+        std::mem::take(&mut self.response_started)
     }
 
-    /// Whether there were requests, and every one has its complete answer.
+    /// Whether there were requests, and every one has its complete response.
     #[must_use]
-    pub fn has_answered(&self) -> bool {
-        self.sent > 0 && self.is_at_rest()
+    pub fn has_completed_all(&self) -> bool {
+        self.sent > 0 && self.has_no_open_request()
     }
 
     fn request_part(&mut self, input: &[u8], at: &mut usize, out: &mut Output) -> Result<(), Fault> {
@@ -246,7 +250,7 @@ impl Filter {
             Up::Head => self.request_head(input, at, out)?,
             Up::Body(body) => {
                 self.expecting = false;
-                let (count, next) = body.look(&input[*at..]);
+                let (count, next) = body.scan(&input[*at..]);
                 out.input(*at..*at + count);
                 *at += count;
                 self.after_request_part(next?);
@@ -256,7 +260,7 @@ impl Filter {
                     self.after_request_part(Next::End);
                 }
             }
-            Up::Waiting => return Err(bad("bytes after a request for a tunnel, and before its answer")),
+            Up::Waiting => return Err(bad("data after a CONNECT or Upgrade request, before its response")),
             Up::Copy => {
                 out.insert(&self.request.section.take());
                 out.input(*at..input.len());
@@ -270,36 +274,36 @@ impl Filter {
     fn request_head(&mut self, input: &[u8], at: &mut usize, out: &mut Output) -> Result<(), Fault> {
         let strict = self.plan.strict;
         if let Some(exchanges) = &mut self.exchanges {
-            exchanges.begins();
+            exchanges.on_request_start();
         }
         check_beginning(self.request.section.held(), &input[*at..], strict)?;
-        let Some((place, next)) = self.request.section.read(input, *at, &mut self.request.head)? else {
+        let Some((location, next)) = self.request.section.read(input, *at, &mut self.request.head)? else {
             *at = input.len();
             return Ok(());
         };
-        if place == Place::Held {
+        if location == Location::Held {
             *at = next;
         }
-        let facts = &self.request.head;
-        let meaning = facts.finish()?;
-        let mut head = Head::new(input, self.request.section.held(), &place, out);
+        let parsed = &self.request.head;
+        let meaning = parsed.finish()?;
+        let mut head = Head::new(input, self.request.section.held(), &location, out);
         if meaning.absolute && !hosts_agree(head.bytes()) {
-            return Err(bad("the target and Host name different hosts"));
+            return Err(bad("the request target and the Host header do not match"));
         }
-        // If answers are copied without being read, requests need not be matched with them.
-        if self.down != Down::Copy && !self.awaited.push(meaning.kind) {
-            return Err(Fault { status: 503, reason: "too many requests without an answer" });
+        // If responses are copied without being parsed, requests need not be matched with them.
+        if self.down != Down::Copy && !self.pending.push(meaning.kind) {
+            return Err(Fault { status: 503, reason: "too many pipelined requests" });
         }
-        let from = if strict { facts.leading_bytes() } else { 0 };
-        // Answers that are copied without being read cannot be matched either.
+        let from = if strict { parsed.leading_bytes() } else { 0 };
+        // Responses that are copied without being read cannot be matched either.
         if let (Some(exchanges), true) = (&mut self.exchanges, self.down != Down::Copy) {
-            exchanges.asks(&head.bytes()[from..]);
+            exchanges.on_request_head(&head.bytes()[from..]);
         }
-        edit::request(&mut head, from, facts, self.plan.forwarded, &self.own);
+        edit::request(&mut head, from, parsed, self.plan.forwarded, &self.own);
         *at = next;
         self.sent += 1;
         self.kind = meaning.kind;
-        self.expecting = facts.expects() && meaning.body.is_some();
+        self.expecting = parsed.expects() && meaning.body.is_some();
         self.request.begin(RequestHead::new(strict));
         match meaning.body {
             Some(body) => self.up = Up::Body(body),
@@ -314,10 +318,10 @@ impl Filter {
             Next::Trailer => self.up = Up::Trailer,
             Next::End => {
                 let tunnel = matches!(self.kind, Kind::Connect | Kind::Upgrade);
-                // If the answer arrived before the end of its request, it did not start a tunnel.
-                let answered = self.answered == self.sent;
+                // If the response arrived before the end of its request, it did not start a tunnel.
+                let completed = self.completed == self.sent;
                 self.up = match self.down {
-                    _ if !tunnel || answered => Up::Head,
+                    _ if !tunnel || completed => Up::Head,
                     Down::Copy => Up::Copy,
                     _ => Up::Waiting,
                 };
@@ -325,27 +329,27 @@ impl Filter {
         }
     }
 
-    /// Refuses the current request: at once, or after the answers to those before it.
+    /// Refuses the current request: at once, or after the responses to those before it.
     fn refuse(&mut self, fault: Fault) -> Result<(), Refusal> {
         let within = matches!(self.up, Up::Body(_) | Up::Trailer);
         let due = if within { self.sent - 1 } else { self.sent };
         self.up = Up::Refused;
         self.request.section.take();
-        if self.answered < due {
+        if self.completed < due {
             self.refusal = Some(Pending { fault, due });
             return Ok(());
         }
-        Err(Refusal::new(fault, self.answered == due && self.down == Down::Head))
+        Err(Refusal::new(fault, self.completed == due && self.down == Down::Head))
     }
 }
 
-impl<Facts> Reading<Facts> {
-    fn new(head: Facts, strict: bool) -> Self {
+impl<Parsed> Reading<Parsed> {
+    fn new(head: Parsed, strict: bool) -> Self {
         Self { section: Section::default(), head, trailer: Trailer { strict, fields: 0 } }
     }
 
     /// Drops a head that was sent on; the next one is read into `head`.
-    fn begin(&mut self, head: Facts) {
+    fn begin(&mut self, head: Parsed) {
         self.section.take();
         self.head = head;
         self.trailer.fields = 0;
@@ -353,13 +357,13 @@ impl<Facts> Reading<Facts> {
 
     /// Reads a trailer section and passes it on. Returns whether it is complete.
     fn trailer(&mut self, input: &[u8], at: &mut usize, out: &mut Output) -> Result<bool, Fault> {
-        let Some((place, next)) = self.section.read(input, *at, &mut self.trailer)? else {
+        let Some((location, next)) = self.section.read(input, *at, &mut self.trailer)? else {
             *at = input.len();
             return Ok(false);
         };
-        match place {
-            Place::Input(range) => out.input(range),
-            Place::Held => out.insert(self.section.held()),
+        match location {
+            Location::Input(range) => out.input(range),
+            Location::Held => out.insert(self.section.held()),
         }
         self.section.take();
         *at = next;
@@ -371,9 +375,9 @@ impl<Facts> Reading<Facts> {
 pub(super) fn check_beginning(held: &[u8], more: &[u8], strict: bool) -> Result<(), Fault> {
     if strict {
         return match more.first() {
-            Some(0x16) if held.is_empty() => Err(bad("TLS where HTTP without TLS is expected")),
+            Some(0x16) if held.is_empty() => Err(bad("TLS on a port that expects plain HTTP")),
             Some(byte) if held.is_empty() && !is_token(&[*byte]) && !matches!(byte, b'\r' | b'\n') => {
-                Err(bad("something else than an HTTP request"))
+                Err(bad("not an HTTP request"))
             }
             _ => Ok(()),
         };
@@ -385,5 +389,5 @@ pub(super) fn check_beginning(held: &[u8], more: &[u8], strict: bool) -> Result<
     let fits = |method: &&str| {
         beginning().zip(method.bytes()).all(|(byte, wanted)| byte.to_ascii_uppercase() == wanted)
     };
-    if METHODS.iter().any(fits) { Ok(()) } else { Err(bad("no method that is known")) }
+    if METHODS.iter().any(fits) { Ok(()) } else { Err(bad("unknown method")) }
 }

@@ -1,5 +1,5 @@
-//! HTTP/1.0 and HTTP/1.1 on their way, without sockets: each request gets the headers that the service is
-//! configured to add, and a message that two readers could understand differently is refused (RFC 9112;
+//! The proxy's HTTP/1.0 and HTTP/1.1, without sockets: each request gets the headers that the service is
+//! configured to add, and a message that two parsers could understand differently is refused (RFC 9112;
 //! `docs/http.md` has the rules).
 //!
 //! ```text
@@ -7,31 +7,31 @@
 //! client bytes <- Output <- Filter::response <- server        bodies pass as they arrive, as ranges of the input
 //! ```
 //!
-//! The two directions depend on each other. The meaning of an answer's head depends on its request. A tunnel
+//! The two directions depend on each other. The meaning of a response's head depends on its request. A tunnel
 //! (CONNECT, or an Upgrade that the server accepts) turns both of them into plain copies. A request that is
-//! refused while others before it are unanswered is refused after their answers, so that these stay complete.
+//! refused while others before it are unanswered is refused after their responses, so that these stay complete.
 
-mod answer;
-mod awaited;
 mod body;
 mod edit;
 mod exchange;
 mod filter;
 mod output;
+mod pending;
 mod redirect;
 mod refusal;
 mod request;
 mod response;
+mod response_parser;
 mod section;
 
 use cygnet_config::model::{Forwarded, Http};
 
-pub use answer::{Answer, AnswerBody};
-pub use exchange::{Exchange, Exchanges, WORD_MAX};
+pub use exchange::{Exchange, Exchanges, LOGGED_VALUE_MAX};
 pub use filter::Filter;
 pub use output::{Output, Segment};
 pub use redirect::Redirects;
 pub use refusal::Refusal;
+pub use response_parser::{ResponseBody, ResponseParser};
 
 /// How the heads of a service are changed.
 #[derive(Clone, Debug, Default)]
@@ -45,7 +45,7 @@ pub struct HttpPlan {
 }
 
 impl HttpPlan {
-    /// From the configuration. Characters that are not allowed in a header are removed from the value of
+    /// Compiles the configuration. Characters that are not allowed in a header are removed from the value of
     /// `hsts`.
     #[must_use]
     pub fn new(http: &Http) -> Self {
@@ -61,13 +61,13 @@ impl HttpPlan {
         }
     }
 
-    /// Whether only HTTP may pass. Then the client speaks first, and understands an answer of ours.
+    /// Whether only HTTP may pass. Then the client speaks first, and understands a response of ours.
     #[must_use]
     pub fn is_strict(&self) -> bool {
         self.strict
     }
 
-    /// Whether clients are answered with [`Redirects`], without a server.
+    /// Whether clients get [`Redirects`], without a server.
     #[must_use]
     pub fn redirects(&self) -> bool {
         self.redirects

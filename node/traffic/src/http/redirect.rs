@@ -1,12 +1,12 @@
-//! Answers that redirect a client to the same host and target over HTTPS (RFC 9110 section 15.4). No server
+//! Responses that redirect a client to the same host and target over HTTPS (RFC 9110 section 15.4). No server
 //! is involved, but requests are checked as strictly as if one were.
 
-use super::awaited::Kind;
 use super::exchange::Exchanges;
 use super::filter::check_beginning;
+use super::pending::Kind;
 use super::refusal::{Fault, Refusal, bad};
 use super::request::{RequestHead, hosts_agree};
-use super::section::{Place, Section, elements, field};
+use super::section::{Location, Section, elements, field};
 
 /// Reads the requests of one connection, in any number of pieces. It holds at most one head, and only while
 /// that is incomplete.
@@ -14,7 +14,7 @@ use super::section::{Place, Section, elements, field};
 pub struct Redirects {
     section: Section,
     head: RequestHead,
-    /// For the log; `None` costs nothing.
+    /// The requests to be logged, or `None` if the service has no log.
     pub exchanges: Option<Box<Exchanges>>,
 }
 
@@ -24,21 +24,22 @@ impl Default for Redirects {
     }
 }
 
-/// The parts of a request that the answer needs.
+/// The parts of a request that the response needs.
 struct Request<'a> {
     method: &'a [u8],
     /// Path and query.
     target: &'a [u8],
     /// The host without the port, which was that of HTTP.
     host: &'a [u8],
-    /// Whether the client wants no further answer, or its next bytes are a body.
+    /// Whether the connection ends after this response: the client has requested that, or its next bytes are
+    /// a body.
     is_last: bool,
 }
 
 impl Redirects {
-    /// Takes bytes of the client, and appends the answers to `out`. `false`: the connection ends with these
-    /// answers.
-    pub fn answer(&mut self, input: &[u8], out: &mut Vec<u8>) -> bool {
+    /// Parses bytes of the client, and appends the responses to `out`. Returns false if the connection ends
+    /// after them.
+    pub fn respond(&mut self, input: &[u8], out: &mut Vec<u8>) -> bool {
         let mut at = 0;
         while at < input.len() {
             match self.next(input, &mut at, out) {
@@ -61,32 +62,32 @@ impl Redirects {
 
     fn next(&mut self, input: &[u8], at: &mut usize, out: &mut Vec<u8>) -> Result<bool, Fault> {
         check_beginning(self.section.held(), &input[*at..], true)?;
-        let Some((place, next)) = self.section.read(input, *at, &mut self.head)? else {
+        let Some((location, next)) = self.section.read(input, *at, &mut self.head)? else {
             *at = input.len();
             return Ok(true);
         };
         *at = next;
-        let bytes = match &place {
-            Place::Input(range) => &input[range.clone()],
-            Place::Held => self.section.held(),
+        let bytes = match &location {
+            Location::Input(range) => &input[range.clone()],
+            Location::Held => self.section.held(),
         };
         let meaning = self.head.finish()?;
         if meaning.kind == Kind::Connect {
             return Err(bad("a tunnel cannot be redirected"));
         }
         if meaning.absolute && !hosts_agree(bytes) {
-            return Err(bad("the target and Host name different hosts"));
+            return Err(bad("the request target and the Host header do not match"));
         }
         let mut request = Request::read(&bytes[self.head.leading_bytes()..])?;
         request.is_last |= meaning.body.is_some();
         let before = out.len();
         request.redirect(out);
         if let Some(exchanges) = &mut self.exchanges {
-            exchanges.asks(&bytes[self.head.leading_bytes()..]);
-            exchanges.sends(bytes.len());
-            exchanges.answers(if request.keeps_method() { 308 } else { 301 });
-            exchanges.receives(out.len() - before);
-            exchanges.ends();
+            exchanges.on_request_head(&bytes[self.head.leading_bytes()..]);
+            exchanges.on_request_bytes(bytes.len());
+            exchanges.on_response_head(if request.keeps_method() { 308 } else { 301 });
+            exchanges.on_response_bytes(out.len() - before);
+            exchanges.on_response_end();
         }
         let goes_on = !request.is_last;
         self.section.take();
@@ -111,8 +112,7 @@ impl<'a> Request<'a> {
                 is_last |= elements(value).any(|option| option.eq_ignore_ascii_case(b"close"));
             }
         }
-        let host =
-            host.and_then(without_port).ok_or(bad("without a proper Host nobody can be redirected"))?;
+        let host = host.and_then(without_port).ok_or(bad("cannot redirect without a valid Host header"))?;
         Ok(Self { method, target: path(target)?, host, is_last })
     }
 
@@ -141,7 +141,7 @@ fn path(target: &[u8]) -> Result<&[u8], Fault> {
         return Ok(b"");
     }
     let authority =
-        memchr::memmem::find(target, b"://").ok_or(bad("a target that cannot be redirected"))? + 3;
+        memchr::memmem::find(target, b"://").ok_or(bad("the request target cannot be redirected"))? + 3;
     let length = target[authority..].iter().position(|byte| matches!(byte, b'/' | b'?'));
     Ok(length.map_or(b"", |length| &target[authority + length..]))
 }

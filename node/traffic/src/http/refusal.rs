@@ -1,6 +1,6 @@
-//! Why a message is refused, and the answer that the client gets.
+//! Why a message is refused, and the response that the client gets.
 
-/// What is wrong with a message: the HTTP status for it, and the reason as text.
+/// An error in a message: its HTTP status, and the reason as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub(super) status: u16,
@@ -12,8 +12,8 @@ pub(super) const fn bad(reason: &'static str) -> Fault {
     Fault { status: 400, reason }
 }
 
-/// An answer of the server that cannot be passed on.
-pub(super) const fn bad_answer(reason: &'static str) -> Fault {
+/// A response of the server that cannot be passed on.
+pub(super) const fn bad_response(reason: &'static str) -> Fault {
     Fault { status: 502, reason }
 }
 
@@ -24,15 +24,15 @@ pub struct Refusal {
     pub status: u16,
     /// The reason for the log.
     pub reason: &'static str,
-    /// The answer for the client, to be written before both connections are closed. Empty if the client has
-    /// already got a part of another answer: then the connection is just closed.
+    /// The response for the client, to be written before both connections are closed. Empty if the client has
+    /// already got a part of another response: then the connection is just closed.
     pub response: Vec<u8>,
 }
 
 impl Refusal {
-    /// Includes an answer if the client can still get one.
-    pub(super) fn new(fault: Fault, answerable: bool) -> Self {
-        let response = if answerable { response(fault) } else { Vec::new() };
+    /// Includes a response if the client can still get one.
+    pub(super) fn new(fault: Fault, can_respond: bool) -> Self {
+        let response = if can_respond { response(fault) } else { Vec::new() };
         Self { status: fault.status, reason: fault.reason, response }
     }
 }

@@ -1,8 +1,8 @@
 //! Reads the head of a request line by line, and refuses it where needed (RFC 9112 sections 2 to 6).
 
-use super::awaited::Kind;
 use super::body::Body;
 use super::edit::names_h2c;
+use super::pending::Kind;
 use super::refusal::{Fault, bad};
 use super::section::{Lines, Name, content_length, elements, field, has_control, is_host, is_token, name_of};
 
@@ -32,7 +32,7 @@ pub(super) struct RequestHead {
     pub(super) forwarded_for: u16,
     /// Whether there is an `X-Forwarded-Proto`.
     pub(super) forwarded_proto: bool,
-    /// Whether one of them is there under a similar name (with an underscore).
+    /// Whether the request has an `X-Forwarded-*` header that is spelled with an underscore.
     pub(super) forwarded_alias: bool,
     /// Whether there are lines to be dropped: a repeated Content-Length, or an Upgrade to HTTP/2.
     pub(super) superfluous: bool,
@@ -82,7 +82,7 @@ impl RequestHead {
                 return Err(bad("CONNECT with a body"));
             }
             Method::Connect => Kind::Connect,
-            // Not both: a HEAD is not answered with 101.
+            // A HEAD request never gets status 101, so its Upgrade header is ignored.
             Method::Head => Kind::Head,
             Method::Other if self.upgrade => Kind::Upgrade,
             Method::Other => Kind::Plain,
@@ -114,14 +114,14 @@ impl RequestHead {
             return Err(Fault { status: 431, reason: "too many header fields" });
         }
         let Some((name, value)) = field(line) else {
-            return Err(bad("a header field without a proper name"));
+            return Err(bad("invalid header name"));
         };
         if has_control(value) {
             return Err(bad("a control character in a header field"));
         }
         match name_of(name) {
             Some((Name::ContentLength | Name::TransferEncoding, true)) if self.strict => {
-                Err(bad("an underscore in the name of a field that decides where the body ends"))
+                Err(bad("Content-Length or Transfer-Encoding spelled with an underscore"))
             }
             Some((Name::XForwardedFor | Name::XForwardedProto, true)) => {
                 self.forwarded_alias = true;
@@ -141,7 +141,7 @@ impl RequestHead {
                     return Err(bad("two Hosts"));
                 }
                 if !is_host(value) {
-                    return Err(bad("a Host that is none"));
+                    return Err(bad("invalid Host header"));
                 }
                 self.host = true;
             }
@@ -159,7 +159,7 @@ impl RequestHead {
     }
 
     fn content_length(&mut self, value: &[u8]) -> Result<(), Fault> {
-        let length = content_length(value).ok_or(bad("a Content-Length that is no number"))?;
+        let length = content_length(value).ok_or(bad("invalid Content-Length header"))?;
         match self.length {
             Some(other) if other != length => return Err(bad("two different Content-Lengths")),
             // Equal values are unambiguous; one of them is passed on (RFC 9110 section 8.6).
@@ -184,22 +184,22 @@ impl RequestHead {
         if last && !codings.any(|coding| is_chunked(coding) || !is_token(coding)) {
             return Err(Fault { status: 501, reason: "a transfer coding other than chunked" });
         }
-        Err(bad("a Transfer-Encoding that does not end with one chunked"))
+        Err(bad("Transfer-Encoding must end with chunked, exactly once"))
     }
 
     fn request_line(&self, line: &[u8]) -> Result<RequestLine, Fault> {
         if line == b"PRI * HTTP/2.0" {
-            return Err(Fault { status: 505, reason: "HTTP/2 is not spoken here, only HTTP/1.1" });
+            return Err(Fault { status: 505, reason: "HTTP/2 is not supported, only HTTP/1.1" });
         }
         let mut words = line.split(|byte| *byte == b' ');
         let (Some(method), Some(target), Some(version), None) =
             (words.next(), words.next(), words.next(), words.next())
         else {
-            return Err(bad("a request line that is not method, target and version"));
+            return Err(bad("malformed request line"));
         };
         let visible = target.iter().all(|byte| byte.is_ascii_graphic() || (!self.strict && *byte >= 0x80));
         if !is_token(method) || target.is_empty() || !visible {
-            return Err(bad("a request line with characters that may not be there"));
+            return Err(bad("invalid characters in the request line"));
         }
         let old = match version {
             b"HTTP/1.1" => false,
@@ -207,17 +207,17 @@ impl RequestHead {
             [b'H', b'T', b'T', b'P', b'/', b'0'..=b'9', b'.', b'0'..=b'9'] => {
                 return Err(Fault { status: 505, reason: "neither HTTP/1.0 nor HTTP/1.1" });
             }
-            _ => return Err(bad("a request line without a proper version")),
+            _ => return Err(bad("invalid HTTP version in the request line")),
         };
         let method = match method {
             b"HEAD" => Method::Head,
             b"CONNECT" => Method::Connect,
             // Some servers treat it like the upper-case method and some do not, which changes the meaning of
-            // the answer.
+            // the response.
             _ if self.strict
                 && (method.eq_ignore_ascii_case(b"HEAD") || method.eq_ignore_ascii_case(b"CONNECT")) =>
             {
-                return Err(bad("a method in the wrong case"));
+                return Err(bad("the method is not in upper case"));
             }
             _ if method.eq_ignore_ascii_case(b"HEAD") => Method::Head,
             _ => Method::Other,
@@ -234,7 +234,7 @@ fn connection(value: &[u8]) -> Result<(), Fault> {
         name_of(option)
             .is_some_and(|(name, _)| !matches!(name, Name::Connection | Name::Expect | Name::Upgrade))
     }) {
-        return Err(bad("Connection names a field that must not be taken off"));
+        return Err(bad("the Connection header lists a header that must not be removed"));
     }
     Ok(())
 }
@@ -263,7 +263,7 @@ impl Lines for RequestHead {
     }
 
     fn too_long(&self) -> Fault {
-        Fault { status: 431, reason: "the head of the request is too long" }
+        Fault { status: 431, reason: "the request headers are too long" }
     }
 
     fn bytes_max(&self) -> usize {
@@ -307,10 +307,10 @@ impl Lines for Trailer {
             return Err(Fault { status: 431, reason: "too many trailer fields" });
         }
         let Some((name, _)) = field(line).filter(|(_, value)| !has_control(value)) else {
-            return Err(bad("a trailer that is no header field"));
+            return Err(bad("invalid trailer field"));
         };
         if self.strict && name_of(name).is_some() {
-            return Err(bad("a field in the trailer that belongs to the head"));
+            return Err(bad("a header field that is not allowed in a trailer"));
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! Reads the head of an answer, and determines its meaning together with the request (RFC 9112 section 6.3).
+//! Reads the head of a response, and determines its meaning together with the request (RFC 9112 section 6.3).
 
-use super::awaited::Kind;
 use super::body::Body;
-use super::refusal::{Fault, bad_answer};
+use super::pending::Kind;
+use super::refusal::{Fault, bad_response};
 use super::section::{Lines, Name, content_length, elements, field, has_control, name_of};
 
-/// The longest head of an answer, bytes: cookies and security policies are long.
+/// The longest head of a response, bytes: cookies and security policies are long.
 pub(super) const RESPONSE_HEAD_MAX: usize = 64 * 1024;
 /// The most field lines of a head.
 pub(super) const FIELDS_MAX: u16 = 256;
@@ -29,28 +29,28 @@ enum Coded {
     Other,
 }
 
-/// What follows a complete head.
+/// The part of the message that follows a complete head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Meaning {
     /// Another head for the same request.
     Interim,
     /// Another protocol, in both directions.
     Tunnel,
-    /// The next answer: this one has no body.
+    /// The next response: this one has no body.
     Complete,
     Body(Body),
 }
 
 impl ResponseHead {
-    /// Checks the complete head of an answer to a request of this kind.
+    /// Checks the complete head of a response to a request of this kind.
     pub(super) fn finish(&self, kind: Kind) -> Result<Meaning, Fault> {
         Ok(match (self.status, kind) {
             (101, Kind::Upgrade) | (200..=299, Kind::Connect) => Meaning::Tunnel,
-            (101, _) => return Err(bad_answer("the server switches protocols without being asked")),
+            (101, _) => return Err(bad_response("the server switches protocols without an Upgrade request")),
             (100..=199, _) => Meaning::Interim,
             (204 | 304, _) | (_, Kind::Head) => Meaning::Complete,
             _ if self.old && self.coded.is_some() => {
-                return Err(bad_answer("the server sends Transfer-Encoding in HTTP/1.0"));
+                return Err(bad_response("the server sends Transfer-Encoding in HTTP/1.0"));
             }
             _ => match (self.coded, self.length) {
                 (Some(Coded::Chunked), _) => Meaning::Body(Body::chunked(true)),
@@ -67,7 +67,7 @@ impl ResponseHead {
     }
 
     fn status_line(&mut self, line: &[u8]) -> Result<(), Fault> {
-        let fault = bad_answer("the server sends something else than an HTTP/1 answer");
+        let fault = bad_response("the server's response is not HTTP/1");
         let (version, rest) = line.split_at_checked(9).ok_or(fault)?;
         self.old = match version {
             b"HTTP/1.1 " => false,
@@ -86,24 +86,22 @@ impl ResponseHead {
     fn field(&mut self, line: &[u8]) -> Result<(), Fault> {
         self.fields += 1;
         if self.fields > FIELDS_MAX {
-            return Err(bad_answer("the server sends too many header fields"));
+            return Err(bad_response("the server sends too many header fields"));
         }
         if matches!(line[0], b' ' | b'\t') {
-            return Err(bad_answer("the server sends a folded line"));
+            return Err(bad_response("the server sends a folded line"));
         }
         let Some((name, value)) = field(line) else {
-            return Err(bad_answer("the server sends a header field without a proper name"));
+            return Err(bad_response("the server sends an invalid header name"));
         };
         if has_control(value) {
-            return Err(bad_answer("the server sends a control character in a header field"));
+            return Err(bad_response("the server sends a control character in a header field"));
         }
         match name_of(name) {
             Some((Name::ContentLength, false)) => {
                 let length = content_length(value)
                     .filter(|length| self.length.is_none_or(|other| other == *length))
-                    .ok_or(bad_answer(
-                        "the server sends a Content-Length that is no number, or two of them",
-                    ))?;
+                    .ok_or(bad_response("the server sends an invalid or duplicate Content-Length"))?;
                 self.length = Some(length);
             }
             Some((Name::TransferEncoding, false)) => self.transfer_encoding(value)?,
@@ -116,7 +114,7 @@ impl ResponseHead {
     fn transfer_encoding(&mut self, value: &[u8]) -> Result<(), Fault> {
         for coding in elements(value) {
             if self.coded == Some(Coded::Chunked) {
-                return Err(bad_answer("the server sends a transfer coding after chunked"));
+                return Err(bad_response("the server sends a transfer coding after chunked"));
             }
             let chunked = coding.eq_ignore_ascii_case(b"chunked");
             self.coded = Some(if chunked { Coded::Chunked } else { Coded::Other });
@@ -132,7 +130,7 @@ impl Lines for ResponseHead {
 
     fn empty(&mut self) -> Result<bool, Fault> {
         if self.status == 0 {
-            Err(bad_answer("the server sends an empty line instead of an answer"))
+            Err(bad_response("the server sends an empty line instead of a response"))
         } else {
             Ok(true)
         }
@@ -144,7 +142,7 @@ impl Lines for ResponseHead {
     }
 
     fn too_long(&self) -> Fault {
-        bad_answer("the server sends a head that is too long")
+        bad_response("the server's response headers are too long")
     }
 
     fn bytes_max(&self) -> usize {
@@ -152,7 +150,7 @@ impl Lines for ResponseHead {
     }
 }
 
-/// Whether an answer can begin with these bytes.
+/// Whether a response can begin with these bytes.
 pub(super) fn could_begin(bytes: &[u8]) -> bool {
     bytes.iter().zip(b"HTTP/1.").all(|(byte, wanted)| byte == wanted)
 }

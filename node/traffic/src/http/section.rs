@@ -25,7 +25,7 @@ pub(super) trait Lines {
 
 /// The location of a complete section.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum Location {
     /// In this input.
     Input(Range<usize>),
     /// In [`Section::held`].
@@ -62,11 +62,11 @@ impl Section {
         input: &[u8],
         at: usize,
         lines: &mut impl Lines,
-    ) -> Result<Option<(Place, usize)>, Fault> {
+    ) -> Result<Option<(Location, usize)>, Fault> {
         let rest = &input[at..];
         if self.held.is_empty() {
             return Ok(match self.scan(rest, lines)? {
-                Some(end) => Some((Place::Input(at..at + end), at + end)),
+                Some(end) => Some((Location::Input(at..at + end), at + end)),
                 None => {
                     self.held = rest.to_vec();
                     None
@@ -88,7 +88,7 @@ impl Section {
             Err(_) => before,
         });
         self.held = held;
-        Ok(end?.map(|end| (Place::Held, at + end - before)))
+        Ok(end?.map(|end| (Location::Held, at + end - before)))
     }
 
     /// Reads the lines that are complete. `Some` is the end of the section.

@@ -5,10 +5,11 @@
 //! worker: record --> batch --+--> the log's thread: line --> file, syslog, standard output
 //! ```
 //!
-//! A worker writes records of a fixed size into a batch of its own (queue.rs). Ten times a second, or when it is full,
-//! the batch goes to the log's thread (writer.rs), and comes back empty. There are at most so many batches: a worker
-//! that has none left drops the record and counts it. So it never waits, takes no lock, and allocates nothing for a
-//! connection. The thread writes lines (format/) to where each service wants them (sink.rs).
+//! A worker writes records of a fixed size into a batch of its own (queue.rs). Ten times a second, or when it
+//! is full, the batch goes to the log's thread (writer.rs), and comes back empty. The number of batches is
+//! limited: a worker that has none left drops the record and counts it. So a worker never waits, takes no
+//! lock, and allocates nothing for a connection. The thread writes lines (format/) to each service's
+//! destination (sink.rs).
 
 mod date;
 mod format;
@@ -18,9 +19,9 @@ mod sink;
 mod writer;
 
 pub use queue::Queue;
-pub use record::{Kind, Record, Spans, Words};
+pub use record::{ClientText, Kind, Record, Spans};
 pub use sink::check_files;
-pub use writer::{Log, Surroundings};
+pub use writer::{Log, WriterContext};
 
 #[cfg(test)]
 mod tests;

@@ -4,24 +4,24 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
 use std::thread::Thread;
 
-use super::record::{Place, Record, Words};
+use super::record::{ClientText, Record, TextRange};
 use crate::plan::ServicePlan;
 
 /// Records of a batch.
 const RECORDS: usize = 512;
-/// What clients said in them, bytes.
+/// The capacity of a batch for text from clients, in bytes.
 const TEXT: usize = 96 * 1024;
 /// The most batches of a worker: 8,192 records, in some 4 MiB. They are allocated when they are needed.
 const BATCHES: usize = 16;
-/// While so many are on their way, only full ones are sent after them.
-const ON_THEIR_WAY: usize = 2;
+/// While this many batches are at the log's thread, only full ones are sent.
+const IN_FLIGHT_MAX: usize = 2;
 
 /// Records, with what they refer to.
 pub(super) struct Batch {
     /// The worker whose records these are.
     pub(super) worker: usize,
     services: Vec<Arc<ServicePlan>>,
-    records: Vec<(usize, Record, Place)>,
+    records: Vec<(usize, Record, TextRange)>,
     text: Vec<u8>,
 }
 
@@ -31,25 +31,25 @@ impl Batch {
         Self { worker, services: Vec::new(), records, text }
     }
 
-    fn has_room(&self, words: &Words<'_>) -> bool {
-        self.records.len() < RECORDS && self.text.len() + words.len() <= TEXT
+    fn has_room(&self, client_text: &ClientText<'_>) -> bool {
+        self.records.len() < RECORDS && self.text.len() + client_text.len() <= TEXT
     }
 
-    fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, words: &Words<'_>) {
-        // One more reference for each service, not for each record.
+    fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
+        // A batch holds one reference for each service, not for each record.
         let known = self.services.iter().rposition(|known| Arc::ptr_eq(known, service));
         let at = known.unwrap_or_else(|| {
             self.services.push(Arc::clone(service));
             self.services.len() - 1
         });
-        let place = words.put(&mut self.text);
-        self.records.push((at, *record, place));
+        let range = client_text.put(&mut self.text);
+        self.records.push((at, *record, range));
     }
 
-    /// The records in their order, each with its service and its words.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<ServicePlan>, &Record, Words<'_>)> {
-        self.records.iter().filter_map(|(service, record, place)| {
-            Some((self.services.get(*service)?, record, Words::at(&self.text, place)))
+    /// The records in their order, each with its service and its text.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<ServicePlan>, &Record, ClientText<'_>)> {
+        self.records.iter().filter_map(|(service, record, range)| {
+            Some((self.services.get(*service)?, record, ClientText::at(&self.text, range)))
         })
     }
 
@@ -97,15 +97,15 @@ pub(super) fn queue(worker: usize, writer: Arc<OnceLock<Thread>>) -> (Queue, Out
 
 impl Queue {
     /// Adds a record, or counts it as lost if the log's thread is that far behind.
-    pub fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, words: &Words<'_>) {
-        if self.batch.as_ref().is_some_and(|batch| !batch.has_room(words)) {
+    pub fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
+        if self.batch.as_ref().is_some_and(|batch| !batch.has_room(client_text)) {
             self.send();
         }
         if self.batch.is_none() {
             self.batch = self.next();
         }
         match &mut self.batch {
-            Some(batch) => batch.push(service, record, words),
+            Some(batch) => batch.push(service, record, client_text),
             None => service.state.shard(self.worker).unlogged.add(1),
         }
     }
@@ -117,7 +117,7 @@ impl Queue {
         }
         self.spare.extend(self.back.try_iter());
         // With the one in use.
-        if self.made - self.spare.len() <= ON_THEIR_WAY {
+        if self.made - self.spare.len() <= IN_FLIGHT_MAX {
             self.send();
         }
     }
@@ -134,7 +134,8 @@ impl Queue {
 
     fn send(&mut self) {
         let Some(batch) = self.batch.take() else { return };
-        // There is room for all batches that exist. Without a thread behind it, nobody wants the records.
+        // The channel has room for all batches. Sending fails only if there is no log thread, and then the
+        // records are not needed.
         let _ = self.full.try_send(batch);
         if let Some(writer) = self.writer.get() {
             writer.unpark();

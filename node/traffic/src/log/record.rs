@@ -1,4 +1,4 @@
-//! What is known of a connection or request when it has ended.
+//! The log record of a connection or request that has ended.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -6,68 +6,70 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 
 use crate::ending::{By, End, Phase};
-use crate::http::WORD_MAX;
+use crate::http::LOGGED_VALUE_MAX;
 
-/// What a record tells of.
+/// The subject of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// A TCP connection.
     Connection,
-    /// A request, with its answer.
+    /// A request, with its response.
     Request,
     /// The datagrams of one client.
     Flow,
     /// A TCP connection, or the datagrams of one client, that the kernel has forwarded.
     Forwarded {
-        /// It began on another node, whose bytes are not counted.
+        /// The connection began on another node, whose bytes are not counted.
         taken_over: bool,
-        /// It may be older than the clock of this process, so [`Record::begun`] cannot say when it began.
+        /// The connection may be older than this process's clock, so [`Record::begun`] cannot express its
+        /// start.
         lasted: Duration,
     },
 }
 
 impl End {
-    /// Client or server has reset a connection that the kernel forwards; it does not say which of them.
-    pub const RESET: Self = Self { by: By::Nobody, phase: Phase::Data };
+    /// The client or the server has reset a connection that the kernel forwards; the kernel does not report
+    /// which.
+    pub const RESET: Self = Self { by: By::Completion, phase: Phase::Data };
 
     /// HAProxy's codes for it (section 8.5 of its manual).
     pub(super) fn codes(self) -> [u8; 2] {
         let by = match self.by {
-            By::Nobody => b'-',
+            By::Completion => b'-',
             By::Client => b'C',
             By::Server => b'S',
             By::Proxy => b'P',
-            By::Answered => b'L',
+            By::LocalResponse => b'L',
             By::Exhausted => b'R',
-            By::Down => b'D',
+            By::ServerDown => b'D',
             By::Operator => b'K',
-            By::SilentClient => b'c',
-            By::SilentServer => b's',
+            By::ClientTimeout => b'c',
+            By::ServerTimeout => b's',
         };
         let phase = match self.phase {
             Phase::Done => b'-',
             Phase::Request => b'R',
             Phase::Queue => b'Q',
             Phase::Connect => b'C',
-            Phase::Answer => b'H',
+            Phase::Response => b'H',
             Phase::Data => b'D',
-            Phase::Rest => b'L',
+            Phase::Closing => b'L',
         };
         [by, phase]
     }
 }
 
-/// How long each step took; `None`: it did not come to that.
+/// The duration of each step, or `None` if the step was not reached.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Spans {
     /// From the first byte of a request to the end of its head.
     pub request: Option<Duration>,
-    /// The wait for a server with a place.
+    /// The time in the queue.
     pub queue: Option<Duration>,
     /// The connects, with those that failed.
     pub connect: Option<Duration>,
-    /// From then on to the first byte of the server.
-    pub answer: Option<Duration>,
+    /// From the connect or the request to the server's first byte.
+    pub response: Option<Duration>,
 }
 
 /// A record: see the module.
@@ -103,10 +105,10 @@ impl Record {
     }
 }
 
-/// What clients said. Anything may be in it.
+/// The logged values that come from the client. They may contain any bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Words<'a> {
-    /// The name that was asked for in TLS.
+pub struct ClientText<'a> {
+    /// The TLS server name (SNI).
     pub tls_name: &'a [u8],
     /// The first line of a request.
     pub request: &'a [u8],
@@ -115,34 +117,34 @@ pub struct Words<'a> {
     pub agent: &'a [u8],
 }
 
-/// Where the words of a record are in the text of its batch.
+/// The location of a record's [`ClientText`] in the text of its batch.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Place {
+pub(super) struct TextRange {
     start: usize,
     lengths: [u16; 5],
 }
 
-impl<'a> Words<'a> {
+impl<'a> ClientText<'a> {
     fn all(&self) -> [&'a [u8]; 5] {
         let all = [self.tls_name, self.request, self.host, self.referer, self.agent];
-        all.map(|word| &word[..word.len().min(WORD_MAX)])
+        all.map(|value| &value[..value.len().min(LOGGED_VALUE_MAX)])
     }
 
     /// How much text they take.
     pub(super) fn len(&self) -> usize {
-        self.all().iter().map(|word| word.len()).sum()
+        self.all().iter().map(|value| value.len()).sum()
     }
 
-    pub(super) fn put(&self, text: &mut Vec<u8>) -> Place {
+    pub(super) fn put(&self, text: &mut Vec<u8>) -> TextRange {
         let all = self.all();
         let start = text.len();
-        all.iter().for_each(|word| text.extend_from_slice(word));
-        Place { start, lengths: all.map(|word| word.len() as u16) }
+        all.iter().for_each(|value| text.extend_from_slice(value));
+        TextRange { start, lengths: all.map(|value| value.len() as u16) }
     }
 
-    pub(super) fn at(text: &'a [u8], place: &Place) -> Self {
-        let mut at = place.start;
-        let [tls_name, request, host, referer, agent] = place.lengths.map(|length| {
+    pub(super) fn at(text: &'a [u8], range: &TextRange) -> Self {
+        let mut at = range.start;
+        let [tls_name, request, host, referer, agent] = range.lengths.map(|length| {
             let start = at;
             at += usize::from(length);
             text.get(start..at).unwrap_or_default()

@@ -1,4 +1,5 @@
-//! Where lines go. No reader is waited for: what does not go out at once is kept up to a limit.
+//! The destinations of log lines. Writes never block: output that cannot be written at once is buffered up to
+//! a limit.
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Write};
@@ -18,9 +19,9 @@ use rustix::time::Timespec;
 
 /// The socket of the syslog daemon.
 const SYSLOG: &str = "/dev/log";
-/// What is kept for a reader who is slow, or for a disk that is full, bytes.
+/// The most output that is buffered for a slow reader or a full disk, in bytes.
 const WAITING_MAX: usize = 512 * 1024;
-/// A pipe that is writable takes so much at once (`PIPE_BUF`, pipe(7)), and so does the socket of the journal.
+/// A writable pipe takes this many bytes at once (`PIPE_BUF`, pipe(7)), and so does the journal's socket.
 const PIECE: usize = 4096;
 /// How long to wait after an error.
 const RETRY: Duration = Duration::from_secs(1);
@@ -33,21 +34,21 @@ enum Medium {
     File(File, Metadata),
 }
 
-/// One of the places where lines go.
+/// A file, a socket or standard output, with its buffered lines.
 #[derive(Debug)]
 pub(super) struct Sink {
     pub(super) to: LogTo,
     medium: Option<Medium>,
     /// Whole lines, each with its end.
     waiting: Vec<u8>,
-    /// So much of that is written, up to the end of a line,
+    /// The length of the complete lines that are written.
     written: usize,
-    /// and so much of the next line.
+    /// The written bytes of the next line.
     part: usize,
-    /// Whoever listened at the address refused a line. Until one is not refused, each is sent alone: an answer comes after the next
-    /// line at the earliest, and there is none if all is well.
-    doubts: bool,
-    /// After an error nothing is tried before this.
+    /// The receiver has refused a datagram. Until one is accepted, each line is sent alone: the kernel
+    /// reports a refusal at the next send at the earliest, and never reports success.
+    was_refused: bool,
+    /// After an error, the time of the next attempt.
     retry: Option<Instant>,
 }
 
@@ -85,8 +86,8 @@ impl Medium {
         match self {
             Self::Stdout(file) => {
                 // Others write there, too, so it may block.
-                let mut asked = [PollFd::new(file, PollFlags::OUT)];
-                if poll(&mut asked, Some(&Timespec::default()))? == 0 || is_half_full_pipe(file) {
+                let mut polled = [PollFd::new(file, PollFlags::OUT)];
+                if poll(&mut polled, Some(&Timespec::default()))? == 0 || is_half_full_pipe(file) {
                     return Err(ErrorKind::WouldBlock.into());
                 }
                 file.write(piece(bytes))
@@ -127,10 +128,10 @@ fn appending(path: &Path, create: bool) -> io::Result<File> {
 
 impl Sink {
     pub(super) fn new(to: LogTo) -> Self {
-        Self { to, medium: None, waiting: Vec::new(), written: 0, part: 0, doubts: false, retry: None }
+        Self { to, medium: None, waiting: Vec::new(), written: 0, part: 0, was_refused: false, retry: None }
     }
 
-    /// Room for another line; `None`: too much waits already.
+    /// The buffer to append a line to, or `None` if it is full.
     pub(super) fn room(&mut self) -> Option<&mut Vec<u8>> {
         (self.waiting.len() - self.written < WAITING_MAX).then_some(&mut self.waiting)
     }
@@ -150,10 +151,10 @@ impl Sink {
         let outcome =
             self.try_alone().and_then(|may_go_on| if may_go_on { self.write_all() } else { Ok(()) });
         if outcome.is_err() {
-            self.doubts = matches!(self.medium, Some(Medium::Network(_)));
+            self.was_refused = matches!(self.medium, Some(Medium::Network(_)));
             self.medium = None;
         }
-        self.retry = (outcome.is_err() || self.doubts).then(|| now + RETRY);
+        self.retry = (outcome.is_err() || self.was_refused).then(|| now + RETRY);
         if self.is_empty() {
             self.waiting.clear();
             self.waiting.shrink_to(WAITING_MAX / 8);
@@ -166,12 +167,12 @@ impl Sink {
 
     /// Sends one line to an address in doubt, and looks the next time whether it was refused. Returns whether all may go on.
     fn try_alone(&mut self) -> io::Result<bool> {
-        if !self.doubts {
+        if !self.was_refused {
             return Ok(true);
         }
         if let Some(Medium::Network(socket)) = &self.medium {
             socket.take_error()?.map_or(Ok(()), Err)?;
-            self.doubts = false;
+            self.was_refused = false;
             self.advance(self.end_of_line());
             return Ok(true);
         }
@@ -187,7 +188,7 @@ impl Sink {
         line.iter().position(|byte| *byte == b'\n').map_or(line.len(), |end| end + 1)
     }
 
-    /// So many more bytes are written.
+    /// Records that `count` more bytes are written.
     fn advance(&mut self, count: usize) {
         let there = (self.written + self.part + count).min(self.waiting.len());
         let end = self.waiting[self.written..there].iter().rposition(|byte| *byte == b'\n');
@@ -229,9 +230,9 @@ pub fn check_files(config: &ClusterConfig, running: &ClusterConfig) -> Vec<Probl
         let LogTo::File(path) = to else { return None };
         let error = try_to_write(path).err()?;
         let remedy = match error.kind() {
-            ErrorKind::NotFound => "create the folder, for the user that Cygnet runs as",
+            ErrorKind::NotFound => "create the directory, and make it writable for the user that Cygnet runs as",
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-                "write a path below /var/log/cygnet, or permit it to the user that Cygnet runs as and to its unit"
+                "use a path below /var/log/cygnet, or give Cygnet's user and its systemd unit write access to this one"
             }
             _ => "write the path of a file",
         };

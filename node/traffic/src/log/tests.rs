@@ -42,22 +42,22 @@ fn record(kind: Kind) -> Record {
             request: ms(10),
             queue: ms(0),
             connect: ms(30),
-            answer: Some(Duration::from_micros(69_042)),
+            response: Some(Duration::from_micros(69_042)),
         },
         server: Some(1),
         retries: 3,
         to_client: 212,
         from_client: 99,
-        end: End::PROPER,
+        end: End::NORMAL,
         status: 200,
         tls: "",
     }
 }
 
-fn written(service: &ServicePlan, format: LogFormat, record: &Record, words: Words<'_>) -> String {
+fn written(service: &ServicePlan, format: LogFormat, record: &Record, client_text: ClientText<'_>) -> String {
     let load = Load { node: 8, service: 4, waiting: 2 };
     let mut out = Vec::new();
-    Line { service, record, words, load, begun: BEGUN }.write(format, &mut Dates::default(), &mut out);
+    Line { service, record, client_text, load, begun: BEGUN }.write(format, &mut Dates::default(), &mut out);
     let line = String::from_utf8(out).unwrap();
     assert!(line.bytes().all(|byte| matches!(byte, b' '..=b'~')), "{line}");
     line
@@ -72,13 +72,13 @@ fn timeless(line: &str) -> String {
 #[test]
 fn lines_of_connections_have_the_fields_of_haproxys_tcplog() {
     let service = service(false);
-    let line = |record| timeless(&written(&service, LogFormat::Haproxy, &record, Words::default()));
+    let line = |record| timeless(&written(&service, LogFormat::Haproxy, &record, ClientText::default()));
     let usual = record(Kind::Connection);
     assert_eq!(line(usual), "192.0.2.7:51234 [] web web/s1 0/30/5007 212 -- 9/5/5/1/3 0/2");
     let refused = Record {
         server: None,
         spans: Spans::default(),
-        end: End::new(By::SilentServer, Phase::Queue),
+        end: End::new(By::ServerTimeout, Phase::Queue),
         tls: "TLSv1.3",
         client: "[2001:db8::7]:5".parse().unwrap(),
         ..usual
@@ -90,14 +90,19 @@ fn lines_of_connections_have_the_fields_of_haproxys_tcplog() {
 fn lines_of_requests_have_the_fields_of_haproxys_httplog() {
     let service = service(true);
     let line = |record, request| {
-        timeless(&written(&service, LogFormat::Haproxy, &record, Words { request, ..Words::default() }))
+        timeless(&written(
+            &service,
+            LogFormat::Haproxy,
+            &record,
+            ClientText { request, ..ClientText::default() },
+        ))
     };
     let usual = record(Kind::Request);
     assert_eq!(
         line(usual, b"GET /index.html HTTP/1.1"),
         "192.0.2.7:51234 [] web web/s1 10/0/30/69/5007 200 212 - - ---- 8/4/4/0/3 0/2 \"GET /index.html HTTP/1.1\""
     );
-    let broken = Record { status: 0, end: End::new(By::Client, Phase::Answer), ..usual };
+    let broken = Record { status: 0, end: End::new(By::Client, Phase::Response), ..usual };
     let line = line(broken, b"GET /\"#\x1b[2J\xc3\xa9\n HTTP/1.1");
     assert!(line.contains(" -1 212 - - CH-- "), "{line}");
     assert!(line.ends_with(" \"GET /#22#23#1B[2J#C3#A9#0A HTTP/1.1\""), "{line}");
@@ -106,23 +111,24 @@ fn lines_of_requests_have_the_fields_of_haproxys_httplog() {
 #[test]
 fn lines_of_web_servers_have_what_the_client_says_in_quotes() {
     let service = service(true);
-    let words = Words { request: b"GET /a HTTP/1.1", agent: b"Mozilla/5.0 \"\\\x07\"", ..Words::default() };
-    let line = timeless(&written(&service, LogFormat::Combined, &record(Kind::Request), words));
+    let client_text =
+        ClientText { request: b"GET /a HTTP/1.1", agent: b"Mozilla/5.0 \"\\\x07\"", ..ClientText::default() };
+    let line = timeless(&written(&service, LogFormat::Combined, &record(Kind::Request), client_text));
     assert_eq!(line, r#"192.0.2.7 - - [] "GET /a HTTP/1.1" 200 212 "-" "Mozilla/5.0 \x22\x5C\x07\x22""#);
 }
 
 #[test]
 fn json_says_all_that_is_known_and_any_text_comes_back() {
     let service = service(true);
-    let words = Words {
+    let client_text = ClientText {
         tls_name: b"www.example.org",
         request: b"GET /a?b=\"c\" HTTP/1.1",
         agent: "caf\u{e9} \u{1f9a2}\u{9b}31m\u{7f}\\\n".as_bytes(),
         referer: b"\xff",
-        ..Words::default()
+        ..ClientText::default()
     };
     let record = Record { tls: "TLSv1.3", end: End::new(By::Client, Phase::Data), ..record(Kind::Request) };
-    let line = written(&service, LogFormat::Json, &record, words);
+    let line = written(&service, LogFormat::Json, &record, client_text);
     let json: serde_json::Value = serde_json::from_str(&line).unwrap();
     let expected = serde_json::json!({
         "time": json["time"], "service": "web", "id": "abcdef", "client": "192.0.2.7", "client_port": 51234,
@@ -150,7 +156,7 @@ fn a_worker_whose_records_nobody_takes_goes_on_and_counts_them() {
         queue.push(
             &service,
             &record(Kind::Request),
-            &Words { request: b"GET / HTTP/1.1", ..Words::default() },
+            &ClientText { request: b"GET / HTTP/1.1", ..ClientText::default() },
         );
         if n % 100 == 0 {
             queue.tick();
@@ -168,13 +174,13 @@ fn each_service_that_has_lost_lines_says_so_whoever_wrote_last() {
     for (file, queue) in files.iter().zip(&mut queues) {
         let service = service_to(LogTo::File(file.clone()), false);
         service.state.shard(0).unlogged.add(5);
-        queue.push(&service, &record(Kind::Connection), &Words::default());
+        queue.push(&service, &record(Kind::Connection), &ClientText::default());
     }
     // The records of both are there when the thread begins.
     drop(queues);
     let now = Time::ZERO + Duration::from_secs(60);
     let events = EventLog::default();
-    log.start(|| Surroundings { clock: Arc::new(move || now), busy: Arc::new(|| 0), events }).unwrap();
+    log.start(|| WriterContext { clock: Arc::new(move || now), busy: Arc::new(|| 0), events }).unwrap();
     log.stop(Duration::from_secs(20));
     for file in &files {
         let text = std::fs::read_to_string(file).unwrap();

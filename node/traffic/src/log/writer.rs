@@ -21,17 +21,18 @@ use super::sink::Sink;
 use crate::plan::ServicePlan;
 
 /// How long the thread sleeps while nothing comes. Workers wake it.
-const IDLE: Duration = Duration::from_secs(60);
-/// The same while something waits for a slow reader, or is still to be told.
-const SOON: Duration = Duration::from_millis(50);
+const IDLE_SLEEP: Duration = Duration::from_secs(60);
+/// How long the thread sleeps while output is buffered for a slow reader, or lost lines are still to be
+/// reported.
+const RETRY_SLEEP: Duration = Duration::from_millis(50);
 /// The shortest time between two events of a kind.
 const EVENT_INTERVAL: Duration = Duration::from_secs(10);
 /// The priority of lines for syslog: `local0.info`, as with HAProxy.
 const PRIORITY: &str = "<134>";
 
-/// What the thread asks the workers.
+/// The log thread's access to the workers' state.
 #[derive(Clone)]
-pub struct Surroundings {
+pub struct WriterContext {
     pub clock: Arc<dyn Fn() -> Time + Send + Sync>,
     /// The number of open connections.
     pub busy: Arc<dyn Fn() -> usize + Send + Sync>,
@@ -70,17 +71,17 @@ impl Log {
     ///
     /// # Errors
     /// There can be no more threads.
-    pub fn start(&self, around: impl FnOnce() -> Surroundings) -> io::Result<()> {
+    pub fn start(&self, context: impl FnOnce() -> WriterContext) -> io::Result<()> {
         let mut outlets = self.outlets.lock().unwrap_or_else(PoisonError::into_inner);
         if outlets.is_empty() {
             return Ok(());
         }
         let (done, ended) = sync_channel(1);
         let (given, ends) = (std::mem::take(&mut *outlets), Arc::clone(&self.ends));
-        let writer = Writer::new(around(), Arc::clone(&self.faults));
+        let writer = Writer::new(context(), Arc::clone(&self.faults));
         let run = move || {
             writer.run(&given, &ends);
-            // Nobody may wait for it.
+            // The receiver may have stopped waiting.
             let _ = done.try_send(());
         };
         let started = thread::Builder::new().name("log".to_owned()).spawn(run)?;
@@ -90,40 +91,41 @@ impl Log {
     }
 
     /// Writes what is left, as far as that is possible in this time. To be called after the workers have ended.
-    pub fn stop(&self, patience: Duration) {
+    pub fn stop(&self, limit: Duration) {
         self.ends.store(true, Ordering::Release);
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let (Some(thread), Some(ended)) = (self.thread.get(), ended) {
             thread.unpark();
-            let _ = ended.recv_timeout(patience);
+            let _ = ended.recv_timeout(limit);
         }
     }
 }
 
-/// Where lines go, and whether that works.
-struct Place {
+/// A sink with its last error.
+struct Destination {
     sink: Sink,
     /// Why nothing can be written.
     fault: Option<String>,
 }
 
 struct Writer {
-    around: Surroundings,
+    context: WriterContext,
     dates: Dates,
-    places: Vec<Place>,
+    destinations: Vec<Destination>,
     faults: Faults,
-    /// Services that have sent records since the last look for lost ones, and those that have lost some of which nobody was told yet.
+    /// The services that have sent records since the last check for lost lines, and those with losses that
+    /// are not reported yet.
     recent: Vec<Arc<ServicePlan>>,
     /// The name of this machine, as syslog has it.
     host: String,
 }
 
 impl Writer {
-    fn new(around: Surroundings, faults: Faults) -> Self {
+    fn new(context: WriterContext, faults: Faults) -> Self {
         load_time_zone();
         let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
         let host = name.split('.').next().unwrap_or_default().to_owned();
-        Self { around, dates: Dates::default(), places: Vec::new(), faults, recent: Vec::new(), host }
+        Self { context, dates: Dates::default(), destinations: Vec::new(), faults, recent: Vec::new(), host }
     }
 
     fn run(mut self, outlets: &[Outlet], ends: &AtomicBool) {
@@ -138,20 +140,20 @@ impl Writer {
                     outlet.give_back(batch);
                 }
             }
-            let owes = self.tell_lost();
+            let has_unreported = self.report_lost_lines();
             self.flush();
-            let waits = self.places.iter().any(|place| !place.sink.is_empty());
+            let waits = self.destinations.iter().any(|destination| !destination.sink.is_empty());
             if is_last && !waits {
                 return;
             }
             if !came {
-                thread::park_timeout(if owes || waits { SOON } else { IDLE });
+                thread::park_timeout(if has_unreported || waits { RETRY_SLEEP } else { IDLE_SLEEP });
             }
         }
     }
 
     fn write(&mut self, batch: &Batch) {
-        let (now, unix, node) = ((self.around.clock)(), unix_ms(), (self.around.busy)() as u64);
+        let (now, unix, node) = ((self.context.clock)(), unix_ms(), (self.context.busy)() as u64);
         let at = |time: Time| unix.saturating_sub(milliseconds(now.since(time)));
         for service in batch.services() {
             let is_it = |known: &&mut Arc<ServicePlan>| Arc::ptr_eq(&known.state, &service.state);
@@ -160,18 +162,18 @@ impl Writer {
                 None => self.recent.push(Arc::clone(service)),
             }
         }
-        let (mut last, mut load, mut place) = (None, Load::default(), 0);
-        for (service, record, words) in batch.iter() {
+        let (mut last, mut load, mut destination) = (None, Load::default(), 0);
+        for (service, record, client_text) in batch.iter() {
             let Some(to) = &service.settings.log else { continue };
             if last != Some(Arc::as_ptr(service)) {
                 last = Some(Arc::as_ptr(service));
-                (load, place) = (load_of(service, node), self.place(to));
+                (load, destination) = (load_of(service, node), self.destination(to));
             }
             let ended = at(record.ended);
             let begun = ended.saturating_sub(milliseconds(record.lasted()));
-            let line = Line { service, record, words, load, begun };
+            let line = Line { service, record, client_text, load, begun };
             let format = service.settings.log_format;
-            let written = self.line(place, format, ended, |dates, out| line.write(format, dates, out));
+            let written = self.line(destination, format, ended, |dates, out| line.write(format, dates, out));
             if !written {
                 service.state.shard(batch.worker).unlogged.add(1);
             }
@@ -179,30 +181,31 @@ impl Writer {
         self.flush();
     }
 
-    /// The position of a place; a new one is opened with its first line.
-    fn place(&mut self, to: &LogTo) -> usize {
-        let known = self.places.iter().position(|place| place.sink.to == *to);
+    /// The index of a destination. A new one is opened with its first line.
+    fn destination(&mut self, to: &LogTo) -> usize {
+        let known = self.destinations.iter().position(|destination| destination.sink.to == *to);
         known.unwrap_or_else(|| {
-            // Whoever has nothing to write any more is closed.
-            self.places.retain(|place| {
+            // Destinations that have nothing left to write are closed.
+            self.destinations.retain(|destination| {
                 let is_it =
-                    |service: &Arc<ServicePlan>| service.settings.log.as_ref() == Some(&place.sink.to);
-                !place.sink.is_empty() || self.recent.iter().any(is_it)
+                    |service: &Arc<ServicePlan>| service.settings.log.as_ref() == Some(&destination.sink.to);
+                !destination.sink.is_empty() || self.recent.iter().any(is_it)
             });
-            self.places.push(Place { sink: Sink::new(to.clone()), fault: None });
-            self.places.len() - 1
+            self.destinations.push(Destination { sink: Sink::new(to.clone()), fault: None });
+            self.destinations.len() - 1
         })
     }
 
-    /// Adds a line, with what its place wants before it; false: too much waits there.
+    /// Adds a line, with the prefix that its destination needs. Returns false if the destination's buffer is
+    /// full.
     fn line(
         &mut self,
-        place: usize,
+        destination: usize,
         format: LogFormat,
         at: u64,
         text: impl FnOnce(&mut Dates, &mut Vec<u8>),
     ) -> bool {
-        let (dates, sink) = (&mut self.dates, &mut self.places[place].sink);
+        let (dates, sink) = (&mut self.dates, &mut self.destinations[destination].sink);
         // The priority, and the name of this machine, which the local daemon knows.
         let head = match &sink.to {
             LogTo::Stdout => None,
@@ -224,43 +227,50 @@ impl Writer {
         true
     }
 
-    /// Tells of lines that are missing, in the log and as events. Returns whether something is still to be told.
-    fn tell_lost(&mut self) -> bool {
-        let mut owes = false;
+    /// Reports lost lines in the log and as events. Returns whether some are still unreported.
+    fn report_lost_lines(&mut self) -> bool {
+        let mut has_unreported = false;
         for service in std::mem::take(&mut self.recent) {
             let state = &service.state;
             let lost = state.sum(|shard| &shard.unlogged);
-            let (in_log, in_events) = (lost - state.log_told.get(), lost - state.log_reported.get());
-            if in_events > 0 && state.log_reports.pass((self.around.clock)(), EVENT_INTERVAL).is_some() {
-                state.log_reported.add(in_events);
+            let (in_log, in_events) =
+                (lost - state.lost_lines_logged.get(), lost - state.lost_lines_reported.get());
+            if in_events > 0 && state.log_reports.pass((self.context.clock)(), EVENT_INTERVAL).is_some() {
+                state.lost_lines_reported.add(in_events);
                 let what = format!("{in_events} lines of its log are lost");
-                let is_its = |place: &&Place| service.settings.log.as_ref() == Some(&place.sink.to);
-                let (severity, why) =
-                    match self.places.iter().find(is_its).and_then(|place| place.fault.as_ref()) {
-                        // The condition `log-unwritable` has raised an alert already.
-                        Some(fault) => (Severity::Info, format!("they cannot be written: {fault}")),
-                        None => (Severity::Warning, "they came faster than they could be written".to_owned()),
-                    };
-                self.around.events.record(severity, &format!("service {}", service.name), what, why);
+                let is_its =
+                    |destination: &&Destination| service.settings.log.as_ref() == Some(&destination.sink.to);
+                let (severity, why) = match self
+                    .destinations
+                    .iter()
+                    .find(is_its)
+                    .and_then(|destination| destination.fault.as_ref())
+                {
+                    // The condition `log-unwritable` has raised an alert already.
+                    Some(fault) => (Severity::Info, format!("they cannot be written: {fault}")),
+                    None => (Severity::Warning, "they came faster than they could be written".to_owned()),
+                };
+                self.context.events.record(severity, &format!("service {}", service.name), what, why);
             }
             if let (Some(to), true) = (&service.settings.log, in_log > 0) {
-                let (place, format, now) = (self.place(to), service.settings.log_format, unix_ms());
+                let (destination, format, now) =
+                    (self.destination(to), service.settings.log_format, unix_ms());
                 let about = (&*service.name, in_log);
-                if self.line(place, format, now, |dates, out| missing(format, about, now, dates, out)) {
-                    state.log_told.add(in_log);
+                if self.line(destination, format, now, |dates, out| missing(format, about, now, dates, out)) {
+                    state.lost_lines_logged.add(in_log);
                 }
             }
-            if lost > state.log_told.get() || lost > state.log_reported.get() {
-                owes = true;
+            if lost > state.lost_lines_logged.get() || lost > state.lost_lines_reported.get() {
+                has_unreported = true;
                 self.recent.push(service);
             }
         }
-        owes
+        has_unreported
     }
 
     fn flush(&mut self) {
         let now = Instant::now();
-        for Place { sink, fault } in &mut self.places {
+        for Destination { sink, fault } in &mut self.destinations {
             *fault = match sink.flush(now) {
                 Err(error) if fault.is_none() => Some(error.to_string()),
                 Ok(true) if fault.is_some() => None,

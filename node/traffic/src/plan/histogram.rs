@@ -24,7 +24,7 @@ pub const BOUNDS: [Duration; 16] = [
     Duration::from_secs(600),
 ];
 
-/// One worker's figures.
+/// A histogram of durations that one worker writes.
 #[derive(Debug, Default)]
 pub struct Histogram {
     counts: [Counter; BOUNDS.len()],
@@ -42,14 +42,14 @@ impl Histogram {
 
 /// The figures of all workers at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Spread {
+pub struct Distribution {
     /// How many there were in each bucket of [`BOUNDS`], and above the last one.
     pub counts: [u64; BOUNDS.len() + 1],
     /// The sum of all.
     pub total: Duration,
 }
 
-impl Spread {
+impl Distribution {
     pub(super) fn of<'h>(workers: impl Iterator<Item = &'h Histogram>) -> Self {
         let mut all = Self::default();
         for one in workers {
@@ -60,7 +60,7 @@ impl Spread {
         all
     }
 
-    /// What was added since `before`.
+    /// The samples that were added since `before`.
     #[must_use]
     pub fn since(&self, before: &Self) -> Self {
         let mut new = self.clone();
@@ -103,24 +103,24 @@ mod tests {
         for (worker, span) in [(0, 0), (1, 500), (0, 501), (1, 700_000_000), (0, 2_000)] {
             workers[worker].add(Duration::from_micros(span));
         }
-        let all = Spread::of(workers.iter());
+        let all = Distribution::of(workers.iter());
         assert_eq!((all.counts[..3].to_vec(), all.counts[BOUNDS.len()]), (vec![2, 1, 1], 1));
         assert_eq!(all.total, Duration::from_micros(700_003_001));
         workers[0].add(Duration::from_millis(7));
-        let new = Spread::of(workers.iter()).since(&all);
+        let new = Distribution::of(workers.iter()).since(&all);
         assert_eq!((new.counts.iter().sum::<u64>(), new.counts[4], new.total.as_millis()), (1, 1, 7));
     }
 
     #[test]
     fn a_quantile_lies_in_its_bucket() {
         let worker = Histogram::default();
-        assert_eq!(Spread::of([&worker].into_iter()).quantile(0.5), None);
+        assert_eq!(Distribution::of([&worker].into_iter()).quantile(0.5), None);
         (0..90).for_each(|_| worker.add(Duration::from_micros(800)));
         (0..10).for_each(|_| worker.add(Duration::from_millis(70)));
-        let all = Spread::of([&worker].into_iter());
+        let all = Distribution::of([&worker].into_iter());
         assert_eq!(all.quantile(0.45), Some(Duration::from_micros(750)));
         assert_eq!(all.quantile(0.95), Some(Duration::from_millis(75)));
         (0..900).for_each(|_| worker.add(Duration::from_secs(9_999)));
-        assert_eq!(Spread::of([&worker].into_iter()).quantile(0.5), Some(Duration::from_secs(600)));
+        assert_eq!(Distribution::of([&worker].into_iter()).quantile(0.5), Some(Duration::from_secs(600)));
     }
 }

@@ -22,19 +22,19 @@ impl<'a> Lists<'a> {
         Self(acls.iter().map(compiled).collect())
     }
 
-    /// The list with this name. A missing list permits nobody, because it was meant to keep somebody out; the
-    /// configuration makes sure that only Pen's front end can name one.
+    /// The list with this name. A missing list denies all clients, because its purpose was to keep some out.
+    /// The configuration makes sure that only Pen's front end can name a missing list.
     pub(super) fn named(&self, name: Option<&String>) -> Option<Arc<dyn Permits>> {
         let name = name?;
-        Some(self.0.get(name.as_str()).map_or_else(|| Arc::new(Nobody) as Arc<dyn Permits>, Arc::clone))
+        Some(self.0.get(name.as_str()).map_or_else(|| Arc::new(DenyAll) as Arc<dyn Permits>, Arc::clone))
     }
 }
 
 /// Stands for a missing list.
 #[derive(Debug)]
-struct Nobody;
+struct DenyAll;
 
-impl Permits for Nobody {
+impl Permits for DenyAll {
     fn permits(&self, _: IpAddr) -> bool {
         false
     }

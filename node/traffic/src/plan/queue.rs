@@ -1,20 +1,20 @@
-//! The clients that wait for a place at a server: how many there are, and whose turn it is, over all workers.
+//! A service's queue across all workers: how many clients wait for a free server, and whose turn it is.
 //!
-//! Each client has a ticket, and each worker keeps its own clients and shows the ticket of the first. Whoever
-//! gives a place back calls the worker that shows the lowest one. So nobody waits for a lock, and while no
-//! client waits, a connection that ends reads one number here.
+//! Each client has a ticket. Each worker keeps its own clients, and publishes the ticket of the first. When a
+//! lease is released, the worker with the lowest ticket is notified. This needs no lock, and while no client
+//! waits, the end of a connection costs one atomic load.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Shown by a worker without waiting clients.
-const NOBODY: u64 = u64::MAX;
+const NO_TICKET: u64 = u64::MAX;
 
 /// Wakes a worker.
-pub trait Bell: Send + Sync {
-    /// Has the worker look at its waiting clients soon.
-    fn ring(&self);
+pub trait Wake: Send + Sync {
+    /// Makes the worker serve its queues soon.
+    fn wake(&self);
 }
 
 /// The queue of a service.
@@ -23,27 +23,27 @@ pub struct Queue {
     /// Clients that wait.
     waiting: AtomicU32,
     tickets: AtomicU64,
-    desks: Box<[Desk]>,
-    places: Places,
+    slots: Box<[WorkerSlot]>,
+    connections: ConnectionCount,
 }
 
 /// Connections that count against the limit of the service, on a cache line of their own: it is written for
 /// each connection.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-struct Places(AtomicU32);
+struct ConnectionCount(AtomicU32);
 
-/// One worker's part.
+/// One worker's part of the queue.
 #[repr(align(128))]
-struct Desk {
+struct WorkerSlot {
     /// The ticket of its first client.
     first: AtomicU64,
-    /// It was called and has not looked yet.
-    is_called: AtomicBool,
-    bell: OnceLock<Arc<dyn Bell>>,
+    /// The worker was notified, and has not served the queue since.
+    is_notified: AtomicBool,
+    waker: OnceLock<Arc<dyn Wake>>,
 }
 
-impl fmt::Debug for Desk {
+impl fmt::Debug for WorkerSlot {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("Desk").field("first", &self.first).finish_non_exhaustive()
     }
@@ -51,24 +51,24 @@ impl fmt::Debug for Desk {
 
 impl Queue {
     pub(super) fn new(workers: usize) -> Arc<Self> {
-        let desk = |_| Desk {
-            first: AtomicU64::new(NOBODY),
-            is_called: AtomicBool::new(false),
-            bell: OnceLock::new(),
+        let slot = |_| WorkerSlot {
+            first: AtomicU64::new(NO_TICKET),
+            is_notified: AtomicBool::new(false),
+            waker: OnceLock::new(),
         };
         Arc::new(Self {
             waiting: AtomicU32::new(0),
             tickets: AtomicU64::new(0),
-            desks: (0..workers.max(1)).map(desk).collect(),
-            places: Places::default(),
+            slots: (0..workers.max(1)).map(slot).collect(),
+            connections: ConnectionCount::default(),
         })
     }
 
     /// The number of clients that wait.
     #[must_use]
     pub fn waiting(&self) -> u32 {
-        // A client that begins to wait looks for a place once more, and a place that is given back looks for
-        // clients: in one order for all threads, one of the two sees the other.
+        // A client checks for a free server again after it has entered the queue, and a released lease checks
+        // for waiting clients. With sequential consistency, at least one of the two sees the other.
         self.waiting.load(Ordering::SeqCst)
     }
 
@@ -86,54 +86,54 @@ impl Queue {
     }
 
     /// Shows whose turn it is at this worker.
-    pub fn show(&self, worker: usize, first: Option<u64>, bell: &Arc<dyn Bell>) {
-        let desk = self.desk(worker);
-        desk.bell.get_or_init(|| Arc::clone(bell));
-        desk.first.store(first.unwrap_or(NOBODY), Ordering::SeqCst);
+    pub fn publish_head(&self, worker: usize, first: Option<u64>, waker: &Arc<dyn Wake>) {
+        let slot = self.slot(worker);
+        slot.waker.get_or_init(|| Arc::clone(waker));
+        slot.first.store(first.unwrap_or(NO_TICKET), Ordering::SeqCst);
     }
 
     /// Whether no other worker shows a client that came before this ticket.
     #[must_use]
     pub fn is_first(&self, worker: usize, ticket: u64) -> bool {
-        let own = worker % self.desks.len();
-        let mut others = self.desks.iter().enumerate().filter(|(n, _)| *n != own);
-        others.all(|(_, desk)| desk.first.load(Ordering::SeqCst) > ticket)
+        let own = worker % self.slots.len();
+        let mut others = self.slots.iter().enumerate().filter(|(n, _)| *n != own);
+        others.all(|(_, slot)| slot.first.load(Ordering::SeqCst) > ticket)
     }
 
-    /// Calls the worker whose client is next, for there may be a place.
-    pub fn call(&self) {
+    /// Notifies the worker whose client is next that a server may be free.
+    pub fn notify(&self) {
         if self.waiting() == 0 {
             return;
         }
-        let first = self.desks.iter().min_by_key(|desk| desk.first.load(Ordering::SeqCst));
-        if let Some(desk) = first.filter(|desk| desk.first.load(Ordering::SeqCst) != NOBODY)
-            && !desk.is_called.swap(true, Ordering::SeqCst)
-            && let Some(bell) = desk.bell.get()
+        let first = self.slots.iter().min_by_key(|slot| slot.first.load(Ordering::SeqCst));
+        if let Some(slot) = first.filter(|slot| slot.first.load(Ordering::SeqCst) != NO_TICKET)
+            && !slot.is_notified.swap(true, Ordering::SeqCst)
+            && let Some(waker) = slot.waker.get()
         {
-            bell.ring();
+            waker.wake();
         }
     }
 
-    /// Whether this worker was called since it last asked.
+    /// Whether this worker was notified since the last call.
     #[must_use]
-    pub fn was_called(&self, worker: usize) -> bool {
-        let called = &self.desk(worker).is_called;
-        called.load(Ordering::Relaxed) && called.swap(false, Ordering::SeqCst)
+    pub fn take_notification(&self, worker: usize) -> bool {
+        let notified = &self.slot(worker).is_notified;
+        notified.load(Ordering::Relaxed) && notified.swap(false, Ordering::SeqCst)
     }
 
-    fn desk(&self, worker: usize) -> &Desk {
-        &self.desks[worker % self.desks.len()]
+    fn slot(&self, worker: usize) -> &WorkerSlot {
+        &self.slots[worker % self.slots.len()]
     }
 
-    /// Takes one of `max` places of the service. False: all are taken.
-    pub(crate) fn take_place(&self, max: u32) -> bool {
+    /// Counts a connection against the service's limit. Returns false if `max` is reached.
+    pub(crate) fn acquire_connection(&self, max: u32) -> bool {
         let more = |taken| (taken < max).then_some(taken + 1);
-        self.places.0.fetch_update(Ordering::SeqCst, Ordering::Relaxed, more).is_ok()
+        self.connections.0.fetch_update(Ordering::SeqCst, Ordering::Relaxed, more).is_ok()
     }
 
-    /// Gives a place of the service back.
-    pub(crate) fn free_place(&self) {
-        self.places.0.fetch_sub(1, Ordering::SeqCst);
+    /// Reverts [`Self::acquire_connection`].
+    pub(crate) fn release_connection(&self) {
+        self.connections.0.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -144,10 +144,10 @@ mod tests {
     use super::*;
 
     #[derive(Default)]
-    struct Rung(AtomicUsize);
+    struct Wakeups(AtomicUsize);
 
-    impl Bell for Rung {
-        fn ring(&self) {
+    impl Wake for Wakeups {
+        fn wake(&self) {
             self.0.fetch_add(1, Ordering::Relaxed);
         }
     }
@@ -155,26 +155,26 @@ mod tests {
     #[test]
     fn the_worker_of_the_first_client_is_called_and_once() {
         let queue = Queue::new(3);
-        let bells: Vec<Arc<Rung>> = (0..3).map(|_| Arc::default()).collect();
-        let show = |worker: usize, first| {
-            let bell: Arc<dyn Bell> = Arc::clone(&bells[worker]) as _;
-            queue.show(worker, first, &bell);
+        let wakers: Vec<Arc<Wakeups>> = (0..3).map(|_| Arc::default()).collect();
+        let publish_head = |worker: usize, first| {
+            let waker: Arc<dyn Wake> = Arc::clone(&wakers[worker]) as _;
+            queue.publish_head(worker, first, &waker);
         };
-        let rung = || bells.iter().map(|bell| bell.0.load(Ordering::Relaxed)).collect::<Vec<_>>();
-        queue.call();
-        assert_eq!(rung(), [0, 0, 0], "nobody waits");
+        let wakeups = || wakers.iter().map(|waker| waker.0.load(Ordering::Relaxed)).collect::<Vec<_>>();
+        queue.notify();
+        assert_eq!(wakeups(), [0, 0, 0], "nobody waits");
         let tickets = [2, 0, 1].map(|worker| (worker, queue.enter(3).unwrap()));
         assert_eq!((queue.enter(3), queue.waiting()), (None, 3), "as many as may");
-        tickets.into_iter().for_each(|(worker, ticket)| show(worker, Some(ticket)));
-        queue.call();
-        queue.call();
-        assert_eq!(rung(), [0, 0, 1]);
+        tickets.into_iter().for_each(|(worker, ticket)| publish_head(worker, Some(ticket)));
+        queue.notify();
+        queue.notify();
+        assert_eq!(wakeups(), [0, 0, 1]);
         assert!(queue.is_first(2, tickets[0].1) && !queue.is_first(0, tickets[1].1));
-        assert!(queue.was_called(2) && !queue.was_called(2) && !queue.was_called(0));
+        assert!(queue.take_notification(2) && !queue.take_notification(2) && !queue.take_notification(0));
         queue.leave();
-        show(2, None);
-        queue.call();
-        assert_eq!(rung(), [1, 0, 1], "the second is next");
+        publish_head(2, None);
+        queue.notify();
+        assert_eq!(wakeups(), [1, 0, 1], "the second is next");
         assert!(queue.is_first(0, tickets[1].1));
     }
 }

@@ -14,8 +14,8 @@ use super::files::{Fault, Files, Refreshed};
 use super::lists::Lists;
 use super::routes::Routes;
 use super::{
-    Admin, DirectPlan, ListenAt, Plan, Queue, ServerPlan, ServerState, ServicePlan, ServiceState, Start,
-    Sticky,
+    Admin, DirectPlan, ListenAt, Plan, Queue, ServerPlan, ServerState, ServicePlan, ServiceState,
+    SourceAddress, Sticky,
 };
 use crate::access::geo::Countries;
 use crate::clients::ClientTable;
@@ -26,7 +26,7 @@ use crate::plan::Schedule;
 use crate::tls::{ContextError, KeptCertificates, Lifetime, Tickets};
 
 /// Returns the source address of this node's connections to a server.
-pub type SourceOf<'a> = dyn Fn(&Service, &Server) -> Result<Start, String> + 'a;
+pub type SourceOf<'a> = dyn Fn(&Service, &Server) -> Result<SourceAddress, String> + 'a;
 /// Returns the state that the operator has set for a server (service, server).
 pub type AdminOf<'a> = dyn Fn(&str, &str) -> Admin + 'a;
 
@@ -54,7 +54,7 @@ struct Kept {
     /// All addresses from which connections to servers may start.
     sources: Vec<IpAddr>,
     files: Files,
-    /// What could not be loaded for the plan in progress.
+    /// The errors in loading files for the plan in progress.
     faults: Vec<Fault>,
 }
 
@@ -297,7 +297,7 @@ impl Registry {
 }
 
 /// All addresses from which connections may start, if `first` is one of several of its family.
-fn sources_with(first: Start, all: &[IpAddr]) -> Box<[IpAddr]> {
+fn sources_with(first: SourceAddress, all: &[IpAddr]) -> Box<[IpAddr]> {
     let Some(first) = first.address().filter(|first| all.contains(first)) else {
         return Box::default();
     };
@@ -310,7 +310,8 @@ fn key(service: &str, server: &Server, numbered: bool) -> ServerKey {
 }
 
 impl Kept {
-    /// Gives what has another name now its former state, so that its connections still count, and can be ended.
+    /// Moves the state of renamed services and servers to their new names, so that their connections still
+    /// count and can be closed.
     fn follow_names(&mut self, config: &ClusterConfig) {
         if self.servers.is_empty() {
             return;

@@ -4,8 +4,8 @@
 /// turn.
 const TURNS_MAX: usize = 65_536;
 
-/// Which server's turn it is. In one cycle each server has as many turns as its weight says, spread evenly,
-/// so that a heavy server gets no burst.
+/// The order of weighted round robin. In one cycle each server has as many turns as its weight, spread
+/// evenly, so that a heavy server gets no burst.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule {
     turns: Box<[u16]>,
@@ -46,8 +46,8 @@ impl Schedule {
     /// The position of the server whose turn it is.
     #[must_use]
     pub fn server(&self, turn: u64) -> Option<usize> {
-        let place = turn.checked_rem(self.turns.len() as u64)?;
-        self.turns.get(usize::try_from(place).ok()?).map(|server| usize::from(*server))
+        let index = turn.checked_rem(self.turns.len() as u64)?;
+        self.turns.get(usize::try_from(index).ok()?).map(|server| usize::from(*server))
     }
 }
 

@@ -5,26 +5,26 @@ use std::time::Duration;
 
 use cygnet_ha::time::Time;
 
-/// It was never away since this program started.
+/// The server has been available since this process started.
 const NEVER_AWAY: u64 = 0;
-/// It is away, or has come back since the last look.
+/// The server was unavailable at the last observation.
 const AWAY: u64 = u64::MAX;
-/// The part at the beginning: a server that got nobody would have no chance to warm up.
+/// The initial fraction: a server without any clients could not warm up.
 const FIRST: f64 = 0.01;
 
-/// When a server last came back, in nanoseconds of [`Time`]. Each node looks at its servers all the time, also
-/// while it serves nobody: so a server that came back long ago gets its whole share from a node that takes over.
+/// When a server last became available, in nanoseconds of [`Time`]. A standby observes its servers too, so
+/// after a takeover a server that came back long ago gets its full share at once.
 #[derive(Debug)]
-pub struct Return(AtomicU64);
+pub struct SlowStart(AtomicU64);
 
-impl Return {
-    /// `late`: the server was added to a service that is there already.
+impl SlowStart {
+    /// `late` means that the server was added to a running service.
     pub(super) fn new(late: bool) -> Self {
         Self(AtomicU64::new(if late { AWAY } else { NEVER_AWAY }))
     }
 
     /// Records whether the server may get new clients now. To be called several times a second, by one thread.
-    pub fn look(&self, now: Time, is_away: bool) {
+    pub fn observe(&self, now: Time, is_away: bool) {
         let known = self.0.load(Ordering::Relaxed);
         // Workers read this with each choice, so it is not written without need.
         if is_away && known != AWAY {
@@ -37,7 +37,7 @@ impl Return {
     /// The part of its share that the server gets, above 0 and up to 1, if it has its whole share again after
     /// `slow_start`.
     #[must_use]
-    pub fn part(&self, now: Time, slow_start: Duration) -> f64 {
+    pub fn fraction(&self, now: Time, slow_start: Duration) -> f64 {
         match self.0.load(Ordering::Relaxed) {
             NEVER_AWAY => 1.0,
             AWAY => FIRST,
@@ -55,33 +55,33 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn near(part: f64, expected: f64) {
-        assert!((part - expected).abs() < 1e-9, "{part}, not {expected}");
+    fn near(fraction: f64, expected: f64) {
+        assert!((fraction - expected).abs() < 1e-9, "{fraction}, not {expected}");
     }
 
     #[test]
     fn the_part_grows_evenly_from_the_return_on() {
-        let (server, back) = (Return::new(false), Time(5_000_000_000));
-        near(server.part(back, MINUTE), 1.0);
-        server.look(back, false);
-        near(server.part(back, MINUTE), 1.0);
-        server.look(back, true);
-        near(server.part(back + MINUTE, MINUTE), FIRST);
-        server.look(back + MINUTE, false);
+        let (server, back) = (SlowStart::new(false), Time(5_000_000_000));
+        near(server.fraction(back, MINUTE), 1.0);
+        server.observe(back, false);
+        near(server.fraction(back, MINUTE), 1.0);
+        server.observe(back, true);
+        near(server.fraction(back + MINUTE, MINUTE), FIRST);
+        server.observe(back + MINUTE, false);
         let back = back + MINUTE;
-        near(server.part(back, MINUTE), FIRST);
-        near(server.part(back + MINUTE / 4, MINUTE), 0.25);
-        server.look(back + MINUTE / 2, false);
-        near(server.part(back + MINUTE / 2, MINUTE), 0.5);
-        near(server.part(back + MINUTE, MINUTE), 1.0);
-        near(server.part(back + 10 * MINUTE, MINUTE), 1.0);
+        near(server.fraction(back, MINUTE), FIRST);
+        near(server.fraction(back + MINUTE / 4, MINUTE), 0.25);
+        server.observe(back + MINUTE / 2, false);
+        near(server.fraction(back + MINUTE / 2, MINUTE), 0.5);
+        near(server.fraction(back + MINUTE, MINUTE), 1.0);
+        near(server.fraction(back + 10 * MINUTE, MINUTE), 1.0);
     }
 
     #[test]
     fn a_server_that_is_added_later_begins_slowly_too() {
-        let server = Return::new(true);
-        near(server.part(Time(9), MINUTE), FIRST);
-        server.look(Time(9), false);
-        near(server.part(Time(9) + MINUTE / 2, MINUTE), 0.5);
+        let server = SlowStart::new(true);
+        near(server.fraction(Time(9), MINUTE), FIRST);
+        server.observe(Time(9), false);
+        near(server.fraction(Time(9) + MINUTE / 2, MINUTE), 0.5);
     }
 }

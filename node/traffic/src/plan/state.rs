@@ -1,5 +1,5 @@
-//! What changes while traffic runs: counters and the standing of servers, all atomics, shared by the workers
-//! and by the plans.
+//! The state that changes while traffic runs: counters and the standing of servers. All of it is atomics,
+//! shared by the workers and by successive plans.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use tokio::sync::Notify;
 
-use super::{Histogram, Queue, Return, Spread};
+use super::{Distribution, Histogram, Queue, SlowStart};
 use crate::clients::Rates;
 use crate::ending::{By, End};
 
@@ -74,7 +74,7 @@ pub enum Standing {
 impl Standing {
     /// Whether the ordinary choice skips the server.
     #[must_use]
-    pub fn is_left_alone(self) -> bool {
+    pub fn is_excluded(self) -> bool {
         !matches!(self, Self::Good | Self::OnTrial)
     }
 
@@ -90,7 +90,8 @@ impl Standing {
 #[repr(align(128))]
 pub struct ServerState {
     connections: AtomicU32,
-    /// When it was last blacklisted: nanoseconds of [`Time`] plus [`STAMP_ZERO`]; 0: it is not.
+    /// When the server was last blacklisted: nanoseconds of [`Time`] plus [`STAMP_ZERO`], or 0 if it is not
+    /// blacklisted.
     stamp: AtomicU64,
     /// The [`Admission`]. It is next to the stamp, so that reading both touches one cache line.
     admission: AtomicU8,
@@ -98,12 +99,12 @@ pub struct ServerState {
     suspect: AtomicBool,
     /// Wakes the task of the health checks when a worker changes `stamp` or `suspect`.
     changed: Arc<Notify>,
-    /// When it came back.
-    pub back: Return,
+    /// When the server last became available.
+    pub slow_start: SlowStart,
     /// The clients that wait for its service.
     queue: Arc<Queue>,
     /// Limits the events about this server.
-    pub reports: Limiter,
+    pub reports: EventLimiter,
     shards: Box<[ServerShard]>,
 }
 
@@ -125,8 +126,8 @@ impl ServerState {
             admission: AtomicU8::new(Admission::Open as u8),
             suspect: AtomicBool::new(false),
             changed: Arc::clone(changed),
-            back: Return::new(late),
-            reports: Limiter::default(),
+            slow_start: SlowStart::new(late),
+            reports: EventLimiter::default(),
             shards: (0..shards.max(1)).map(|_| ServerShard::default()).collect(),
         })
     }
@@ -144,7 +145,7 @@ impl ServerState {
         self.connections
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, |now| (now < limit).then(|| now + 1))
             .ok()
-            .map(|_| Lease { server: Arc::clone(self), counted: true, has_place: false })
+            .map(|_| Lease { server: Arc::clone(self), counted: true, counts_against_service: false })
     }
 
     /// Like [`ServerState::reserve`], but the connection is only counted when the connect has completed, as
@@ -152,7 +153,7 @@ impl ServerState {
     #[must_use]
     pub fn admit(self: &Arc<Self>, max: u32) -> Option<Lease> {
         let below = max == 0 || self.connections() < max;
-        below.then(|| Lease { server: Arc::clone(self), counted: false, has_place: false })
+        below.then(|| Lease { server: Arc::clone(self), counted: false, counts_against_service: false })
     }
 
     pub fn set_admission(&self, admission: Admission) {
@@ -183,18 +184,18 @@ impl ServerState {
         self.suspect.store(false, Ordering::Relaxed);
     }
 
-    /// The server's standing at `now`, if a failed server is blacklisted for `rest` (zero: only when the
+    /// The server's standing at `now`, if a failed server is blacklisted for `blacklist_time` (zero: only when the
     /// operator wants it).
     #[must_use]
-    pub fn standing(&self, now: Time, rest: Duration) -> Standing {
+    pub fn standing(&self, now: Time, blacklist_time: Duration) -> Standing {
         match self.admission() {
             Admission::Closed => Standing::Closed,
             Admission::Pending => Standing::Pending,
             Admission::LastResort => Standing::LastResort,
             Admission::Open if self.is_suspect() => Standing::Pending,
-            Admission::Open => match self.blacklisted_until(rest) {
+            Admission::Open => match self.blacklisted_until(blacklist_time) {
                 Some(until) if until > now => Standing::Blacklisted(until),
-                Some(_) if !rest.is_zero() => Standing::OnTrial,
+                Some(_) if !blacklist_time.is_zero() => Standing::OnTrial,
                 _ => Standing::Good,
             },
         }
@@ -202,9 +203,9 @@ impl ServerState {
 
     /// The end of the last blacklisting, which may have passed; `None`: there is none, or it was lifted.
     #[must_use]
-    pub fn blacklisted_until(&self, rest: Duration) -> Option<Time> {
+    pub fn blacklisted_until(&self, blacklist_time: Duration) -> Option<Time> {
         let stamp = self.stamp.load(Ordering::Relaxed);
-        (stamp != 0).then(|| Time(stamp.saturating_add(nanos(rest)).saturating_sub(STAMP_ZERO)))
+        (stamp != 0).then(|| Time(stamp.saturating_add(nanos(blacklist_time)).saturating_sub(STAMP_ZERO)))
     }
 
     /// When the last blacklisting began, in nanoseconds of [`Time`]; negative if an operator set its end so
@@ -216,39 +217,39 @@ impl ServerState {
         (stamp != 0).then(|| i64::try_from(stamp).unwrap_or(i64::MAX) - STAMP_ZERO as i64)
     }
 
-    /// Makes the caller's client the one that tries the server. The others skip it for `patience`, so that a
+    /// Makes the caller's client the one that tries the server. The others skip it for `timeout`, so that a
     /// server that is still dead delays one client, not all. False: another client was first, or the
     /// blacklisting is not over.
     #[must_use]
-    pub fn begin_trial(&self, now: Time, patience: Duration, rest: Duration) -> bool {
+    pub fn begin_trial(&self, now: Time, timeout: Duration, blacklist_time: Duration) -> bool {
         let seen = self.stamp.load(Ordering::Relaxed);
-        seen != 0 && self.standing(now, rest) == Standing::OnTrial && {
-            let stamp = stamp_of(now, patience, rest);
+        seen != 0 && self.standing(now, blacklist_time) == Standing::OnTrial && {
+            let stamp = stamp_of(now, timeout, blacklist_time);
             self.stamp.compare_exchange(seen, stamp, Ordering::Relaxed, Ordering::Relaxed).is_ok()
         }
     }
 
-    /// Blacklists the server for `rest` after a failed connect. True if it was in good standing before.
-    pub fn blacklist(&self, now: Time, rest: Duration) -> bool {
-        if rest.is_zero() {
+    /// Blacklists the server for `blacklist_time` after a failed connect. True if it was in good standing before.
+    pub fn blacklist(&self, now: Time, blacklist_time: Duration) -> bool {
+        if blacklist_time.is_zero() {
             return false;
         }
-        let is_new = self.stamp.swap(stamp_of(now, rest, rest), Ordering::Relaxed) == 0;
+        let is_new = self.stamp.swap(stamp_of(now, blacklist_time, blacklist_time), Ordering::Relaxed) == 0;
         if is_new {
             self.changed.notify_one();
         }
         is_new
     }
 
-    /// Blacklists the server for `time` on the operator's behalf, where `rest` is the usual time; zero lifts
+    /// Blacklists the server for `time` on the operator's behalf, where `blacklist_time` is the usual time; zero lifts
     /// a blacklisting.
-    pub fn blacklist_for(&self, now: Time, time: Duration, rest: Duration) {
-        let stamp = if time.is_zero() { 0 } else { stamp_of(now, time, rest) };
+    pub fn blacklist_for(&self, now: Time, time: Duration, blacklist_time: Duration) {
+        let stamp = if time.is_zero() { 0 } else { stamp_of(now, time, blacklist_time) };
         self.stamp.store(stamp, Ordering::Relaxed);
     }
 
     /// Lifts the blacklisting after a successful connect. True if there was one.
-    pub fn exonerate(&self) -> bool {
+    pub fn clear_blacklisting(&self) -> bool {
         // Nearly always zero. All workers read this cache line, so it is not written without need.
         let lifted = self.stamp.load(Ordering::Relaxed) != 0 && self.stamp.swap(0, Ordering::Relaxed) != 0;
         if lifted {
@@ -270,9 +271,9 @@ impl ServerState {
     }
 }
 
-/// The stamp of a blacklisting that ends in `time`, if the usual one takes `rest`.
-fn stamp_of(now: Time, time: Duration, rest: Duration) -> u64 {
-    now.0.saturating_add(STAMP_ZERO).saturating_add(nanos(time)).saturating_sub(nanos(rest)).max(1)
+/// The stamp of a blacklisting that ends in `time`, if the usual one takes `blacklist_time`.
+fn stamp_of(now: Time, time: Duration, blacklist_time: Duration) -> u64 {
+    now.0.saturating_add(STAMP_ZERO).saturating_add(nanos(time)).saturating_sub(nanos(blacklist_time)).max(1)
 }
 
 /// One connection of a server, counted against its limit until it is dropped.
@@ -280,8 +281,8 @@ fn stamp_of(now: Time, time: Duration, rest: Duration) -> u64 {
 pub struct Lease {
     server: Arc<ServerState>,
     counted: bool,
-    /// It has one of the places of its service, whose number is limited.
-    has_place: bool,
+    /// Whether the connection also counts against the `max` of its service.
+    counts_against_service: bool,
 }
 
 impl Lease {
@@ -290,9 +291,9 @@ impl Lease {
         &self.server
     }
 
-    /// Gives it a place of its service, which was taken before.
-    pub(crate) fn with_place(&mut self) {
-        self.has_place = true;
+    /// Makes the lease release its connection from the service's limit on drop. The caller has acquired it.
+    pub(crate) fn count_against_service(&mut self) {
+        self.counts_against_service = true;
     }
 
     /// Records that the connect has completed: from now on the connection counts, if it did not before.
@@ -309,11 +310,11 @@ impl Drop for Lease {
         if self.counted {
             self.server.connections.fetch_sub(1, Ordering::SeqCst);
         }
-        if self.has_place {
-            self.server.queue.free_place();
+        if self.counts_against_service {
+            self.server.queue.release_connection();
         }
         if self.server.queue.waiting() > 0 {
-            self.server.queue.call();
+            self.server.queue.notify();
         }
     }
 }
@@ -336,31 +337,31 @@ pub struct ServiceShard {
     pub unlogged: Counter,
     /// How long it took to connect to a server, with the connects that failed.
     pub connect: Histogram,
-    /// From then on, or with HTTP from each request, to the first byte of the server.
+    /// From the connect, or with HTTP from each request, to the server's first byte.
     pub first_byte: Histogram,
     /// How long connections lasted.
     pub duration: Histogram,
     /// How they ended, by [`By`].
     pub ends: [Counter; By::ALL.len()],
-    /// How many connections in a row the client spoke first in, up to [`CERTAIN`].
+    /// How many connections in a row the client spoke first in, up to [`CLIENT_FIRST_STREAK`].
     client_first: AtomicU32,
 }
 
-/// After so many connections in a row in which the client spoke first, the next one is expected to be like
-/// them. If it is not, the server's greeting arrives up to 200 ms late.
-const CERTAIN: u32 = 64;
+/// After this many connections in a row in which the client sent first, the next client is expected to send
+/// first too. If it does not, the server's greeting arrives up to 200 ms late.
+const CLIENT_FIRST_STREAK: u32 = 64;
 
 impl ServiceShard {
-    /// Counts a connection, or the datagrams of one client, that took so long.
-    pub fn has_ended(&self, after: Duration, end: End) {
+    /// Counts the duration and the end of a connection or UDP flow.
+    pub fn count_end(&self, after: Duration, end: End) {
         self.duration.add(after);
         self.ends[end.by as usize].add(1);
     }
 
     /// Records who sent the first bytes of a connection.
-    pub fn has_begun(&self, by_client: bool) {
+    pub fn record_first_sender(&self, by_client: bool) {
         let before = self.client_first.load(Ordering::Relaxed);
-        let now = if by_client { CERTAIN.min(before + 1) } else { 0 };
+        let now = if by_client { CLIENT_FIRST_STREAK.min(before + 1) } else { 0 };
         // Nearly always equal, and then the shared cache line is not written.
         if now != before {
             self.client_first.store(now, Ordering::Relaxed);
@@ -371,7 +372,7 @@ impl ServiceShard {
     /// not configured.
     #[must_use]
     pub fn is_client_first(&self) -> bool {
-        self.client_first.load(Ordering::Relaxed) == CERTAIN
+        self.client_first.load(Ordering::Relaxed) == CLIENT_FIRST_STREAK
     }
 }
 
@@ -384,17 +385,17 @@ pub struct ServiceState {
     /// The server that was tried last, by whatever rule.
     current: AtomicUsize,
     /// Limits the events about refused clients.
-    pub refusals: Limiter,
+    pub refusals: EventLimiter,
     /// When a client was last refused because of a connection limit, and because of an error on this node.
     pub refused_full: super::LastTime,
     pub refused_locally: super::LastTime,
-    /// How many lost lines of its log were told of in the log, and as events.
-    pub log_told: Counter,
-    pub log_reported: Counter,
+    /// How many lost log lines were reported in the log itself, and how many as events.
+    pub lost_lines_logged: Counter,
+    pub lost_lines_reported: Counter,
     /// Limits these events.
-    pub log_reports: Limiter,
+    pub log_reports: EventLimiter,
     /// Limits the events about connections without the configured source address.
-    pub origins: Limiter,
+    pub source_reports: EventLimiter,
     rates: OnceLock<Box<Rates>>,
     queue: Arc<Queue>,
     shards: Box<[ServiceShard]>,
@@ -406,13 +407,13 @@ impl ServiceState {
             turn: AtomicU64::new(0),
             last: AtomicUsize::new(0),
             current: AtomicUsize::new(0),
-            refusals: Limiter::default(),
+            refusals: EventLimiter::default(),
             refused_full: super::LastTime::default(),
             refused_locally: super::LastTime::default(),
-            log_told: Counter::default(),
-            log_reported: Counter::default(),
-            log_reports: Limiter::default(),
-            origins: Limiter::default(),
+            lost_lines_logged: Counter::default(),
+            lost_lines_reported: Counter::default(),
+            log_reports: EventLimiter::default(),
+            source_reports: EventLimiter::default(),
             rates: OnceLock::new(),
             queue: Queue::new(shards),
             shards: (0..shards.max(1)).map(|_| ServiceShard::default()).collect(),
@@ -425,7 +426,7 @@ impl ServiceState {
         self.rates.get_or_init(Box::default)
     }
 
-    /// The clients that wait for a place at one of its servers.
+    /// The queue of clients that wait for a free server.
     #[must_use]
     pub fn queue(&self) -> &Arc<Queue> {
         &self.queue
@@ -465,8 +466,8 @@ impl ServiceState {
 
     /// One histogram over all workers.
     #[must_use]
-    pub fn spread(&self, figure: impl Fn(&ServiceShard) -> &Histogram) -> Spread {
-        Spread::of(self.shards.iter().map(figure))
+    pub fn distribution(&self, figure: impl Fn(&ServiceShard) -> &Histogram) -> Distribution {
+        Distribution::of(self.shards.iter().map(figure))
     }
 
     /// The sum of one figure over all workers.
@@ -478,12 +479,12 @@ impl ServiceState {
 
 /// Lets one message through per interval and counts the rest, so that a fault cannot flood the log.
 #[derive(Debug, Default)]
-pub struct Limiter {
+pub struct EventLimiter {
     next: AtomicU64,
-    held_back: AtomicU64,
+    suppressed: AtomicU64,
 }
 
-impl Limiter {
+impl EventLimiter {
     /// Returns how many messages were suppressed since the last one, if a message may be written at `now`.
     pub fn pass(&self, now: Time, interval: Duration) -> Option<u64> {
         let next = self.next.load(Ordering::Relaxed);
@@ -493,9 +494,9 @@ impl Limiter {
                 .compare_exchange(next, (now + interval).0, Ordering::Relaxed, Ordering::Relaxed)
                 .is_ok();
         if due {
-            return Some(self.held_back.swap(0, Ordering::Relaxed));
+            return Some(self.suppressed.swap(0, Ordering::Relaxed));
         }
-        self.held_back.fetch_add(1, Ordering::Relaxed);
+        self.suppressed.fetch_add(1, Ordering::Relaxed);
         None
     }
 }
@@ -522,8 +523,8 @@ mod tests {
         assert_eq!(server.standing(over, SECOND), Standing::Blacklisted(over + 3 * SECOND));
         let ended = server.standing(over + 3 * SECOND, SECOND);
         assert_eq!(ended, Standing::OnTrial, "a trial nobody ended ends itself");
-        assert!(server.exonerate());
-        assert!(!server.exonerate());
+        assert!(server.clear_blacklisting());
+        assert!(!server.clear_blacklisting());
         assert_eq!(server.standing(over, SECOND), Standing::Good);
     }
 
@@ -534,11 +535,8 @@ mod tests {
         assert_eq!(server.standing(Time(5), SECOND), Standing::Closed);
         server.blacklist(Time(5), SECOND);
         assert!(!server.begin_trial(Time(5) + SECOND, SECOND, SECOND), "no trial");
-        assert!(server.exonerate());
-        assert!(
-            server.standing(Time(5), Duration::ZERO).is_left_alone(),
-            "one connect does not bring it back"
-        );
+        assert!(server.clear_blacklisting());
+        assert!(server.standing(Time(5), Duration::ZERO).is_excluded(), "one connect does not bring it back");
         server.set_admission(Admission::Open);
         assert_eq!(server.standing(Time(5), SECOND), Standing::Good);
     }
@@ -631,7 +629,7 @@ mod tests {
 
     #[test]
     fn the_limiter_lets_one_message_through_and_counts_the_others() {
-        let limiter = Limiter::default();
+        let limiter = EventLimiter::default();
         assert_eq!(limiter.pass(Time(10), SECOND), Some(0));
         assert_eq!(limiter.pass(Time(11), SECOND), None);
         assert_eq!(limiter.pass(Time(12), SECOND), None);

@@ -20,7 +20,9 @@ pub(crate) fn one_service(listen: SocketAddr, servers: &[SocketAddr]) -> Cluster
 
 /// A plan in which every server is ready and reached from the loopback address.
 pub(crate) fn plan_of(registry: &Registry, config: &ClusterConfig, clients: &ClientTable) -> Plan {
-    registry.plan(config, clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::At(IpAddr::from([127, 0, 0, 1]))))
+    registry.plan(config, clients, &|_, _| Admin::Ready, &|_, _| {
+        Ok(SourceAddress::Fixed(IpAddr::from([127, 0, 0, 1])))
+    })
 }
 
 fn at(port: u16) -> SocketAddr {
@@ -84,8 +86,8 @@ fn a_slot_of_pen_keeps_its_figures_and_its_blacklisting_at_another_address() {
     let second = plan_of(&registry, &config, &clients);
     let service = &second.services[0];
     assert_eq!(service.servers[0].state.sum(|shard| &shard.connected), 5);
-    assert!(service.standing(0, now).is_left_alone());
-    assert!(!service.standing(1, now).is_left_alone());
+    assert!(service.standing(0, now).is_excluded());
+    assert!(!service.standing(1, now).is_excluded());
 }
 
 #[test]
@@ -204,12 +206,12 @@ fn a_plan_has_the_lists_and_the_http_rules_of_its_configuration() {
 #[test]
 fn clients_are_taken_to_speak_first_after_many_who_did_and_no_more_after_one_who_did_not() {
     let shard = ServiceShard::default();
-    (0..63).for_each(|_| shard.has_begun(true));
+    (0..63).for_each(|_| shard.record_first_sender(true));
     assert!(!shard.is_client_first());
-    (0..2).for_each(|_| shard.has_begun(true));
+    (0..2).for_each(|_| shard.record_first_sender(true));
     assert!(shard.is_client_first());
-    shard.has_begun(false);
+    shard.record_first_sender(false);
     assert!(!shard.is_client_first());
-    shard.has_begun(true);
+    shard.record_first_sender(true);
     assert!(!shard.is_client_first());
 }

@@ -24,10 +24,10 @@ use super::slots::Key;
 use super::socket::Socket;
 use super::upstream::failure::is_exhaustion;
 use super::worker::Worker;
-use crate::plan::{Limiter, ListenAt, Plan, ServicePlan};
+use crate::plan::{EventLimiter, ListenAt, Plan, ServicePlan};
 
-/// How long a worker accepts nobody after an error of accept(2), most likely because descriptors are used up.
-/// The listener stays readable, and without a pause the worker would do nothing else.
+/// How long a worker stops accepting after an error of accept(2), most likely because descriptors are used
+/// up. The listener stays readable, and without a pause the worker would do nothing else.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// How often the worker looks for free capacity when none is left. It notices at once when one of its own
 /// connections ends, but not when another worker's does.
@@ -38,7 +38,8 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(10);
 /// begins with one, and doubles that while more clients wait: a quiet one costs no call that returns nothing,
 /// and a crowd costs few turns.
 pub(super) const ACCEPTS_PER_TURN: usize = 64;
-/// The most clients accepted from a listener that is being closed: its queue, and whoever connects meanwhile.
+/// The most clients accepted from a listener that is being closed: its backlog, and clients that connect
+/// meanwhile.
 const LAST_CLIENTS_MAX: usize = 65_536;
 
 /// The current plan, as the workers see it.
@@ -72,8 +73,7 @@ impl Plans {
 /// (`TCP_DEFER_ACCEPT`). A client that only connects costs nothing.
 const DEFER_SECONDS: i32 = 5;
 
-/// How many seconds the kernel waits for the first bytes of a client of this service before it hands it over;
-/// 0: not at all.
+/// The value of `TCP_DEFER_ACCEPT` for the listeners of this service; 0 switches it off.
 pub(super) fn defer_seconds(service: &ServicePlan) -> i32 {
     if service.client_speaks_first() { DEFER_SECONDS } else { 0 }
 }
@@ -91,8 +91,8 @@ pub(super) struct Listener {
     burst: usize,
     /// How many more clients may be accepted from the queue, while the listener is being closed.
     last: Option<usize>,
-    crowded: Limiter,
-    failing: Limiter,
+    limit_reports: EventLimiter,
+    error_reports: EventLimiter,
 }
 
 impl Listener {
@@ -103,8 +103,18 @@ impl Listener {
         service: Arc<ServicePlan>,
         generation: u64,
     ) -> Self {
-        let (crowded, failing) = (Limiter::default(), Limiter::default());
-        Self { address, socket, shared, service, generation, burst: 1, last: None, crowded, failing }
+        let (limit_reports, error_reports) = (EventLimiter::default(), EventLimiter::default());
+        Self {
+            address,
+            socket,
+            shared,
+            service,
+            generation,
+            burst: 1,
+            last: None,
+            limit_reports,
+            error_reports,
+        }
     }
 
     /// Starts to listen on the socket, which was only bound so far.
@@ -157,30 +167,33 @@ impl Listener {
         match acceptfrom_with(&self.socket, SocketFlags::NONBLOCK | SocketFlags::CLOEXEC) {
             Ok((socket, peer)) => {
                 // The peer of a Unix socket has no such address.
-                let nobody = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-                Ok(Some((socket, peer.and_then(|peer| SocketAddr::try_from(peer).ok()).unwrap_or(nobody))))
+                let unspecified = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
+                Ok(Some((
+                    socket,
+                    peer.and_then(|peer| SocketAddr::try_from(peer).ok()).unwrap_or(unspecified),
+                )))
             }
             Err(Errno::AGAIN) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    fn is_crowded(&self, worker: &Worker, now: Time) {
-        if let Some(held_back) = self.crowded.pass(now, EVENT_INTERVAL) {
-            let what = format!("all places for clients are taken ({held_back} times before)");
-            let why = "the limit on connections is reached; clients wait until others have ended";
+    fn report_limit(&self, worker: &Worker, now: Time) {
+        if let Some(suppressed) = self.limit_reports.pass(now, EVENT_INTERVAL) {
+            let what = format!("the connection limit is reached ({suppressed} times before)");
+            let why = "new clients wait until other connections have ended";
             worker.events.record(Severity::Alert, &self.subject(), what, why);
         }
     }
 
-    fn has_failed(&self, worker: &Worker, now: Time, error: &io::Error) {
+    fn report_error(&self, worker: &Worker, now: Time, error: &io::Error) {
         let what = if is_exhaustion(error) {
             "clients wait: descriptors or memory are used up"
         } else {
             "clients cannot be accepted"
         };
-        if let Some(held_back) = self.failing.pass(now, EVENT_INTERVAL) {
-            let what = format!("{what} at {} ({held_back} times before)", self.address);
+        if let Some(suppressed) = self.error_reports.pass(now, EVENT_INTERVAL) {
+            let what = format!("{what} at {} ({suppressed} times before)", self.address);
             worker.events.record(Severity::Alert, &self.subject(), what, error.to_string());
         }
     }
@@ -220,7 +233,7 @@ impl Engine {
         if let Some(listener) = self.listeners.get(key) {
             let token = Token::Listener(key);
             if let Err(error) = self.local.reactor.add_listener(&listener.socket, token, listener.shared) {
-                listener.has_failed(&self.local.worker, self.local.now, &error);
+                listener.report_error(&self.local.worker, self.local.now, &error);
             }
         }
     }
@@ -289,7 +302,7 @@ impl Engine {
             return Next::Pause(CAPACITY_PAUSE);
         }
         let Some(permit) = worker.capacity.acquire() else {
-            listener.is_crowded(worker, now);
+            listener.report_limit(worker, now);
             return Next::Pause(CAPACITY_PAUSE);
         };
         match listener.accept() {
@@ -300,7 +313,7 @@ impl Engine {
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => Next::Gone,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => Next::Gone,
             Err(error) => {
-                listener.has_failed(worker, now, &error);
+                listener.report_error(worker, now, &error);
                 Next::Pause(ACCEPT_PAUSE)
             }
         }
@@ -311,8 +324,8 @@ impl Engine {
         let (is_unix, service) = (listener.is_unix(), listener.service(&self.plans));
         let worker = &self.local.worker;
         service.state.shard(worker.index).accepted.add(1);
-        worker.figures.accepted.fetch_add(1, Ordering::Relaxed);
-        worker.figures.connections.fetch_add(1, Ordering::Relaxed);
+        worker.counters.accepted.fetch_add(1, Ordering::Relaxed);
+        worker.counters.connections.fetch_add(1, Ordering::Relaxed);
         let client = Client::new(Socket::accepted(socket, is_unix), peer, service);
         let key = self.connections.insert(Connection::new(client, permit));
         let Some(connection) = self.connections.get(key) else { return };

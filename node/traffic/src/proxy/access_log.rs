@@ -11,7 +11,7 @@ use super::lifecycle::normal_end;
 use super::slots::Key;
 use crate::ending::{By, End, Phase};
 use crate::http::{Exchange, Exchanges};
-use crate::log::{Kind, Queue, Record, Spans, Words};
+use crate::log::{ClientText, Kind, Queue, Record, Spans};
 use crate::plan::ServicePlan;
 use crate::tls::Session;
 
@@ -147,7 +147,7 @@ impl AccessLog {
             trace.has_record = true;
             let record =
                 Record { to_client: length as u64, end, status, ..trace.record(subject, self.worker, now) };
-            self.push(subject, &record, Words::default());
+            self.push(subject, &record, ClientText::default());
         }
         self.recycle(Some(exchanges));
     }
@@ -161,9 +161,9 @@ impl AccessLog {
         now: Time,
     ) {
         let mut exchanges = self.new_exchanges();
-        exchanges.turn(now);
+        exchanges.set_time(now);
         if request.contains(&b'\n') {
-            exchanges.asks(request);
+            exchanges.on_request_head(request);
         }
         let end = subject.known_end.unwrap_or(End::new(By::Server, Phase::Connect));
         self.refused_request(subject, exchanges, end, response, now);
@@ -187,13 +187,13 @@ impl AccessLog {
     ) {
         self.late_request(subject, b"", now);
         if let Some(exchanges) = &mut exchanges {
-            exchanges.turn(now);
+            exchanges.set_time(now);
             self.completed_requests(subject, exchanges);
             self.aborted_requests(subject, exchanges, end, (0, 0));
         }
         if let Some(trace) = self.traces.get(subject.key.index()).filter(|trace| !trace.has_record) {
             let record = Record { end, ..trace.record(subject, self.worker, now) };
-            self.push(subject, &record, Words::default());
+            self.push(subject, &record, ClientText::default());
         }
         self.recycle(exchanges);
     }
@@ -206,13 +206,13 @@ impl AccessLog {
         end: End,
         (mut status, mut length): OwnResponse,
     ) {
-        while let Some(mut exchange) = exchanges.next_broken() {
+        while let Some(mut exchange) = exchanges.next_aborted() {
             if exchange.status == 0 {
                 exchange.status = std::mem::take(&mut status);
             }
             exchange.to_client += std::mem::take(&mut length) as u64;
             let phase = match end.phase {
-                Phase::Data | Phase::Rest if exchange.answered.is_none() => Phase::Answer,
+                Phase::Data | Phase::Closing if exchange.response_head.is_none() => Phase::Response,
                 phase => phase,
             };
             self.push_request(subject, exchanges, &exchange, End { phase, ..end });
@@ -230,10 +230,10 @@ impl AccessLog {
             false => (exchange.begun, zero, zero),
         };
         let spans = Spans {
-            request: Some(exchange.asked.since(exchange.begun)),
+            request: Some(exchange.request_head.since(exchange.begun)),
             queue,
             connect,
-            answer: exchange.answered.map(|answered| answered.since(exchange.asked)),
+            response: exchange.response_head.map(|answered| answered.since(exchange.request_head)),
         };
         let record = Record {
             kind: Kind::Request,
@@ -245,16 +245,16 @@ impl AccessLog {
             end,
             ..trace.record(subject, self.worker, exchange.ended)
         };
-        let [request, host, referer, agent] = exchanges.words(exchange);
-        self.push(subject, &record, Words { request, host, referer, agent, tls_name: b"" });
+        let [request, host, referer, agent] = exchanges.logged_values(exchange);
+        self.push(subject, &record, ClientText { request, host, referer, agent, tls_name: b"" });
     }
 
-    fn push(&mut self, subject: &Subject<'_>, record: &Record, words: Words<'_>) {
+    fn push(&mut self, subject: &Subject<'_>, record: &Record, client_text: ClientText<'_>) {
         let (tls, session_name) = subject.tls.map_or(("", ""), Session::version_and_name);
         let routed_name = self.traces.get(subject.key.index()).and_then(|trace| trace.tls_name.as_deref());
         let tls_name =
             if session_name.is_empty() { routed_name.unwrap_or_default() } else { session_name }.as_bytes();
-        self.queue.push(subject.service, &Record { tls, ..*record }, &Words { tls_name, ..words });
+        self.queue.push(subject.service, &Record { tls, ..*record }, &ClientText { tls_name, ..client_text });
     }
 }
 
@@ -281,13 +281,13 @@ impl Trace {
                 request: None,
                 queue: self.queue_time(),
                 connect: self.connect_time(),
-                answer: first_byte,
+                response: first_byte,
             },
             server: subject.server,
             retries: self.retries,
             to_client: subject.bytes_out,
             from_client: subject.bytes_in,
-            end: End::PROPER,
+            end: End::NORMAL,
             status: 0,
             tls: "",
         }

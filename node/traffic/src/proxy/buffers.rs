@@ -57,7 +57,7 @@ impl Buffers {
     pub(super) fn redirect(&mut self, redirects: &mut Redirects, read: Read) -> (&[u8], &mut Scratch, bool) {
         self.edited.clear();
         self.edited.shrink_to(EDITED_KEPT);
-        let keep_alive = redirects.answer(&self.plain[..read.count], &mut self.edited);
+        let keep_alive = redirects.respond(&self.plain[..read.count], &mut self.edited);
         (&self.edited, &mut self.scratch, keep_alive)
     }
 

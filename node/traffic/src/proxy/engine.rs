@@ -97,7 +97,7 @@ impl Engine {
     pub(super) fn run(mut self) {
         while self.turn() {}
         let left: Vec<Key> = self.connections.iter().map(|(key, _)| key).collect();
-        self.local.worker.figures.cut.store(left.len(), Ordering::Relaxed);
+        self.local.worker.counters.cut.store(left.len(), Ordering::Relaxed);
         left.into_iter().for_each(|key| self.end(key, Outcome::Killed));
         self.close_listeners();
     }
@@ -108,7 +108,7 @@ impl Engine {
             return false;
         }
         self.local.now = self.local.worker.clock.now();
-        self.local.worker.figures.turned.store(self.local.now.0, Ordering::Relaxed);
+        self.local.worker.counters.last_turn.store(self.local.now.0, Ordering::Relaxed);
         let (mut has_commands, has_ticked) = (false, self.local.reactor.has_ticked());
         if has_ticked {
             self.local.timeouts.tick();
@@ -123,7 +123,7 @@ impl Engine {
                     self.connection(key, |connection, local| connection.on_server_event(ready, key, local));
                 }
                 Some((Token::Datagrams(number), _)) => self.datagrams(number),
-                Some((Token::Idler(key), ready)) => self.idlers.is_ready(key, ready, &self.local),
+                Some((Token::Idler(key), ready)) => self.idlers.on_event(key, ready, &self.local),
                 Some((Token::Wake, _)) => has_commands = true,
                 Some((Token::Tick, _)) | None => {}
             }
@@ -150,8 +150,8 @@ impl Engine {
         }
         self.end_datagrams();
         self.resume();
-        self.last_clients();
-        self.goes_on()
+        self.drain_closing_listeners();
+        self.should_continue()
     }
 
     /// How long to wait for the kernel. The next tick ends the wait in any case.
@@ -178,7 +178,7 @@ impl Engine {
     pub(super) fn end(&mut self, key: Key, outcome: Outcome) {
         if let Some(connection) = self.connections.remove(key) {
             connection.end(key, outcome, &mut self.local);
-            self.local.worker.figures.connections.fetch_sub(1, Ordering::Relaxed);
+            self.local.worker.counters.connections.fetch_sub(1, Ordering::Relaxed);
         }
     }
 
@@ -186,7 +186,7 @@ impl Engine {
         let plan = self.plans.current();
         self.idlers.tick(&plan, &self.local, self.stopping);
         if self.local.worker.index == 0 {
-            plan.services.iter().for_each(|service| service.look_for_returns(self.local.now));
+            plan.services.iter().for_each(|service| service.update_slow_start(self.local.now));
         }
         let mut expired = std::mem::take(&mut self.expired);
         self.local.timeouts.take_expired(&mut expired);
@@ -245,7 +245,7 @@ impl Engine {
         while offers < OFFERS_PER_TURN {
             let Some((ticket, key)) = self.local.queues.client_at(queue, skipped) else { break };
             let Some(connection) = self.connections.get(key) else { break };
-            let is_fifo = connection.client().service.is_same_for_all();
+            let is_fifo = connection.client().service.has_same_servers_for_all();
             if is_fifo && !queue.is_first(self.local.worker.index, ticket) {
                 is_others_turn = was_notified;
                 break;
@@ -261,7 +261,7 @@ impl Engine {
         }
         // More connections may be free than this worker has used.
         if is_others_turn || offers > skipped {
-            queue.call();
+            queue.notify();
         }
     }
 
@@ -276,7 +276,7 @@ impl Engine {
 
     /// Accepts the clients that are still in the queues of closing listeners. No event reports an empty
     /// queue, so each is tried.
-    fn last_clients(&mut self) {
+    fn drain_closing_listeners(&mut self) {
         if self.pause.is_none() {
             for key in self.closing.clone() {
                 self.accept(key);
@@ -294,28 +294,28 @@ impl Engine {
                     self.unlisten(Some(&address));
                     self.stop_receiving(Some(&address));
                 }
-                Command::Connections(limit, answer) => {
+                Command::Connections(limit, reply) => {
                     let index = self.local.worker.index;
                     let infos = self.connections.iter().map(|(key, connection)| connection.info(key, index));
                     // The caller may have given up waiting.
-                    let _ = answer.try_send(infos.take(limit).collect());
+                    let _ = reply.try_send(infos.take(limit).collect());
                 }
-                Command::Open(which, limit, answer) => {
-                    let _ = answer.try_send(self.open(&which, limit));
+                Command::List(filter, limit, reply) => {
+                    let _ = reply.try_send(self.open(&filter, limit));
                 }
-                Command::EndThose(which, answer) => {
-                    let _ = answer.try_send(self.end_those(&which));
+                Command::CloseMatching(filter, reply) => {
+                    let _ = reply.try_send(self.close_matching(&filter));
                 }
-                Command::Sockets(answer) => {
-                    let _ = answer.try_send(self.sockets());
+                Command::Sockets(reply) => {
+                    let _ = reply.try_send(self.sockets());
                 }
-                Command::Close(slot, answer) => {
+                Command::Close(slot, reply) => {
                     let key = self.connections.key_at(slot);
                     key.into_iter().for_each(|key| self.end(key, Outcome::Killed));
-                    let _ = answer.try_send(key.is_some());
+                    let _ = reply.try_send(key.is_some());
                 }
-                Command::CloseServer(server, answer) => {
-                    let _ = answer.try_send(self.close_server(&server));
+                Command::CloseServer(server, reply) => {
+                    let _ = reply.try_send(self.close_server(&server));
                 }
             }
         }
@@ -325,7 +325,7 @@ impl Engine {
     /// there are.
     fn close_server(&mut self, server: &Arc<ServerState>) -> usize {
         let before = self.to_close.len();
-        // A client that is still connecting is left alone: it gets another server if this one fails.
+        // A client that is still connecting is skipped: it gets another server if this one fails.
         let affected = self.connections.iter().filter(|(_, connection)| connection.relays_to(server));
         self.to_close.extend(affected.map(|(key, _)| key));
         self.to_close.len() - before + self.udp.close_server(server, self.local.now)
@@ -340,7 +340,7 @@ impl Engine {
     }
 
     /// Whether there will be another turn.
-    fn goes_on(&mut self) -> bool {
+    fn should_continue(&mut self) -> bool {
         let Some(deadline) = self.local.worker.stops_at() else { return true };
         if !self.stopping {
             self.stopping = true;

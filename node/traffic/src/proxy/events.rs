@@ -10,7 +10,7 @@ use cygnet_ha::time::Time;
 
 use super::worker::Worker;
 use crate::balance::NoServer;
-use crate::plan::{ServerPlan, ServicePlan, Start};
+use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
 use crate::tls::TlsError;
 
 /// The shortest time between two events about the same server, or about refused clients of the same service.
@@ -31,13 +31,13 @@ fn more(suppressed: u64) -> String {
 
 /// Why a connection could not be started. The kernel has one error for an address that does not exist and for
 /// one without a free port, but the remedies differ.
-fn cause(error: &io::Error, start: Option<Start>) -> String {
-    let address = start.and_then(Start::address);
+fn cause(error: &io::Error, start: Option<SourceAddress>) -> String {
+    let address = start.and_then(SourceAddress::address);
     let is_there = address.is_none_or(|address| UdpSocket::bind((address, 0)).is_ok());
     if error.kind() != io::ErrorKind::AddrNotAvailable || !is_there {
         return error.to_string();
     }
-    "no port is free towards this server, for each connection that its client closes first keeps one for a minute: set \
+    "no source port is free for this server, because a connection that its client closes first blocks one for a minute: set \
      net.ipv4.tcp_tw_reuse = 1 with sysctl, and widen net.ipv4.ip_local_port_range or name more addresses in `source`"
         .to_owned()
 }
@@ -55,7 +55,7 @@ pub(super) fn no_server(
     now: Time,
     peer: SocketAddr,
     why: &NoServer,
-    local_error: Option<(&io::Error, Option<Start>)>,
+    local_error: Option<(&io::Error, Option<SourceAddress>)>,
 ) {
     service.state.shard(worker.index).refused.add(1);
     if why.denied || why.rate_limited.is_some() {
@@ -109,7 +109,7 @@ pub(super) fn client_tls_failed(
     reason: &str,
 ) {
     if let Some(suppressed) = service.state.refusals.pass(now, REPORT_INTERVAL) {
-        let what = format!("no TLS with {}{}", peer.ip(), more(suppressed));
+        let what = format!("TLS with {} failed{}", peer.ip(), more(suppressed));
         worker.events.record_kind(Severity::Info, &subject(service), CLIENT_REFUSED, what, reason);
     }
 }
@@ -164,16 +164,16 @@ pub(super) fn response_truncated(
     error: &TlsError,
 ) {
     if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
-        let what = format!("an answer of server {} was cut off{}", server.name, more(suppressed));
+        let what = format!("a response of server {} was truncated{}", server.name, more(suppressed));
         worker.events.record(Severity::Warning, &subject(service), what, format!("TLS: {error}"));
     }
 }
 
 /// Reports that the kernel has chosen the source address, because the configured one is unusable.
 pub(super) fn source_replaced(service: &ServicePlan, worker: &Worker, now: Time, error: &io::Error) {
-    if let Some(suppressed) = service.state.origins.pass(now, SOURCE_INTERVAL) {
+    if let Some(suppressed) = service.state.source_reports.pass(now, SOURCE_INTERVAL) {
         let what = format!(
-            "connections to servers start from an address of the kernel's choice, not from that of `source` or `transparent`{}",
+            "connections to servers use a source address that the kernel chooses, not that of `source` or `transparent`{}",
             more(suppressed)
         );
         worker.events.record(Severity::Warning, &subject(service), what, error.to_string());
@@ -187,8 +187,8 @@ mod tests {
     #[test]
     fn where_ports_are_used_up_the_remedy_is_named_and_not_where_the_address_is_missing() {
         let error = io::Error::from(io::ErrorKind::AddrNotAvailable);
-        let at = |address: [u8; 4]| Some(Start::At(address.into()));
-        for start in [None, Some(Start::Kernel), at([127, 0, 0, 1])] {
+        let at = |address: [u8; 4]| Some(SourceAddress::Fixed(address.into()));
+        for start in [None, Some(SourceAddress::Kernel), at([127, 0, 0, 1])] {
             let why = cause(&error, start);
             assert!(
                 why.contains("net.ipv4.tcp_tw_reuse = 1") && why.contains("ip_local_port_range"),

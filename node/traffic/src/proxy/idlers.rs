@@ -16,7 +16,7 @@ use super::reactor::{Ready, Token};
 use super::slots::{Key, Slots};
 use super::upstream::failure::Failure;
 use super::upstream::source::connect_from;
-use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, Start};
+use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, SourceAddress};
 
 /// The most connects of a worker to the servers of one service in one tick, so that servers that close at
 /// once are not flooded.
@@ -47,7 +47,7 @@ pub(super) struct Idlers {
 impl Idlers {
     /// Handles an event of such a connection. Servers are not expected to send anything, so only the end of
     /// the connect and the end of the connection count.
-    pub(super) fn is_ready(&mut self, key: Key, ready: Ready, local: &Local) {
+    pub(super) fn on_event(&mut self, key: Key, ready: Ready, local: &Local) {
         let Some(idler) = self.open.get(key) else { return };
         if ready.any(Ready::READ_CLOSED.with(Ready::ERROR).with(Ready::CLOSED)) {
             if !idler.is_connected
@@ -67,13 +67,17 @@ impl Idlers {
     /// Opens missing connections and closes surplus ones, according to the plan.
     pub(super) fn tick(&mut self, plan: &Plan, local: &Local, is_stopping: bool) {
         let wanted = |service: &ServicePlan| {
-            let is_meant = !is_stopping && service.settings.transport == Transport::Tcp;
-            if is_meant { share(service.settings.idlers, local.worker.index, local.worker.count) } else { 0 }
+            let is_enabled = !is_stopping && service.settings.transport == Transport::Tcp;
+            if is_enabled {
+                share(service.settings.idlers, local.worker.index, local.worker.count)
+            } else {
+                0
+            }
         };
         if self.open.is_empty() && plan.services.iter().all(|service| wanted(service) == 0) {
             return;
         }
-        self.end_the_late(local);
+        self.expire_connects(local);
         self.keep(|idler| plan.services.iter().any(|service| idler.belongs_to(service)));
         for service in &plan.services {
             let have: Vec<Key> = self.keys(|idler| idler.service.name == service.name);
@@ -84,8 +88,8 @@ impl Idlers {
         self.publish_count(local);
     }
 
-    /// Closes connections whose server has not answered in time.
-    fn end_the_late(&mut self, local: &Local) {
+    /// Closes connections whose connect has timed out.
+    fn expire_connects(&mut self, local: &Local) {
         let late = self.keys(|idler| {
             !idler.is_connected && local.now.since(idler.begun) >= idler.service.settings.connect_timeout
         });
@@ -115,7 +119,7 @@ impl Idlers {
     fn connect(&mut self, service: &Arc<ServicePlan>, local: &Local) {
         let all = service.regular().len();
         let mut turns = (1..=all).map(|step| self.turn.wrapping_add(step) % all);
-        let next = turns.find(|position| may_have(service, *position, local.now));
+        let next = turns.find(|position| is_usable(service, *position, local.now));
         let Some(position) = next else { return };
         self.turn = position;
         let server = &service.servers[position];
@@ -138,7 +142,7 @@ impl Idlers {
 
     /// Publishes the number of connections.
     fn publish_count(&self, local: &Local) {
-        local.worker.figures.idlers.store(self.connected, Ordering::Relaxed);
+        local.worker.counters.idlers.store(self.connected, Ordering::Relaxed);
     }
 }
 
@@ -151,26 +155,26 @@ impl Idler {
     /// Whether the service still has this server, and the operator has not drained it.
     fn belongs_to(&self, service: &ServicePlan) -> bool {
         let own = &self.service.servers[self.position];
-        let is_it = |server: &ServerPlan| server.is(own) && server.admin == Admin::Ready;
-        service.name == self.service.name && service.regular().iter().any(is_it)
+        let is_same = |server: &ServerPlan| server.is(own) && server.admin == Admin::Ready;
+        service.name == self.service.name && service.regular().iter().any(is_same)
     }
 }
 
 /// Whether the server can be connected to: it has an address and a source, and is neither blacklisted nor
 /// drained.
-fn may_have(service: &ServicePlan, position: usize, now: Time) -> bool {
+fn is_usable(service: &ServicePlan, position: usize, now: Time) -> bool {
     let server = &service.servers[position];
     // One of Pen's slots that has no address.
     let is_unset = server.address.inet().is_some_and(|address| address.port() == 0);
-    let rests = service.standing(position, now).is_left_alone();
-    !is_unset && !rests && server.admin == Admin::Ready && server.source.is_ok()
+    let is_skipped = service.standing(position, now).is_excluded();
+    !is_unset && !is_skipped && server.admin == Admin::Ready && server.source.is_ok()
 }
 
 fn begin(server: &ServerPlan, service: &ServicePlan, local: &Local) -> io::Result<OwnedFd> {
     let origin = match &server.source {
         Err(reason) => return Err(io::Error::other(reason.to_string())),
-        Ok(Start::Kernel) => Origin::Kernel,
-        Ok(Start::At(own)) => Origin::Address(*own),
+        Ok(SourceAddress::Kernel) => Origin::Kernel,
+        Ok(SourceAddress::Fixed(own)) => Origin::Address(*own),
     };
     match &server.address {
         Endpoint::Unix(path) => socket::connect_unix(path),

@@ -59,11 +59,11 @@ impl Lifecycle {
 
     /// Measures the time from an HTTP request to its response. To be called after each turn that made progress.
     pub(super) fn time_requests(&mut self, filter: &mut Filter, now: Time, shard: &ServiceShard) {
-        if filter.has_begun_an_answer() {
+        if filter.take_response_started() {
             self.start_timer(now);
             self.on_first_byte(now, shard);
         }
-        if filter.awaits_an_answer() {
+        if filter.awaits_response() {
             self.start_timer(now);
         }
     }
@@ -86,9 +86,9 @@ impl Lifecycle {
     pub(super) fn blame_refusal(&mut self, why: &NoServer, has_local_error: bool) {
         let (by, phase) = match (self.connect_failure, why.queue) {
             _ if why.denied || why.rate_limited.is_some() => (By::Proxy, Phase::Request),
-            (_, Some(QueueEnd::TooLong(_))) => (By::SilentServer, Phase::Queue),
+            (_, Some(QueueEnd::TooLong(_))) => (By::ServerTimeout, Phase::Queue),
             (_, Some(QueueEnd::Full)) => (By::Proxy, Phase::Queue),
-            _ if why.no_place => (By::Proxy, Phase::Connect),
+            _ if why.service_full => (By::Proxy, Phase::Connect),
             _ if has_local_error => (By::Exhausted, Phase::Connect),
             (failure, None) => (failure.unwrap_or(By::Server), Phase::Connect),
         };
@@ -105,7 +105,7 @@ impl Lifecycle {
         match self.end {
             Some(end) => end,
             // A close between two requests loses nothing, whichever side it comes from.
-            None if status.filter.is_some_and(Filter::has_answered) => End::PROPER,
+            None if status.filter.is_some_and(Filter::has_completed_all) => End::NORMAL,
             None => self
                 .interrupted_request(outcome, status)
                 .unwrap_or_else(|| end_by_outcome(outcome, status, service)),
@@ -114,7 +114,7 @@ impl Lifecycle {
 
     /// The end of a request that lacks a complete response because a side has closed.
     fn interrupted_request(&self, outcome: Outcome, status: &Status<'_>) -> Option<End> {
-        let filter = status.filter.filter(|filter| filter.lacks_an_answer())?;
+        let filter = status.filter.filter(|filter| filter.has_incomplete_response())?;
         let by = match outcome {
             Outcome::Finished | Outcome::Closed if status.server_eof => self.first_to_close(),
             Outcome::Finished | Outcome::Closed | Outcome::Aborted => By::Client,
@@ -126,24 +126,24 @@ impl Lifecycle {
 
     /// Counts the duration and the end of a connection.
     pub(super) fn count(&self, end: End, now: Time, shard: &ServiceShard) {
-        shard.has_ended(now.since(self.accepted), end);
+        shard.count_end(now.since(self.accepted), end);
     }
 }
 
 /// The end of a request or connection that completes without an error.
 pub(super) fn normal_end(service: &ServicePlan) -> End {
-    if service.responds_locally() { End::new(By::Answered, Phase::Request) } else { End::PROPER }
+    if service.responds_locally() { End::new(By::LocalResponse, Phase::Request) } else { End::NORMAL }
 }
 
 /// The phase of the request in progress.
 pub(super) fn request_phase(filter: &Filter) -> Phase {
-    if filter.awaits_an_answer() { Phase::Answer } else { Phase::Data }
+    if filter.awaits_response() { Phase::Response } else { Phase::Data }
 }
 
 /// Whether a request waits for the server, and not for a client that has stopped sending or reading.
 fn waits_for_server(status: &Status<'_>) -> bool {
     status.filter.is_some_and(|filter| {
-        let upload_stalls = filter.awaits_a_body() && status.pending_up == 0;
+        let upload_stalls = filter.awaits_request_body() && status.pending_up == 0;
         filter.is_waiting() && !upload_stalls && status.pending_down == 0
     })
 }
@@ -154,15 +154,15 @@ fn end_by_outcome(outcome: Outcome, status: &Status<'_>, service: &ServicePlan) 
         Stage::Queued => Phase::Queue,
         Stage::New | Stage::Retrying | Stage::Connecting | Stage::ServerHandshake => Phase::Connect,
         Stage::Relaying | Stage::LocalResponse => Phase::Data,
-        Stage::Lingering => Phase::Rest,
+        Stage::Lingering => Phase::Closing,
     };
     let by = match outcome {
         Outcome::Finished | Outcome::Closed if status.stage == Stage::Handshake => By::Client,
         Outcome::Finished | Outcome::Closed => return normal_end(service),
         Outcome::Aborted => By::Client,
         Outcome::Refused => By::Proxy,
-        Outcome::TimedOut if waits_for_server(status) => By::SilentServer,
-        Outcome::TimedOut => By::SilentClient,
+        Outcome::TimedOut if waits_for_server(status) => By::ServerTimeout,
+        Outcome::TimedOut => By::ClientTimeout,
         Outcome::Killed => By::Operator,
     };
     End::new(by, phase)

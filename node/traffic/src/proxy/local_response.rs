@@ -77,7 +77,7 @@ impl LocalResponse {
 impl Redirect {
     fn advance(&mut self, client: &mut Client, key: Key, local: &mut Local) -> Result<Step, StreamError> {
         if let Some(exchanges) = &mut self.requests.exchanges {
-            exchanges.turn(local.now);
+            exchanges.set_time(local.now);
         }
         let step = local.with_buffers(|buffers, local| self.respond(client, buffers, key, local));
         if let Some(exchanges) = &mut self.requests.exchanges {

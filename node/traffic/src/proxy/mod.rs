@@ -56,9 +56,9 @@ mod workers;
 
 pub use connection::ConnectionInfo;
 pub use inherited::InheritedSockets;
-pub use open::{Open, Which};
+pub use open::{ConnectionFilter, OpenConnection};
 pub use stage::Stage;
-pub use stats::{ServerStats, ServiceCourse, ServiceStats, Stats, WorkerStats};
+pub use stats::{ServerStats, ServiceStats, ServiceTimings, Stats, WorkerStats};
 pub(crate) use upstream::failure::is_local;
 pub use workers::{ListenError, Settings, StopReport, Workers, connections_that_fit};
 

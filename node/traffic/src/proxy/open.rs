@@ -1,4 +1,4 @@
-//! Which connections and flows are open, for people who ask who causes the load; and closing some of them.
+//! Listing and closing selected connections and UDP flows, for `cygnet connections`.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use super::udp::OpenFlow;
 /// The most connections that are ended in one turn; each takes some 10 us.
 const ENDED_PER_TURN: usize = 256;
 
-/// The connections that are meant: those that have all of this.
+/// Selects the connections that match all fields that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Which {
-    /// [`Open::id`].
+pub struct ConnectionFilter {
+    /// [`OpenConnection::id`].
     pub id: Option<u64>,
     pub client: Option<IpNet>,
     pub service: Option<String>,
     pub server: Option<String>,
 }
 
-impl Which {
-    /// Whether such a connection is meant.
+impl ConnectionFilter {
+    /// Whether a connection with these properties matches.
     #[must_use]
     pub fn has(&self, id: Option<u64>, client: SocketAddr, service: &str, server: Option<&str>) -> bool {
         self.id.is_none_or(|wanted| id == Some(wanted))
@@ -39,8 +39,8 @@ impl Which {
 
 /// A TCP connection, or the datagrams of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Open {
-    /// The number that its lines in a log have, too; `None`: datagrams.
+pub struct OpenConnection {
+    /// The connection's id, as in the access log; `None` for a UDP flow.
     pub id: Option<u64>,
     /// 0.0.0.0:0 for a client of a Unix socket.
     pub client: SocketAddr,
@@ -57,26 +57,26 @@ pub struct Open {
     pub to_client: u64,
     /// The kernel forwards it; ages and bytes are 0 unless the kernel counts them.
     pub by_kernel: bool,
-    /// The id of the old process that carries it after an upgrade; `None`: this process.
+    /// The id of the old process that still has the connection after an upgrade; `None` for this process.
     pub process: Option<u32>,
 }
 
 impl Engine {
-    fn those(&self, which: &Which) -> impl Iterator<Item = (Key, u64, &Connection)> {
+    fn matching(&self, filter: &ConnectionFilter) -> impl Iterator<Item = (Key, u64, &Connection)> {
         let worker = self.local.worker.index;
         self.connections.iter().filter_map(move |(key, connection)| {
             let (id, server) = (key.name(worker), connection.server_name().map(|name| &**name));
-            let is_meant =
-                which.has(Some(id), connection.client().peer, &connection.client().service.name, server);
-            is_meant.then_some((key, id, connection))
+            let is_match =
+                filter.has(Some(id), connection.client().peer, &connection.client().service.name, server);
+            is_match.then_some((key, id, connection))
         })
     }
 
-    /// At most `limit` of those that are meant.
-    pub(super) fn open(&self, which: &Which, limit: usize) -> Vec<Open> {
-        let open = self.those(which).map(|(key, id, connection)| {
+    /// At most `limit` of the matching connections and flows.
+    pub(super) fn open(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
+        let open = self.matching(filter).map(|(key, id, connection)| {
             let (age, idle) = self.local.timeouts.ages(key.index());
-            Open {
+            OpenConnection {
                 id: Some(id),
                 client: connection.client().peer,
                 front: connection.client().front(),
@@ -92,9 +92,9 @@ impl Engine {
         });
         let flows = self.udp.open_flows(self.local.now).filter_map(|flow| {
             let OpenFlow { client, service, server, begun, seen, from_client, to_client } = flow;
-            let is_meant = which.has(None, client, service, Some(server));
+            let is_match = filter.has(None, client, service, Some(server));
             let since = |time: Time| self.local.now.since(time);
-            is_meant.then(|| Open {
+            is_match.then(|| OpenConnection {
                 id: None,
                 client,
                 front: None,
@@ -111,14 +111,14 @@ impl Engine {
         open.chain(flows).take(limit).collect()
     }
 
-    /// Ends those that are meant, in this turn and the next ones. Returns how many there are.
-    pub(super) fn end_those(&mut self, which: &Which) -> usize {
-        let those: Vec<Key> = self.those(which).map(|(key, ..)| key).collect();
+    /// Closes the matching connections and flows, in this turn and the next ones. Returns their number.
+    pub(super) fn close_matching(&mut self, filter: &ConnectionFilter) -> usize {
+        let matching: Vec<Key> = self.matching(filter).map(|(key, ..)| key).collect();
         let flows = self.udp.end_flows(self.local.now, |client, service, server| {
-            which.has(None, client, service, Some(server))
+            filter.has(None, client, service, Some(server))
         });
-        let count = those.len() + flows;
-        self.to_end.extend(those);
+        let count = matching.len() + flows;
+        self.to_end.extend(matching);
         count
     }
 

@@ -17,7 +17,7 @@ use rustix::time::{Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags};
 use rustix::time::{timerfd_create, timerfd_settime};
 
 use super::slots::Key;
-use crate::plan::Bell;
+use crate::plan::Wake;
 
 /// Events taken from the kernel in one call. More would only make a busy turn longer.
 const EVENTS_PER_TURN: usize = 256;
@@ -29,7 +29,7 @@ const ALL: EventFlags = EventFlags::IN
     .union(EventFlags::PRI)
     .union(EventFlags::ET);
 
-/// What a descriptor is registered as.
+/// Identifies a registered descriptor in its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Token {
     /// The worker has commands.
@@ -154,9 +154,9 @@ impl Waker {
     }
 }
 
-impl Bell for Waker {
-    fn ring(&self) {
-        self.wake();
+impl Wake for Waker {
+    fn wake(&self) {
+        Self::wake(self);
     }
 }
 
@@ -255,7 +255,7 @@ impl Reactor {
     }
 
     /// Whether the last wait returned all events that there were, not only as many as fit.
-    pub(super) fn told_all(&self) -> bool {
+    pub(super) fn returned_all_events(&self) -> bool {
         self.events.len() < EVENTS_PER_TURN
     }
 

@@ -5,7 +5,7 @@ use std::os::fd::RawFd;
 
 use crate::http::Filter;
 
-/// What a connection is doing, as shown to operators and in the log.
+/// The stage of a connection, as shown to operators and in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// No server is selected yet.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::worker::Worker;
 use crate::ending::By;
-use crate::plan::{Admin, Plan, Role, ServicePlan, Spread};
+use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stats {
@@ -36,7 +36,7 @@ pub struct ServiceStats {
     pub failovers: u64,
     /// Connections closed by the idle timeout.
     pub idle: u64,
-    /// Clients that wait for a place at a server.
+    /// Clients in the queue.
     pub waiting: u32,
     /// Connections that ended by a reset or an error.
     pub aborted: u64,
@@ -51,7 +51,7 @@ pub struct ServiceStats {
 pub struct ServerStats {
     pub name: String,
     pub address: String,
-    /// Whether it takes part in the usual choice: false for the emergency and the abuse server.
+    /// Whether the algorithm selects from this server: false for the emergency and the abuse server.
     pub regular: bool,
     pub weight: u16,
     /// The limit on its connections; 0: none.
@@ -88,33 +88,33 @@ pub struct WorkerStats {
 
 /// How long the connections of a service take, and how they end, since the start of the node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ServiceCourse {
+pub struct ServiceTimings {
     pub service: String,
     /// The connect to the server, with those that failed.
-    pub connect: Spread,
-    /// From then on, or with HTTP from each request, to the first byte of the server.
-    pub first_byte: Spread,
+    pub connect: Distribution,
+    /// From the connect, or with HTTP from each request, to the server's first byte.
+    pub first_byte: Distribution,
     /// The connections that have ended.
-    pub duration: Spread,
-    /// How many ended in each way, in the words of the log.
+    pub duration: Distribution,
+    /// The number of connections for each value of the log's `end` field.
     pub ends: Vec<(&'static str, u64)>,
 }
 
 /// The services whose connections go through this program.
-pub(super) fn courses(plan: &Plan) -> Vec<ServiceCourse> {
+pub(super) fn timings(plan: &Plan) -> Vec<ServiceTimings> {
     let proxied = plan.services.iter().filter(|service| service.settings.data_path() == DataPath::Proxy);
-    let course = |service: &Arc<ServicePlan>| {
+    let timing = |service: &Arc<ServicePlan>| {
         let state = &service.state;
         let ends = By::ALL.map(|by| (by.word(), state.sum(|shard| &shard.ends[by as usize])));
-        ServiceCourse {
+        ServiceTimings {
             service: service.name.to_string(),
-            connect: state.spread(|shard| &shard.connect),
-            first_byte: state.spread(|shard| &shard.first_byte),
-            duration: state.spread(|shard| &shard.duration),
+            connect: state.distribution(|shard| &shard.connect),
+            first_byte: state.distribution(|shard| &shard.first_byte),
+            duration: state.distribution(|shard| &shard.duration),
             ends: ends.to_vec(),
         }
     };
-    proxied.map(course).collect()
+    proxied.map(timing).collect()
 }
 
 pub(super) fn collect<'a>(plan: &Plan, workers: impl Iterator<Item = &'a Worker>, now: Time) -> Stats {
@@ -177,16 +177,16 @@ fn server_stats(service: &ServicePlan, position: usize, now: Time) -> ServerStat
 
 fn starting(service: &ServicePlan, position: usize, now: Time) -> Option<u8> {
     let is_there = !service.servers[position].is_away(now, service.settings.blacklist);
-    let part = service.part(position, now);
+    let part = service.slow_start_fraction(position, now);
     (is_there && part < 1.0 && service.role(position) == Role::Regular).then_some((part * 100.0) as u8)
 }
 
 fn worker_stats(worker: &Worker, now: Time) -> WorkerStats {
-    let figures = &worker.figures;
+    let counters = &worker.counters;
     WorkerStats {
-        connections: figures.connections.load(Ordering::Relaxed),
-        accepted: figures.accepted.load(Ordering::Relaxed),
-        turned_ms: millis(now, Time(figures.turned.load(Ordering::Relaxed))),
+        connections: counters.connections.load(Ordering::Relaxed),
+        accepted: counters.accepted.load(Ordering::Relaxed),
+        turned_ms: millis(now, Time(counters.last_turn.load(Ordering::Relaxed))),
     }
 }
 

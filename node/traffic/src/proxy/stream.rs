@@ -81,7 +81,7 @@ impl Stream {
 
     /// Whether a read might return something, by the known state of the socket and of the TLS session.
     pub(super) fn may_have_input(&self) -> bool {
-        self.socket.ready().any(Ready::READ) || self.tls().is_some_and(Session::has_left)
+        self.socket.ready().any(Ready::READ) || self.tls().is_some_and(Session::has_buffered_input)
     }
 
     /// Feeds the input in `scratch` to the TLS handshake, and sends its output: after an error, that is the alert.

@@ -14,7 +14,7 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 struct Entry {
     /// The tick at which bytes last moved.
     last: u32,
-    /// How many ticks without bytes are allowed; 0: any number.
+    /// The ticks that may pass without traffic; 0 means no timeout.
     limit: u32,
 }
 
@@ -23,12 +23,12 @@ struct Entry {
 pub(super) struct Timeouts {
     now: u32,
     entries: Vec<Entry>,
-    /// The ticks at which the connections began. Nobody scans them.
+    /// The ticks at which the connections began. They are kept apart, so that the scan does not read them.
     begun: Vec<u32>,
 }
 
 impl Timeouts {
-    /// Restarts a connection's timeout with a new limit; `None`: none.
+    /// Restarts a connection's timeout with a new limit, or cancels it with `None`.
     pub(super) fn set(&mut self, slot: usize, time: Option<Duration>) {
         if slot >= self.entries.len() {
             self.entries.resize(slot + 1, Entry::default());

@@ -14,7 +14,7 @@ use cygnet_ha::time::Time;
 use super::accept::Listener;
 use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
-use super::open::{Open, Which};
+use super::open::{ConnectionFilter, OpenConnection};
 use super::udp::Receiver;
 use crate::clients::ClientTable;
 use crate::plan::{ListenAt, ServerState};
@@ -22,7 +22,7 @@ use crate::plan::{ListenAt, ServerState};
 /// Commands that can wait for a worker. It takes all of them in each turn; a sender that finds the queue full
 /// waits for that.
 pub(super) const COMMANDS_QUEUED: usize = 64;
-/// Not stopping.
+/// The deadline of a worker that is not stopping.
 const NEVER: u64 = u64::MAX;
 
 /// A command to a worker.
@@ -33,12 +33,12 @@ pub(super) enum Command {
     Receive(Box<Receiver>),
     /// Accept the clients that wait at this address, then close it.
     Unlisten(ListenAt),
-    /// List at most so many connections.
+    /// List at most this many connections.
     Connections(usize, SyncSender<Vec<ConnectionInfo>>),
-    /// List at most so many of the connections and flows that are meant.
-    Open(Which, usize, SyncSender<Vec<Open>>),
-    /// End those that are meant, and return how many there are.
-    EndThose(Which, SyncSender<usize>),
+    /// List at most this many of the matching connections and flows.
+    List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
+    /// Close the matching connections and flows, and return their number.
+    CloseMatching(ConnectionFilter, SyncSender<usize>),
     /// Copy the sockets on which it listens.
     Sockets(SyncSender<io::Result<Vec<(ListenAt, OwnedFd)>>>),
     /// Close the connection in this slot, and return whether there was one.
@@ -69,7 +69,7 @@ impl Clock {
 /// Limits on how many clients a worker accepts. They may change at any time.
 #[derive(Debug)]
 pub(super) struct Bounds {
-    /// Above so many connects in progress no clients are accepted.
+    /// With this many connects in progress, no clients are accepted.
     pending: AtomicUsize,
     /// The most clients accepted from a listener in one turn.
     accepts: AtomicUsize,
@@ -106,7 +106,7 @@ pub(super) struct Worker {
     /// The limit on connections, over all workers.
     pub(super) capacity: Arc<Capacity>,
     pub(super) bounds: Bounds,
-    pub(super) figures: Figures,
+    pub(super) counters: WorkerCounters,
     /// When the worker has to have stopped, in nanoseconds of the clock.
     deadline: AtomicU64,
 }
@@ -114,7 +114,7 @@ pub(super) struct Worker {
 /// A worker's own figures, on cache lines of their own.
 #[derive(Debug, Default)]
 #[repr(align(128))]
-pub(super) struct Figures {
+pub(super) struct WorkerCounters {
     /// Open connections and flows.
     pub(super) connections: AtomicUsize,
     /// Clients accepted so far.
@@ -122,7 +122,7 @@ pub(super) struct Figures {
     /// Connections to servers that are kept open without a client.
     pub(super) idlers: AtomicUsize,
     /// When the worker's loop last ran, in nanoseconds of its clock.
-    pub(super) turned: AtomicU64,
+    pub(super) last_turn: AtomicU64,
     /// Connections that were cut at the deadline of a stop.
     pub(super) cut: AtomicUsize,
 }
@@ -136,12 +136,12 @@ impl Worker {
         capacity: Arc<Capacity>,
         bounds: Bounds,
     ) -> Self {
-        let (figures, deadline) = (Figures::default(), AtomicU64::new(NEVER));
-        Self { index, count, clock, clients, events, capacity, bounds, figures, deadline }
+        let (counters, deadline) = (WorkerCounters::default(), AtomicU64::new(NEVER));
+        Self { index, count, clock, clients, events, capacity, bounds, counters, deadline }
     }
 
-    /// Tells the worker to accept no more clients, and to end when its connections have ended, at the latest
-    /// at `deadline`. The caller has to wake it.
+    /// Makes the worker stop accepting, and end when its connections have ended, at the latest at `deadline`.
+    /// The caller has to wake it.
     pub(super) fn stop_at(&self, deadline: Time) {
         self.deadline.store(deadline.0, Ordering::Release);
     }

@@ -21,15 +21,15 @@ use super::capacity::Capacity;
 use super::connection::ConnectionInfo;
 use super::engine::{Engine, Limits};
 use super::inherited::InheritedSockets;
-use super::open::{Open, Which};
+use super::open::{ConnectionFilter, OpenConnection};
 use super::reactor::{Reactor, Waker};
 use super::relay::splice::PIPES_MAX;
-use super::stats::{self, ServiceCourse, Stats};
+use super::stats::{self, ServiceTimings, Stats};
 use super::timeouts::TICK;
 use super::udp;
 use super::worker::{Bounds, COMMANDS_QUEUED, Clock, Command, Worker};
 use crate::clients::ClientTable;
-use crate::log::{Log, Queue, Surroundings};
+use crate::log::{Log, Queue, WriterContext};
 use crate::plan::{ListenAt, Plan, ServerState, ServicePlan};
 
 /// The length of a listening socket's queue, per worker, unless the settings say otherwise. It is the most
@@ -42,10 +42,10 @@ const DESCRIPTORS_RESERVED: usize = 256;
 /// our own memory for each, the kernel's memory runs out long before.
 const CONNECTIONS_MAX: usize = 1 << 20;
 
-/// How long to wait for a worker's answer. Its loop runs ten times a second at least.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// How long to wait for a worker's reply. Its loop runs at least ten times a second.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the last lines of the log may take at the end.
-const LOG_PATIENCE: Duration = Duration::from_millis(500);
+const LOG_FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 /// More threads than any machine has processors.
 const WORKERS_MAX: usize = 1024;
 
@@ -116,19 +116,20 @@ struct Thread {
 
 impl Thread {
     /// Sends the worker a command; waits while its queue is full.
-    fn tell(&self, command: Command) {
-        // A worker that has ended takes no commands, and serves nobody.
+    fn send(&self, command: Command) {
+        // Sending fails only if the worker has ended, and then the command does not matter.
         if self.commands.send(command).is_ok() {
             self.waker.wake();
         }
     }
 
-    /// Asks the worker something; `None` when its queue is full or it does not answer in time.
-    fn ask<T>(&self, question: impl FnOnce(SyncSender<T>) -> Command) -> Option<T> {
-        let (sender, answer) = sync_channel(1);
-        self.commands.try_send(question(sender)).ok()?;
+    /// Sends a command and waits for the reply. Returns `None` if the worker's queue is full or the reply
+    /// times out.
+    fn query<T>(&self, command: impl FnOnce(SyncSender<T>) -> Command) -> Option<T> {
+        let (sender, reply) = sync_channel(1);
+        self.commands.try_send(command(sender)).ok()?;
         self.waker.wake();
-        answer.recv_timeout(ANSWER_TIME).ok()
+        reply.recv_timeout(REPLY_TIMEOUT).ok()
     }
 }
 
@@ -140,11 +141,13 @@ impl Workers {
         let capacity = Arc::new(Capacity::new(capacity.min(CONNECTIONS_MAX)));
         let plans = Arc::new(Plans::new(Arc::new(Plan::default())));
         let count = settings.workers.clamp(1, WORKERS_MAX);
-        let (pending, accepts) =
-            (pending_of_one(settings.pending_max, count), settings.accepts_max.unwrap_or(ACCEPTS_PER_TURN));
+        let (pending, accepts) = (
+            pending_per_worker(settings.pending_max, count),
+            settings.accepts_max.unwrap_or(ACCEPTS_PER_TURN),
+        );
         let limits = Limits {
             pipes: PIPES_MAX.div_ceil(count),
-            flows: udp::Limits::of_one(count, settings.connections_max, descriptors()),
+            flows: udp::Limits::per_worker(count, settings.connections_max, descriptors()),
         };
         let (log, mut queues) = Log::new(count + 1);
         let kernel_log = Mutex::new(queues.pop());
@@ -189,7 +192,7 @@ impl Workers {
                 _ => Ok(()),
             });
             match opened {
-                Ok(()) => self.tell_each(commands),
+                Ok(()) => self.send_each(commands),
                 Err(error) => {
                     let service = self.plans.current().service_at(&address).map(|at| Arc::clone(&at.name));
                     errors.push(ListenError { service: service.unwrap_or_default(), address, error });
@@ -204,14 +207,14 @@ impl Workers {
     pub fn limit(&self, connections_max: Option<usize>, pending_max: Option<usize>) {
         let connections = connections_max.unwrap_or_else(connections_by_descriptors);
         self.capacity.set_max(connections.min(CONNECTIONS_MAX));
-        let pending = pending_of_one(pending_max, self.threads.len());
+        let pending = pending_per_worker(pending_max, self.threads.len());
         self.threads.iter().for_each(|thread| thread.worker.bounds.set_pending(pending));
     }
 
     /// Sends each worker one of these commands; if there are more than workers, it starts again with the
     /// first.
-    fn tell_each(&self, commands: Vec<Command>) {
-        self.threads.iter().cycle().zip(commands).for_each(|(thread, command)| thread.tell(command));
+    fn send_each(&self, commands: Vec<Command>) {
+        self.threads.iter().cycle().zip(commands).for_each(|(thread, command)| thread.send(command));
     }
 
     /// Makes `plan` the current one for all clients accepted from now on. Listeners that both plans have stay
@@ -242,7 +245,7 @@ impl Workers {
         listeners.retain(|address| {
             let keep = plan.service_at(address).is_some();
             if !keep {
-                self.threads.iter().for_each(|thread| thread.tell(Command::Unlisten(address.clone())));
+                self.threads.iter().for_each(|thread| thread.send(Command::Unlisten(address.clone())));
             }
             keep
         });
@@ -250,7 +253,7 @@ impl Workers {
             listeners.insert(address.clone());
             match self.held.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
                 Some(held) => held.push((address.clone(), commands)),
-                None => self.tell_each(commands),
+                None => self.send_each(commands),
             }
         }
         if errors.is_empty() { Ok(()) } else { Err(errors) }
@@ -260,11 +263,16 @@ impl Workers {
         let workers: Vec<Arc<Worker>> =
             self.threads.iter().map(|thread| Arc::clone(&thread.worker)).collect();
         let busy =
-            move || workers.iter().map(|worker| worker.figures.connections.load(Ordering::Relaxed)).sum();
-        let around =
-            || Surroundings { clock: self.clock(), busy: Arc::new(busy), events: self.events.clone() };
-        if let Err(error) = self.log.start(around) {
-            self.events.record(Severity::Alert, "log", "no thread can be started for it", error.to_string());
+            move || workers.iter().map(|worker| worker.counters.connections.load(Ordering::Relaxed)).sum();
+        let context =
+            || WriterContext { clock: self.clock(), busy: Arc::new(busy), events: self.events.clone() };
+        if let Err(error) = self.log.start(context) {
+            self.events.record(
+                Severity::Alert,
+                "log",
+                "the log's thread cannot be started",
+                error.to_string(),
+            );
         }
     }
 
@@ -306,7 +314,7 @@ impl Workers {
 
     /// When each worker's loop last ran, by the workers' clock. It runs ten times a second at least.
     pub fn turned(&self) -> impl Iterator<Item = Time> {
-        let turned = |thread: &Thread| thread.worker.figures.turned.load(Ordering::Relaxed);
+        let turned = |thread: &Thread| thread.worker.counters.last_turn.load(Ordering::Relaxed);
         self.threads.iter().map(move |thread| Time(turned(thread)))
     }
 
@@ -319,44 +327,45 @@ impl Workers {
 
     /// How long connections take, and how they end. Takes no lock that a connection needs.
     #[must_use]
-    pub fn courses(&self) -> Vec<ServiceCourse> {
-        stats::courses(&self.plans.current())
+    pub fn timings(&self) -> Vec<ServiceTimings> {
+        stats::timings(&self.plans.current())
     }
 
     /// How many connections to servers are kept open without a client (`idlers` in the configuration), without
     /// those whose connect is in progress.
     #[must_use]
     pub fn idlers(&self) -> usize {
-        let idlers = |thread: &Thread| thread.worker.figures.idlers.load(Ordering::Relaxed);
+        let idlers = |thread: &Thread| thread.worker.counters.idlers.load(Ordering::Relaxed);
         self.threads.iter().map(idlers).sum()
     }
 
-    /// The open connections, at most `limit` of them. Those of a worker that does not answer within a second
+    /// The open connections, at most `limit` of them. Those of a worker that does not reply within a second
     /// are missing.
     #[must_use]
     pub fn connections(&self, limit: usize) -> Vec<ConnectionInfo> {
         let mut infos = Vec::new();
         for thread in &self.threads {
             let left = limit - infos.len();
-            infos.extend(thread.ask(|answer| Command::Connections(left, answer)).unwrap_or_default());
+            infos.extend(thread.query(|reply| Command::Connections(left, reply)).unwrap_or_default());
         }
         infos
     }
 
-    /// The connections and flows that are meant, at most `limit`. Those of a worker that does not answer within a second are missing.
+    /// The matching connections and flows, at most `limit`. Those of a worker that does not reply within a
+    /// second are missing.
     #[must_use]
-    pub fn list(&self, which: &Which, limit: usize) -> Vec<Open> {
+    pub fn list(&self, filter: &ConnectionFilter, limit: usize) -> Vec<OpenConnection> {
         let mut all = Vec::new();
         for thread in &self.threads {
             let left = limit - all.len();
-            all.extend(thread.ask(|answer| Command::Open(which.clone(), left, answer)).unwrap_or_default());
+            all.extend(thread.query(|reply| Command::List(filter.clone(), left, reply)).unwrap_or_default());
         }
         all
     }
 
-    /// Resets the connections that are meant, and ends such flows. Returns how many there were.
-    pub fn end_those(&self, which: &Which) -> usize {
-        let end = |thread: &Thread| thread.ask(|answer| Command::EndThose(which.clone(), answer));
+    /// Resets the matching connections, and ends the matching flows. Returns their number.
+    pub fn close_matching(&self, filter: &ConnectionFilter) -> usize {
+        let end = |thread: &Thread| thread.query(|reply| Command::CloseMatching(filter.clone(), reply));
         self.threads.iter().filter_map(end).sum()
     }
 
@@ -364,7 +373,7 @@ impl Workers {
     pub fn close(&self, id: u64) -> bool {
         let thread = usize::try_from(id >> 32).ok().and_then(|worker| self.threads.get(worker));
         let slot = (id & u64::from(u32::MAX)) as usize;
-        thread.and_then(|thread| thread.ask(|answer| Command::Close(slot, answer))).unwrap_or(false)
+        thread.and_then(|thread| thread.query(|reply| Command::Close(slot, reply))).unwrap_or(false)
     }
 
     /// Resets all connections to a server and ends its UDP flows; their clients get another server with their
@@ -372,9 +381,9 @@ impl Workers {
     pub fn close_server(&self, server: &Arc<ServerState>) -> usize {
         let close = |thread: &Thread| {
             // Unlike other questions this one must not be dropped: a worker with a full queue gets it, too.
-            let (sender, answer) = sync_channel(1);
-            thread.tell(Command::CloseServer(Arc::clone(server), sender));
-            answer.recv_timeout(ANSWER_TIME).unwrap_or(0)
+            let (sender, reply) = sync_channel(1);
+            thread.send(Command::CloseServer(Arc::clone(server), sender));
+            reply.recv_timeout(REPLY_TIMEOUT).unwrap_or(0)
         };
         self.threads.iter().map(close).sum()
     }
@@ -382,15 +391,15 @@ impl Workers {
     /// Copies of all sockets on which the workers listen, for another process of this node.
     ///
     /// # Errors
-    /// A worker does not answer within a second, or no descriptors are left.
+    /// A worker does not reply within a second, or no descriptors are left.
     pub fn sockets(&self) -> io::Result<InheritedSockets> {
         let all = InheritedSockets::default();
         for thread in &self.threads {
             let silent = || {
-                let why = format!("worker {} does not answer", thread.worker.index);
+                let why = format!("worker {} does not respond", thread.worker.index);
                 io::Error::new(io::ErrorKind::TimedOut, why)
             };
-            let sockets = thread.ask(Command::Sockets).ok_or_else(silent)??;
+            let sockets = thread.query(Command::Sockets).ok_or_else(silent)??;
             sockets.into_iter().for_each(|(at, socket)| all.add(at, socket));
         }
         Ok(all)
@@ -399,7 +408,7 @@ impl Workers {
     /// The number of open connections and flows.
     #[must_use]
     pub fn busy(&self) -> usize {
-        let busy = |thread: &Thread| thread.worker.figures.connections.load(Ordering::Relaxed);
+        let busy = |thread: &Thread| thread.worker.counters.connections.load(Ordering::Relaxed);
         self.threads.iter().map(busy).sum()
     }
 
@@ -412,9 +421,9 @@ impl Workers {
         }
     }
 
-    /// Stops listening (clients in the queues are still served) and waits until all connections have ended,
-    /// at most for `deadline`. The rest is reset, so that no client takes half an answer for a whole one.
-    /// Blocks for that time. Plans that are applied afterwards serve nobody.
+    /// Stops listening (clients in the backlogs are still served) and blocks until all connections have
+    /// ended, at most for `deadline`. The rest is reset, so that no client takes half a response for a whole
+    /// one. Plans that are applied afterwards have no effect.
     pub fn stop(&self, deadline: Duration) -> StopReport {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner).clear();
         self.stop_within(deadline);
@@ -422,8 +431,8 @@ impl Workers {
             // A worker that has panicked has no connections any more.
             let _ = join.join();
         }
-        self.log.stop(LOG_PATIENCE);
-        let cut = |thread: &Thread| thread.worker.figures.cut.load(Ordering::Relaxed);
+        self.log.stop(LOG_FLUSH_TIMEOUT);
+        let cut = |thread: &Thread| thread.worker.counters.cut.load(Ordering::Relaxed);
         StopReport { cut: self.threads.iter().map(cut).sum() }
     }
 
@@ -510,7 +519,7 @@ fn spawn(
 }
 
 /// One worker's part of the limit on connects in progress.
-fn pending_of_one(all: Option<usize>, workers: usize) -> usize {
+fn pending_per_worker(all: Option<usize>, workers: usize) -> usize {
     all.map_or(usize::MAX, |all| all.div_ceil(workers.max(1)))
 }
 

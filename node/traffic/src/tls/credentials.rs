@@ -16,7 +16,7 @@ use super::error::{ContextError, reason};
 use super::kept::Kept;
 use super::pem;
 
-/// The longest PEM file that is read, octets: the authorities of a whole system are 220 KiB.
+/// The longest PEM file that is read, bytes: the authorities of a whole system are 220 KiB.
 pub(super) const PEM_MAX: u64 = 4 << 20;
 
 /// A certificate, its key, and the chain that is sent with it.
@@ -90,7 +90,7 @@ pub(super) fn of_key(
 ) -> Result<(X509, Vec<X509>), ContextError> {
     let fits = |certificate: &X509| certificate.public_key().is_ok_and(|public| public.public_eq(key));
     let counts = |certificate: &X509| fits(certificate) && valid_now(path, certificate).is_ok();
-    // After a renewal with the same key the file may have both.
+    // After a renewal with the same key, the file may have both the old and the new certificate.
     let own = certificates.iter().position(counts).or_else(|| certificates.iter().position(fits));
     let Some(own) = own else {
         // A certificate whose key the library cannot read belongs to no key.
@@ -128,15 +128,15 @@ pub(super) fn key(path: &Path, content: Option<&[u8]>) -> Result<PKey<Private>, 
         Some(pem) => pem,
         None => &read(path, PEM_MAX, "a key")?,
     };
-    let mut asked = false;
+    let mut needs_passphrase = false;
     // Without this callback the library would ask for the passphrase at the terminal.
     let key = PKey::private_key_from_pem_callback(pem::blocks(pem).as_bytes(), |_| {
-        asked = true;
+        needs_passphrase = true;
         Err(ErrorStack::get())
     });
     match key {
         Ok(key) => Ok(key),
-        Err(_) if asked => Err(ContextError::Passphrase { path: path.to_owned() }),
+        Err(_) if needs_passphrase => Err(ContextError::Passphrase { path: path.to_owned() }),
         Err(stack) => Err(ContextError::NoKey { path: path.to_owned(), reason: reason(&stack) }),
     }
 }

@@ -19,7 +19,7 @@ pub enum TlsError {
     #[error("the peer does not speak TLS ({0})")]
     NotTls(String),
     /// A ClientHello without an end.
-    #[error("the client's hello is longer than {HELLO_MAX} octets")]
+    #[error("the ClientHello is longer than {HELLO_MAX} bytes")]
     HelloTooLong,
     /// The peer ended the session with an alert; its description (RFC 8446 section 6).
     #[error("the peer ended the session with the alert: {0}")]
@@ -34,7 +34,7 @@ pub enum TlsError {
     #[error("record: {0}")]
     Record(String),
     /// The caller kept feeding a session without reading its plain bytes.
-    #[error("more than {LEFT_MAX} octets wait to be read")]
+    #[error("more than {LEFT_MAX} bytes wait to be read")]
     Backlog,
     /// Neither the configuration nor the address says which name the server must have.
     #[error("no name to check the server's certificate against: set its tls name")]
@@ -49,20 +49,20 @@ pub enum TlsError {
 
 impl From<ErrorStack> for TlsError {
     fn from(stack: ErrorStack) -> Self {
-        Self::Library(words(&stack))
+        Self::Library(error_text(&stack))
     }
 }
 
 impl TlsError {
     /// Classifies the library's error about `ssl`. `handshake_done`: the handshake was complete.
     pub(crate) fn of(ssl: &SslRef, error: &openssl::ssl::Error, handshake_done: bool) -> Self {
-        let reason = error.ssl_error().map_or_else(|| error.to_string(), words);
+        let reason = error.ssl_error().map_or_else(|| error.to_string(), error_text);
         Self::judge(ssl, error.code(), reason, handshake_done)
     }
 
-    /// The same for a session that is driven through memory.
+    /// Classifies the failure of a session that reads and writes memory buffers.
     pub(super) fn of_failure(ssl: &SslRef, failure: &Failure, handshake_done: bool) -> Self {
-        let reason = failure.stack.as_ref().map_or_else(|| "it says no more".to_owned(), words);
+        let reason = failure.stack.as_ref().map_or_else(|| "no further details".to_owned(), error_text);
         Self::judge(ssl, failure.code, reason, handshake_done)
     }
 
@@ -73,7 +73,7 @@ impl TlsError {
         } else if reason.contains("certificate verify failed") && verified != X509VerifyResult::OK {
             Self::Certificate(verified.error_string().to_owned())
         } else if reason.contains("did not return a certificate") {
-            Self::Certificate("none was shown, and one is required".to_owned())
+            Self::Certificate("none was presented, but one is required".to_owned())
         } else if handshake_done {
             Self::Record(reason)
         } else if NOT_TLS.iter().any(|known| reason.contains(known)) {
@@ -86,7 +86,7 @@ impl TlsError {
     }
 }
 
-/// What the libraries report for bytes that are not TLS.
+/// The errors that the TLS libraries report for bytes that are not TLS.
 const NOT_TLS: &[&str] = &[
     "http request",
     "https proxy request",
@@ -97,7 +97,7 @@ const NOT_TLS: &[&str] = &[
 
 /// The library's reason in one form: OpenSSL writes "no shared cipher", AWS-LC "NO_SHARED_CIPHER". A reason
 /// of the library's TLS part is preferred to those of the parts below, which is often "EVP lib".
-fn words(stack: &ErrorStack) -> String {
+fn error_text(stack: &ErrorStack) -> String {
     let of_tls =
         |error: &&openssl::error::Error| error.library().is_some_and(|library| library.contains("SSL"));
     let (reason, errors) = (openssl::error::Error::reason, stack.errors());
@@ -107,19 +107,19 @@ fn words(stack: &ErrorStack) -> String {
     }
 }
 
-/// Why a context cannot be made from its files and settings. Each text says what helps.
+/// Why a context cannot be made from its files and settings. Each message names a remedy.
 #[derive(Debug, Error)]
 pub enum ContextError {
     /// A configured file is missing or cannot be read.
     #[error("{path}: {source}: {}", readable(.source), path = .path.display())]
     Unreadable { path: PathBuf, source: io::Error },
     /// A file is longer than any file of its kind.
-    #[error("{path}: longer than {limit} octets, this is not {what}", path = .path.display())]
+    #[error("{path}: longer than {limit} bytes, so it is not {what}", path = .path.display())]
     TooLong {
         path: PathBuf,
         /// The expected content.
         what: &'static str,
-        /// The limit in octets.
+        /// The limit in bytes.
         limit: u64,
     },
     /// The file has no certificate.
@@ -137,7 +137,7 @@ pub enum ContextError {
         /// The library's reason.
         reason: String,
     },
-    /// The key has a passphrase, which a daemon cannot ask for.
+    /// The key has a passphrase, which a daemon cannot prompt for.
     #[error("{path}: the key is protected by a passphrase: store it without (openssl pkey -in {path} -out NEW), \
              readable by the user of Cygnet alone", path = .path.display())]
     Passphrase { path: PathBuf },
@@ -172,14 +172,14 @@ pub enum ContextError {
     #[error("{path}: the certificate expired on {since}: renew it", path = .path.display())]
     Expired {
         path: PathBuf,
-        /// Its notAfter.
+        /// The certificate's notAfter.
         since: String,
     },
     /// The certificate is not valid yet.
     #[error("{path}: the certificate is valid only from {from} on: check this node's clock", path = .path.display())]
     NotYetValid {
         path: PathBuf,
-        /// Its notBefore.
+        /// The certificate's notBefore.
         from: String,
     },
     /// The library rejects the content of a file.
@@ -209,7 +209,7 @@ pub enum ContextError {
     #[error("{path}: {reason}: nothing is stapled until the file is replaced", path = .path.display())]
     Ocsp {
         path: PathBuf,
-        /// What is wrong with it.
+        /// The library's reason.
         reason: String,
     },
     /// The library failed for another reason.
@@ -220,13 +220,13 @@ pub enum ContextError {
 impl ContextError {
     /// The library's error about the content of `path`.
     pub(super) fn refused(path: &std::path::Path, stack: &ErrorStack) -> Self {
-        Self::Refused { path: path.to_owned(), reason: words(stack) }
+        Self::Refused { path: path.to_owned(), reason: error_text(stack) }
     }
 
     /// The library's error about a setting.
     pub(super) fn setting(setting: &'static str, value: &str, stack: &ErrorStack) -> Self {
         let (value, library) = (value.to_owned(), openssl::version::version());
-        Self::Setting { setting, value, library, reason: words(stack) }
+        Self::Setting { setting, value, library, reason: error_text(stack) }
     }
 }
 
@@ -242,5 +242,5 @@ fn readable(error: &io::Error) -> &'static str {
 
 /// The library's reason alone, for messages.
 pub(super) fn reason(stack: &ErrorStack) -> String {
-    words(stack)
+    error_text(stack)
 }

@@ -25,9 +25,9 @@ pub(super) fn needed<'a>(
     }
     // A private authority. If it still signed after one of its certificates had expired, it has a newer one.
     let mut newest = own.begins;
-    for (place, life) in lives.iter().enumerate() {
-        if place > 0 && life.ends < newest {
-            chain.truncate(place);
+    for (index, life) in lives.iter().enumerate() {
+        if index > 0 && life.ends < newest {
+            chain.truncate(index);
             break;
         }
         newest = newest.max(life.begins);

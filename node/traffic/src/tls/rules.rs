@@ -25,7 +25,7 @@ use super::scope::scope;
 pub(super) struct Rules<'a> {
     pub(super) listen: &'a TlsListen,
     pub(super) tickets: &'a Arc<TicketKeys>,
-    /// The authorities of client certificates; `None`: clients are asked for none.
+    /// The authorities of client certificates; with `None`, no certificate is requested.
     pub(super) authorities: Option<&'a Authorities>,
     /// The digest of their directory.
     pub(super) directory: Option<[u8; 32]>,
@@ -85,7 +85,7 @@ impl Rules<'_> {
         self.clients(&mut context)?;
         self.sessions(&mut context, credentials)?;
         self.alpn(&mut context)?;
-        self.answers(&mut context)?;
+        self.server_extensions(&mut context)?;
         Ok(context.build())
     }
 
@@ -160,16 +160,16 @@ impl Rules<'_> {
         let offered = protocol_list(&self.listen.alpn)?;
         // The callback, and the list in it, live as long as the context, but the result must live as long as
         // the client's list. So it is looked up there.
-        context.set_alpn_select_callback(move |_, asked| {
-            let chosen = select_next_proto(&offered, asked);
-            let found = chosen.and_then(|chosen| entries(asked).find(|entry| *entry == chosen));
-            found.ok_or_else(|| without_common(&offered, asked))
+        context.set_alpn_select_callback(move |_, requested| {
+            let chosen = select_next_proto(&offered, requested);
+            let found = chosen.and_then(|chosen| entries(requested).find(|entry| *entry == chosen));
+            found.ok_or_else(|| without_common(&offered, requested))
         });
         Ok(())
     }
 
     /// The server's extensions in the handshake: the acknowledged name, and the OCSP response.
-    fn answers(&self, context: &mut SslContextBuilder) -> Result<(), ContextError> {
+    fn server_extensions(&self, context: &mut SslContextBuilder) -> Result<(), ContextError> {
         // RFC 6066 section 3: the name is acknowledged. The context was already chosen by it.
         context.set_servername_callback(|_, _| Ok(()));
         #[cfg(not(feature = "fast-tls"))]
@@ -229,9 +229,9 @@ pub(super) fn protocol_list(names: &[String]) -> Result<Vec<u8>, ContextError> {
 /// Handles a client that offers none of the protocols. It is refused (RFC 7301 section 3.2), because its
 /// bytes could mean something else here. The exception is HTTP/1.0, which a server of HTTP/1.1 understands:
 /// the handshake continues without ALPN.
-fn without_common(offered: &[u8], asked: &[u8]) -> AlpnError {
+fn without_common(offered: &[u8], requested: &[u8]) -> AlpnError {
     let is_old = |entry: &[u8]| matches!(entry, b"http/1.0" | b"http/0.9");
-    let is_safe = entries(offered).any(|entry| entry == b"http/1.1") && entries(asked).any(is_old);
+    let is_safe = entries(offered).any(|entry| entry == b"http/1.1") && entries(requested).any(is_old);
     if is_safe { AlpnError::NOACK } else { AlpnError::ALERT_FATAL }
 }
 

@@ -32,7 +32,7 @@ struct Inner {
     listen: TlsListen,
     tickets: Arc<TicketKeys>,
     kept: Arc<KeptCertificates>,
-    /// What handshakes use.
+    /// The contexts that new handshakes use.
     loaded: ArcSwap<Loaded>,
     /// The problems that were reported, for files that are still bad. The lock is held while files are read.
     reported: Mutex<HashMap<PathBuf, Reported>>,
@@ -61,7 +61,7 @@ pub(super) struct Entry {
 pub struct Reload {
     /// How many certificates were read again, added or removed, and how many OCSP responses.
     pub changed: usize,
-    /// What newly could not be used. The former version stays in use.
+    /// The new errors. The former version of each affected file stays in use.
     pub problems: Vec<ContextError>,
     /// Why the files cannot be used as they are now: without the former version there would be no TLS.
     pub unusable: Option<String>,
@@ -73,7 +73,7 @@ impl ServerContext {
     /// single names in the directory: their clients get the default certificate.
     ///
     /// # Errors
-    /// What is wrong with the default certificate or the settings, and what helps.
+    /// The default certificate or the settings are unusable; the error names a remedy.
     pub fn new(
         listen: &TlsListen,
         tickets: &Arc<TicketKeys>,
@@ -103,8 +103,8 @@ impl ServerContext {
         self.update(Eager::Yes)
     }
 
-    /// The same for a slow thread every few seconds: it reports each problem once, not every time. It also
-    /// loads renewed OCSP responses, and drops those that have expired.
+    /// Like [`Self::reload`], for a background thread that calls it every few seconds: each problem is
+    /// reported only once. Also loads renewed OCSP responses, and drops expired ones.
     #[must_use]
     pub fn refresh(&self) -> Reload {
         self.update(Eager::No)
@@ -124,7 +124,7 @@ impl ServerContext {
         entries.map(|entry| (entry.file.clone(), entry.lifetime)).collect()
     }
 
-    /// The library's session for a client that asks for `name`.
+    /// The library's session for a client that sends the server name `name`.
     pub(super) fn ssl(&self, name: Option<&str>, hello: Option<&Fields<'_>>) -> Result<Ssl, TlsError> {
         let loaded = self.0.loaded.load();
         let entry = name.and_then(|name| loaded.names.find(name)).unwrap_or(&loaded.default);
@@ -142,15 +142,15 @@ impl ServerContext {
         }
         let before = inner.loaded.load_full();
         let directory = before.default.stamp.directory;
-        let mut look = Look { inner, reported: &mut reported, directory, found: Reload::default() };
-        look.authorities();
-        let default = look.entry(&Sources::of_default(&inner.listen, &inner.kept), Some(&before.default));
+        let mut scan = Scan { inner, reported: &mut reported, directory, found: Reload::default() };
+        scan.authorities();
+        let default = scan.entry(&Sources::of_default(&inner.listen, &inner.kept), Some(&before.default));
         let default = default.unwrap_or_else(|| before.default.clone());
-        let names = look.names(&before.names);
+        let names = scan.names(&before.names);
         for entry in std::iter::once(&default).chain(names.entries()) {
-            look.staple(entry);
+            scan.staple(entry);
         }
-        let mut found = look.found;
+        let mut found = scan.found;
         if found.changed > 0 {
             inner.loaded.store(Arc::new(Loaded { default, names }));
         }
@@ -177,7 +177,7 @@ enum Eager {
 }
 
 /// One pass over the files.
-struct Look<'a> {
+struct Scan<'a> {
     inner: &'a Inner,
     reported: &'a mut HashMap<PathBuf, Reported>,
     /// The digest of the directory of authorities.
@@ -185,7 +185,7 @@ struct Look<'a> {
     found: Reload,
 }
 
-impl Look<'_> {
+impl Scan<'_> {
     /// Reads the directory of authorities.
     fn authorities(&mut self) {
         let Some(directory) = self.inner.listen.client_authorities_directory.as_deref() else { return };
@@ -194,7 +194,7 @@ impl Look<'_> {
                 self.reported.remove(directory);
                 self.directory = Some(digest);
             }
-            Err(problem) => self.tell(directory, Stamp::of([directory]), problem),
+            Err(problem) => self.report(directory, Stamp::of([directory]), problem),
         }
     }
 
@@ -213,7 +213,7 @@ impl Look<'_> {
             }
             // The next pass tries it again: the reason may have been the time, and not the file.
             Err(problem) => {
-                self.tell(&sources.paths.certificate, stamp, problem);
+                self.report(&sources.paths.certificate, stamp, problem);
                 before.cloned()
             }
         }
@@ -225,7 +225,7 @@ impl Look<'_> {
         let files = match scan(directory) {
             Ok(files) => files,
             Err(problem) => {
-                self.tell(directory, Stamp::of([directory]), problem);
+                self.report(directory, Stamp::of([directory]), problem);
                 return before.clone();
             }
         };
@@ -264,12 +264,12 @@ impl Look<'_> {
                     entry.staple.store(None);
                     self.found.changed += 1;
                 }
-                self.tell(path, stamp, problem);
+                self.report(path, stamp, problem);
             }
         }
     }
 
-    fn tell(&mut self, path: &Path, stamp: Stamp, problem: ContextError) {
+    fn report(&mut self, path: &Path, stamp: Stamp, problem: ContextError) {
         let reported = Reported::new(stamp, &problem);
         if self.reported.get(path) != Some(&reported) {
             self.reported.insert(path.to_owned(), reported);

@@ -12,10 +12,10 @@ use super::scratch::{INPUT_LEN, Input, Scratch};
 use super::server::ServerContext;
 use super::wire::Wire;
 
-/// How much a session may hold because its reader takes nothing, octets from the wire. A caller that reads
+/// How much a session may hold because its reader takes nothing, bytes from the wire. A caller that reads
 /// the socket only after it has taken everything never gets near this limit.
 pub const LEFT_MAX: usize = 2 * INPUT_LEN;
-/// The most plain octets of a record (RFC 8446 section 5.1), and the most that a record adds to them in any
+/// The most plain bytes of a record (RFC 8446 section 5.1), and the most that a record adds to them in any
 /// offered cipher or in TLS 1.0 to 1.2 (header, IV, MAC, padding).
 const RECORD_PLAIN: usize = 1 << 14;
 const RECORD_OVERHEAD: usize = 96;
@@ -25,14 +25,14 @@ const RECORD_OVERHEAD: usize = 96;
 pub enum Handshake {
     /// Data may flow.
     Done,
-    /// The peer has to answer first.
+    /// More input from the peer is needed.
     NeedsInput,
 }
 
 /// The result of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadOutcome {
-    /// This many plain octets; there may be more, so read again.
+    /// This many plain bytes; there may be more, so read again.
     Bytes(usize),
     /// The input from the wire is used up.
     NeedsInput,
@@ -74,7 +74,7 @@ pub struct Session {
     handshake_done: bool,
     /// Whether we have sent a flight. Then the peer does not wait for what the last step of the handshake
     /// writes.
-    answered: bool,
+    has_sent_flight: bool,
     /// The error that ended the session. After it no call reaches the library.
     broken: Option<Box<TlsError>>,
     closed: bool,
@@ -98,7 +98,7 @@ impl Session {
         Self::connect_offering(context, name, None)
     }
 
-    /// The same, offering the one protocol above TLS that was negotiated with our own client.
+    /// Like [`Self::connect`], and offers the ALPN protocol that was negotiated with our own client.
     ///
     /// # Errors
     /// The library refuses the name or the protocol, or has no memory.
@@ -117,7 +117,7 @@ impl Session {
             left: Input::default(),
             held: Vec::new(),
             handshake_done: false,
-            answered: false,
+            has_sent_flight: false,
             broken: None,
             closed: false,
         }
@@ -137,14 +137,14 @@ impl Session {
             return Ok(Handshake::NeedsInput);
         }
         let mark = scratch.output.len();
-        let answered = self.answered;
+        let has_sent_flight = self.has_sent_flight;
         let outcome = self.with_input(scratch, |channel, wire| match channel.handshake(wire) {
             Ok(()) => {
                 // In TLS 1.3, tickets are delayed until the first data, which saves a write and a packet. Up
                 // to TLS 1.2 they are in the same flight as the server's Finished, which the client waits
                 // for.
                 let version = channel.ssl().version_str();
-                if answered && channel.ssl().is_server() && version == "TLSv1.3" {
+                if has_sent_flight && channel.ssl().is_server() && version == "TLSv1.3" {
                     wire.hold_from(mark);
                 }
                 #[cfg(not(feature = "fast-tls"))]
@@ -158,7 +158,7 @@ impl Session {
             }
             Err(failure) => Err(TlsError::of_failure(channel.ssl(), &failure, false)),
         })?;
-        self.answered |= scratch.output.len() > mark;
+        self.has_sent_flight |= scratch.output.len() > mark;
         self.handshake_done = outcome == Ok(Handshake::Done);
         self.settle(outcome)
     }
@@ -228,7 +228,7 @@ impl Session {
 
     /// Whether a read would return something without new input.
     #[must_use]
-    pub fn has_left(&self) -> bool {
+    pub fn has_buffered_input(&self) -> bool {
         !self.left.is_empty() || self.pending()
     }
 
@@ -277,7 +277,7 @@ impl Session {
         });
     }
 
-    /// The protocol's version, and the name that the client asked for; empty where there is none.
+    /// The TLS version and the client's server name (SNI); each is empty if unknown.
     #[must_use]
     pub fn version_and_name(&self) -> (&'static str, &str) {
         match &self.state {
@@ -376,7 +376,7 @@ impl fmt::Debug for Session {
     }
 }
 
-/// Reads until `plain` is full or the input is used up. Returns the number of octets, and the end if it was
+/// Reads until `plain` is full or the input is used up. Returns the number of bytes, and the end if it was
 /// reached (`Ok`: an orderly one).
 fn fill(
     channel: &mut Channel,

@@ -17,13 +17,13 @@ pub(super) struct Stamp {
 
 impl Stamp {
     pub(super) fn of<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Self {
-        let look = |path: &Path| {
+        let stat = |path: &Path| {
             let facts = std::fs::metadata(path).ok()?;
             let (device, inode, length) =
                 (facts.dev().cast_signed(), facts.ino().cast_signed(), facts.size().cast_signed());
             Some([device, inode, length, facts.ctime(), facts.ctime_nsec()])
         };
-        Self { files: paths.into_iter().map(look).collect(), kept: None, directory: None }
+        Self { files: paths.into_iter().map(stat).collect(), kept: None, directory: None }
     }
 }
 

@@ -11,7 +11,7 @@ use cygnet_config::model::{Acl, AclEntry, AclMatch, ClusterConfig, Endpoint, Ser
 use cygnet_ha::time::Time;
 use cygnet_traffic::access::acl::AccessList;
 use cygnet_traffic::clients::ClientTable;
-use cygnet_traffic::plan::{Admin, Registry, ServicePlan, Start};
+use cygnet_traffic::plan::{Admin, Registry, ServicePlan, SourceAddress};
 use cygnet_traffic::proxy::dsr;
 use stage::{ANSWER, CLIENTS, PIT, PORT, Peer, SERVICE, answers, in_namespace, run, until};
 
@@ -36,7 +36,7 @@ impl Servers {
     fn plan(&self, drained: &str) -> Arc<ServicePlan> {
         let admin = |_: &str, server: &str| if server == drained { Admin::Drain } else { Admin::Ready };
         let clients = ClientTable::new(32);
-        let plan = self.registry.plan(&self.config, &clients, &admin, &|_, _| Ok(Start::Kernel));
+        let plan = self.registry.plan(&self.config, &clients, &admin, &|_, _| Ok(SourceAddress::Kernel));
         Arc::clone(&plan.services[0])
     }
 }
@@ -82,7 +82,7 @@ fn answers_go_from_the_servers_straight_to_the_clients() {
     assert_eq!(used, BTreeSet::from(["s1", "s2"]), "{output}");
     assert!(output.contains("tarpit yes"), "{output}");
 
-    // Only the clients' packets pass here: acknowledgments, not the answers.
+    // Only the clients' packets pass here: acknowledgments, not the responses.
     until("the bytes are counted", || service.servers[0].state.shard(0).to_server.get() > 0);
     let through: u64 = service.servers.iter().map(|server| server.state.shard(0).to_server.get()).sum();
     assert!(through > 0 && through < (clients * ANSWER / 4) as u64, "{through} bytes came through");

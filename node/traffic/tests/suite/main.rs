@@ -1,6 +1,6 @@
 //! Any input that clients and servers may send, and frames with direct server return.
 
-mod answer_any_bytes;
 mod client_hello_any_bytes;
 mod dsr;
 mod http_any_bytes;
+mod response_any_bytes;

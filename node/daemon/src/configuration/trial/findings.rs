@@ -48,7 +48,7 @@ pub fn passes(outcome: &Outcome) -> bool {
 /// Derives the findings from the trial of one service.
 #[must_use]
 pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
-    let may_pass = |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, Outcome::NotAsked(_));
+    let may_pass = |one: &TrialResult| passes(&one.outcome) || matches!(one.outcome, Outcome::Skipped(_));
     let none_passes = !tried.iter().any(may_pass);
     // The servers by the kind of their finding, with the first reason.
     let mut groups: BTreeMap<(bool, &str), (Vec<&str>, &str)> = BTreeMap::new();
@@ -60,7 +60,7 @@ pub fn findings(service: &str, tried: &[TrialResult]) -> Vec<Finding> {
             Outcome::OtherRole(why) | Outcome::Full(why) => {
                 ((*passes_now, "would leave no server, not even"), why)
             }
-            Outcome::NotAsked(why) => ((false, "could not be tried on"), why),
+            Outcome::Skipped(why) => ((false, "could not be tried on"), why),
             Outcome::Starting(why) | Outcome::Failed(why) | Outcome::NotReady(why) => match passes_now {
                 true => ((true, "would take out"), why),
                 false => ((false, "fails on"), why),

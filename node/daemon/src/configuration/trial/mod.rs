@@ -15,7 +15,7 @@ use cygnet_config::{all_servers, resolved};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::health::Outcome;
 use cygnet_traffic::health::probe::{Target, probe};
-use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, Start};
+use cygnet_traffic::plan::{Admin, Plan, Registry, ServicePlan, SourceAddress};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -120,10 +120,10 @@ struct Candidate {
 impl Candidate {
     async fn run(self, permits: Arc<Semaphore>, deadline: Instant) -> TrialResult {
         let _permit = permits.acquire().await;
-        let late = |_| Outcome::NotAsked(format!("the trial ends after {} s", TIMEOUT.as_secs()));
+        let late = |_| Outcome::Skipped(format!("the trial ends after {} s", TIMEOUT.as_secs()));
         let outcome = match &self.new {
             Ok(target) => timeout_at(deadline, probe(target)).await.unwrap_or_else(late),
-            Err(why) => Outcome::NotAsked(why.clone()),
+            Err(why) => Outcome::Skipped(why.clone()),
         };
         let passes_now = match &self.running {
             Some(target) if !passes(&outcome) => {
@@ -186,7 +186,7 @@ fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String>
 
     let known_virtual = virtual_addresses(config, &manager.node.known_virtual(), &network);
     let source = |service: &Service, server: &Server| {
-        let Endpoint::Inet(address) = server.address else { return Ok(Start::Kernel) };
+        let Endpoint::Inet(address) = server.address else { return Ok(SourceAddress::Kernel) };
         let own = service
             .source
             .filter(|_| service.data_path() != DataPath::Kernel)
@@ -197,7 +197,7 @@ fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String>
             &network,
             &known_virtual,
         )
-        .map(Start::At)
+        .map(SourceAddress::Fixed)
     };
     let registry = Registry::new(1).with_certificates(Arc::clone(&manager.kept));
     Ok(registry.plan(config, &ClientTable::new(64), &|_, _| Admin::Ready, &source))

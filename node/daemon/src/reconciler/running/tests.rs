@@ -191,7 +191,8 @@ fn a_listen_problem_is_news_once() {
 #[test]
 fn a_source_is_lost_when_it_was_there_or_when_the_reason_is_another() {
     let sources = |source: Result<&str, &str>| {
-        let source = source.map(|address| Start::At(address.parse().unwrap())).map_err(str::to_owned);
+        let source =
+            source.map(|address| SourceAddress::Fixed(address.parse().unwrap())).map_err(str::to_owned);
         Sources::from([(("web".to_owned(), "s1".to_owned()), source)])
     };
     let (here, gone) = (sources(Ok("10.0.0.1")), sources(Err("no route")));

@@ -7,7 +7,7 @@ use cygnet_config::model::{ClusterConfig, PenRules, Quirks, Server, Service};
 use super::*;
 use crate::access::Permits;
 use crate::plan::tests::one_service;
-use crate::plan::{Registry, Start};
+use crate::plan::{Registry, SourceAddress};
 
 const NOW: Time = Time(1_000_000_000);
 const UNIX: u32 = 1_700_000_000;
@@ -42,7 +42,7 @@ fn bench_of(change: impl FnOnce(&mut Service), permits: impl FnOnce(&mut Service
         "away" => Admin::Away,
         _ => Admin::Ready,
     };
-    let mut plan = Registry::new(1).plan(&config, &clients, &admin, &|_, _| Ok(Start::Kernel));
+    let mut plan = Registry::new(1).plan(&config, &clients, &admin, &|_, _| Ok(SourceAddress::Kernel));
     let mut service = plan.services.remove(0);
     permits(Arc::get_mut(&mut service).unwrap());
     Bench { service, clients }
@@ -138,7 +138,7 @@ fn the_emergency_server_is_preferred_to_servers_that_have_just_failed() {
     let (order, _) = bench.tries(client(1));
     assert_eq!(order.len(), 4, "all are blacklisted now, and all are tried again as a last resort");
     assert_eq!(order[3], 3);
-    bench.service.servers[3].state.exonerate();
+    bench.service.servers[3].state.clear_blacklisting();
     assert_eq!(bench.tries(client(1)).0[0], 3);
 }
 
@@ -153,7 +153,7 @@ fn a_client_of_the_emergency_server_keeps_the_server_that_it_had() {
     assert!(all().all(|server| server.state.blacklist(NOW, Duration::from_secs(30))));
     assert_eq!(bench.connect(client(1), UNIX), 3);
     assert_eq!(bench.connect(client(2), UNIX), 3);
-    assert!(all().all(|server| server.state.exonerate()));
+    assert!(all().all(|server| server.state.clear_blacklisting()));
     assert_eq!(bench.connect(client(1), UNIX), home);
     assert_ne!(bench.connect(client(2), UNIX), 3, "nobody belongs to it");
 }
@@ -210,7 +210,7 @@ fn a_server_never_gets_clients_that_its_list_denies_not_even_sticky_ones() {
     assert_eq!(bench.connect(client(66), UNIX + 1), 1);
     let (tries, why) = bench.tries(client(66));
     assert_eq!(tries, [1]);
-    assert_eq!(why.to_string(), "1 failed, 2 not for this client");
+    assert_eq!(why.to_string(), "1 failed, 2 denied by their access lists");
     let (tries, _) = bench.tries(SocketAddr::from(([0, 0, 0, 0], 0)));
     assert_eq!(tries.len(), 3, "lists are not for clients of a Unix socket");
 }
@@ -225,7 +225,7 @@ fn a_stubborn_service_tries_one_server_for_a_connection() {
     let home = bench.connect(client(1), UNIX);
     let (tries, why) = bench.tries(client(1));
     assert_eq!(tries, [home]);
-    assert_eq!(why.to_string(), "1 failed, 2 blacklisted, the service is stubborn");
+    assert_eq!(why.to_string(), "1 failed, 2 blacklisted, the service tries only one server (`stubborn`)");
     assert_eq!(bench.tries(client(1)).0, [] as [usize; 0], "its server is known to be gone");
 }
 
@@ -283,7 +283,7 @@ fn with_pens_rules_a_client_of_the_emergency_server_is_chosen_for_anew() {
     assert_eq!(bench.connect(client(1), UNIX), 1);
     let (tries, _) = bench.tries(client(1));
     assert_eq!(tries, [1, 2, 0, 3]);
-    assert!(bench.service.servers[..4].iter().all(|server| server.state.exonerate()));
+    assert!(bench.service.servers[..4].iter().all(|server| server.state.clear_blacklisting()));
     assert_eq!(bench.begin(client(1), UNIX).client.remembered, Some(3));
     assert_eq!(bench.connect(client(1), UNIX), 2, "in turn, after server 1");
 }

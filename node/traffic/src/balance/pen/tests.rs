@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::access::Permits;
 use crate::clients::ClientTable;
-use crate::plan::{Admin, Lease, Registry, Start};
+use crate::plan::{Admin, Lease, Registry, SourceAddress};
 
 const NOW: Time = Time(1_000_000_000_000);
 const REST: Duration = Duration::from_secs(30);
@@ -43,7 +43,8 @@ fn bench(servers: usize, rules: PenRules, change: impl FnOnce(&mut Service), bar
     change(&mut service);
     let config = ClusterConfig { services: vec![service], ..ClusterConfig::default() };
     let clients = ClientTable::new(32);
-    let mut plan = Registry::new(1).plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::Kernel));
+    let mut plan =
+        Registry::new(1).plan(&config, &clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
     let mut service = plan.services.remove(0);
     for n in bar {
         Arc::get_mut(&mut service).unwrap().servers[*n].acl = Some(Arc::new(Nobody));

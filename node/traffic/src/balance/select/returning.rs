@@ -19,9 +19,9 @@ fn slowly(servers: usize, algorithm: Algorithm) -> ClusterConfig {
 fn returned(plan: &Plan, servers: &[usize]) {
     let service = &plan.services[0];
     servers.iter().for_each(|n| service.servers[*n].state.set_admission(crate::plan::Admission::Closed));
-    service.look_for_returns(Time(5));
+    service.update_slow_start(Time(5));
     servers.iter().for_each(|n| service.servers[*n].state.set_admission(crate::plan::Admission::Open));
-    service.look_for_returns(BACK);
+    service.update_slow_start(BACK);
 }
 
 /// How many of 3,000 clients each server gets. Their connections end at once, or last.
@@ -50,7 +50,7 @@ fn a_server_that_returns_gets_its_share_gradually_by_every_algorithm() {
         for last in [false, true] {
             let plan = plan(&slowly(3, algorithm), &[]);
             returned(&plan, &[1]);
-            // Of five parts it gets one, when half the time is over.
+            // After half the time, the returning server gets a fifth of the clients.
             for (after, expected) in [(0, 0..60), (30, 480..720), (60, 900..1_100), (600, 900..1_100)] {
                 let got = shares(&plan, BACK + Duration::from_secs(after), last)[1];
                 assert!(expected.contains(&got), "{algorithm:?}, {after} s, last: {last}: {got}");
@@ -90,7 +90,7 @@ fn nobody_is_refused_because_the_others_are_full() {
 fn a_balancer_that_starts_or_takes_over_gives_all_their_share() {
     let plan = plan(&slowly(3, Algorithm::RoundRobin), &[]);
     assert_eq!(shares(&plan, BACK, false), [1_000; 3], "it has just started");
-    // One that stood by has seen the server return long ago.
+    // A standby has observed the server's return long ago.
     returned(&plan, &[1]);
     assert_eq!(shares(&plan, BACK + 2 * MINUTE, false), [1_000; 3]);
 }

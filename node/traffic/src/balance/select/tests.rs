@@ -11,7 +11,7 @@ use crate::clients::ClientTable;
 use crate::plan::Admission;
 use crate::plan::Lease;
 use crate::plan::tests::one_service;
-use crate::plan::{Plan, Registry, Start};
+use crate::plan::{Plan, Registry, SourceAddress};
 
 const NOW: Time = Time(1_000_000_000);
 const REST: Duration = Duration::from_secs(30);
@@ -26,7 +26,8 @@ pub(super) fn config(servers: usize, algorithm: Algorithm) -> ClusterConfig {
 pub(super) fn plan(config: &ClusterConfig, drained: &[&str]) -> Plan {
     let clients = ClientTable::new(32);
     let admin = |_: &str, server: &str| if drained.contains(&server) { Admin::Drain } else { Admin::Ready };
-    Registry::new(1).plan(config, &clients, &admin, &|_, _| Ok(Start::At(IpAddr::from([127, 0, 0, 1]))))
+    Registry::new(1)
+        .plan(config, &clients, &admin, &|_, _| Ok(SourceAddress::Fixed(IpAddr::from([127, 0, 0, 1]))))
 }
 
 /// One attempt of a client that the service permits; `remembered` is the position of its server.
@@ -205,7 +206,7 @@ fn when_a_blacklisting_is_over_one_client_tries_and_the_others_wait_for_it() {
     let servers: Vec<_> =
         (0..6).map(|_| pick(service, None, &Tried::default(), over).unwrap().server).collect();
     assert_eq!(servers.iter().filter(|server| **server == 0).count(), 1, "{servers:?}");
-    service.servers[0].state.exonerate();
+    service.servers[0].state.clear_blacklisting();
     assert_eq!(shares(service, 6), [3, 3]);
 }
 
@@ -322,7 +323,7 @@ proptest! {
             &config,
             &ClientTable::new(32),
             &|_, name| if of(name).drained { Admin::Drain } else { Admin::Ready },
-            &|_, server| if of(&server.name).without_source { Err("none".into()) } else { Ok(Start::At([127, 0, 0, 1].into())) },
+            &|_, server| if of(&server.name).without_source { Err("none".into()) } else { Ok(SourceAddress::Fixed([127, 0, 0, 1].into())) },
         );
         let service = &plan.services[0];
         let (mut tried, mut leases) = (Tried::default(), Vec::new());

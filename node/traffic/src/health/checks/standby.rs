@@ -1,74 +1,79 @@
-//! How the nodes share the checks. The active node asks each server at the full rate. A standby that finds the same asks less often (the
-//! server *rests*), and asks at once when the active node has doubts. It never takes a verdict over unchecked: its own way to a server may
-//! be the only one that works, or the only one that is broken.
+//! How the nodes share the checks. The active node checks each server at the full rate. A standby that gets
+//! the same result checks less often, and checks at once when the active node reports a change. A standby
+//! never adopts a verdict without a check: its own route to a server may be the only one that works, or the
+//! only one that is broken.
 
 use cygnet_ha::time::Time;
 
 use super::{Checks, FIRST_WITHIN, Flip, Key, State, Target};
 
-/// What the active node says of a server.
+/// The active node's report about a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Heard {
+pub enum ActiveReport {
     /// Nothing that this node could rely on, or this node serves clients itself.
     Nothing,
     Up,
     Down,
-    /// Its last check contradicts its verdict.
+    /// The active node's last check contradicts its verdict.
     Wavering,
 }
 
 impl Target {
     /// Whether both nodes are sure of the same.
-    pub(super) fn rests(&self) -> bool {
-        let agrees = self.heard == if self.verdict.state().serves() { Heard::Up } else { Heard::Down };
+    pub(super) fn agrees_with_active(&self) -> bool {
+        let agrees =
+            self.report == if self.verdict.state().serves() { ActiveReport::Up } else { ActiveReport::Down };
         agrees && !self.verdict.is_uncertain()
     }
 }
 
 impl Checks {
-    /// Takes in what the active node says of each server (service and name). Returns the servers that are down because of it.
+    /// Applies the active node's report about each server (service and name). Returns the servers that are
+    /// now down because of it.
     ///
     /// A holder gives way when it has served less than a standby for a few seconds. So a server that is dead for both must be down on the
     /// standby by then, however long the interval is.
-    pub fn follow(&mut self, now: Time, says: impl Fn(&Key) -> Heard) -> Vec<(Key, Flip)> {
+    pub fn follow(&mut self, now: Time, report_of: impl Fn(&Key) -> ActiveReport) -> Vec<(Key, Flip)> {
         let (mut targets, mut flips) = (std::mem::take(&mut self.targets), Vec::new());
         for (key, target) in &mut targets {
-            let heard = says(key);
-            let is_news = std::mem::replace(&mut target.heard, heard) != heard;
-            if heard == Heard::Down
+            let report = report_of(key);
+            let is_news = std::mem::replace(&mut target.report, report) != report;
+            if report == ActiveReport::Down
                 && let Some(flip) = target.verdict.confirm_down(now)
             {
                 target.flips += 1;
                 flips.push((key.clone(), flip));
             }
-            match heard {
-                _ if !is_news || target.rests() => {}
-                Heard::Nothing => self.end_rest(key, target, now),
+            match report {
+                _ if !is_news || target.agrees_with_active() => {}
+                ActiveReport::Nothing => self.resume(key, target, now),
                 // Checks in a row must keep their distance.
                 _ if target.verdict.is_uncertain() => {}
-                _ => self.ask_by(key, target, now),
+                _ => self.schedule_by(key, target, now),
             }
         }
         self.targets = targets;
         flips
     }
 
-    /// A server has failed from here alone, so this node may have lost its way to the others, too.
-    pub(super) fn end_all_rest(&mut self, now: Time) {
+    /// Returns all servers to the full check rate. A server has failed only from this node, so the routes to
+    /// the others may be broken too.
+    pub(super) fn resume_all(&mut self, now: Time) {
         // If it has, each of them fails, and one pass over all is enough.
-        if self.rest_ended.is_some_and(|ended| now.since(ended) < FIRST_WITHIN) {
+        if self.resumed_at.is_some_and(|ended| now.since(ended) < FIRST_WITHIN) {
             return;
         }
-        self.rest_ended = Some(now);
+        self.resumed_at = Some(now);
         let mut targets = std::mem::take(&mut self.targets);
-        targets.iter_mut().for_each(|(key, target)| self.end_rest(key, target, now));
+        targets.iter_mut().for_each(|(key, target)| self.resume(key, target, now));
         self.targets = targets;
     }
 
-    /// Has the next check follow the last one after the usual interval, or soon if that is over.
-    fn end_rest(&mut self, key: &Key, target: &mut Target, now: Time) {
+    /// Returns a server to the full check rate: its next check follows the last after the usual interval, or
+    /// soon if that has passed.
+    fn resume(&mut self, key: &Key, target: &mut Target, now: Time) {
         let soon = now + self.part_of(FIRST_WITHIN);
-        self.ask_by(key, target, soon.max(target.began + target.check.interval));
+        self.schedule_by(key, target, soon.max(target.began + target.check.interval));
     }
 
     /// The servers whose last check contradicts their verdict.

@@ -14,8 +14,8 @@ fn check(interval: Duration) -> Arc<Check> {
     Arc::new(Check { interval, ..Check::new(CheckKind::Tcp(SendExpect::default())) })
 }
 
-fn wanted(server: usize, port: u16, check: &Arc<Check>) -> Wanted {
-    Wanted {
+fn wanted(server: usize, port: u16, check: &Arc<Check>) -> CheckedServer {
+    CheckedServer {
         service: "web".into(),
         server: Arc::from(format!("s{server}")),
         address: std::net::SocketAddr::from(([10, 0, 0, 1], port)).into(),
@@ -98,7 +98,7 @@ fn extra_checks_find_a_return_soon_and_do_not_shorten_the_way_down() {
     checks.result(now, &first[0], PASSED);
     let start = now;
     while checks.state("web", "s1") == Some(State::Up) {
-        assert!(!checks.weigh(now, &key_of("web", "s1"), Some(Doubt::Suspect)));
+        assert!(!checks.weigh(now, &key_of("web", "s1"), Some(Suspicion::Suspect)));
         let before = now;
         let tickets = turn(&mut checks, &mut now);
         assert!(now.since(before) <= RECHECK_INTERVAL);
@@ -109,19 +109,19 @@ fn extra_checks_find_a_return_soon_and_do_not_shorten_the_way_down() {
 
 #[test]
 fn checks_that_begin_after_a_doubt_clear_it() {
-    for (doubt, needed) in [(Doubt::Suspect, 1), (Doubt::Blacklisted, 2)] {
+    for (suspicion, needed) in [(Suspicion::Suspect, 1), (Suspicion::Blacklisted, 2)] {
         let (mut checks, mut now, key) = (Checks::new(7), Time::ZERO, key_of("web", "s1"));
         checks.configure(now, [wanted(1, 80, &check(SECOND))]);
         let earlier = turn(&mut checks, &mut now);
         now = now + SECOND / 100;
-        checks.weigh(now, &key, Some(doubt));
+        checks.weigh(now, &key, Some(suspicion));
         checks.result(now, &earlier[0], PASSED);
         for _ in 0..needed {
-            assert!(!checks.weigh(now, &key, Some(doubt)), "{doubt:?}");
+            assert!(!checks.weigh(now, &key, Some(suspicion)), "{suspicion:?}");
             let tickets = turn(&mut checks, &mut now);
             checks.result(now, &tickets[0], PASSED);
         }
-        assert!(checks.weigh(now, &key, Some(doubt)), "{doubt:?}");
+        assert!(checks.weigh(now, &key, Some(suspicion)), "{suspicion:?}");
     }
 }
 
@@ -266,7 +266,7 @@ fn a_node_that_is_cut_off_knows_it_within_four_seconds_after_the_others_fell_sil
 fn standby(servers: usize) -> (Checks, Time) {
     let (mut checks, now) = (Checks::new(7), Time::ZERO + SECOND);
     checks.configure(Time::ZERO, (0..servers).map(|n| wanted(n, 80, &check(10 * SECOND))));
-    checks.follow(Time::ZERO, |_| Heard::Up);
+    checks.follow(Time::ZERO, |_| ActiveReport::Up);
     for ticket in checks.start(now) {
         checks.result(now, &ticket, PASSED);
     }
@@ -281,28 +281,28 @@ fn seconds_to_next(checks: &Checks, now: Time) -> u64 {
 fn a_standby_asks_a_third_as_often_until_the_active_node_is_silent() {
     let (mut checks, now) = standby(1);
     assert!((27..=30).contains(&seconds_to_next(&checks, now)));
-    checks.follow(now + SECOND, |_| Heard::Nothing);
+    checks.follow(now + SECOND, |_| ActiveReport::Nothing);
     assert_eq!(seconds_to_next(&checks, now), 10);
 }
 
 #[test]
 fn a_server_that_is_dead_for_both_is_down_on_the_standby_as_soon_as_on_the_active_node() {
     let (mut checks, now) = standby(1);
-    assert_eq!(checks.follow(now, |_| Heard::Wavering), []);
+    assert_eq!(checks.follow(now, |_| ActiveReport::Wavering), []);
     let tickets = checks.start(now);
     assert_eq!(checks.result(now, &tickets[0], failed()), None);
     assert_eq!(checks.wavering().count(), 1);
-    assert_eq!(checks.follow(now, |_| Heard::Down).len(), 1);
+    assert_eq!(checks.follow(now, |_| ActiveReport::Down).len(), 1);
     assert_eq!(checks.state("web", "s0"), Some(State::Down));
 }
 
 #[test]
 fn a_server_that_only_the_active_node_has_lost_stays_up_and_is_asked_at_the_full_rate() {
     let (mut checks, now) = standby(1);
-    assert_eq!(checks.follow(now, |_| Heard::Down), []);
+    assert_eq!(checks.follow(now, |_| ActiveReport::Down), []);
     let tickets = checks.start(now);
     checks.result(now, &tickets[0], PASSED);
-    assert_eq!(checks.follow(now, |_| Heard::Down), []);
+    assert_eq!(checks.follow(now, |_| ActiveReport::Down), []);
     assert_eq!(checks.state("web", "s0"), Some(State::Up));
     assert!((9..=10).contains(&seconds_to_next(&checks, now)));
 }

@@ -1,4 +1,4 @@
-//! Asks a server of gRPC for its health.
+//! The health check of a gRPC server.
 
 use std::io;
 
@@ -7,7 +7,7 @@ use h2::client::{Builder, SendRequest};
 use http::{HeaderMap, Request};
 use tokio::time::timeout;
 
-use super::{Failure, GOODBYE, Stream};
+use super::{CLOSE_TIMEOUT, Failure, Stream};
 use crate::health::protocol::grpc;
 
 /// The longest headers and the longest message that are read, bytes.
@@ -18,20 +18,20 @@ impl From<h2::Error> for Failure {
     fn from(error: h2::Error) -> Self {
         match error.into_io() {
             Some(error) => error.into(),
-            None => Self::Server("does not speak HTTP/2 as gRPC has it".to_owned()),
+            None => Self::Server("does not speak HTTP/2 as gRPC requires".to_owned()),
         }
     }
 }
 
-/// What a server has answered.
-struct Answer {
+/// The response of a gRPC server.
+struct GrpcResponse {
     headers: HeaderMap,
     message: Vec<u8>,
     trailers: HeaderMap,
 }
 
-/// `service`: whose health is asked; `None`: that of the whole server.
-pub(super) async fn ask(
+/// Checks the health of `service`, or with `None` that of the whole server.
+pub(super) async fn run_check(
     stream: Stream,
     service: Option<&str>,
     authority: &str,
@@ -43,28 +43,32 @@ pub(super) async fn ask(
         .header("te", "trailers")
         .header("user-agent", "cygnet-check")
         .body(())
-        .map_err(|error| Failure::Local(format!("the question cannot be asked: {error}")))?;
+        .map_err(|error| Failure::Local(format!("cannot build the request: {error}")))?;
     let mut builder = Builder::new();
     builder.enable_push(false).max_header_list_size(HEADERS_MAX);
     let (client, mut connection) = builder.handshake::<_, Bytes>(stream).await?;
     let answer = tokio::select! {
         biased;
-        answer = exchange(client, request, grpc::question(service).into()) => answer?,
+        answer = exchange(client, request, grpc::request(service).into()) => answer?,
         ended = &mut connection => {
             ended?;
             return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
         }
     };
-    // It says goodbye by itself, now that nobody has a question.
-    tokio::spawn(timeout(GOODBYE, connection));
+    // The connection sends GOAWAY by itself, now that its last request handle is dropped.
+    tokio::spawn(timeout(CLOSE_TIMEOUT, connection));
     // Without a message they come at once.
     let find = |name| answer.trailers.get(name).or_else(|| answer.headers.get(name));
     let code = find("grpc-status").and_then(|code| code.to_str().ok());
     let words = find("grpc-message").map_or(&[][..], |words| words.as_bytes());
-    Ok(grpc::answered(service, code, words, &answer.message)?)
+    Ok(grpc::on_response(service, code, words, &answer.message)?)
 }
 
-async fn exchange(client: SendRequest<Bytes>, request: Request<()>, body: Bytes) -> Result<Answer, Failure> {
+async fn exchange(
+    client: SendRequest<Bytes>,
+    request: Request<()>,
+    body: Bytes,
+) -> Result<GrpcResponse, Failure> {
     let (response, mut send) = client.ready().await?.send_request(request, false)?;
     send.send_data(body, true)?;
     let (head, mut body) = response.await?.into_parts();
@@ -74,9 +78,9 @@ async fn exchange(client: SendRequest<Bytes>, request: Request<()>, body: Bytes)
         body.flow_control().release_capacity(piece.len())?;
         message.extend_from_slice(&piece);
         if message.len() > MESSAGE_MAX {
-            return Err(Failure::Server(format!("answers more than {MESSAGE_MAX} bytes")));
+            return Err(Failure::Server(format!("the response is longer than {MESSAGE_MAX} bytes")));
         }
     }
     let trailers = body.trailers().await?.unwrap_or_default();
-    Ok(Answer { headers: head.headers, message, trailers })
+    Ok(GrpcResponse { headers: head.headers, message, trailers })
 }

@@ -4,9 +4,9 @@ use cygnet_config::model::{Endpoint, HttpCheck, HttpMethod, PatroniCheck};
 use memchr::memmem;
 use tokio::time::timeout;
 
-use super::{DISCARD_MAX, Failure, GOODBYE, READ_BYTES, Stream, Target, part, read, send};
+use super::{CLOSE_TIMEOUT, DISCARD_MAX, Failure, READ_BYTES, Stream, Target, close_gracefully, read, send};
 use crate::health::protocol::{patroni, printable};
-use crate::http::{Answer, AnswerBody};
+use crate::http::{ResponseBody, ResponseParser};
 
 /// The most of a body that is judged, bytes.
 const BODY_MAX: usize = 64 * 1024;
@@ -16,7 +16,7 @@ struct Response {
     stream: Stream,
     status: u16,
     /// An error if its framing is malformed, which matters only to a check that needs the body.
-    body: Result<AnswerBody, &'static str>,
+    body: Result<ResponseBody, &'static str>,
 }
 
 impl Response {
@@ -33,10 +33,10 @@ impl Response {
         Ok(&body.text)
     }
 
-    /// Reads the rest before it closes. Servers take a client that closes earlier for one that has given up, and log it.
+    /// Reads the rest of the response before closing. Servers log a client that closes earlier as aborted.
     async fn finish(mut self) {
-        let _ = timeout(GOODBYE, self.read_body(DISCARD_MAX, |_| false)).await;
-        part(self.stream, b"").await;
+        let _ = timeout(CLOSE_TIMEOUT, self.read_body(DISCARD_MAX, |_| false)).await;
+        close_gracefully(self.stream, b"").await;
     }
 }
 
@@ -44,7 +44,7 @@ fn malformed(reason: &str) -> Failure {
     Failure::Server(reason.to_owned())
 }
 
-pub(super) async fn ask(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
+pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
     let mut response = request(stream, check, target).await?;
     let verdict = judge(&mut response, check).await;
     tokio::spawn(response.finish());
@@ -60,10 +60,10 @@ async fn judge(response: &mut Response, check: &HttpCheck) -> Result<(), Failure
     if has_text(response.read_body(BODY_MAX, has_text).await?) {
         return Ok(());
     }
-    Err(Failure::Server(format!("the answer does not have \"{}\"", printable(text))))
+    Err(Failure::Server(format!("the response does not contain \"{}\"", printable(text))))
 }
 
-pub(super) async fn ask_patroni(
+pub(super) async fn check_patroni(
     stream: Stream,
     check: &PatroniCheck,
     target: &Target,
@@ -91,12 +91,12 @@ async fn request(mut stream: Stream, check: &HttpCheck, target: &Target) -> Resu
         check.path
     );
     send(&mut stream, text.as_bytes()).await?;
-    let mut head = Answer::default();
+    let mut head = ResponseParser::default();
     let mut buffer = [0; READ_BYTES];
     loop {
         let count = read(&mut stream, &mut buffer).await?;
         if count == 0 {
-            return Err(malformed("the connection ended before the head of an answer was whole"));
+            return Err(malformed("the connection ended before the response headers were complete"));
         }
         if let Some(status) = head.feed(&buffer[..count]).map_err(malformed)? {
             let body = head.body(&buffer[..count], check.method == HttpMethod::Head);

@@ -1,4 +1,4 @@
-//! Moves the bytes of a [`Conversation`] in a server's own protocol.
+//! Moves the bytes of a [`Dialog`] in a server's own protocol.
 
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -10,53 +10,53 @@ use tokio::net::UdpSocket;
 use tokio::task::spawn_blocking;
 
 use super::{
-    ANSWER, Addresses, Failure, GREETING, Memory, READ_BYTES, Stream, Target, connect, part, reach, read,
-    secure, secure_leniently, send, upstream,
+    Addresses, CheckMemory, Failure, GREETING, READ_BYTES, RESPONSE, Stream, Target, close_gracefully,
+    connect, reach, read, secure, secure_leniently, send, upstream,
 };
-use crate::health::protocol::{Conversation, Session, Step, Stretch, Well};
-use crate::plan::Start;
+use crate::health::protocol::{Dialog, Healthy, Session, Step, Stretch};
+use crate::plan::SourceAddress;
 
-pub(super) async fn ask(
-    asked: &ProtocolCheck,
+pub(super) async fn run_check(
+    settings: &ProtocolCheck,
     target: &Target,
-    start: Start,
+    start: SourceAddress,
     stage: &AtomicU8,
-) -> Result<Well, Failure> {
-    if asked.datagrams {
-        stage.store(ANSWER, Ordering::Relaxed);
-        return ask_in_datagrams(&upstream(target, start)?, asked, target).await;
+) -> Result<Healthy, Failure> {
+    if settings.datagrams {
+        stage.store(RESPONSE, Ordering::Relaxed);
+        return check_over_udp(&upstream(target, start)?, settings, target).await;
     }
     if let Some(reason) = target.memory.backoff() {
         return Err(Failure::Server(reason));
     }
-    let wants_tls = asked.protocol.negotiates_tls() && target.tls.is_some() && target.check.tls.is_some();
+    let wants_tls = settings.protocol.negotiates_tls() && target.tls.is_some() && target.check.tls.is_some();
     // An error in our own settings must not break off a login.
     if let Some(Err(reason)) = &target.tls {
         return Err(Failure::Local(reason.to_string()));
     }
     let (stream, addresses) =
         if wants_tls { connect(target, start).await? } else { reach(target, start, stage).await? };
-    stage.store(ANSWER, Ordering::Relaxed);
-    if asked.protocol == ServerProtocol::Amqp {
-        return hang_up(stream, asked).await.map(|()| Well::Serving);
+    stage.store(RESPONSE, Ordering::Relaxed);
+    if settings.protocol == ServerProtocol::Amqp {
+        return hang_up(stream, settings).await.map(|()| Healthy::Serving);
     }
-    let mut conversation = Conversation::new(asked, session(target, addresses, wants_tls)?);
-    let result = speak(stream, &mut conversation, asked, target, stage).await;
-    target.memory.set_redis(conversation.session().redis);
-    match &conversation.session().mysql.failure {
+    let mut dialog = Dialog::new(settings, session(target, addresses, wants_tls)?);
+    let result = speak(stream, &mut dialog, settings, target, stage).await;
+    target.memory.set_redis(dialog.session().redis);
+    match &dialog.session().mysql.failure {
         Some(first_reason) => Err(Failure::Server(first_reason.clone())),
         None => result,
     }
 }
 
 /// This node cannot do its part of a login.
-fn unable(error: impl std::fmt::Display) -> Failure {
-    Failure::Local(format!("the login cannot be made: {error}"))
+fn library_failure(error: impl std::fmt::Display) -> Failure {
+    Failure::Local(format!("cannot compute the login: {error}"))
 }
 
 fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, Failure> {
     let mut random = [0; 16];
-    rand_bytes(&mut random).map_err(unable)?;
+    rand_bytes(&mut random).map_err(library_failure)?;
     Ok(Session {
         password: target.password.clone(),
         wants_tls,
@@ -70,45 +70,45 @@ fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Ses
 
 async fn speak(
     mut stream: Stream,
-    conversation: &mut Conversation<'_>,
-    asked: &ProtocolCheck,
+    dialog: &mut Dialog<'_>,
+    settings: &ProtocolCheck,
     target: &Target,
     stage: &AtomicU8,
-) -> Result<Well, Failure> {
-    let mut request = conversation.first();
+) -> Result<Healthy, Failure> {
+    let mut request = dialog.first();
     let mut buffer = [0; READ_BYTES];
     let verdict = loop {
         if !request.is_empty() {
             send(&mut stream, &request).await?;
         }
         let next = match read(&mut stream, &mut buffer).await? {
-            0 => conversation.closed(),
-            count => conversation.take(&buffer[..count]),
+            0 => dialog.closed(),
+            count => dialog.take(&buffer[..count]),
         };
-        if conversation.is_in_greet_pause() {
+        if dialog.is_in_greet_pause() {
             stage.store(GREETING, Ordering::Relaxed);
         }
         request = match next {
             Ok(Step::More) => Vec::new(),
-            Ok(Step::Say(request, _)) => request,
+            Ok(Step::Send(request, _)) => request,
             Ok(Step::Secure(request)) => {
                 send(&mut stream, &request).await?;
                 let distrust;
-                (stream, distrust) = match asked.protocol {
+                (stream, distrust) = match settings.protocol {
                     ServerProtocol::MySql => secure_mysql(stream, target, stage).await?,
                     _ => (secure(stream, target, stage).await?, None),
                 };
-                conversation.secured(distrust)
+                dialog.secured(distrust)
             }
             Ok(Step::Stretch(work)) => {
-                conversation.stretched(&key(&target.memory, work).await?).map_err(unable)?
+                dialog.stretched(&key(&target.memory, work).await?).map_err(library_failure)?
             }
-            Ok(Step::Well(well)) => break Ok(well),
-            Err(unwell) => break Err(unwell.into()),
+            Ok(Step::Healthy(well)) => break Ok(well),
+            Err(unhealthy) => break Err(unhealthy.into()),
         };
     };
     // The verdict counts from now on, however long the server takes to close.
-    tokio::spawn(part(stream, conversation.goodbye()));
+    tokio::spawn(close_gracefully(stream, dialog.goodbye()));
     verdict
 }
 
@@ -127,19 +127,20 @@ async fn secure_mysql(
     secured
 }
 
-async fn key(memory: &Memory, stretch: Stretch) -> Result<[u8; 32], Failure> {
+async fn key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], Failure> {
     if let Some(key) = memory.key(&stretch) {
         return Ok(key);
     }
     let work = spawn_blocking(move || stretch.run().map(|key| (stretch, key))).await;
-    let (stretch, key) = work.map_err(unable)?.map_err(unable)?;
+    let (stretch, key) = work.map_err(library_failure)?.map_err(library_failure)?;
     memory.set_key(stretch, key);
     Ok(key)
 }
 
-/// Ends the connection without a word, and waits until the server ends it, too. RabbitMQ logs each client that says
-/// anything, and takes one that says nothing for a health check. A program that hangs leaves the connection open.
-async fn hang_up(mut stream: Stream, asked: &ProtocolCheck) -> Result<(), Failure> {
+/// Closes the connection without sending anything, and waits for the server to close too. RabbitMQ logs each
+/// client that sends data, and treats a silent one as a health check. A server that hangs leaves the
+/// connection open.
+async fn hang_up(mut stream: Stream, settings: &ProtocolCheck) -> Result<(), Failure> {
     let mut answer = [0; READ_BYTES];
     let ended = async {
         stream.shutdown().await?;
@@ -148,7 +149,7 @@ async fn hang_up(mut stream: Stream, asked: &ProtocolCheck) -> Result<(), Failur
     match ended.await {
         Ok(0) => Ok(()),
         Ok(count) => {
-            Conversation::new(asked, Session::default()).take(&answer[..count])?;
+            Dialog::new(settings, Session::default()).take(&answer[..count])?;
             Ok(())
         }
         // RabbitMQ ends all its connections so.
@@ -157,20 +158,20 @@ async fn hang_up(mut stream: Stream, asked: &ProtocolCheck) -> Result<(), Failur
     }
 }
 
-async fn ask_in_datagrams(
+async fn check_over_udp(
     socket: &UdpSocket,
-    asked: &ProtocolCheck,
+    settings: &ProtocolCheck,
     target: &Target,
-) -> Result<Well, Failure> {
+) -> Result<Healthy, Failure> {
     let addresses = Some((socket.local_addr()?, socket.peer_addr()?));
-    let mut conversation = Conversation::new(asked, session(target, addresses, false)?);
-    socket.send(&conversation.first()).await?;
+    let mut dialog = Dialog::new(settings, session(target, addresses, false)?);
+    socket.send(&dialog.first()).await?;
     let mut buffer = [0; READ_BYTES];
     loop {
         let count = socket.recv(&mut buffer).await?;
-        match conversation.take(&buffer[..count])? {
-            Step::Well(well) => return Ok(well),
-            Step::Say(request, _) => drop(socket.send(&request).await?),
+        match dialog.take(&buffer[..count])? {
+            Step::Healthy(well) => return Ok(well),
+            Step::Send(request, _) => drop(socket.send(&request).await?),
             Step::More | Step::Secure(_) | Step::Stretch(_) => {}
         }
     }

@@ -12,14 +12,14 @@ const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// Shared by the checks of one server, until its configuration changes.
 #[derive(Clone, Debug, Default)]
-pub struct Memory(Arc<Mutex<Inner>>);
+pub struct CheckMemory(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
     /// The last SCRAM key. Deriving one takes milliseconds, and a server sends the same salt each time.
     key: Option<(Stretch, [u8; 32])>,
     redis: RedisHistory,
-    has_straggler: bool,
+    has_overrun: bool,
     backoff: Option<Backoff>,
 }
 
@@ -32,15 +32,15 @@ struct Backoff {
 }
 
 /// The permit of the one conversation that may outlast its check by long.
-pub(super) struct Straggler(Memory);
+pub(super) struct OverrunPermit(CheckMemory);
 
-impl Drop for Straggler {
+impl Drop for OverrunPermit {
     fn drop(&mut self) {
-        self.0.lock().has_straggler = false;
+        self.0.lock().has_overrun = false;
     }
 }
 
-impl Memory {
+impl CheckMemory {
     fn lock(&self) -> MutexGuard<'_, Inner> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -66,9 +66,9 @@ impl Memory {
         self.set_redis(RedisHistory::default());
     }
 
-    pub(super) fn straggler(&self) -> Option<Straggler> {
-        let is_taken = std::mem::replace(&mut self.lock().has_straggler, true);
-        (!is_taken).then(|| Straggler(self.clone()))
+    pub(super) fn overrun_permit(&self) -> Option<OverrunPermit> {
+        let is_taken = std::mem::replace(&mut self.lock().has_overrun, true);
+        (!is_taken).then(|| OverrunPermit(self.clone()))
     }
 
     /// Records a failed handshake. The next one waits for as long as they have been failing, so the waits double.

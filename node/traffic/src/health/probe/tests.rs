@@ -20,7 +20,7 @@ const SHORT: Duration = Duration::from_millis(200);
 
 fn target(address: SocketAddr, kind: CheckKind, limit: Duration) -> Target {
     let check = Check { timeout: limit, ..Check::new(kind) };
-    Target::new(address.into(), Ok(Start::At(HERE)), Arc::new(check))
+    Target::new(address.into(), Ok(SourceAddress::Fixed(HERE)), Arc::new(check))
 }
 
 fn http() -> CheckKind {
@@ -54,15 +54,15 @@ async fn serving(
     let answer = answer.into();
     let served = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let (mut heard, mut buffer) = (Vec::new(), [0; 4096]);
-        while !String::from_utf8_lossy(&heard).contains(until) {
+        let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
+        while !String::from_utf8_lossy(&received).contains(until) {
             let count = stream.read(&mut buffer).await.unwrap();
-            assert!(count > 0, "ended after {:?}", String::from_utf8_lossy(&heard));
-            heard.extend_from_slice(&buffer[..count]);
+            assert!(count > 0, "ended after {:?}", String::from_utf8_lossy(&received));
+            received.extend_from_slice(&buffer[..count]);
         }
         // The other side may be gone before all is written.
         let _ = stream.write_all(&answer).await;
-        (String::from_utf8_lossy(&heard).into_owned(), stream.read(&mut buffer).await)
+        (String::from_utf8_lossy(&received).into_owned(), stream.read(&mut buffer).await)
     });
     (address, served)
 }
@@ -111,9 +111,9 @@ async fn a_greeting_that_has_begun_is_awaited_beyond_the_timeout() {
     stream.write_all(b"220 mx\r\n").await.unwrap();
     let expected =
         format!("PROXY TCP4 {HERE} {HERE} {} {}\r\nEHLO [{HERE}]\r\n", peer.port(), address.port());
-    let mut heard = vec![0; expected.len()];
-    stream.read_exact(&mut heard).await.unwrap();
-    assert_eq!(String::from_utf8_lossy(&heard), expected);
+    let mut received = vec![0; expected.len()];
+    stream.read_exact(&mut received).await.unwrap();
+    assert_eq!(String::from_utf8_lossy(&received), expected);
     stream.write_all(b"250 mx\r\n").await.unwrap();
     assert!(matches!(checked.await.unwrap(), Outcome::Passed(_)));
 }
@@ -156,11 +156,11 @@ async fn a_server_that_is_asked_nothing_never_hears_of_it() {
     }
     // An earlier connection would be accepted first.
     let seen = TcpStream::connect(address).await.unwrap();
-    let mut heard = 0;
+    let mut received = 0;
     while listener.accept().await.unwrap().1 != seen.local_addr().unwrap() {
-        heard += 1;
+        received += 1;
     }
-    assert!(heard <= late, "{heard} of 300 checks were heard of");
+    assert!(received <= late, "{received} of 300 checks were heard of");
 }
 
 #[tokio::test]
@@ -176,7 +176,7 @@ async fn half_an_answer_is_none_whether_the_server_goes_or_stays() {
         }
     });
     let gone = failed(probe(&target(address, http(), PATIENCE)).await);
-    assert_eq!(gone, "the connection ended before the head of an answer was whole");
+    assert_eq!(gone, "the connection ended before the response headers were complete");
     let (address, _served) = serving("HTTP/1.1 200 OK\r\nContent-Le", "\r\n\r\n").await;
     assert_eq!(failed(probe(&target(address, http(), SHORT)).await), "no answer within 200ms");
 }
@@ -219,36 +219,36 @@ async fn a_conversation_goes_on_step_by_step_and_its_failure_names_the_step() {
         let served = tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             let mut stream = tokio::io::BufReader::new(stream);
-            let mut heard = String::new();
+            let mut received = String::new();
             for answer in answers {
                 let (first, rest) = answer.split_at(answer.len() / 2);
                 stream.write_all(first.as_bytes()).await.unwrap();
                 tokio::task::yield_now().await;
                 stream.write_all(rest.as_bytes()).await.unwrap();
-                if tokio::io::AsyncBufReadExt::read_line(&mut stream, &mut heard).await.unwrap() == 0 {
+                if tokio::io::AsyncBufReadExt::read_line(&mut stream, &mut received).await.unwrap() == 0 {
                     break;
                 }
             }
-            heard
+            received
         });
         (address, served)
     };
     let steps = vec![talk("EHLO a\r\n", "250 "), talk("QUIT\r\n", "221")];
-    let ask = async |address, limit| {
+    let run_check = async |address, limit| {
         let target = target(address, CheckKind::Tcp(talk("", "220")), limit);
         let check = Arc::new(Check { steps: steps.clone(), ..(*target.check).clone() });
         probe(&Target { check, ..target }).await
     };
     let (address, served) = serve(&["220 mx\r\n", "250-mx\r\n250 OK\r\n", "221 bye\r\n"]).await;
-    let outcome = ask(address, PATIENCE).await;
+    let outcome = run_check(address, PATIENCE).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     assert_eq!(served.await.unwrap(), "EHLO a\r\nQUIT\r\n");
     let (address, _served) = serve(&["220 mx\r\n", "250 OK\r\n"]).await;
-    assert_eq!(failed(ask(address, PATIENCE).await), "the connection ended without \"221\" in step 2");
+    assert_eq!(failed(run_check(address, PATIENCE).await), "the connection ended without \"221\" in step 2");
     let (address, _served) = serve(&["220 mx\r\n", "550 no\r\n"]).await;
-    assert_eq!(failed(ask(address, SHORT).await), "no \"250 \" in step 1 within 200ms");
+    assert_eq!(failed(run_check(address, SHORT).await), "no \"250 \" in step 1 within 200ms");
     let (address, _served) = serve(&["421 no\r\n"]).await;
-    assert_eq!(failed(ask(address, PATIENCE).await), "answered \"421\" instead of \"220\"");
+    assert_eq!(failed(run_check(address, PATIENCE).await), "answered \"421\" instead of \"220\"");
 }
 
 #[tokio::test]
@@ -263,11 +263,11 @@ async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() 
         stream.write_all(b"+OK\r\n").await.unwrap();
         let Outcome::Passed(took) = checked.await.unwrap() else { panic!("it has answered") };
         shortest = shortest.min(took);
-        let mut heard = [0; 6];
-        stream.read_exact(&mut heard).await.unwrap();
-        assert_eq!(&heard, b"QUIT\r\n");
+        let mut received = [0; 6];
+        stream.read_exact(&mut received).await.unwrap();
+        assert_eq!(&received, b"QUIT\r\n");
     }
-    assert!(shortest < GOODBYE, "{shortest:?}");
+    assert!(shortest < CLOSE_TIMEOUT, "{shortest:?}");
 }
 
 #[tokio::test]
@@ -278,9 +278,9 @@ async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same()
     assert_eq!(failed(outcome), "no answer within 200ms");
     let (mut stream, _) = listener.accept().await.unwrap();
     stream.write_all(b"+OK\r\n").await.unwrap();
-    let mut heard = [0; 6];
-    stream.read_exact(&mut heard).await.unwrap();
-    assert_eq!(&heard, b"QUIT\r\n");
+    let mut received = [0; 6];
+    stream.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"QUIT\r\n");
 }
 
 /// RabbitMQ writes a line about each client that says anything.
@@ -293,11 +293,11 @@ async fn a_broker_of_amqp_hears_nothing_and_has_to_hang_up() {
         let (listener, address) = listening().await;
         let served = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let heard = stream.read(&mut [0; 16]).await;
+            let received = stream.read(&mut [0; 16]).await;
             if resets {
                 SockRef::from(&stream).set_linger(Some(Duration::ZERO)).unwrap();
             }
-            heard
+            received
         });
         let outcome = probe(&asked(address, PATIENCE)).await;
         assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
@@ -320,8 +320,8 @@ async fn a_server_that_wants_to_know_its_clients_is_told_that_none_comes_with_th
         let (address, served) = serving(answer, until).await;
         let outcome = probe(&Target { proxy_protocol: true, ..target(address, kind, PATIENCE) }).await;
         assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
-        let heard = served.await.unwrap().0;
-        assert!(heard.strip_prefix(HEADER).is_some_and(|after| after.starts_with(asked)), "{heard:?}");
+        let received = served.await.unwrap().0;
+        assert!(received.strip_prefix(HEADER).is_some_and(|after| after.starts_with(asked)), "{received:?}");
     }
 }
 
@@ -329,7 +329,7 @@ async fn a_server_that_wants_to_know_its_clients_is_told_that_none_comes_with_th
 async fn a_datagram_must_be_answered_as_expected() {
     let server = UdpSocket::bind((HERE, 0)).await.unwrap();
     let address = server.local_addr().unwrap();
-    let ask = |expect| target(address, CheckKind::Udp(talk("ping", expect)), PATIENCE);
+    let run_check = |expect| target(address, CheckKind::Udp(talk("ping", expect)), PATIENCE);
     let echo = tokio::spawn(async move {
         let mut buffer = [0; 100];
         for _ in 0..3 {
@@ -338,11 +338,11 @@ async fn a_datagram_must_be_answered_as_expected() {
             server.send_to(b"pong!", peer).await.unwrap();
         }
     });
-    assert!(matches!(probe(&ask("pong")).await, Outcome::Passed(_)));
-    assert!(matches!(probe(&ask("")).await, Outcome::Passed(_)), "any answer");
-    assert_eq!(failed(probe(&ask("ok")).await), "answered \"po\" instead of \"ok\"");
+    assert!(matches!(probe(&run_check("pong")).await, Outcome::Passed(_)));
+    assert!(matches!(probe(&run_check("")).await, Outcome::Passed(_)), "any answer");
+    assert_eq!(failed(probe(&run_check("ok")).await), "answered \"po\" instead of \"ok\"");
     echo.await.unwrap();
-    assert_eq!(failed(probe(&ask("pong")).await), "connection refused", "the kernel says so by ICMP");
+    assert_eq!(failed(probe(&run_check("pong")).await), "connection refused", "the kernel says so by ICMP");
     let silent = UdpSocket::bind((HERE, 0)).await.unwrap();
     let address = silent.local_addr().unwrap();
     let outcome = probe(&target(address, CheckKind::Udp(talk("ping", "")), SHORT)).await;
@@ -352,9 +352,9 @@ async fn a_datagram_must_be_answered_as_expected() {
 #[tokio::test]
 async fn what_this_node_cannot_do_is_not_the_servers_fault() {
     let (_listener, address) = listening().await;
-    let foreign = Ok(Start::At(IpAddr::from([192, 0, 2, 1])));
+    let foreign = Ok(SourceAddress::Fixed(IpAddr::from([192, 0, 2, 1])));
     let asked = Target { start: foreign, ..target(address, http(), PATIENCE) };
-    assert!(matches!(probe(&asked).await, Outcome::NotAsked(_)));
+    assert!(matches!(probe(&asked).await, Outcome::Skipped(_)));
     let nowhere = Target { start: Err("no source address".into()), ..target(address, http(), PATIENCE) };
     assert_eq!(failed(probe(&nowhere).await), "no source address");
 }
@@ -387,26 +387,26 @@ async fn tls_server(pki: &Pki) -> SocketAddr {
 async fn over_tls_the_certificate_must_be_the_one_that_connections_want() {
     let (pki, stranger) = (Pki::new(), Pki::new());
     let address = tls_server(&pki).await;
-    let ask = |kind, name: &str, authorities: &Pki| {
+    let run_check = |kind, name: &str, authorities: &Pki| {
         let (name, authorities) = (Some(name.to_owned()), Some(authorities.path("root.pem")));
         let context = ClientContext::new(&TlsConnect { name, authorities, ..TlsConnect::default() }).unwrap();
         Target { tls: Some(Ok(context)), ..target(address, kind, PATIENCE) }
     };
-    let good = ask(http(), "server.test", &pki);
+    let good = run_check(http(), "server.test", &pki);
     assert_eq!(http::authority(&good), "server.test");
     let outcome = probe(&good).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
-    let handshake = probe(&ask(CheckKind::Tls(SendExpect::default()), "server.test", &pki)).await;
+    let handshake = probe(&run_check(CheckKind::Tls(SendExpect::default()), "server.test", &pki)).await;
     assert!(matches!(handshake, Outcome::Passed(_)), "{handshake:?}");
-    let unknown = failed(probe(&ask(http(), "server.test", &stranger)).await);
+    let unknown = failed(probe(&run_check(http(), "server.test", &stranger)).await);
     assert!(unknown.starts_with("TLS: the peer's certificate: "), "{unknown}");
-    let misnamed = failed(probe(&ask(http(), "other.test", &pki)).await);
+    let misnamed = failed(probe(&run_check(http(), "other.test", &pki)).await);
     assert!(misnamed.to_lowercase().contains("hostname mismatch"), "{misnamed}");
     let (plain, _served) = serving("not TLS at all\r\n", "").await;
-    let plain = Target { address: plain.into(), ..ask(http(), "server.test", &pki) };
+    let plain = Target { address: plain.into(), ..run_check(http(), "server.test", &pki) };
     assert!(failed(probe(&plain).await).starts_with("TLS: the peer does not speak TLS"));
     let (_silent, address) = listening().await;
-    let silent = ask(http(), "server.test", &pki);
+    let silent = run_check(http(), "server.test", &pki);
     let check = Arc::new(Check { timeout: SHORT, ..(*silent.check).clone() });
     let silent = Target { address: address.into(), check, ..silent };
     assert_eq!(failed(probe(&silent).await), "no TLS handshake within 200ms");

@@ -1,11 +1,11 @@
-//! The standard question for the health of a server of gRPC (`grpc.health.v1.Health/Check`), and its answers. HTTP/2 below it
+//! The standard question for the health of a server of gRPC (`grpc.health.v1.Health/Check`), and its responses. HTTP/2 below it
 //! is a library's ([`probe`](crate::health::probe)).
 
-use super::{Unwell, quoted};
+use super::{Unhealthy, quoted};
 
-/// Where it is asked.
+/// The path of the standard health service.
 pub(in crate::health) const PATH: &str = "/grpc.health.v1.Health/Check";
-/// The field `service` of the question, and the field `status` of the answer (protocol buffers).
+/// The field `service` of the question, and the field `status` of the response (protocol buffers).
 const SERVICE: u8 = 0x0a;
 const STATUS: u8 = 0x08;
 /// Codes of gRPC.
@@ -15,7 +15,7 @@ const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
 /// The question, after a mark (not compressed) and its length. The name of a service has at most 255 bytes.
-pub(in crate::health) fn question(service: Option<&str>) -> Vec<u8> {
+pub(in crate::health) fn request(service: Option<&str>) -> Vec<u8> {
     let name = service.unwrap_or_default().as_bytes();
     let mut message = Vec::new();
     if !name.is_empty() {
@@ -33,33 +33,41 @@ pub(in crate::health) fn question(service: Option<&str>) -> Vec<u8> {
     [&[0], length.as_slice(), &message].concat()
 }
 
-/// What the answer says: the code and the words of gRPC, and the message.
-pub(in crate::health) fn answered(
+/// Judges a response by its gRPC status code, status message and body.
+pub(in crate::health) fn on_response(
     service: Option<&str>,
     code: Option<&str>,
-    words: &[u8],
+    status_message: &[u8],
     message: &[u8],
-) -> Result<(), Unwell> {
-    let failed = |why: String| Err(Unwell::Failed(why));
+) -> Result<(), Unhealthy> {
+    let failed = |why: String| Err(Unhealthy::Failed(why));
     match code {
         Some("0") => {}
         Some(NOT_FOUND) => {
             return failed(format!("does not know the service \"{}\"", service.unwrap_or_default()));
         }
         Some(UNIMPLEMENTED) => return failed("does not have the standard health service".to_owned()),
-        Some(RESOURCE_EXHAUSTED) => return Err(Unwell::Full(format!("is exhausted: {}", quoted(words)))),
-        Some(UNAVAILABLE) => return Err(Unwell::NotReady(format!("is unavailable: {}", quoted(words)))),
+        Some(RESOURCE_EXHAUSTED) => {
+            return Err(Unhealthy::Full(format!("has run out of resources: {}", quoted(status_message))));
+        }
+        Some(UNAVAILABLE) => {
+            return Err(Unhealthy::NotReady(format!("is unavailable: {}", quoted(status_message))));
+        }
         Some(code) => {
-            return failed(format!("answers with code {}: {}", quoted(code.as_bytes()), quoted(words)));
+            return failed(format!(
+                "answers with code {}: {}",
+                quoted(code.as_bytes()),
+                quoted(status_message)
+            ));
         }
         None => return failed("answers HTTP/2, but not gRPC".to_owned()),
     }
     match message.get(5..) {
         Some([STATUS, 1, ..]) => Ok(()),
-        Some([STATUS, 2, ..]) => Err(Unwell::NotReady("says NOT_SERVING".to_owned())),
+        Some([STATUS, 2, ..]) => Err(Unhealthy::NotReady("says NOT_SERVING".to_owned())),
         Some([STATUS, 3, ..]) => failed("says SERVICE_UNKNOWN".to_owned()),
         Some([] | [STATUS, 0, ..]) => failed("says UNKNOWN".to_owned()),
-        _ => failed("answers something that is no health".to_owned()),
+        _ => failed("the response is not a health status".to_owned()),
     }
 }
 
@@ -69,20 +77,22 @@ mod tests {
 
     #[test]
     fn a_question_has_its_length_and_the_name_of_the_service() {
-        assert_eq!(question(None), [0, 0, 0, 0, 0]);
-        assert_eq!(question(Some("shop")), *b"\0\0\0\0\x06\x0a\x04shop");
-        assert_eq!(question(Some(&"x".repeat(200)))[..8], [0, 0, 0, 0, 203, 0x0a, 200, 1]);
+        assert_eq!(request(None), [0, 0, 0, 0, 0]);
+        assert_eq!(request(Some("shop")), *b"\0\0\0\0\x06\x0a\x04shop");
+        assert_eq!(request(Some(&"x".repeat(200)))[..8], [0, 0, 0, 0, 203, 0x0a, 200, 1]);
     }
 
     #[test]
     fn only_serving_is_well_and_not_serving_counts_at_once() {
-        let status = |status: u8| answered(None, Some("0"), b"", &[0, 0, 0, 0, 2, STATUS, status]);
+        let status = |status: u8| on_response(None, Some("0"), b"", &[0, 0, 0, 0, 2, STATUS, status]);
         assert_eq!(status(1), Ok(()));
-        assert_eq!(status(2), Err(Unwell::NotReady("says NOT_SERVING".into())));
-        assert!([0, 3, 4].into_iter().all(|other| matches!(status(other), Err(Unwell::Failed(_)))));
-        assert!(answered(None, Some("0"), b"", &[0, 0, 0, 0, 0]).is_err(), "the default is UNKNOWN");
-        assert!(answered(None, Some("0"), b"", b"").is_err() && answered(None, None, b"", b"").is_err());
-        let unknown = answered(Some("shop"), Some("5"), b"", b"");
-        assert_eq!(unknown, Err(Unwell::Failed("does not know the service \"shop\"".into())));
+        assert_eq!(status(2), Err(Unhealthy::NotReady("says NOT_SERVING".into())));
+        assert!([0, 3, 4].into_iter().all(|other| matches!(status(other), Err(Unhealthy::Failed(_)))));
+        assert!(on_response(None, Some("0"), b"", &[0, 0, 0, 0, 0]).is_err(), "the default is UNKNOWN");
+        assert!(
+            on_response(None, Some("0"), b"", b"").is_err() && on_response(None, None, b"", b"").is_err()
+        );
+        let unknown = on_response(Some("shop"), Some("5"), b"", b"");
+        assert_eq!(unknown, Err(Unhealthy::Failed("does not know the service \"shop\"".into())));
     }
 }

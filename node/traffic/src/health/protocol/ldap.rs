@@ -1,8 +1,8 @@
-//! LDAP (RFC 4511): a bind, anonymous or as somebody, then an unbind.
+//! LDAP (RFC 4511): an anonymous or simple bind, then an unbind.
 
 use cygnet_config::model::ProtocolCheck;
 
-use super::{Next, PASSED, Session, Step, Unwell, not_this};
+use super::{Next, PASSED, Session, Step, Unhealthy, wrong_protocol};
 
 /// Message 2, an unbind.
 pub(super) const GOODBYE: &[u8] = &[0x30, 5, 2, 1, 2, 0x42, 0];
@@ -24,8 +24,8 @@ fn tagged(tag: u8, contents: &[u8]) -> Vec<u8> {
 }
 
 /// Message 1, a bind of version 3.
-pub(super) fn bind(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
-    let name = asked.user.as_deref().unwrap_or_default();
+pub(super) fn bind(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
+    let name = settings.user.as_deref().unwrap_or_default();
     let password = session.password.as_ref().map_or(&[][..], |password| password.as_bytes());
     let who = [tagged(OCTETS, name.as_bytes()), tagged(SIMPLE, password)].concat();
     let bind = tagged(BIND_REQUEST, &[&[INTEGER, 1, 3], who.as_slice()].concat());
@@ -46,11 +46,11 @@ fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     Some((tag, contents, rest))
 }
 
-pub(super) fn answered(session: &Session, answer: &[u8]) -> Next {
-    if answer.first().is_some_and(|tag| *tag != SEQUENCE) {
-        return Err(not_this("LDAP", answer));
+pub(super) fn on_response(session: &Session, response: &[u8]) -> Next {
+    if response.first().is_some_and(|tag| *tag != SEQUENCE) {
+        return Err(wrong_protocol("LDAP", response));
     }
-    let Some((_, message, _)) = element(answer) else { return Ok(Step::More) };
+    let Some((_, message, _)) = element(response) else { return Ok(Step::More) };
     let code = || {
         let (_, _, operation) = element(message).filter(|(tag, ..)| *tag == INTEGER)?;
         let (_, result, _) = element(operation).filter(|(tag, ..)| *tag == BIND_RESPONSE)?;
@@ -58,13 +58,13 @@ pub(super) fn answered(session: &Session, answer: &[u8]) -> Next {
         code.last().copied()
     };
     match code() {
-        None => Err(not_this("LDAP", answer)),
-        Some(51) => Err(Unwell::Full("is busy (result 51)".to_owned())),
-        Some(52) => Err(Unwell::NotReady("is unavailable (result 52)".to_owned())),
-        Some(80) => Err(Unwell::Failed("failed (result 80)".to_owned())),
+        None => Err(wrong_protocol("LDAP", response)),
+        Some(51) => Err(Unhealthy::Full("is busy (result 51)".to_owned())),
+        Some(52) => Err(Unhealthy::NotReady("is unavailable (result 52)".to_owned())),
+        Some(80) => Err(Unhealthy::Failed("failed (result 80)".to_owned())),
         Some(code) if code != 0 && session.password.is_some() => {
             let why = if code == 49 { "wrong name or password, " } else { "" };
-            Err(Unwell::Failed(format!("refuses the login ({why}result {code})")))
+            Err(Unhealthy::Failed(format!("refuses the login ({why}result {code})")))
         }
         // Many servers refuse anonymous clients, and serve others.
         Some(_) => PASSED,

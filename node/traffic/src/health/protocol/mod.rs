@@ -1,5 +1,5 @@
-//! Checks that speak the protocol of a known server: what is asked, what the answers mean, and a goodbye, after
-//! which a server has nothing to complain about in its log.
+//! Checks that speak a server's own protocol: the requests, the meaning of the responses, and an orderly
+//! logout that leaves no error in the server's log.
 //!
 //! Bytes come in, bytes go out: [`probe`](super::probe) moves them, in a stream or as datagrams.
 
@@ -29,7 +29,7 @@ pub(super) use self::scram::Stretch;
 use super::password::Password;
 
 /// The longest response that is read, bytes: a greeting or a short result is far below it.
-const ANSWER_MAX: usize = 16 * 1024;
+const RESPONSE_MAX: usize = 16 * 1024;
 /// The longest text of a server in a reason, characters. Databases name host, user and database in one message.
 const QUOTE_MAX: usize = 200;
 
@@ -39,28 +39,28 @@ pub(super) enum Step {
     /// The response is not complete yet.
     More,
     /// Send this request; its response belongs to this stage.
-    Say(Vec<u8>, Stage),
-    /// Send this, make a TLS handshake, and go on with [`Conversation::secured`].
+    Send(Vec<u8>, Stage),
+    /// Send this, make a TLS handshake, and go on with [`Dialog::secured`].
     Secure(Vec<u8>),
-    /// Make a key of the password, and give it to [`Conversation::stretched`].
+    /// Make a key of the password, and give it to [`Dialog::stretched`].
     Stretch(Stretch),
     /// The check has passed.
-    Well(Well),
+    Healthy(Healthy),
 }
 
 /// How a server has passed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Well {
+pub(super) enum Healthy {
     Serving,
-    /// As one of several writers by design.
+    /// The server is one of several writers by design.
     MultiPrimary,
 }
 
-const PASSED: Next = Ok(Step::Well(Well::Serving));
+const PASSED: Next = Ok(Step::Healthy(Healthy::Serving));
 
 /// Why a server has not passed. Each variant is the [`Outcome`](super::Outcome) of the same name.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Unwell {
+pub(super) enum Unhealthy {
     Failed(String),
     NotReady(String),
     Starting(String),
@@ -68,7 +68,7 @@ pub(super) enum Unwell {
     OtherRole(String),
 }
 
-impl Unwell {
+impl Unhealthy {
     fn reason_mut(&mut self) -> &mut String {
         let (Self::Failed(reason)
         | Self::NotReady(reason)
@@ -88,7 +88,7 @@ pub(super) enum Stage {
     /// The result of the login.
     Login,
     /// The result of a plain request, which shows that the server serves.
-    Question,
+    Query,
     /// The server's role.
     Role,
     /// The server's settings for replication.
@@ -116,30 +116,30 @@ pub(super) struct Session {
 
 /// One conversation with one server.
 #[derive(Debug)]
-pub(super) struct Conversation<'c> {
-    asked: &'c ProtocolCheck,
+pub(super) struct Dialog<'c> {
+    settings: &'c ProtocolCheck,
     session: Session,
     stage: Stage,
     received: Vec<u8>,
 }
 
-type Next = Result<Step, Unwell>;
+type Next = Result<Step, Unhealthy>;
 
-impl<'c> Conversation<'c> {
-    pub(super) fn new(asked: &'c ProtocolCheck, session: Session) -> Self {
-        Self { asked, session, stage: Stage::First, received: Vec::new() }
+impl<'c> Dialog<'c> {
+    pub(super) fn new(settings: &'c ProtocolCheck, session: Session) -> Self {
+        Self { settings, session, stage: Stage::First, received: Vec::new() }
     }
 
     /// The first request; empty if the server speaks first.
     pub(super) fn first(&self) -> Vec<u8> {
-        match self.asked.protocol {
-            ServerProtocol::PostgreSql => postgresql::first(self.asked, &self.session),
-            ServerProtocol::Redis => redis::first(self.asked, &self.session),
-            ServerProtocol::Ldap => ldap::bind(self.asked, &self.session),
-            ServerProtocol::Dns => dns::first(self.asked, &self.session),
-            ServerProtocol::Sip => sip::options(self.asked, &self.session),
+        match self.settings.protocol {
+            ServerProtocol::PostgreSql => postgresql::first(self.settings, &self.session),
+            ServerProtocol::Redis => redis::first(self.settings, &self.session),
+            ServerProtocol::Ldap => ldap::bind(self.settings, &self.session),
+            ServerProtocol::Dns => dns::first(self.settings, &self.session),
+            ServerProtocol::Sip => sip::options(self.settings, &self.session),
             ServerProtocol::Mqtt => mqtt::connect(&self.session),
-            ServerProtocol::Radius => radius::question(&self.session),
+            ServerProtocol::Radius => radius::request(&self.session),
             ServerProtocol::MySql
             | ServerProtocol::Smtp
             | ServerProtocol::Imap
@@ -154,57 +154,57 @@ impl<'c> Conversation<'c> {
     /// The server has not passed.
     pub(super) fn take(&mut self, bytes: &[u8]) -> Next {
         self.received.extend_from_slice(bytes);
-        let (asked, session, stage) = (self.asked, &mut self.session, self.stage);
-        let answer = self.received.as_slice();
-        let next = match asked.protocol {
-            ServerProtocol::MySql => mysql::answered(asked, session, stage, answer),
-            ServerProtocol::PostgreSql => postgresql::answered(asked, session, stage, answer),
-            ServerProtocol::Redis => redis::answered(asked.role, session, stage, answer),
-            ServerProtocol::Ldap => ldap::answered(session, answer),
-            ServerProtocol::Smtp => mail::smtp(asked, session, stage, answer),
-            ServerProtocol::Imap => mail::imap(answer),
-            ServerProtocol::Pop3 => mail::pop3(answer),
-            ServerProtocol::Dns => dns::answered(asked, session, stage, answer),
-            ServerProtocol::Sip => sip::answered(answer),
-            ServerProtocol::Mqtt => mqtt::answered(answer),
-            ServerProtocol::Radius => radius::answered(session, answer),
-            // A broker waits for its client's first word, and the check has none.
-            ServerProtocol::Amqp => Err(not_this("AMQP", answer)),
+        let (settings, session, stage) = (self.settings, &mut self.session, self.stage);
+        let response = self.received.as_slice();
+        let next = match settings.protocol {
+            ServerProtocol::MySql => mysql::on_response(settings, session, stage, response),
+            ServerProtocol::PostgreSql => postgresql::on_response(settings, session, stage, response),
+            ServerProtocol::Redis => redis::on_response(settings.role, session, stage, response),
+            ServerProtocol::Ldap => ldap::on_response(session, response),
+            ServerProtocol::Smtp => mail::smtp(settings, session, stage, response),
+            ServerProtocol::Imap => mail::imap(response),
+            ServerProtocol::Pop3 => mail::pop3(response),
+            ServerProtocol::Dns => dns::on_response(settings, session, stage, response),
+            ServerProtocol::Sip => sip::on_response(response),
+            ServerProtocol::Mqtt => mqtt::on_response(response),
+            ServerProtocol::Radius => radius::on_response(session, response),
+            // An AMQP broker waits for the client to send first, and the check sends nothing.
+            ServerProtocol::Amqp => Err(wrong_protocol("AMQP", response)),
         };
-        let step = next.map_err(|unwell| self.without_password(unwell))?;
+        let step = next.map_err(|unhealthy| self.without_password(unhealthy))?;
         match &step {
-            Step::More if self.received.len() > ANSWER_MAX => {
-                return Err(Unwell::Failed(format!("answered more than {ANSWER_MAX} bytes")));
+            Step::More if self.received.len() > RESPONSE_MAX => {
+                return Err(Unhealthy::Failed(format!("the response is longer than {RESPONSE_MAX} bytes")));
             }
-            Step::Say(_, stage) => {
+            Step::Send(_, stage) => {
                 self.stage = *stage;
                 self.received.clear();
             }
             // Bytes from before a handshake are not authenticated.
             Step::Secure(_) | Step::Stretch(_) => self.received.clear(),
-            Step::More | Step::Well(_) => {}
+            Step::More | Step::Healthy(_) => {}
         }
         Ok(step)
     }
 
     /// Reasons quote the response, and a server may echo the password.
-    fn without_password(&self, mut unwell: Unwell) -> Unwell {
+    fn without_password(&self, mut unhealthy: Unhealthy) -> Unhealthy {
         let is_echo = self.session.password.as_ref().is_some_and(|password| password.is_in(&self.received));
-        if is_echo && !matches!(unwell, Unwell::OtherRole(_)) {
-            "answers with the password, and is not quoted".clone_into(unwell.reason_mut());
+        if is_echo && !matches!(unhealthy, Unhealthy::OtherRole(_)) {
+            "the response contains the password, and is not shown".clone_into(unhealthy.reason_mut());
         }
-        unwell
+        unhealthy
     }
 
     /// Returns the first request after the handshake of [`Step::Secure`]. `distrust`: why the certificate was not accepted; only
     /// MySQL goes on then.
     pub(super) fn secured(&mut self, distrust: Option<String>) -> Vec<u8> {
         (self.session.wants_tls, self.session.is_private) = (false, true);
-        if self.asked.protocol != ServerProtocol::MySql {
+        if self.settings.protocol != ServerProtocol::MySql {
             return self.first();
         }
         self.stage = Stage::Login;
-        mysql::secured(self.asked, &mut self.session, distrust)
+        mysql::secured(self.settings, &mut self.session, distrust)
     }
 
     /// Takes the key of [`Step::Stretch`], and returns the next request.
@@ -218,26 +218,26 @@ impl<'c> Conversation<'c> {
     /// Judges a server that has closed the connection in the middle of the conversation.
     ///
     /// # Errors
-    /// It has not passed, which is the rule.
+    /// The check has failed, which is the usual result of a close.
     pub(super) fn closed(&mut self) -> Next {
-        match (self.asked.protocol, self.asked.role, self.stage) {
+        match (self.settings.protocol, self.settings.role, self.stage) {
             (ServerProtocol::Redis, Role::Any, Stage::Role) => redis::lacks_role(&mut self.session),
-            _ => Err(Unwell::Failed("the connection ended before its answer was whole".to_owned())),
+            _ => Err(Unhealthy::Failed("the connection ended before the response was complete".to_owned())),
         }
     }
 
     /// Whether a mail server has sent a part of its greeting, and makes the client wait for the rest.
     pub(super) fn is_in_greet_pause(&self) -> bool {
-        self.asked.protocol == ServerProtocol::Smtp
+        self.settings.protocol == ServerProtocol::Smtp
             && self.stage == Stage::First
             && self.received.starts_with(b"220-")
     }
 
     /// The bytes that end the session at this point, whatever the verdict.
     pub(super) fn goodbye(&self) -> &'static [u8] {
-        match self.asked.protocol {
+        match self.settings.protocol {
             ServerProtocol::MySql if self.session.mysql.is_logged_in => mysql::GOODBYE,
-            ServerProtocol::PostgreSql if self.stage == Stage::Question => postgresql::GOODBYE,
+            ServerProtocol::PostgreSql if self.stage == Stage::Query => postgresql::GOODBYE,
             ServerProtocol::Redis | ServerProtocol::Smtp | ServerProtocol::Pop3 => b"QUIT\r\n",
             ServerProtocol::Imap => b"a LOGOUT\r\n",
             ServerProtocol::Ldap => ldap::GOODBYE,
@@ -252,8 +252,8 @@ impl<'c> Conversation<'c> {
 }
 
 /// The library could not do its part of a login.
-fn unable(error: &ErrorStack) -> Unwell {
-    Unwell::Failed(format!("the login cannot be made here: {error}"))
+fn library_failure(error: &ErrorStack) -> Unhealthy {
+    Unhealthy::Failed(format!("this node cannot compute the login: {error}"))
 }
 
 /// Foreign bytes for a reason. Only characters that a terminal would not print as they are get an escape.
@@ -273,24 +273,24 @@ pub(super) fn printable(bytes: &[u8]) -> String {
 }
 
 /// The first line of a response, for a reason.
-fn quoted(answer: &[u8]) -> String {
-    printable(answer.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default())
+fn quoted(response: &[u8]) -> String {
+    printable(response.split(|byte| matches!(byte, b'\r' | b'\n')).next().unwrap_or_default())
 }
 
-fn not_this(protocol: &str, answer: &[u8]) -> Unwell {
+fn wrong_protocol(protocol: &str, response: &[u8]) -> Unhealthy {
     /// Enough to recognize another protocol, bytes.
     const SAMPLE: usize = 64;
-    Unwell::Failed(format!(
+    Unhealthy::Failed(format!(
         "answered \"{}\", which is not {protocol}",
-        quoted(&answer[..answer.len().min(SAMPLE)])
+        quoted(&response[..response.len().min(SAMPLE)])
     ))
 }
 
 /// Compares the role that a server has with the one that is wanted.
-fn require_role(wanted: Role, is_primary: bool) -> Result<(), Unwell> {
+fn require_role(wanted: Role, is_primary: bool) -> Result<(), Unhealthy> {
     match (wanted, is_primary) {
         (Role::Any, _) | (Role::Primary, true) | (Role::Replica, false) => Ok(()),
-        (Role::Primary, false) => Err(Unwell::OtherRole("it is a replica".to_owned())),
-        (Role::Replica, true) => Err(Unwell::OtherRole("it is the primary".to_owned())),
+        (Role::Primary, false) => Err(Unhealthy::OtherRole("it is a replica".to_owned())),
+        (Role::Replica, true) => Err(Unhealthy::OtherRole("it is the primary".to_owned())),
     }
 }

@@ -1,6 +1,6 @@
 //! MQTT 3.1.1 (<https://docs.oasis-open.org/mqtt/mqtt/v3.1.1/mqtt-v3.1.1.html>).
 
-use super::{Next, PASSED, Session, Step, Unwell, not_this};
+use super::{Next, PASSED, Session, Step, Unhealthy, wrong_protocol};
 
 /// DISCONNECT.
 const GOODBYE: [u8; 2] = [0xe0, 0];
@@ -18,17 +18,17 @@ pub(super) fn connect(session: &Session) -> Vec<u8> {
 }
 
 /// CONNACK has its length, flags, and a code. A broker of MQTT 5 alone refuses the version in its own, longer format.
-pub(super) fn answered(answer: &[u8]) -> Next {
-    match answer {
-        [CONNACK, 2, _, 3, ..] => Err(Unwell::NotReady("is unavailable (code 3)".to_owned())),
+pub(super) fn on_response(response: &[u8]) -> Next {
+    match response {
+        [CONNACK, 2, _, 3, ..] => Err(Unhealthy::NotReady("is unavailable (code 3)".to_owned())),
         // A broker that wants a password or another version serves the clients that have them.
         [CONNACK, 2, _, _, ..] | [CONNACK, _, 0, 0x84, ..] => PASSED,
         [] | [CONNACK] | [CONNACK, _] | [CONNACK, _, _] => Ok(Step::More),
-        other => Err(not_this("MQTT", other)),
+        other => Err(wrong_protocol("MQTT", other)),
     }
 }
 
-/// After a refusal the broker closes the connection itself.
-pub(super) fn goodbye(answer: &[u8]) -> &'static [u8] {
-    if matches!(answer, [CONNACK, 2, _, 0, ..]) { &GOODBYE } else { &[] }
+/// The DISCONNECT packet, or nothing after a refusal: the broker then closes the connection itself.
+pub(super) fn goodbye(response: &[u8]) -> &'static [u8] {
+    if matches!(response, [CONNACK, 2, _, 0, ..]) { &GOODBYE } else { &[] }
 }

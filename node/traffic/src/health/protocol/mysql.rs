@@ -14,7 +14,10 @@ use openssl::error::ErrorStack;
 use openssl::rsa::{Padding, Rsa};
 use openssl::sha::{sha1, sha256};
 
-use super::{Next, PASSED, Session, Stage, Step, Unwell, Well, not_this, quoted, require_role, unable};
+use super::{
+    Healthy, Next, PASSED, Session, Stage, Step, Unhealthy, library_failure, quoted, require_role,
+    wrong_protocol,
+};
 
 /// CLIENT_LONG_PASSWORD, _PROTOCOL_41, _SECURE_CONNECTION, _PLUGIN_AUTH.
 const CAPABILITIES: u32 = 0x1 | 0x200 | 0x8000 | 0x8_0000;
@@ -56,7 +59,7 @@ pub(in crate::health) struct State {
     is_writable: bool,
 }
 
-/// Fails the check, and keeps the password from the rest of the login.
+/// Fails the check, and completes the login without the password.
 fn give_up(session: &mut Session, reason: String) {
     session.password = None;
     session.mysql.failure.get_or_insert(reason);
@@ -75,34 +78,39 @@ fn packed(number: u8, contents: &[u8]) -> Vec<u8> {
 }
 
 fn query(sql: &str, stage: Stage) -> Next {
-    Ok(Step::Say(packed(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
+    Ok(Step::Send(packed(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
 }
 
-pub(super) fn answered(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
-    // Of another protocol the first letters would be a length that is never reached.
-    if answer.get(2).is_some_and(|high| *high != 0) {
-        return Err(not_this("MySQL", answer));
+pub(super) fn on_response(
+    settings: &ProtocolCheck,
+    session: &mut Session,
+    stage: Stage,
+    response: &[u8],
+) -> Next {
+    // The first bytes of another protocol would be read as a length that is never reached.
+    if response.get(2).is_some_and(|high| *high != 0) {
+        return Err(wrong_protocol("MySQL", response));
     }
     if !matches!(stage, Stage::First | Stage::Login) {
-        return result(asked, &mut session.mysql, stage, answer);
+        return result(settings, &mut session.mysql, stage, response);
     }
-    let next = log_in(asked, session, stage, answer);
+    let next = log_in(settings, session, stage, response);
     match &session.mysql.failure {
-        Some(reason) if next.is_err() || session.mysql.is_logged_in => Err(Unwell::Failed(reason.clone())),
+        Some(reason) if next.is_err() || session.mysql.is_logged_in => Err(Unhealthy::Failed(reason.clone())),
         _ => next,
     }
 }
 
-fn log_in(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
-    let Some((number, contents, rest)) = packet(answer) else { return Ok(Step::More) };
-    let say = |contents: &[u8]| Ok(Step::Say(packed(number.wrapping_add(1), contents), Stage::Login));
+fn log_in(settings: &ProtocolCheck, session: &mut Session, stage: Stage, response: &[u8]) -> Next {
+    let Some((number, contents, rest)) = packet(response) else { return Ok(Step::More) };
+    let say = |contents: &[u8]| Ok(Step::Send(packed(number.wrapping_add(1), contents), Stage::Login));
     match (stage, contents) {
         (_, [0xff, error @ ..]) => Err(refused(error)),
         (Stage::First, [10, greeting @ ..]) => {
             read_greeting(session, greeting);
             match session.wants_tls {
                 true => Ok(Step::Secure(packed(1, &capabilities(true)))),
-                false => say(&handshake_response(asked, session, false)),
+                false => say(&handshake_response(settings, session, false)),
             }
         }
         (Stage::Login, [0, ..]) => {
@@ -116,13 +124,13 @@ fn log_in(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[
             session.mysql.challenge = challenge.iter().copied().take(CHALLENGE).collect();
             say(&proof(plugin, session))
         }
-        // The account is known to the cache of that plugin; the real answer follows.
-        (Stage::Login, [1, 3]) => log_in(asked, session, stage, rest),
-        // It is not: the server wants the password itself.
+        // Fast authentication from the plugin's cache has succeeded; the OK packet follows.
+        (Stage::Login, [1, 3]) => log_in(settings, session, stage, rest),
+        // The account is not in the cache, so the server needs the password itself.
         (Stage::Login, [1, 4]) if session.is_private => say(&with_end(session)),
         (Stage::Login, [1, 4]) => say(&[2]),
-        (Stage::Login, [1, key @ ..]) => say(&sealed(session, key).map_err(|error| unable(&error))?),
-        (_, other) => Err(not_this("MySQL", other)),
+        (Stage::Login, [1, key @ ..]) => say(&sealed(session, key).map_err(|error| library_failure(&error))?),
+        (_, other) => Err(wrong_protocol("MySQL", other)),
     }
 }
 
@@ -148,11 +156,11 @@ fn capabilities(with_tls: bool) -> Vec<u8> {
     [flags.to_le_bytes().as_slice(), &0x0100_0000_u32.to_le_bytes(), &[UTF8], &[0; 23]].concat()
 }
 
-fn handshake_response(asked: &ProtocolCheck, session: &mut Session, with_tls: bool) -> Vec<u8> {
+fn handshake_response(settings: &ProtocolCheck, session: &mut Session, with_tls: bool) -> Vec<u8> {
     let plugin = session.mysql.plugin.clone();
     let proof = if session.password.is_some() { proof(&plugin, session) } else { Vec::new() };
     let mut packet = capabilities(with_tls);
-    packet.extend(asked.user.as_deref().unwrap_or_default().bytes().chain([0]));
+    packet.extend(settings.user.as_deref().unwrap_or_default().bytes().chain([0]));
     packet.push(u8::try_from(proof.len()).unwrap_or_default());
     packet.extend(proof);
     packet.extend(plugin.into_iter().chain([0]));
@@ -160,11 +168,11 @@ fn handshake_response(asked: &ProtocolCheck, session: &mut Session, with_tls: bo
 }
 
 /// The login after the TLS handshake. `distrust`: why the server's certificate was not accepted.
-pub(super) fn secured(asked: &ProtocolCheck, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
+pub(super) fn secured(settings: &ProtocolCheck, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
     if let Some(reason) = distrust {
         give_up(session, reason);
     }
-    packed(2, &handshake_response(asked, session, true))
+    packed(2, &handshake_response(settings, session, true))
 }
 
 /// Proves that the client knows the password. Without one, returns what the plugin takes for a well-formed attempt.
@@ -184,7 +192,7 @@ fn proof(plugin: &[u8], session: &mut Session) -> Vec<u8> {
         (CACHING | b"sha256_password", None) => vec![0],
         (other, _) => {
             let reason = format!(
-                "its account logs in by {}, which checks do not speak; create it with {}",
+                "the account uses the authentication method {}, which checks do not support; create it with {}",
                 quoted(other),
                 "mysql_native_password or caching_sha2_password"
             );
@@ -211,15 +219,15 @@ fn sealed(session: &Session, key: &[u8]) -> Result<Vec<u8>, ErrorStack> {
 }
 
 /// Number, then since the login a mark and a state of six bytes, then text.
-fn refused(error: &[u8]) -> Unwell {
-    let Some((code, text)) = error.split_first_chunk() else { return not_this("MySQL", error) };
+fn refused(error: &[u8]) -> Unhealthy {
+    let Some((code, text)) = error.split_first_chunk() else { return wrong_protocol("MySQL", error) };
     let code = u16::from_le_bytes(*code);
     let text = if text.starts_with(b"#") { text.get(6..).unwrap_or_default() } else { text };
     let text = format!("error {code}: {}", quoted(text));
     match code {
-        _ if FULL.contains(&code) => Unwell::Full(text),
-        _ if NOT_READY.contains(&code) => Unwell::NotReady(text),
-        _ => Unwell::Failed(text),
+        _ if FULL.contains(&code) => Unhealthy::Full(text),
+        _ if NOT_READY.contains(&code) => Unhealthy::NotReady(text),
+        _ => Unhealthy::Failed(text),
     }
 }
 
@@ -229,9 +237,9 @@ type Row<'a> = Vec<&'a [u8]>;
 ///
 /// # Errors
 /// The contents of the server's error packet.
-fn rows(mut answer: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
+fn rows(mut response: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
     let mut rows: Option<Vec<Row<'_>>> = None;
-    while let Some((number, contents, rest)) = packet(answer) {
+    while let Some((number, contents, rest)) = packet(response) {
         match (contents, &mut rows) {
             ([0xff, error @ ..], _) => return Err(error),
             // A proxy acknowledges a statement that it ignores.
@@ -241,7 +249,7 @@ fn rows(mut answer: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
             (row, Some(rows)) => rows.push(columns(row)),
             (_, None) => {}
         }
-        answer = rest;
+        response = rest;
     }
     Ok(None)
 }
@@ -270,16 +278,16 @@ fn variable<'a>(rows: &[Row<'a>], name: &str) -> Option<&'a [u8]> {
     })
 }
 
-fn result(asked: &ProtocolCheck, state: &mut State, stage: Stage, answer: &[u8]) -> Next {
-    let rows = match rows(answer) {
+fn result(settings: &ProtocolCheck, state: &mut State, stage: Stage, response: &[u8]) -> Next {
+    let rows = match rows(response) {
         Ok(Some(rows)) => rows,
         Ok(None) => return Ok(Step::More),
         Err(error) => {
             let is_timeout = error.starts_with(&LOCK_WAIT_TIMEOUT.to_le_bytes());
             return match refused(error) {
                 // Not every server of this protocol has the statement.
-                Unwell::Failed(_) if stage == Stage::Settings && !is_timeout => PASSED,
-                unwell => Err(unwell),
+                Unhealthy::Failed(_) if stage == Stage::Settings && !is_timeout => PASSED,
+                unhealthy => Err(unhealthy),
             };
         }
     };
@@ -288,9 +296,9 @@ fn result(asked: &ProtocolCheck, state: &mut State, stage: Stage, answer: &[u8])
         Stage::Status => judge_galera(state, &rows),
         _ => {
             let read_only = rows.first().and_then(|row| row.first());
-            let read_only = read_only.ok_or_else(|| Unwell::Failed("returns no row".to_owned()))?;
+            let read_only = read_only.ok_or_else(|| Unhealthy::Failed("returns no row".to_owned()))?;
             state.is_writable = matches!(*read_only, b"0" | b"OFF");
-            require_role(asked.role, state.is_writable)?;
+            require_role(settings.role, state.is_writable)?;
             query(SETTINGS, Stage::Settings)
         }
     }
@@ -302,7 +310,7 @@ fn judge_settings(state: &State, rows: &[Row<'_>]) -> Next {
         return match variable(rows, "wsrep_reject_queries") {
             None | Some(b"NONE") => query(STATUS, Stage::Status),
             Some(mode) => {
-                Err(Unwell::NotReady(format!("rejects queries (wsrep_reject_queries = {})", quoted(mode))))
+                Err(Unhealthy::NotReady(format!("rejects queries (wsrep_reject_queries = {})", quoted(mode))))
             }
         };
     }
@@ -317,19 +325,19 @@ fn judge_galera(state: &State, rows: &[Row<'_>]) -> Next {
     let value = |name| variable(rows, name).unwrap_or_default();
     let component = value("wsrep_cluster_status");
     if !component.eq_ignore_ascii_case(b"Primary") {
-        return Err(Unwell::NotReady(format!("has lost its Galera cluster ({})", quoted(component))));
+        return Err(Unhealthy::NotReady(format!("has lost its Galera cluster ({})", quoted(component))));
     }
     if value("wsrep_local_state") != SYNCED {
         let comment = quoted(value("wsrep_local_state_comment"));
-        return Err(Unwell::Starting(format!("is not synced with its Galera cluster ({comment})")));
+        return Err(Unhealthy::Starting(format!("is not synced with its Galera cluster ({comment})")));
     }
     if value("wsrep_ready") != b"ON" {
-        return Err(Unwell::NotReady("rejects queries (wsrep_ready = OFF)".to_owned()));
+        return Err(Unhealthy::NotReady("rejects queries (wsrep_ready = OFF)".to_owned()));
     }
     Ok(member(state))
 }
 
 /// Passes a member of a cluster in which each member may write.
 fn member(state: &State) -> Step {
-    Step::Well(if state.is_writable { Well::MultiPrimary } else { Well::Serving })
+    Step::Healthy(if state.is_writable { Healthy::MultiPrimary } else { Healthy::Serving })
 }

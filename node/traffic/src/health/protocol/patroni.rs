@@ -6,7 +6,7 @@
 use cygnet_config::model::{PatroniCheck, Role};
 use serde::Deserialize;
 
-use super::{Unwell, printable, require_role};
+use super::{Unhealthy, printable, require_role};
 
 /// The fields of a response that the check reads.
 #[derive(Deserialize)]
@@ -31,9 +31,9 @@ pub(in crate::health) fn is_complete(body: &[u8]) -> bool {
     serde_json::from_slice::<Member>(body).is_ok()
 }
 
-pub(in crate::health) fn judge(wanted: Role, status: u16, body: &[u8]) -> Result<(), Unwell> {
+pub(in crate::health) fn judge(wanted: Role, status: u16, body: &[u8]) -> Result<(), Unhealthy> {
     let Ok(Member { state, role }) = serde_json::from_slice(body) else {
-        return Err(Unwell::Failed(format!(
+        return Err(Unhealthy::Failed(format!(
             "HTTP {status} without Patroni's status; is `check_port` that of its REST API?"
         )));
     };
@@ -41,23 +41,25 @@ pub(in crate::health) fn judge(wanted: Role, status: u16, body: &[u8]) -> Result
     match state.as_str() {
         "running" => {}
         "starting" | "restarting" | "creating replica" | "initializing new cluster" => {
-            return Err(Unwell::Starting(reason()));
+            return Err(Unhealthy::Starting(reason()));
         }
-        "stopping" | "stopped" | "crashed" => return Err(Unwell::NotReady(reason())),
+        "stopping" | "stopped" | "crashed" => return Err(Unhealthy::NotReady(reason())),
         // Such as `unknown`, after one failed query.
-        _ => return Err(Unwell::Failed(reason())),
+        _ => return Err(Unhealthy::Failed(reason())),
     }
     // Patroni 4 has renamed the role.
     require_role(wanted, matches!(role.as_str(), "master" | "primary"))?;
     match (status, wanted) {
         (200, _) => Ok(()),
-        (503, Role::Primary) => Err(Unwell::NotReady("runs as a primary without the leader lock".to_owned())),
+        (503, Role::Primary) => {
+            Err(Unhealthy::NotReady("runs as a primary without the leader lock".to_owned()))
+        }
         (503, Role::Replica) if role == "standby_leader" => {
-            Err(Unwell::OtherRole("it is the standby leader".to_owned()))
+            Err(Unhealthy::OtherRole("it is the standby leader".to_owned()))
         }
         (503, Role::Replica) => {
-            Err(Unwell::NotReady("Patroni excludes this replica, for its lag or its tags".to_owned()))
+            Err(Unhealthy::NotReady("Patroni excludes this replica, for its lag or its tags".to_owned()))
         }
-        _ => Err(Unwell::Failed(format!("HTTP {status} instead of 200"))),
+        _ => Err(Unhealthy::Failed(format!("HTTP {status} instead of 200"))),
     }
 }

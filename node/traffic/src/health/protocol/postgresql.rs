@@ -1,12 +1,15 @@
 //! PostgreSQL (<https://www.postgresql.org/docs/current/protocol.html>).
 //!
-//! A client that goes when it is asked for a password leaves no line in the log: `psql` does the same.
+//! A client that disconnects at the password prompt leaves no line in the log: `psql` does the same.
 
 use cygnet_config::model::{ProtocolCheck, Role};
 use openssl::error::ErrorStack;
 use openssl::hash::{MessageDigest, hash};
 
-use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this, quoted, require_role, scram, unable};
+use super::{
+    Next, PASSED, Session, Stage, Step, Unhealthy, library_failure, quoted, require_role, scram,
+    wrong_protocol,
+};
 
 const PROTOCOL: u32 = 3 << 16;
 /// A question of eight bytes: whether the server speaks TLS.
@@ -15,17 +18,17 @@ const USUAL_USER: &str = "postgres";
 const USUAL_DATABASE: &str = "postgres";
 pub(super) const GOODBYE: &[u8] = &[b'X', 0, 0, 0, 4];
 
-pub(super) fn first(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
-    if session.wants_tls { TLS.to_vec() } else { startup(asked) }
+pub(super) fn first(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
+    if session.wants_tls { TLS.to_vec() } else { startup(settings) }
 }
 
-fn user(asked: &ProtocolCheck) -> &str {
-    asked.user.as_deref().unwrap_or(USUAL_USER)
+fn user(settings: &ProtocolCheck) -> &str {
+    settings.user.as_deref().unwrap_or(USUAL_USER)
 }
 
-fn startup(asked: &ProtocolCheck) -> Vec<u8> {
-    let user = user(asked);
-    let database = asked.database.as_deref().unwrap_or(USUAL_DATABASE);
+fn startup(settings: &ProtocolCheck) -> Vec<u8> {
+    let user = user(settings);
+    let database = settings.database.as_deref().unwrap_or(USUAL_DATABASE);
     let settings = [("user", user), ("database", database), ("application_name", "cygnet-check")].into_iter();
     let settings = settings.flat_map(|(name, value)| [name, "\0", value, "\0"]).chain(["\0"]);
     let text: String = settings.collect();
@@ -51,44 +54,51 @@ fn reply(contents: &[u8]) -> Vec<u8> {
     [b"p", counted(contents).as_slice()].concat()
 }
 
-pub(super) fn answered(asked: &ProtocolCheck, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
+pub(super) fn on_response(
+    settings: &ProtocolCheck,
+    session: &mut Session,
+    stage: Stage,
+    response: &[u8],
+) -> Next {
     if session.wants_tls {
-        return match answer {
+        return match response {
             [b'S'] => Ok(Step::Secure(Vec::new())),
-            [b'N'] => Err(Unwell::Failed("does not speak TLS".to_owned())),
+            [b'N'] => Err(Unhealthy::Failed("does not speak TLS".to_owned())),
             // The server could not start a process. Its text is not shown: before the handshake it is not authenticated.
-            [b'E', ..] => Err(Unwell::Failed("responds with an error before the TLS handshake".to_owned())),
-            _ => Err(not_this("PostgreSQL", answer)),
+            [b'E', ..] => {
+                Err(Unhealthy::Failed("responds with an error before the TLS handshake".to_owned()))
+            }
+            _ => Err(wrong_protocol("PostgreSQL", response)),
         };
     }
-    // Of another protocol the first letters would be a length that is never reached.
-    if answer.get(1).is_some_and(|high| *high != 0) {
-        return Err(not_this("PostgreSQL", answer));
+    // The first bytes of another protocol would be read as a length that is never reached.
+    if response.get(1).is_some_and(|high| *high != 0) {
+        return Err(wrong_protocol("PostgreSQL", response));
     }
-    let (mut left, mut is_primary) = (answer, None);
+    let (mut left, mut is_primary) = (response, None);
     while let Some((kind, contents, rest)) = message(left) {
         match (kind, contents) {
             (b'R', [0, 0, 0, 0]) => {}
             (b'R', [0, 0, 0, 12, proof @ ..]) if session.password.is_some() => session.scram.proven(proof)?,
-            (b'R', wish) if session.password.is_some() => return prove(asked, session, wish),
-            (b'R', _) if asked.role == Role::Any => return PASSED,
+            (b'R', wish) if session.password.is_some() => return prove(settings, session, wish),
+            (b'R', _) if settings.role == Role::Any => return PASSED,
             (b'R', _) => {
-                let what = "asks for a password before it tells its role; add `password`, or let `user` in without one (pg_hba.conf)";
-                return Err(Unwell::Failed(what.to_owned()));
+                let what = "requires a password before it reports its role; add `password`, or allow `user` without one (pg_hba.conf)";
+                return Err(Unhealthy::Failed(what.to_owned()));
             }
-            (b'E', fields) => return refused(asked, session, stage, fields),
+            (b'E', fields) => return refused(settings, session, stage, fields),
             // A pooler completes the login by itself, so only a query shows that a database is behind it.
-            (b'Z', _) if stage != Stage::Question => {
+            (b'Z', _) if stage != Stage::Query => {
                 let query: &[u8] =
-                    if asked.role == Role::Any { b"SELECT 1\0" } else { b"SELECT pg_is_in_recovery()\0" };
-                return Ok(Step::Say([b"Q", counted(query).as_slice()].concat(), Stage::Question));
+                    if settings.role == Role::Any { b"SELECT 1\0" } else { b"SELECT pg_is_in_recovery()\0" };
+                return Ok(Step::Send([b"Q", counted(query).as_slice()].concat(), Stage::Query));
             }
             // One column with one letter.
             (b'D', [0, 1, 0, 0, 0, 1, in_recovery]) => is_primary = Some(*in_recovery == b'f'),
             // A pooler drops its connection to the server if a client leaves before this message.
             (b'Z', _) => {
-                let is_primary = is_primary.ok_or_else(|| Unwell::Failed("returns no row".to_owned()))?;
-                return require_role(asked.role, is_primary).and(PASSED);
+                let is_primary = is_primary.ok_or_else(|| Unhealthy::Failed("returns no row".to_owned()))?;
+                return require_role(settings.role, is_primary).and(PASSED);
             }
             _ => {}
         }
@@ -98,20 +108,20 @@ pub(super) fn answered(asked: &ProtocolCheck, session: &mut Session, stage: Stag
 }
 
 /// Shows the server that the client knows the password, in the way that it wants.
-fn prove(asked: &ProtocolCheck, session: &mut Session, wish: &[u8]) -> Next {
+fn prove(settings: &ProtocolCheck, session: &mut Session, wish: &[u8]) -> Next {
     let Some(password) = &session.password else { return Ok(Step::More) };
-    let say = |contents: &[u8]| Ok(Step::Say(reply(contents), Stage::Login));
+    let say = |contents: &[u8]| Ok(Step::Send(reply(contents), Stage::Login));
     match wish {
         [0, 0, 0, 3] if session.is_private => say(&[password.as_bytes(), &[0]].concat()),
         [0, 0, 0, 3] => {
-            let what = "wants the password as it is, and everybody could read it; add [service.check.tls]";
-            Err(Unwell::Failed(what.to_owned()))
+            let what = "requires a cleartext password, which is only sent over TLS; add [service.check.tls]";
+            Err(Unhealthy::Failed(what.to_owned()))
         }
         [0, 0, 0, 5, salt @ ..] => {
             let digest = |text: &[u8]| hash(MessageDigest::md5(), text).map(|digest| hex(&digest));
-            let inner = digest(&[password.as_bytes(), user(asked).as_bytes()].concat());
+            let inner = digest(&[password.as_bytes(), user(settings).as_bytes()].concat());
             let outer = inner.and_then(|inner| digest(&[inner.as_bytes(), salt].concat()));
-            say(format!("md5{}\0", outer.map_err(|error| unable(&error))?).as_bytes())
+            say(format!("md5{}\0", outer.map_err(|error| library_failure(&error))?).as_bytes())
         }
         [0, 0, 0, 10, names @ ..]
             if names.split(|byte| *byte == 0).any(|name| name == scram::NAME.as_bytes()) =>
@@ -122,7 +132,9 @@ fn prove(asked: &ProtocolCheck, session: &mut Session, wish: &[u8]) -> Next {
             say(&[&name, length.as_slice(), first.as_bytes()].concat())
         }
         [0, 0, 0, 11, challenge @ ..] => session.scram.challenged(challenge, password).map(Step::Stretch),
-        _ => Err(Unwell::Failed("wants another login than by a password (pg_hba.conf)".to_owned())),
+        _ => Err(Unhealthy::Failed(
+            "requires an authentication method other than a password (pg_hba.conf)".to_owned(),
+        )),
     }
 }
 
@@ -136,20 +148,22 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 /// Fields of a letter and a text with a zero at its end: `C` is the state, `M` the message.
-fn refused(asked: &ProtocolCheck, session: &Session, stage: Stage, fields: &[u8]) -> Next {
+fn refused(settings: &ProtocolCheck, session: &Session, stage: Stage, fields: &[u8]) -> Next {
     let field = |letter: u8| {
         let mut all = fields.split(|byte| *byte == 0);
         all.find_map(|field| field.split_first().filter(|(of, _)| **of == letter)).map(|(_, text)| text)
     };
     let (state, text) = (field(b'C').unwrap_or_default(), quoted(field(b'M').unwrap_or_default()));
-    let says = |words: &[&str]| words.iter().any(|words| text.contains(words));
-    let is_any = asked.role == Role::Any;
+    let says = |arguments: &[&str]| arguments.iter().any(|arguments| text.contains(arguments));
+    let is_any = settings.role == Role::Any;
     match state {
-        b"57P03" if !says(&["shutting down"]) => Err(Unwell::Starting(text)),
-        [b'5', b'7', b'P', ..] => Err(Unwell::NotReady(text)),
-        b"53300" => Err(Unwell::Full(text)),
+        b"57P03" if !says(&["shutting down"]) => Err(Unhealthy::Starting(text)),
+        [b'5', b'7', b'P', ..] => Err(Unhealthy::NotReady(text)),
+        b"53300" => Err(Unhealthy::Full(text)),
         // PgBouncer has this one state for all its errors.
-        b"08P01" if says(&["no more connections", "client connections exceeded"]) => Err(Unwell::Full(text)),
+        b"08P01" if says(&["no more connections", "client connections exceeded"]) => {
+            Err(Unhealthy::Full(text))
+        }
         b"08P01"
             if says(&[
                 "cannot connect",
@@ -159,17 +173,17 @@ fn refused(asked: &ProtocolCheck, session: &Session, stage: Stage, fields: &[u8]
                 "does not allow",
             ]) =>
         {
-            Err(Unwell::Failed(text))
+            Err(Unhealthy::Failed(text))
         }
         // The server lacks resources, or has an internal error.
-        [b'5', b'3' | b'8', ..] | [b'X', b'X', ..] => Err(Unwell::Failed(text)),
+        [b'5', b'3' | b'8', ..] | [b'X', b'X', ..] => Err(Unhealthy::Failed(text)),
         // The console of a pooler takes no SQL.
-        _ if is_any && stage == Stage::Question && field(b'S') == Some(b"ERROR") => PASSED,
+        _ if is_any && stage == Stage::Query && field(b'S') == Some(b"ERROR") => PASSED,
         // The server does not know the user or the database, but it serves others.
-        _ if is_any && stage != Stage::Question && session.password.is_none() => PASSED,
-        _ if asked.database.is_none() && (state == b"3D000" || says(&["no such database"])) => {
-            Err(Unwell::Failed(format!("{text} (`database` names another one)")))
+        _ if is_any && stage != Stage::Query && session.password.is_none() => PASSED,
+        _ if settings.database.is_none() && (state == b"3D000" || says(&["no such database"])) => {
+            Err(Unhealthy::Failed(format!("{text} (`database` names another one)")))
         }
-        _ => Err(Unwell::Failed(text)),
+        _ => Err(Unhealthy::Failed(text)),
     }
 }

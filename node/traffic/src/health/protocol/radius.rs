@@ -1,4 +1,4 @@
-//! RADIUS (RFC 2865): Status-Server (RFC 5997), which is no login, and which a server answers without a line in its log.
+//! RADIUS (RFC 2865): a Status-Server request (RFC 5997), which is not a login, and which servers do not log.
 
 use openssl::error::ErrorStack;
 use openssl::hash::{MessageDigest, hash};
@@ -6,14 +6,14 @@ use openssl::memcmp;
 use openssl::pkey::PKey;
 use openssl::sign::Signer;
 
-use super::{Next, PASSED, Session, Step, Unwell, not_this, unable};
+use super::{Next, PASSED, Session, Step, Unhealthy, library_failure, wrong_protocol};
 
 const STATUS_SERVER: u8 = 12;
-/// What the ports for logins and for accounting answer to it.
+/// The response codes of the authentication port and of the accounting port.
 const ACCESS_ACCEPT: u8 = 2;
 const ACCOUNTING_RESPONSE: u8 = 5;
 const ACCESS_REJECT: u8 = 3;
-/// Message-Authenticator, an attribute of 18 bytes. Without it a server does not answer.
+/// Message-Authenticator, an attribute of 18 bytes. A server ignores a request without it.
 const SIGNATURE: [u8; 2] = [80, 18];
 const DIGEST: usize = 16;
 /// Code, identifier, length, authenticator.
@@ -30,47 +30,49 @@ fn secret(session: &Session) -> &[u8] {
     session.password.as_ref().map_or(&[], |secret| secret.as_bytes())
 }
 
-/// What makes this question unlike all others.
+/// The Request Authenticator, which makes each request unique.
 fn authenticator(session: &Session) -> Result<[u8; DIGEST], ErrorStack> {
     md5(&[session.nonce.as_bytes()])
 }
 
 fn signed(session: &Session) -> Result<Vec<u8>, ErrorStack> {
     let authenticator = authenticator(session)?;
-    let mut question = [&[STATUS_SERVER, authenticator[0], 0, LENGTH], authenticator.as_slice()].concat();
-    question.extend(SIGNATURE);
-    question.extend([0; DIGEST]);
+    let mut request = [&[STATUS_SERVER, authenticator[0], 0, LENGTH], authenticator.as_slice()].concat();
+    request.extend(SIGNATURE);
+    request.extend([0; DIGEST]);
     let key = PKey::hmac(secret(session))?;
-    let signature = Signer::new(MessageDigest::md5(), &key)?.sign_oneshot_to_vec(&question)?;
-    question.truncate(HEAD + SIGNATURE.len());
-    question.extend(signature);
-    Ok(question)
+    let signature = Signer::new(MessageDigest::md5(), &key)?.sign_oneshot_to_vec(&request)?;
+    request.truncate(HEAD + SIGNATURE.len());
+    request.extend(signature);
+    Ok(request)
 }
 
-/// Nothing, if the library refuses: the answer is judged with the same functions, and says so.
-pub(super) fn question(session: &Session) -> Vec<u8> {
+/// Empty if the TLS library refuses MD5. Judging the response then fails in the same way, and reports the
+/// error.
+pub(super) fn request(session: &Session) -> Vec<u8> {
     signed(session).unwrap_or_default()
 }
 
-pub(super) fn answered(session: &Session, answer: &[u8]) -> Next {
-    let Some((&[code, identifier, high, low], rest)) = answer.split_first_chunk() else {
+pub(super) fn on_response(session: &Session, response: &[u8]) -> Next {
+    let Some((&[code, identifier, high, low], rest)) = response.split_first_chunk() else {
         return Ok(Step::More);
     };
     if !matches!(code, ACCESS_ACCEPT | ACCOUNTING_RESPONSE | ACCESS_REJECT) {
-        return Err(not_this("RADIUS", answer));
+        return Err(wrong_protocol("RADIUS", response));
     }
     let length = usize::from(u16::from_be_bytes([high, low]));
-    let Some((theirs, attributes)) = answer.get(..length).and(rest.split_first_chunk::<DIGEST>()) else {
+    let Some((theirs, attributes)) = response.get(..length).and(rest.split_first_chunk::<DIGEST>()) else {
         return Ok(Step::More);
     };
     let attributes = attributes.get(..length.saturating_sub(HEAD)).unwrap_or_default();
-    let own = authenticator(session).map_err(|error| unable(&error))?;
-    let proof = md5(&[&answer[..4], &own, attributes, secret(session)]).map_err(|error| unable(&error))?;
+    let own = authenticator(session).map_err(|error| library_failure(&error))?;
+    let proof =
+        md5(&[&response[..4], &own, attributes, secret(session)]).map_err(|error| library_failure(&error))?;
     if identifier != own[0] || !memcmp::eq(theirs, &proof) {
-        return Err(Unwell::Failed("answers with another secret".to_owned()));
+        return Err(Unhealthy::Failed("the response is signed with a different secret".to_owned()));
     }
     if code == ACCESS_REJECT {
-        return Err(Unwell::Failed("rejects Status-Server (Access-Reject)".to_owned()));
+        return Err(Unhealthy::Failed("rejects Status-Server (Access-Reject)".to_owned()));
     }
     PASSED
 }

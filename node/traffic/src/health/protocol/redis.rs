@@ -13,7 +13,7 @@
 use cygnet_config::model::{ProtocolCheck, Role};
 use memchr::memmem;
 
-use super::{Next, PASSED, Session, Stage, Step, Unwell, not_this, quoted, require_role};
+use super::{Next, PASSED, Session, Stage, Step, Unhealthy, quoted, require_role, wrong_protocol};
 
 const PING: &[&[u8]] = &[b"PING"];
 const ROLE: &[&[u8]] = &[b"ROLE"];
@@ -30,29 +30,29 @@ pub(in crate::health) struct RedisHistory {
 }
 
 /// An array of bulk strings: proxies take no inline commands.
-fn command(words: &[&[u8]]) -> Vec<u8> {
-    let mut command = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
+fn command(arguments: &[&[u8]]) -> Vec<u8> {
+    let mut command = format!("*{}\r\n", arguments.len()).into_bytes();
+    for word in arguments {
         command.extend(format!("${}\r\n", word.len()).bytes());
         command.extend(word.iter().chain(b"\r\n"));
     }
     command
 }
 
-fn send(words: &[&[u8]], stage: Stage) -> Next {
-    Ok(Step::Say(command(words), stage))
+fn send(arguments: &[&[u8]], stage: Stage) -> Next {
+    Ok(Step::Send(command(arguments), stage))
 }
 
 /// The first command after the login.
 fn opening(role: Role) -> (&'static [&'static [u8]], Stage) {
-    if role == Role::Any { (PING, Stage::Question) } else { (ROLE, Stage::Role) }
+    if role == Role::Any { (PING, Stage::Query) } else { (ROLE, Stage::Role) }
 }
 
-pub(super) fn first(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
-    match (&session.password, &asked.user) {
+pub(super) fn first(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
+    match (&session.password, &settings.user) {
         (Some(password), Some(user)) => command(&[b"AUTH", user.as_bytes(), password.as_bytes()]),
         (Some(password), None) => command(&[b"AUTH", password.as_bytes()]),
-        (None, _) => command(opening(asked.role).0),
+        (None, _) => command(opening(settings.role).0),
     }
 }
 
@@ -76,15 +76,15 @@ fn values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     Some(values)
 }
 
-pub(super) fn answered(role: Role, session: &mut Session, stage: Stage, answer: &[u8]) -> Next {
-    if !matches!(answer.first(), Some(b'+' | b'-' | b'*' | b'$')) {
-        return Err(not_this("Redis", answer));
+pub(super) fn on_response(role: Role, session: &mut Session, stage: Stage, response: &[u8]) -> Next {
+    if !matches!(response.first(), Some(b'+' | b'-' | b'*' | b'$')) {
+        return Err(wrong_protocol("Redis", response));
     }
-    let Some(values) = values(answer) else { return Ok(Step::More) };
+    let Some(values) = values(response) else { return Ok(Step::More) };
     let text = values.first().copied().unwrap_or_default();
-    let is_error = answer.starts_with(b"-");
+    let is_error = response.starts_with(b"-");
     if is_error && text.starts_with(TOO_MANY_CLIENTS) {
-        return Err(Unwell::Full(quoted(text)));
+        return Err(Unhealthy::Full(quoted(text)));
     }
     let stage = match stage {
         Stage::First if session.password.is_some() => Stage::Login,
@@ -96,7 +96,7 @@ pub(super) fn answered(role: Role, session: &mut Session, stage: Stage, answer: 
         // Some servers quote the arguments of a command that they do not know, so only the first word is shown.
         (Stage::Login, true) => {
             let word = text.split(|byte| !byte.is_ascii_uppercase()).next().unwrap_or_default();
-            Err(Unwell::Failed(format!("refuses the login ({})", quoted(word))))
+            Err(Unhealthy::Failed(format!("refuses the login ({})", quoted(word))))
         }
         (Stage::Role, false) => judge_role(role, session, &values),
         (Stage::Role, true) if role == Role::Any => lacks_role(session),
@@ -130,7 +130,7 @@ fn judge_role(wanted: Role, session: &mut Session, reply: &[&[u8]]) -> Next {
         _ if wanted == Role::Any => {}
         _ => {
             let role = quoted(reply.first().copied().unwrap_or_default());
-            return Err(Unwell::Failed(format!("has the role \"{role}\"")));
+            return Err(Unhealthy::Failed(format!("has the role \"{role}\"")));
         }
     }
     after_role(wanted)
@@ -144,26 +144,26 @@ fn judge_link(wanted: Role, session: &Session, info: &[u8]) -> Next {
         false => (session.redis.has_synced, " (if it has, allow INFO to the check's account)"),
     };
     if !has_synced {
-        return Err(Unwell::Starting(format!("has not synced with its primary yet{remedy}")));
+        return Err(Unhealthy::Starting(format!("has not synced with its primary yet{remedy}")));
     }
     after_role(wanted)
 }
 
 fn after_role(wanted: Role) -> Next {
-    if wanted == Role::Any { PASSED } else { send(PING, Stage::Question) }
+    if wanted == Role::Any { PASSED } else { send(PING, Stage::Query) }
 }
 
 fn refused(role: Role, stage: Stage, error: &[u8]) -> Next {
     match error.split(|byte| *byte == b' ').next().unwrap_or_default() {
-        b"LOADING" | b"MASTERDOWN" => Err(Unwell::Starting(quoted(error))),
+        b"LOADING" | b"MASTERDOWN" => Err(Unhealthy::Starting(quoted(error))),
         // A server that requires a password is alive.
         b"NOAUTH" if role == Role::Any => PASSED,
-        b"NOAUTH" => Err(Unwell::Failed(
+        b"NOAUTH" => Err(Unhealthy::Failed(
             "requires a login before it reports its role; add `user` and `password` (docs/health-checks.md)"
                 .to_owned(),
         )),
         // The account may run `ROLE` alone.
-        b"NOPERM" if role != Role::Any && stage == Stage::Question => PASSED,
-        _ => Err(Unwell::Failed(quoted(error))),
+        b"NOPERM" if role != Role::Any && stage == Stage::Query => PASSED,
+        _ => Err(Unhealthy::Failed(quoted(error))),
     }
 }

@@ -10,14 +10,14 @@ use openssl::pkey::PKey;
 use openssl::sha::sha256;
 use openssl::sign::Signer;
 
-use super::Unwell;
+use super::Unhealthy;
 use crate::health::password::Password;
 
 /// The name of the method.
 pub(super) const NAME: &str = "SCRAM-SHA-256";
 /// `n,,` in base64: no channel binding.
 const NO_BINDING: &str = "c=biws";
-/// The most rounds that a server may ask for: usual are 4096, and these take a tenth of a second.
+/// The most iterations that a server may require. 4096 are usual, and this many take a tenth of a second.
 const ROUNDS_MAX: u32 = 200_000;
 
 /// A password to be made into a key: milliseconds of work, and the same each time for one server.
@@ -41,11 +41,11 @@ impl Stretch {
     }
 }
 
-/// One login.
+/// The client's state in one SCRAM authentication.
 #[derive(Debug, Default)]
 pub(in crate::health) struct Scram {
-    /// What both sides have said without proofs.
-    said: String,
+    /// The messages of both sides so far, without proofs (`AuthMessage` in RFC 5802).
+    transcript: String,
     /// How the server has to prove itself.
     expected: Vec<u8>,
 }
@@ -55,8 +55,8 @@ fn hmac(key: &[u8], text: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     Signer::new(MessageDigest::sha256(), &key)?.sign_oneshot_to_vec(text)
 }
 
-fn wrong(what: &str) -> Unwell {
-    Unwell::Failed(format!("its login by {NAME} has {what}"))
+fn wrong(what: &str) -> Unhealthy {
+    Unhealthy::Failed(format!("{NAME} authentication failed: {what}"))
 }
 
 /// The value of `letter=value`.
@@ -67,42 +67,44 @@ fn field<'t>(text: &'t str, letter: &str) -> Option<&'t str> {
 impl Scram {
     /// The first message. Servers that know the user already ignore the name.
     pub(super) fn first(&mut self, nonce: &str) -> String {
-        self.said = format!("n=,r={nonce}");
-        format!("n,,{}", self.said)
+        self.transcript = format!("n=,r={nonce}");
+        format!("n,,{}", self.transcript)
     }
 
     /// Takes the server's first message.
-    pub(super) fn challenged(&mut self, text: &[u8], password: &Password) -> Result<Stretch, Unwell> {
-        let text = str::from_utf8(text).map_err(|_| wrong("a message that is no text"))?;
-        let own = field(&self.said, "r").unwrap_or_default();
+    pub(super) fn challenged(&mut self, text: &[u8], password: &Password) -> Result<Stretch, Unhealthy> {
+        let text = str::from_utf8(text).map_err(|_| wrong("the server's message is not text"))?;
+        let own = field(&self.transcript, "r").unwrap_or_default();
         let nonce = field(text, "r").filter(|nonce| nonce.starts_with(own) && nonce.len() > own.len());
-        let nonce = nonce.ok_or_else(|| wrong("a number that is not ours"))?;
+        let nonce = nonce.ok_or_else(|| wrong("the server's nonce does not match"))?;
         let salt = field(text, "s").and_then(|salt| decode_block(salt).ok()).filter(|salt| !salt.is_empty());
-        let salt = salt.ok_or_else(|| wrong("no salt"))?;
+        let salt = salt.ok_or_else(|| wrong("the server sends no salt"))?;
         let rounds = field(text, "i").and_then(|rounds| rounds.parse().ok()).unwrap_or(0);
         if !(1..=ROUNDS_MAX).contains(&rounds) {
-            return Err(wrong(&format!("{rounds} rounds, and {ROUNDS_MAX} is the limit")));
+            return Err(wrong(&format!(
+                "the server requires {rounds} iterations, and the limit is {ROUNDS_MAX}"
+            )));
         }
-        self.said = format!("{},{text},{NO_BINDING},r={nonce}", self.said);
+        self.transcript = format!("{},{text},{NO_BINDING},r={nonce}", self.transcript);
         Ok(Stretch { password: password.clone(), salt, rounds })
     }
 
     /// The last message, with the proof.
     pub(super) fn proof(&mut self, salted: &[u8; 32]) -> Result<String, ErrorStack> {
         let client = hmac(salted, b"Client Key")?;
-        let signature = hmac(&sha256(&client), self.said.as_bytes())?;
-        self.expected = hmac(&hmac(salted, b"Server Key")?, self.said.as_bytes())?;
+        let signature = hmac(&sha256(&client), self.transcript.as_bytes())?;
+        self.expected = hmac(&hmac(salted, b"Server Key")?, self.transcript.as_bytes())?;
         let proof: Vec<u8> = client.iter().zip(signature).map(|(one, other)| one ^ other).collect();
-        let nonce = self.said.rsplit(",r=").next().unwrap_or_default();
+        let nonce = self.transcript.rsplit(",r=").next().unwrap_or_default();
         Ok(format!("{NO_BINDING},r={nonce},p={}", encode_block(&proof)))
     }
 
     /// Takes the server's proof.
-    pub(super) fn proven(&self, text: &[u8]) -> Result<(), Unwell> {
+    pub(super) fn proven(&self, text: &[u8]) -> Result<(), Unhealthy> {
         let proof = str::from_utf8(text).ok().and_then(|text| decode_block(field(text, "v")?).ok());
         match proof {
             Some(proof) if proof.len() == self.expected.len() && memcmp::eq(&proof, &self.expected) => Ok(()),
-            _ => Err(wrong("no proof that the server knows the password")),
+            _ => Err(wrong("the server does not prove that it knows the password")),
         }
     }
 }
@@ -117,7 +119,7 @@ mod tests {
         let password = Password::of_file(b"pencil").unwrap();
         let mut scram = Scram::default();
         assert_eq!(scram.first("rOprNGfwEbeRWgbNEkqO"), "n,,n=,r=rOprNGfwEbeRWgbNEkqO");
-        scram.said = "n=user,r=rOprNGfwEbeRWgbNEkqO".to_owned();
+        scram.transcript = "n=user,r=rOprNGfwEbeRWgbNEkqO".to_owned();
         let challenge =
             b"r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
         let key = scram.challenged(challenge, &password).unwrap().run().unwrap();

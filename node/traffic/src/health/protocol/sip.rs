@@ -4,15 +4,15 @@ use std::net::SocketAddr;
 
 use cygnet_config::model::ProtocolCheck;
 
-use super::{Next, PASSED, Session, Step, Unwell, not_this, quoted};
+use super::{Next, PASSED, Session, Step, Unhealthy, quoted, wrong_protocol};
 
 /// Stands for both sides of a Unix socket.
 const NO_ADDRESS: &str = "cygnet.invalid";
 
 /// Each request is a new transaction (section 8.1.1.7): a server takes a known `branch` for a retransmission, and responds to the
 /// port of the first. `Via` has the real address, for servers without `rport` (RFC 3581).
-pub(super) fn options(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
-    let transport = match (asked.datagrams, session.is_private) {
+pub(super) fn options(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
+    let transport = match (settings.datagrams, session.is_private) {
         (true, _) => "UDP",
         (false, false) => "TCP",
         (false, true) => "TLS",
@@ -42,16 +42,16 @@ pub(super) fn options(asked: &ProtocolCheck, session: &Session) -> Vec<u8> {
 }
 
 /// Provisional responses (1xx) may come before the final one.
-pub(super) fn answered(answer: &[u8]) -> Next {
-    let mut rest = answer;
+pub(super) fn on_response(response: &[u8]) -> Next {
+    let mut rest = response;
     while let Some(end) = rest.windows(4).position(|four| four == b"\r\n\r\n") {
         match rest.strip_prefix(b"SIP/2.0 ").unwrap_or_default() {
             [b'1', ..] => rest = &rest[end + 4..],
-            // These refuse the request or its user, and say nothing against the server.
+            // These codes refuse the request or its user, and show that the server works.
             [b'2'..=b'4', ..] | [b'5', b'0', b'1', ..] | [b'6', b'0', b'3' | b'4', ..] => return PASSED,
-            [b'5', b'0', b'3', ..] => return Err(Unwell::NotReady(quoted(rest))),
-            [b'5' | b'6', ..] => return Err(Unwell::Failed(quoted(rest))),
-            _ => return Err(not_this("SIP", rest)),
+            [b'5', b'0', b'3', ..] => return Err(Unhealthy::NotReady(quoted(rest))),
+            [b'5' | b'6', ..] => return Err(Unhealthy::Failed(quoted(rest))),
+            _ => return Err(wrong_protocol("SIP", rest)),
         }
     }
     Ok(Step::More)

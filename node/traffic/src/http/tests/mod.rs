@@ -1,7 +1,7 @@
-mod answers;
 mod lenient;
 mod redirects;
 mod requests;
+mod responses;
 mod smuggling;
 
 use std::net::IpAddr;

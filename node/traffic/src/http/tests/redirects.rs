@@ -5,7 +5,7 @@ use super::super::Redirects;
 /// What a client gets for these bytes, in pieces of this length, and whether the connection goes on.
 fn answer(text: &str, length: usize) -> (String, bool) {
     let (mut redirects, mut out) = (Redirects::default(), Vec::new());
-    let goes_on = text.as_bytes().chunks(length).all(|piece| redirects.answer(piece, &mut out));
+    let goes_on = text.as_bytes().chunks(length).all(|piece| redirects.respond(piece, &mut out));
     assert_eq!(redirects.held(), 0, "{text}");
     (String::from_utf8(out).expect("text"), goes_on)
 }
@@ -85,7 +85,7 @@ fn a_request_without_a_valid_host_or_target_is_not_redirected() {
         "\x16\x03\x01",
     ] {
         let (mut redirects, mut out) = (Redirects::default(), Vec::new());
-        assert!(!redirects.answer(request.as_bytes(), &mut out), "{request:?}");
+        assert!(!redirects.respond(request.as_bytes(), &mut out), "{request:?}");
         let answer = String::from_utf8(out).expect("text");
         assert!(
             answer.starts_with("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n"),

@@ -13,17 +13,17 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     };
     dates.combined(line.begun, out);
     out.extend_from_slice(b"] ");
-    quoted(line.words.request, out);
+    quoted(line.client_text.request, out);
     let status = match (record.status, record.end.by) {
-        // There was no answer. Parsers want a number; these are the ones that web servers use.
-        (0, By::Client | By::SilentClient) => 499,
+        // There was no response. Parsers want a number; these are the ones that web servers use.
+        (0, By::Client | By::ClientTimeout) => 499,
         (0, _) => 502,
         (status, _) => status,
     };
     let _ = write!(out, " {status} {} ", record.to_client);
-    quoted(line.words.referer, out);
+    quoted(line.client_text.referer, out);
     out.push(b' ');
-    quoted(line.words.agent, out);
+    quoted(line.client_text.agent, out);
 }
 
 fn quoted(word: &[u8], out: &mut Vec<u8>) {

@@ -42,7 +42,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     };
     let [by, phase] = record.end.codes().map(char::from);
     if is_http {
-        let _ = write!(out, " {}/{queue}/{connect}/{}/{all} ", Ms(spans.request), Ms(spans.answer));
+        let _ = write!(out, " {}/{queue}/{connect}/{}/{all} ", Ms(spans.request), Ms(spans.response));
         let _ = match record.status {
             0 => write!(out, "-1"),
             status => write!(out, "{status}"),
@@ -51,7 +51,8 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     } else {
         let _ = write!(out, " {queue}/{connect}/{all} {} {by}{phase}", record.to_client);
     }
-    // It counted itself until it ended. A request leaves its connection open.
+    // The logged connection has ended, but counts too. A logged request leaves its connection open, so that
+    // is counted already.
     let own = u64::from(record.kind != Kind::Request);
     let at_server = server.map_or(0, |server| u64::from(server.state.connections()) + own);
     let of_service = (load.service + own).max(at_server);
@@ -64,7 +65,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     );
     if is_http {
         out.extend_from_slice(b" \"");
-        match line.words.request {
+        match line.client_text.request {
             b"" => out.extend_from_slice(b"<BADREQ>"),
             request => escaped(request, b"\"#", "#", out),
         }

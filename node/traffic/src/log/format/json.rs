@@ -10,7 +10,7 @@ use crate::ending::End;
 use crate::log::record::Kind;
 
 pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
-    let Line { service, record, words, .. } = line;
+    let Line { service, record, client_text, .. } = line;
     out.extend_from_slice(b"{\"time\":\"");
     dates.rfc3339(line.begun, out);
     let _ = write!(out, "\",\"service\":\"{}\"", service.name);
@@ -30,7 +30,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     span("request_ms", spans.request, out);
     span("queue_ms", spans.queue, out);
     span("connect_ms", spans.connect, out);
-    span("first_byte_ms", spans.answer, out);
+    span("first_byte_ms", spans.response, out);
     span("total_ms", Some(record.lasted()), out);
     let is_forwarded = matches!(record.kind, Kind::Forwarded { .. });
     let [by, phase] = record.end.codes().map(char::from);
@@ -51,15 +51,15 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         out.extend_from_slice(b",\"transport\":\"udp\"");
     }
     text("tls", record.tls.as_bytes(), out);
-    text("tls_name", words.tls_name, out);
+    text("tls_name", client_text.tls_name, out);
     if service.http.is_some() {
-        request(words.request, out);
+        request(client_text.request, out);
         if record.status > 0 {
             let _ = write!(out, ",\"status\":{}", record.status);
         }
-        text("host", words.host, out);
-        text("referer", words.referer, out);
-        text("user_agent", words.agent, out);
+        text("host", client_text.host, out);
+        text("referer", client_text.referer, out);
+        text("user_agent", client_text.agent, out);
     }
     out.push(b'}');
 }
@@ -77,7 +77,7 @@ fn span(key: &str, span: Option<Duration>, out: &mut Vec<u8>) {
     }
 }
 
-/// A key with text; nothing if there is none. What is not valid UTF-8 becomes U+FFFD.
+/// Appends a key with a string value, unless the value is empty. Invalid UTF-8 becomes U+FFFD.
 fn text(key: &str, word: &[u8], out: &mut Vec<u8>) {
     if word.is_empty() {
         return;

@@ -1,4 +1,5 @@
-//! The formats of lines. What clients said stays text: no format lets a line end or a terminal's sequence through.
+//! The line formats. Text from clients is escaped: no format lets a line break or a terminal escape sequence
+//! through.
 
 mod combined;
 mod haproxy;
@@ -9,7 +10,7 @@ use std::io::Write;
 use cygnet_config::model::LogFormat;
 
 use super::date::Dates;
-use super::record::{Record, Words};
+use super::record::{ClientText, Record};
 use crate::plan::{ServerPlan, ServicePlan};
 
 /// How many connections there are.
@@ -17,9 +18,9 @@ use crate::plan::{ServerPlan, ServicePlan};
 pub(super) struct Load {
     /// Through this node.
     pub(super) node: u64,
-    /// Of the service, with those that wait for a place.
+    /// Connections of the service, including those in the queue.
     pub(super) service: u64,
-    /// Clients of the service that wait for a place.
+    /// Clients in the service's queue.
     pub(super) waiting: u64,
 }
 
@@ -27,9 +28,9 @@ pub(super) struct Load {
 pub(super) struct Line<'a> {
     pub(super) service: &'a ServicePlan,
     pub(super) record: &'a Record,
-    pub(super) words: Words<'a>,
+    pub(super) client_text: ClientText<'a>,
     pub(super) load: Load,
-    /// When it began, ms since 1970.
+    /// The start of the connection or request, in milliseconds of Unix time.
     pub(super) begun: u64,
 }
 

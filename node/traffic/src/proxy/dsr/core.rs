@@ -12,19 +12,19 @@ use cygnet_netlink::wire::{Mac, ethernet, tcp, transit};
 
 use super::table::{SLOTS, Table, hash};
 
-/// How often a server is asked for its hardware address until it answers.
-const ASK_EVERY: Duration = Duration::from_secs(1);
-/// How long an answer is valid before the server is asked again.
-const ANSWER_HOLDS: Duration = Duration::from_secs(60);
-/// A server that has not answered for this time counts as unreachable, and gets no clients.
-const ANSWER_ENDS: Duration = Duration::from_secs(65);
+/// The interval between ARP requests for a server that has not replied.
+const ARP_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// How long an ARP reply is valid before the next request is sent.
+const ARP_REFRESH_AFTER: Duration = Duration::from_secs(60);
+/// A server without an ARP reply for this long counts as unreachable, and gets no clients.
+const ARP_EXPIRY: Duration = Duration::from_secs(65);
 /// When this node announces that it serves the address: at once, and again in case that was lost.
 const ANNOUNCE_AFTER: [Duration; 2] = [Duration::ZERO, Duration::from_secs(1)];
 /// The first sequence number of the tarpit: Pen's.
 const TARPIT_SEQUENCE: u32 = 42;
 /// The length of an ARP packet in its frame.
 const ARP_FRAME: usize = arp::FRAME_LENGTH;
-/// The length of an answer to a SYN in its frame.
+/// The length of a response to a SYN in its frame.
 const SYN_ACK_FRAME: usize = ethernet::HEADER + tcp::PACKET;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(super) struct Served {
 pub(super) struct Target {
     pub(super) address: Ipv4Addr,
     pub(super) weight: u16,
-    /// Whether it may get clients.
+    /// Whether the server may get clients.
     pub(super) available: bool,
 }
 
@@ -52,12 +52,12 @@ pub(super) type Tarpit<'t> = dyn Fn(Ipv4Addr) -> bool + 't;
 
 /// A server with its ARP state.
 #[derive(Debug)]
-struct Known {
+struct Neighbour {
     target: Target,
     mac: Option<Mac>,
-    /// When it last answered.
-    heard: Time,
-    asked: Option<Time>,
+    /// The time of the last ARP reply.
+    last_reply: Time,
+    last_request: Option<Time>,
     /// Bytes that were sent to it and not counted yet.
     bytes: u64,
 }
@@ -66,7 +66,7 @@ struct Known {
 pub(super) struct Core {
     served: Served,
     mac: Mac,
-    servers: Vec<Known>,
+    servers: Vec<Neighbour>,
     table: Table,
     /// When the first announcement was due, and how many were made.
     announced: Option<(Time, usize)>,
@@ -81,17 +81,24 @@ impl Core {
     /// Replaces the servers, [`SLOTS`] at most. Those that were there before keep their ARP state.
     pub(super) fn set_servers(&mut self, targets: &[Target]) {
         let targets = targets.get(..SLOTS).unwrap_or(targets);
-        if self.servers.iter().map(|known| &known.target).eq(targets) {
+        if self.servers.iter().map(|neighbour| &neighbour.target).eq(targets) {
             return;
         }
         let mut before = std::mem::take(&mut self.servers);
         self.servers = targets
             .iter()
             .map(|target| {
-                let known = before.iter().position(|known| known.target.address == target.address);
-                let known = known.map(|at| before.swap_remove(at));
-                let new = Known { target: *target, mac: None, heard: Time::ZERO, asked: None, bytes: 0 };
-                Known { target: *target, ..known.unwrap_or(new) }
+                let neighbour =
+                    before.iter().position(|neighbour| neighbour.target.address == target.address);
+                let neighbour = neighbour.map(|at| before.swap_remove(at));
+                let new = Neighbour {
+                    target: *target,
+                    mac: None,
+                    last_reply: Time::ZERO,
+                    last_request: None,
+                    bytes: 0,
+                };
+                Neighbour { target: *target, ..neighbour.unwrap_or(new) }
             })
             .collect();
         self.rebuild();
@@ -117,7 +124,7 @@ impl Core {
                 }
                 Ok(packet) if tarpit.is_some_and(|tarpit| tarpit(packet.destination)) => {
                     let answer = syn_ack(&packet);
-                    self.answer_syn(frame, header, answer)
+                    self.tarpit_syn(frame, header, answer)
                 }
                 _ => Verdict::Drop,
             },
@@ -128,17 +135,19 @@ impl Core {
     /// The ARP requests that are due, as whole frames. Called several times a second.
     pub(super) fn tick(&mut self, now: Time) -> Vec<[u8; ARP_FRAME]> {
         let (own, mut lost, mut requests) = (self.mac, false, Vec::new());
-        for known in &mut self.servers {
-            let age = now.since(known.heard);
-            if known.mac.is_some() && age >= ANSWER_ENDS {
-                known.mac = None;
+        for neighbour in &mut self.servers {
+            let age = now.since(neighbour.last_reply);
+            if neighbour.mac.is_some() && age >= ARP_EXPIRY {
+                neighbour.mac = None;
                 lost = true;
             }
-            let is_wanted = known.mac.is_none() || age >= ANSWER_HOLDS;
-            let is_time = known.asked.is_none_or(|asked| now.since(asked) >= ASK_EVERY);
+            let is_wanted = neighbour.mac.is_none() || age >= ARP_REFRESH_AFTER;
+            let is_time = neighbour
+                .last_request
+                .is_none_or(|last_request| now.since(last_request) >= ARP_RETRY_INTERVAL);
             if is_wanted && is_time {
-                known.asked = Some(now);
-                requests.push(request(own, known.target.address));
+                neighbour.last_request = Some(now);
+                requests.push(request(own, neighbour.target.address));
             }
         }
         if lost {
@@ -160,22 +169,22 @@ impl Core {
 
     /// Bytes that were sent to each server since the last call, in the order of the servers.
     pub(super) fn take_bytes(&mut self) -> impl Iterator<Item = u64> {
-        self.servers.iter_mut().map(|known| std::mem::take(&mut known.bytes))
+        self.servers.iter_mut().map(|neighbour| std::mem::take(&mut neighbour.bytes))
     }
 
     /// How many servers can get clients.
     pub(super) fn reachable(&self) -> usize {
-        self.servers.iter().filter(|known| known.target.available && known.mac.is_some()).count()
+        self.servers.iter().filter(|neighbour| neighbour.target.available && neighbour.mac.is_some()).count()
     }
 
     fn rebuild(&mut self) {
-        self.table = Table::new(self.servers.iter().map(|known| {
-            let may = known.target.available && known.mac.is_some();
-            (known.target.address, may.then_some(known.target.weight))
+        self.table = Table::new(self.servers.iter().map(|neighbour| {
+            let may = neighbour.target.available && neighbour.mac.is_some();
+            (neighbour.target.address, may.then_some(neighbour.target.weight))
         }));
     }
 
-    /// Learns the hardware addresses of servers, and answers requests for the service's address.
+    /// Learns the hardware addresses of servers, and replies to ARP requests for the service's address.
     fn arp(
         &mut self,
         frame: &mut [u8],
@@ -187,18 +196,20 @@ impl Core {
             return Verdict::Drop;
         }
         self.learn(packet, now);
-        let asked = packet.target_ip;
-        let is_server = || self.servers.iter().any(|known| known.target.address == asked);
-        let is_ours = asked == self.served.address
-            || !asked.is_unspecified() && !is_server() && tarpit.is_some_and(|tarpit| tarpit(asked));
-        // An announcement asks for no answer.
+        let last_request = packet.target_ip;
+        let is_server = || self.servers.iter().any(|neighbour| neighbour.target.address == last_request);
+        let is_ours = last_request == self.served.address
+            || !last_request.is_unspecified()
+                && !is_server()
+                && tarpit.is_some_and(|tarpit| tarpit(last_request));
+        // A gratuitous ARP needs no reply.
         if packet.operation != Operation::Request || packet.is_gratuitous() || !is_ours {
             return Verdict::Drop;
         }
         let reply = arp::Packet {
             operation: Operation::Reply,
             sender_mac: self.mac,
-            sender_ip: asked,
+            sender_ip: last_request,
             target_mac: packet.sender_mac,
             target_ip: packet.sender_ip,
         };
@@ -208,13 +219,13 @@ impl Core {
     }
 
     fn learn(&mut self, packet: &arp::Packet, now: Time) {
-        let is_it = |known: &&mut Known| known.target.address == packet.sender_ip;
-        let Some(known) = self.servers.iter_mut().find(is_it) else { return };
+        let is_it = |neighbour: &&mut Neighbour| neighbour.target.address == packet.sender_ip;
+        let Some(neighbour) = self.servers.iter_mut().find(is_it) else { return };
         if !packet.sender_mac.is_unicast() {
             return;
         }
-        known.heard = now;
-        if known.mac.replace(packet.sender_mac).is_none() {
+        neighbour.last_reply = now;
+        if neighbour.mac.replace(packet.sender_mac).is_none() {
             self.rebuild();
         }
     }
@@ -228,7 +239,7 @@ impl Core {
         };
         let is_port = match (self.served.port, packet.ports) {
             (None, _) => true,
-            (Some(port), Some((_, asked))) => port == asked,
+            (Some(port), Some((_, last_request))) => port == last_request,
             (Some(_), None) => packet.is_fragment,
         };
         packet.protocol == protocol && is_port
@@ -245,19 +256,19 @@ impl Core {
     ) -> Verdict {
         let port = ports.map(|(source, _)| source).filter(|_| self.served.with_port);
         let Some(position) = self.table.server(hash(client, port)) else { return Verdict::Drop };
-        let Some(known) = self.servers.get_mut(position) else { return Verdict::Drop };
+        let Some(neighbour) = self.servers.get_mut(position) else { return Verdict::Drop };
         // A server that sends to the service's address does not have that address itself, and would return
         // the frame for ever.
-        let Some(mac) = known.mac.filter(|mac| *mac != header.source) else { return Verdict::Drop };
+        let Some(mac) = neighbour.mac.filter(|mac| *mac != header.source) else { return Verdict::Drop };
         let onward = ethernet::Header { destination: mac, source: self.mac, ..header };
         if onward.write(frame).is_none() {
             return Verdict::Drop;
         }
-        known.bytes += (frame.len() - ethernet::HEADER) as u64;
+        neighbour.bytes += (frame.len() - ethernet::HEADER) as u64;
         Verdict::Forward
     }
 
-    fn answer_syn(
+    fn tarpit_syn(
         &self,
         frame: &mut [u8],
         header: ethernet::Header,
@@ -269,7 +280,7 @@ impl Core {
     }
 }
 
-/// The answer to a SYN that reaches the tarpit; `None` for anything else.
+/// The response to a SYN that reaches the tarpit; `None` for anything else.
 fn syn_ack(packet: &transit::Packet<'_>) -> Option<[u8; tcp::PACKET]> {
     let is_client =
         !packet.source.is_multicast() && !packet.source.is_broadcast() && !packet.source.is_unspecified();
@@ -291,7 +302,7 @@ fn syn_ack(packet: &transit::Packet<'_>) -> Option<[u8; tcp::PACKET]> {
     Some(answer.packet(packet.destination, packet.source))
 }
 
-/// Turns the frame into an answer, which must not be longer.
+/// Turns the frame into a response, which must not be longer.
 fn write(frame: &mut [u8], header: ethernet::Header, payload: &[u8]) -> Verdict {
     let length = ethernet::HEADER + payload.len();
     let Some(room) = frame.get_mut(ethernet::HEADER..length) else { return Verdict::Drop };
@@ -299,7 +310,7 @@ fn write(frame: &mut [u8], header: ethernet::Header, payload: &[u8]) -> Verdict 
     if header.write(frame).is_some() { Verdict::Answer(length) } else { Verdict::Drop }
 }
 
-/// An ARP request for a server. It leaves out our own address (RFC 5227 section 2.1.1), so that nobody caches
+/// An ARP request for a server. Our own address is left out (RFC 5227 section 2.1.1), so that no host caches
 /// it.
 fn request(own: Mac, server: Ipv4Addr) -> [u8; ARP_FRAME] {
     let packet = arp::Packet {
@@ -315,7 +326,7 @@ fn request(own: Mac, server: Ipv4Addr) -> [u8; ARP_FRAME] {
     frame
 }
 
-/// An answer is never longer than the frame that it replaces.
+/// A response is never longer than the frame that it replaces.
 const _: () = assert!(ARP_FRAME == 42 && SYN_ACK_FRAME == 54);
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
-//! Direct server return: requests pass through this node, answers go from the servers straight to the
-//! clients. Also the tarpit, which keeps scanners busy that try unused addresses.
+//! Direct server return: requests pass through this node, and responses go from the servers straight to the
+//! clients. This module also has the tarpit, which stalls scanners that try unused addresses.
 //!
-//! The service's address is on no interface of this node. The node answers for it in ARP, and forwards each
-//! frame for it to a server, changing nothing but the hardware addresses. The servers are on the same link,
-//! and have the service's address, too, where ARP does not show it (on the loopback interface, with
+//! The service's address is on no interface of this node. The node replies to ARP requests for it, and
+//! forwards each frame for it to a server, changing nothing but the hardware addresses. The servers are on
+//! the same link, and have the service's address, too, where ARP does not show it (on the loopback interface,
+//! with
 //! `arp_ignore = 1` and `arp_announce = 2`). No connections are tracked: a client's address (and port, if
 //! configured) determines its server (`table.rs`), the same one on both nodes of a pair.
 //!
-//! A server gets clients as long as it answers in ARP and is neither blacklisted nor drained.
+//! A server gets clients as long as it replies to ARP requests and is neither blacklisted nor drained.
 //!
 //! IPv4 only: IPv6 has no ARP.
 
@@ -39,7 +40,7 @@ const OPEN_EVERY: Duration = Duration::from_secs(1);
 /// The shard of the counters that this thread writes to.
 const SHARD: usize = 0;
 
-/// What is served, and on which interface.
+/// The address, port and interface of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The interface to which clients (or their router) and servers are connected.
@@ -64,7 +65,7 @@ pub type Pit = Arc<dyn Permits>;
 pub struct Stats {
     /// Frames received.
     pub received: u64,
-    /// Frames sent on to servers, and answers.
+    /// Frames that were forwarded to servers or sent as replies.
     pub sent: u64,
     /// Frames that were too long, or for which the interface had no room.
     pub lost: u64,
@@ -120,8 +121,8 @@ impl Dsr {
         self.shared.service.store(service);
     }
 
-    /// Sets the tarpit. For its addresses, unless they belong to a server, this node answers in ARP. It
-    /// accepts connections to them, and never sends anything more.
+    /// Sets the tarpit. This node replies to ARP requests for its addresses, unless they belong to a server.
+    /// It accepts connections to them, and then never sends anything.
     pub fn set_tarpit(&self, pit: Option<Pit>) {
         self.shared.pit.store(pit.map(Arc::new));
     }
@@ -247,7 +248,7 @@ fn served(settings: &Settings) -> Served {
 fn targets(service: &ServicePlan, now: Time) -> impl Iterator<Item = (usize, Target)> {
     service.regular().iter().enumerate().filter_map(move |(position, server)| {
         let std::net::IpAddr::V4(address) = server.address.inet()?.ip() else { return None };
-        let is_well = !server.state.standing(now, service.settings.blacklist).is_left_alone();
+        let is_well = !server.state.standing(now, service.settings.blacklist).is_excluded();
         let available = is_well && server.admin == Admin::Ready;
         Some((position, Target { address, weight: server.settings.weight, available }))
     })

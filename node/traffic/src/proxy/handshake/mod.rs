@@ -160,10 +160,9 @@ impl Handshake {
                     break proxy_protocol::UNTRUSTED.to_owned();
                 }
                 Parsed::Missing => {
-                    break "`accept_proxy` permits it, and it sends no header of the PROXY protocol"
-                        .to_owned();
+                    break "it is listed in `accept_proxy`, but sends no PROXY protocol header".to_owned();
                 }
-                Parsed::Invalid(why) => break format!("its header of the PROXY protocol is wrong: {why}"),
+                Parsed::Invalid(why) => break format!("invalid PROXY protocol header: {why}"),
                 Parsed::Complete(length, addresses) => {
                     self.input.drain(..length);
                     client.set_proxied(addresses.map(|addresses| (addresses.source, addresses.destination)));
@@ -199,11 +198,11 @@ impl Handshake {
             // If the socket fails here, the closing stage finds out.
             let _ = client.stream.send_raw(&UNRECOGNIZED_NAME, true);
             return Err(Interrupted::Tls(match name {
-                Some(name) => format!("it asks for {name}, to which no route leads"),
-                None => "it asks for no name, and the service has nothing but routes by name".to_owned(),
+                Some(name) => format!("no route matches the server name {name}"),
+                None => "the client sends no server name (SNI), and the service has only routes".to_owned(),
             }));
         } else if has_only_routes && service.http.is_none() {
-            let reason = "it speaks no TLS, and the service has nothing but routes by name";
+            let reason = "the client does not use TLS, and the service has only routes by server name";
             events::client_tls_failed(service, &local.worker, local.now, client.peer, reason);
             return Err(Interrupted::Refused);
         }

@@ -6,7 +6,7 @@ use super::V2_SIGNATURE;
 
 /// Version 2 and the command PROXY, TCP over IPv4, and the length of the addresses and ports that follow.
 const OVER_IPV4: [u8; 4] = [0x21, 0x11, 0, 12];
-/// The same for IPv6.
+/// Version 2 and the command PROXY, TCP over IPv6, and the length of the addresses and ports.
 const OVER_IPV6: [u8; 4] = [0x21, 0x21, 0, 36];
 /// The longest header, in bytes.
 const HEADER_MAX: usize = 52;
@@ -14,7 +14,7 @@ const HEADER_MAX: usize = 52;
 /// Version 2 and the command LOCAL, without addresses: the server uses those of the connection itself. For
 /// our own connections, and for clients without an address.
 const LOCAL: &[u8] = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
-/// The same in version 1.
+/// The version 1 header without addresses.
 const UNKNOWN: &[u8] = b"PROXY UNKNOWN\r\n";
 
 /// The header for a health check, given its local address and the server's. Version 1 includes the addresses, because

@@ -12,5 +12,4 @@ pub(super) use parse::{PARSED_MAX, Parsed, has_signature, parse};
 const V2_SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 
 /// The reason for refusing a client that sends a header without permission.
-pub(super) const UNTRUSTED: &str =
-    "it sends a header of the PROXY protocol, and the list of `accept_proxy` does not permit it";
+pub(super) const UNTRUSTED: &str = "it sends a PROXY protocol header, but is not listed in `accept_proxy`";

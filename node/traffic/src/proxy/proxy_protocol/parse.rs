@@ -70,18 +70,18 @@ fn parse_v1(bytes: &[u8]) -> Parsed {
         return if bytes.len() < LINE_MAX {
             Parsed::Incomplete
         } else {
-            Parsed::Invalid("its line has no end")
+            Parsed::Invalid("no CRLF within 107 bytes")
         };
     };
     let Ok(line) = std::str::from_utf8(&bytes[V1_SIGNATURE.len()..end]) else {
-        return Parsed::Invalid("it is no text");
+        return Parsed::Invalid("it is not text");
     };
     let mut words = line.split(' ');
     let wants_ipv4 = match words.next() {
         Some("UNKNOWN") => return Parsed::Complete(end + 2, None),
         Some("TCP4") => true,
         Some("TCP6") => false,
-        _ => return Parsed::Invalid("it names neither TCP4, TCP6 nor UNKNOWN"),
+        _ => return Parsed::Invalid("the protocol is not TCP4, TCP6 or UNKNOWN"),
     };
     let mut address = || words.next()?.parse::<IpAddr>().ok();
     // nginx names the family of the client, whatever the family of the destination is.
@@ -91,7 +91,7 @@ fn parse_v1(bytes: &[u8]) -> Parsed {
         ((Some(client), Some(destination)), Some(from), Some(to), None) => {
             Parsed::Complete(end + 2, Some(Addresses::new([client, destination], [from, to])))
         }
-        _ => Parsed::Invalid("its addresses or ports cannot be read"),
+        _ => Parsed::Invalid("invalid addresses or ports"),
     }
 }
 
@@ -111,7 +111,7 @@ fn parse_v2(bytes: &[u8]) -> Parsed {
                 let ips = [Ipv4Addr::new(*a, *b, *c, *d), Ipv4Addr::new(*e, *f, *g, *h)];
                 Parsed::Complete(length, Some(addresses_from(ips.map(IpAddr::V4), *ports)))
             }
-            None => Parsed::Invalid("it has no room for its addresses"),
+            None => Parsed::Invalid("it is too short for its addresses"),
         },
         (0x21, 0x21) => match rest.first_chunk::<36>() {
             Some(addresses) => {
@@ -123,11 +123,11 @@ fn parse_v2(bytes: &[u8]) -> Parsed {
                 let ports = [addresses[32], addresses[33], addresses[34], addresses[35]];
                 Parsed::Complete(length, Some(addresses_from([ip(0), ip(16)], ports)))
             }
-            None => Parsed::Invalid("it has no room for its addresses"),
+            None => Parsed::Invalid("it is too short for its addresses"),
         },
         // For UDP, Unix sockets and unknown families, the addresses of the connection itself are used.
         (0x21, _) => Parsed::Complete(length, None),
-        _ => Parsed::Invalid("it is of another version, or has an unknown command"),
+        _ => Parsed::Invalid("unknown version or command"),
     }
 }
 

@@ -54,7 +54,7 @@ impl Duplex {
         let service = &client.service;
         if client.bytes_in + client.bytes_out == 0 && up + down > 0 {
             // If the server's bytes arrive in the same turn as the client's, they are no response to them.
-            service.state.shard(local.worker.index).has_begun(down == 0);
+            service.state.shard(local.worker.index).record_first_sender(down == 0);
         }
         if client.bytes_out == 0 && down > 0 {
             if service.http.is_none() {

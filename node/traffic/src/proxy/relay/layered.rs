@@ -58,7 +58,7 @@ impl Layered {
         local: &mut Local,
     ) -> Step {
         if let Some(exchanges) = self.filter_mut().and_then(|filter| filter.exchanges.as_mut()) {
-            exchanges.turn(local.now);
+            exchanges.set_time(local.now);
         }
         let mut moved = Moved::default();
         let mut flows = local.with_buffers(|buffers, _| self.move_both(duplex, client, buffers, &mut moved));
@@ -163,7 +163,7 @@ impl Layered {
         key: Key,
         local: &mut Local,
     ) -> Step {
-        if self.filter().is_some_and(Filter::has_answered) {
+        if self.filter().is_some_and(Filter::has_completed_all) {
             return Step::Close(Close::Respond(Vec::new().into()));
         }
         if let (Some(filter), By::Client) = (self.filter(), client.lifecycle.first_to_close()) {
@@ -174,7 +174,7 @@ impl Layered {
         }
         let down = down.ok();
         if matches!(down, None | Some(Flow::Finished))
-            && let Some(refusal) = self.filter_mut().and_then(Filter::unanswered)
+            && let Some(refusal) = self.filter_mut().and_then(Filter::missing_response)
         {
             return self.refuse(refusal, duplex, client, key, local);
         }
@@ -194,7 +194,7 @@ impl Layered {
         if client.lifecycle.known_end().is_none_or(|end| end.by != By::Client) {
             events::client_refused(&client.service, &local.worker, local.now, client.peer, refusal.reason);
             let end = match refusal.status {
-                502 => End::new(By::Server, Phase::Answer),
+                502 => End::new(By::Server, Phase::Response),
                 _ => End::new(By::Proxy, Phase::Request),
             };
             client.lifecycle.blame(end.by, end.phase);
@@ -321,7 +321,7 @@ impl Layered {
                 return Ok(Flow::Blocked);
             }
             // Without a close_notify the response may be truncated, unless HTTP shows that it is complete.
-            let needs_close_notify = !self.filter().is_some_and(Filter::is_at_rest);
+            let needs_close_notify = !self.filter().is_some_and(Filter::has_no_open_request);
             let read = from.read(buffers, needs_close_notify).map_err(Error::Server)?;
             if read.is_empty() {
                 continue;
@@ -332,7 +332,7 @@ impl Layered {
             to.write(bytes, read.eof && refusal.is_none(), scratch).map_err(Error::Client)?;
             if let Some(refusal) = refusal {
                 if read.eof && refusal.status == 502 && client.lifecycle.first_to_close() == By::Client {
-                    client.lifecycle.blame(By::Client, Phase::Answer);
+                    client.lifecycle.blame(By::Client, Phase::Response);
                 }
                 return Err(Error::Http(refusal));
             }

@@ -98,7 +98,7 @@ impl Relay {
     pub(super) fn abandon_server(&mut self, client: &mut Client) {
         self.duplex.server.stream.socket.force_failure();
         self.duplex.server_failed = true;
-        client.lifecycle.blame(By::Down, Phase::Data);
+        client.lifecycle.blame(By::ServerDown, Phase::Data);
     }
 
     pub(super) fn reset_server_on_close(&self) {

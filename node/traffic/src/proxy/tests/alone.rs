@@ -1,4 +1,4 @@
-//! HTTP clients that get their answer from the balancer, because there is no server.
+//! HTTP clients that get their response from the balancer, because there is no server.
 
 use cygnet_config::model::{Http, Redirect, TlsListen};
 
@@ -80,7 +80,7 @@ async fn a_server_that_ends_without_an_answer_is_a_502_for_the_first_request_and
         assert!(answer.starts_with("HTTP/1.1 502 Bad Gateway\r\nConnection: close\r\n"), "{answer}");
         let answers = asked(&["/1", "/2"]).await;
         assert!(answers[0].starts_with("HTTP/1.1 204 ") && answers[1].is_empty(), "{answers:?}");
-        assert!(stand.events_with("the server closed the connection without an answer") > 0);
+        assert!(stand.events_with("the server closed the connection without a response") > 0);
     }
 }
 

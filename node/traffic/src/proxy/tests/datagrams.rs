@@ -98,7 +98,7 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
     (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     ask(&peer(), stand.listen, "anyhow");
-    assert_eq!(stand.events_with("an address of the kernel's choice"), 1);
+    assert_eq!(stand.events_with("a source address that the kernel chooses"), 1);
 }
 
 #[tokio::test]

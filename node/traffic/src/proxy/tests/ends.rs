@@ -16,7 +16,7 @@ use super::*;
 const PATIENCE: Duration = Duration::from_secs(20);
 /// An upload without an end.
 const HEAD: &[u8] = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 999999999999\r\n\r\n";
-/// The server's answer to it.
+/// The server's response to it.
 const ANSWER: &[u8] = b"HTTP/1.1 413 Too Large\r\nContent-Length: 8\r\n\r\ntoo much";
 
 /// A connection whose last bytes and end are in one segment: written bytes wait for the next read, or for the

@@ -82,7 +82,7 @@ async fn nobody_else_is_believed_and_a_front_has_to_name_its_client() {
     stand.apply();
     assert_eq!(talk(stand.connect().await, b"hello").await.unwrap(), "220 hello", "an ordinary client");
     assert!(talk(stand.connect().await, LINE.as_bytes()).await.is_err());
-    assert_eq!(stand.events_with("the list of `accept_proxy` does not permit it"), 1);
+    assert_eq!(stand.events_with("is not listed in `accept_proxy`"), 1);
     assert!(talk(stand.connect_from(FRONT).await, b"GET / HTTP/1.1\r\n\r\n").await.is_err());
     // Where clients speak first, nothing of it reaches a server.
     stand.service().http = Some(Http::default());

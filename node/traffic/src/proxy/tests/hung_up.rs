@@ -16,7 +16,7 @@ const BODY: usize = 3_000_000;
 const HEAD: &[u8] = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n";
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
-/// A server that sends all of its answer and is then reset.
+/// A server that sends all of its response and is then reset.
 fn resetting() -> SocketAddr {
     serve(|mut stream| {
         stream.read_exact(&mut [0; REQUEST.len()]).unwrap();
@@ -133,7 +133,7 @@ async fn a_server_that_has_closed_frees_its_slot_though_its_clients_stay() {
             pool.push(stream);
         }
         if http.is_some() {
-            // The client has all its answers, so its connection is closed after a moment.
+            // The client has all its responses, so its connection is closed after a moment.
             until("the clients are closed", || stand.workers.connections(1).is_empty()).await;
         } else {
             assert_eq!(stand.workers.connections(9).len(), 3);

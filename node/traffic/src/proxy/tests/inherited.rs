@@ -31,8 +31,9 @@ async fn no_client_is_lost_when_so_many_workers_follow(count: usize) {
         .collect();
     until("clients", || stand.stats().accepted > 50).await;
     let registry = Registry::new(count);
-    let plan =
-        registry.plan(&stand.config, &stand.clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::At(LOOPBACK)));
+    let plan = registry.plan(&stand.config, &stand.clients, &|_, _| Admin::Ready, &|_, _| {
+        Ok(SourceAddress::Fixed(LOOPBACK))
+    });
     let next = successor(&stand, count);
     next.apply(&Arc::new(plan)).unwrap();
     let old = tokio::task::spawn_blocking(move || stand.workers.stop(Duration::from_secs(20)));

@@ -141,7 +141,7 @@ async fn a_client_that_only_begins_its_handshake_costs_no_server_anything() {
     let mut alert = Vec::new();
     broken.read_to_end(&mut alert).await.unwrap();
     assert_eq!(alert.first(), Some(&21), "an alert, not a reset");
-    assert_eq!(stand.events_with("no TLS with 127.0.0.1"), 1);
+    assert_eq!(stand.events_with("TLS with 127.0.0.1 failed"), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,7 +20,7 @@ async fn clients_beyond_the_limit_wait_for_a_permit() {
     second.read_u8().await.unwrap();
     let mut third = stand.connect().await;
     // Each worker reports it separately.
-    until("it is logged", || stand.events_with("all places for clients are taken") >= 1).await;
+    until("it is logged", || stand.events_with("the connection limit is reached") >= 1).await;
     assert_eq!(stand.stats().accepted, 2);
     drop(first);
     assert_eq!(third.read_u8().await.unwrap(), b'x');

@@ -1,7 +1,6 @@
 //! Workers with real sockets on the loopback interface.
 
 mod alone;
-mod courses;
 mod datagrams;
 mod ends;
 mod extras;
@@ -12,14 +11,15 @@ mod inherited;
 mod layers;
 mod limits;
 mod logged;
-mod naming;
 mod open;
 mod pen;
 mod proxy_protocol;
 mod queue;
 mod relay;
+mod sticky_names;
 mod storm;
 mod swap;
+mod timings;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -32,10 +32,10 @@ use cygnet_ha::events::EventLog;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-use super::{ServerStats, ServiceCourse, ServiceStats, Settings, Stage, Workers};
+use super::{ServerStats, ServiceStats, ServiceTimings, Settings, Stage, Workers};
 use crate::clients::ClientTable;
 use crate::plan::tests::one_service;
-use crate::plan::{Admin, ListenAt, Plan, Registry, Start};
+use crate::plan::{Admin, ListenAt, Plan, Registry, SourceAddress};
 
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
@@ -109,7 +109,10 @@ impl Stand {
     fn plan(&self) -> Arc<Plan> {
         let admin =
             |_: &str, server: &str| if self.drained.contains(&server) { Admin::Drain } else { Admin::Ready };
-        Arc::new(self.registry.plan(&self.config, &self.clients, &admin, &|_, _| Ok(Start::At(self.source))))
+        Arc::new(
+            self.registry
+                .plan(&self.config, &self.clients, &admin, &|_, _| Ok(SourceAddress::Fixed(self.source))),
+        )
     }
 
     fn apply(&self) {
@@ -120,8 +123,8 @@ impl Stand {
         self.workers.stats().services.remove(0)
     }
 
-    fn course(&self) -> ServiceCourse {
-        self.workers.courses().remove(0)
+    fn course(&self) -> ServiceTimings {
+        self.workers.timings().remove(0)
     }
 
     fn server_stats(&self, n: usize) -> ServerStats {

@@ -4,7 +4,7 @@ use cygnet_config::model::Transport;
 use tokio::net::UdpSocket;
 
 use super::*;
-use crate::proxy::Which;
+use crate::proxy::ConnectionFilter;
 
 #[tokio::test]
 async fn connections_are_found_by_client_service_and_server_and_only_those_that_are_meant_end() {
@@ -15,16 +15,17 @@ async fn connections_are_found_by_client_service_and_server_and_only_those_that_
     for client in [&mut stays, &mut goes] {
         client.write_all(b"?").await.unwrap();
     }
-    let list = |which: &Which| stand.workers.list(which, 9);
-    let all = Which::default();
+    let list = |which: &ConnectionFilter| stand.workers.list(which, 9);
+    let all = ConnectionFilter::default();
     until("both", || list(&all).iter().filter(|one| one.from_client == 1).count() == 2).await;
     for (service, server, count) in [("web", "s0", 2), ("web", "s1", 0), ("other", "s0", 0)] {
-        let which = Which { service: Some(service.into()), server: Some(server.into()), ..all.clone() };
+        let which =
+            ConnectionFilter { service: Some(service.into()), server: Some(server.into()), ..all.clone() };
         assert_eq!(list(&which).len(), count, "{which:?}");
     }
-    let found = list(&Which { client: Some("127.0.0.8/30".parse().unwrap()), ..all.clone() });
+    let found = list(&ConnectionFilter { client: Some("127.0.0.8/30".parse().unwrap()), ..all.clone() });
     assert_eq!((found.len(), found[0].client), (1, goes.local_addr().unwrap()));
-    assert_eq!(stand.workers.end_those(&Which { id: found[0].id, ..all.clone() }), 1);
+    assert_eq!(stand.workers.close_matching(&ConnectionFilter { id: found[0].id, ..all.clone() }), 1);
     assert!(goes.read_u8().await.is_err());
     until("the end", || list(&all).len() == 1).await;
     assert_eq!(list(&all)[0].client, stays.local_addr().unwrap());
@@ -39,10 +40,16 @@ async fn flows_of_datagrams_are_listed_and_ended_as_well() {
     let client = UdpSocket::bind((LOOPBACK, 0)).await.unwrap();
     client.send_to(b"what?", stand.listen).await.unwrap();
     server.recv_from(&mut [0; 64]).await.unwrap();
-    let all = Which::default();
+    let all = ConnectionFilter::default();
     let found = stand.workers.list(&all, 9);
     assert_eq!((found.len(), found[0].id, found[0].from_client), (1, None, 5));
-    assert_eq!(stand.workers.end_those(&Which { server: Some("s1".into()), ..all.clone() }), 0);
-    assert_eq!(stand.workers.end_those(&Which { server: Some("s0".into()), ..all.clone() }), 1);
+    assert_eq!(
+        stand.workers.close_matching(&ConnectionFilter { server: Some("s1".into()), ..all.clone() }),
+        0
+    );
+    assert_eq!(
+        stand.workers.close_matching(&ConnectionFilter { server: Some("s0".into()), ..all.clone() }),
+        1
+    );
     assert_eq!(stand.workers.list(&all, 9), []);
 }

@@ -19,13 +19,13 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
     stand.apply();
     assert_eq!(stand.ask().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     assert_eq!(
-        (stand.server_stats(0).connected, stand.events_with("an address of the kernel's choice")),
+        (stand.server_stats(0).connected, stand.events_with("a source address that the kernel chooses")),
         (0, 0)
     );
     (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();
     assert_eq!(stand.ask().await.unwrap(), "s0");
-    assert_eq!(stand.events_with("an address of the kernel's choice"), 1);
+    assert_eq!(stand.events_with("a source address that the kernel chooses"), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -72,7 +72,7 @@ async fn a_client_that_leaves_is_forgotten_and_one_too_many_is_refused() {
     first.read_u8().await.unwrap();
     let (leaves, mut stays) = (stand.waiting().await, stand.waiting().await);
     assert_eq!(stand.ask().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
-    assert_eq!(stand.events_with("as many clients wait already as `queue` allows"), 1);
+    assert_eq!(stand.events_with("the queue is full (`queue`)"), 1);
     drop(leaves);
     until("it is forgotten", || stand.stats().waiting == 1).await;
     // Half a connection is enough for one that has asked something.
@@ -95,7 +95,7 @@ async fn the_time_in_the_queue_has_an_end_and_http_says_so() {
     let (start, mut late) = (Instant::now(), stand.connect().await);
     assert_eq!(late.read_u8().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
     assert!(start.elapsed() >= Duration::from_millis(300));
-    assert_eq!(stand.events_with("no place became free within 300ms"), 1);
+    assert_eq!(stand.events_with("no server became free within 300ms"), 1);
     stand.service().http = Some(Http::default());
     stand.apply();
     let mut late = stand.connect().await;

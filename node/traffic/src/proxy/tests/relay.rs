@@ -196,8 +196,9 @@ async fn connections_start_from_the_source_of_the_plan() {
     .await;
     let stand = Stand::new(&[server]);
     let own: IpAddr = [127, 3, 2, 1].into();
-    let plan =
-        stand.registry.plan(&stand.config, &stand.clients, &|_, _| Admin::Ready, &|_, _| Ok(Start::At(own)));
+    let plan = stand
+        .registry
+        .plan(&stand.config, &stand.clients, &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Fixed(own)));
     stand.workers.apply(&Arc::new(plan)).unwrap();
     let _stream = stand.connect().await;
     assert_eq!(seen.recv().await.unwrap(), own);
@@ -212,7 +213,7 @@ async fn families_may_differ_between_client_and_server() {
     stand.service().listen.push(listen.into());
     let own = |_: &Service, server: &Server| {
         let four = server.address.inet().is_some_and(|address| address.is_ipv4());
-        Ok(Start::At(if four { LOOPBACK } else { "::1".parse().unwrap() }))
+        Ok(SourceAddress::Fixed(if four { LOOPBACK } else { "::1".parse().unwrap() }))
     };
     let plan = stand.registry.plan(&stand.config, &stand.clients, &|_, _| Admin::Ready, &own);
     stand.workers.apply(&Arc::new(plan)).unwrap();

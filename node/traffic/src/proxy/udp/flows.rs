@@ -15,7 +15,7 @@ use super::{Flow, Host, Token, Udp, is_transient};
 use crate::balance::{Choice, Pick, refresh};
 use crate::ending::{By, End, Phase};
 use crate::log::{Kind, Record, Spans};
-use crate::plan::{ServerPlan, ServicePlan, Start};
+use crate::plan::{ServerPlan, ServicePlan, SourceAddress};
 use crate::proxy::upstream::failure::is_local;
 use crate::proxy::upstream::source::connect_from;
 
@@ -36,7 +36,7 @@ impl Udp {
         }
         match upstream.send(train) {
             Ok(()) => {
-                flow.asked = flow.asked.saturating_add(train.count() as u32);
+                flow.requests = flow.requests.saturating_add(train.count() as u32);
                 flow.from_client += train.bytes.len() as u64;
                 flow.lease.server().shard(self.worker).to_server.add(train.bytes.len() as u64);
             }
@@ -59,9 +59,9 @@ impl Udp {
                 observer.closed(self.worker, key.client, None, 0, 0);
             }
             let end = End::new(By::Server, Phase::Connect);
-            service.state.shard(self.worker).has_ended(Duration::ZERO, end);
+            service.state.shard(self.worker).count_end(Duration::ZERO, end);
             if service.is_logged {
-                self.told.push((service, record(key.client, None, end, now)));
+                self.log_records.push((service, record(key.client, None, end, now)));
             }
             return None;
         };
@@ -89,8 +89,8 @@ impl Udp {
             match self.connect(server, service, key.client, host, now) {
                 Ok(socket) => {
                     server.state.shard(self.worker).connected.add(1);
-                    let told = choice.connected(service, &clients, position, &mut lease, self.unix);
-                    if told.failed_over {
+                    let connected = choice.connected(service, &clients, position, &mut lease, self.unix);
+                    if connected.failed_over {
                         service.state.shard(self.worker).failovers.add(1);
                     }
                     return Some(Flow::new(socket, lease, position, now));
@@ -119,7 +119,7 @@ impl Udp {
         let target = server.address.inet().ok_or(io::ErrorKind::Unsupported)?;
         let origins = [origin(server, service, target, client)?, Origin::Kernel { v6: target.is_ipv6() }];
         let connect = |sockets: &mut Sockets| {
-            let connect = |origin| sockets.connect(Peer { target, origin }, host.told_all(), now);
+            let connect = |origin| sockets.connect(Peer { target, origin }, host.returned_all_events(), now);
             connect_from(service, origins, connect, |error| host.source_replaced(service, error, now))
         };
         let mut connected = connect(&mut self.sockets);
@@ -156,7 +156,7 @@ impl Udp {
         }
     }
 
-    /// Handles a server that refuses a flow's datagrams. If it has never answered this flow, it is
+    /// Handles a server that refuses a flow's datagrams. If it has never responded to this flow, it is
     /// blacklisted like one that refuses a connection. Otherwise it would always have the fewest flows, and
     /// get all clients.
     pub(super) fn fail(&mut self, index: usize, id: FlowId, error: &io::Error, host: &impl Host, now: Time) {
@@ -165,7 +165,7 @@ impl Udp {
         {
             let service = &listening.service;
             flow.lease.server().shard(self.worker).failed.add(1);
-            if flow.answered == 0 && !service.settings.quirks.fixed_blacklist && !is_local(error) {
+            if flow.responses == 0 && !service.settings.quirks.fixed_blacklist && !is_local(error) {
                 flow.lease.server().blacklist(now, service.settings.blacklist);
             }
             host.failed(service, flow.server, error, now);
@@ -197,12 +197,12 @@ impl Udp {
                 let server = Some(flow.server);
                 observer.closed(self.worker, key.client, server, flow.to_client, flow.from_client);
             }
-            // A flow that was silent for long enough has come to its proper end.
+            // An idle timeout is the normal end of a flow.
             let failed = after == Some(AfterFlow::Close);
-            let end = if failed { End::new(By::Server, Phase::Data) } else { End::PROPER };
-            service.state.shard(self.worker).has_ended(now.since(flow.begun), end);
+            let end = if failed { End::new(By::Server, Phase::Data) } else { End::NORMAL };
+            service.state.shard(self.worker).count_end(now.since(flow.begun), end);
             if service.is_logged {
-                self.told.push((Arc::clone(service), record(key.client, Some(&flow), end, now)));
+                self.log_records.push((Arc::clone(service), record(key.client, Some(&flow), end, now)));
             }
             self.flows -= 1;
             let silent_since = now.min(seen + GRAIN);
@@ -216,9 +216,9 @@ impl Udp {
     }
 }
 
-/// What the log is told of a flow; `None`: there was no server for it.
+/// The log record of a flow; `flow` is `None` if no server took the client.
 fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Record {
-    let answer = flow.filter(|flow| flow.answered > 0).map(|flow| flow.first_answer.since(flow.begun));
+    let response = flow.filter(|flow| flow.responses > 0).map(|flow| flow.first_response.since(flow.begun));
     let at_once = flow.map(|_| Duration::ZERO);
     Record {
         kind: Kind::Flow,
@@ -226,7 +226,7 @@ fn record(client: SocketAddr, flow: Option<&Flow>, end: End, now: Time) -> Recor
         client,
         begun: flow.map_or(now, |flow| flow.begun),
         ended: now,
-        spans: Spans { request: None, queue: at_once, connect: at_once, answer },
+        spans: Spans { request: None, queue: at_once, connect: at_once, response },
         server: flow.and_then(|flow| u32::try_from(flow.server).ok()),
         retries: 0,
         to_client: flow.map_or(0, |flow| flow.to_client),
@@ -255,8 +255,8 @@ fn origin(
         return Ok(Origin::Foreign(client));
     }
     match &server.source {
-        Ok(Start::At(address)) => Ok(Origin::Own(*address)),
-        Ok(Start::Kernel) => Ok(Origin::Kernel { v6: target.is_ipv6() }),
+        Ok(SourceAddress::Fixed(address)) => Ok(Origin::Own(*address)),
+        Ok(SourceAddress::Kernel) => Ok(Origin::Kernel { v6: target.is_ipv6() }),
         Err(reason) => Err(io::Error::other(reason.to_string())),
     }
 }

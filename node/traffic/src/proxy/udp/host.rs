@@ -14,7 +14,7 @@ use cygnet_netlink::udp::Listener;
 
 use super::{Host, Token};
 use crate::balance::NoServer;
-use crate::log::Words;
+use crate::log::ClientText;
 use crate::plan::{ListenAt, ServicePlan, Standing};
 use crate::proxy::engine::Engine;
 use crate::proxy::events;
@@ -25,7 +25,7 @@ use crate::proxy::worker::Worker;
 /// The shortest time between two events about the same server: if it is gone, each flow fails.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A listener on its way to a worker.
+/// A UDP listener that is being handed to a worker.
 pub(in crate::proxy) struct Receiver {
     pub(in crate::proxy) at: SocketAddr,
     pub(in crate::proxy) socket: Listener,
@@ -49,8 +49,8 @@ impl Host for WorkerHost<'_> {
         self.reactor.add_listener(socket, reactor::Token::Datagrams(token.to_bits()), false)
     }
 
-    fn told_all(&self) -> bool {
-        self.reactor.told_all()
+    fn returned_all_events(&self) -> bool {
+        self.reactor.returned_all_events()
     }
 
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time) {
@@ -59,12 +59,12 @@ impl Host for WorkerHost<'_> {
 
     fn failed(&self, service: &ServicePlan, position: usize, error: &io::Error, now: Time) {
         let Some(server) = service.servers.get(position) else { return };
-        if let Some(held_back) = server.state.reports.pass(now, REPORT_INTERVAL) {
-            let mut what = format!("server {} ({}) takes no datagrams", server.name, server.address);
+        if let Some(suppressed) = server.state.reports.pass(now, REPORT_INTERVAL) {
+            let mut what = format!("server {} ({}) does not accept datagrams", server.name, server.address);
             if matches!(service.standing(position, now), Standing::Blacklisted(_)) {
-                what += &format!(", and is left alone for {:?}", service.settings.blacklist);
+                what += &format!(", and gets no new clients for {:?}", service.settings.blacklist);
             }
-            let why = format!("{error} ({held_back} more since the last report)");
+            let why = format!("{error} ({suppressed} more since the last report)");
             self.worker.events.record(Severity::Warning, &format!("service {}", service.name), what, why);
         }
     }
@@ -79,7 +79,7 @@ impl Engine {
     pub(in crate::proxy) fn receive(&mut self, receiver: Receiver) {
         let Receiver { at, socket, service } = receiver;
         if let Err(error) = self.udp.open(at, socket, &service, &WorkerHost::of(&self.local)) {
-            let what = format!("datagrams at {at} cannot be taken in");
+            let what = format!("datagrams at {at} cannot be received");
             let subject = format!("service {}", service.name);
             self.local.worker.events.record(Severity::Alert, &subject, what, error.to_string());
         }
@@ -106,9 +106,9 @@ impl Engine {
     pub(in crate::proxy) fn end_datagrams(&mut self) {
         self.follow_plan();
         self.udp.end_turn(&WorkerHost::of(&self.local), self.local.now);
-        self.tell_flows();
+        self.log_ended_flows();
         let (now, before) = (self.udp.len(), std::mem::replace(&mut self.flows, self.udp.len()));
-        let connections = &self.local.worker.figures.connections;
+        let connections = &self.local.worker.counters.connections;
         if now > before {
             connections.fetch_add(now - before, Ordering::Relaxed);
         } else if now < before {
@@ -116,10 +116,10 @@ impl Engine {
         }
     }
 
-    /// Tells the log of the flows that have ended.
-    fn tell_flows(&mut self) {
-        for (service, record) in self.udp.told.drain(..) {
-            self.local.log.queue.push(&service, &record, &Words::default());
+    /// Logs the flows that have ended.
+    fn log_ended_flows(&mut self) {
+        for (service, record) in self.udp.log_records.drain(..) {
+            self.local.log.queue.push(&service, &record, &ClientText::default());
         }
     }
 
@@ -127,7 +127,7 @@ impl Engine {
     pub(in crate::proxy) fn tick_datagrams(&mut self) {
         self.follow_plan();
         self.udp.tick(self.local.now, self.local.worker.clock.unix());
-        self.tell_flows();
+        self.log_ended_flows();
     }
 
     /// Applies a new plan to the listeners.

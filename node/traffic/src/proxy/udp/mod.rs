@@ -8,14 +8,14 @@
 //! Datagrams of one flow that arrive close together are moved as a train (GRO, GSO): those of clients always,
 //! those of servers when several arrived at once. Each remains the datagram that it was.
 //!
-//! A flow is a client's address and port at one listener. Where that listens on all addresses, the one that
-//! the client asked belongs to it, too: answers leave from there. A flow keeps its server and its socket for
-//! its whole life, so an answer can only reach the client whose datagrams went out through this socket.
-//! Sockets are used again for later flows, after a quarantine in which nothing arrived (`quarantine.rs`). The
-//! number of flows per worker is limited; an old one makes room for a new one (`flows.rs`).
+//! A flow is a client's address and port at one listener. On a wildcard listener, the destination address is
+//! part of the flow too, and responses are sent from it. A flow keeps its server and its socket for its whole
+//! life, so a response can only reach the client whose datagrams went out through this socket. Sockets are
+//! used again for later flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of
+//! flows per worker is limited; an old one makes room for a new one (`flows.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends. The client's next datagram opens a new one, to
-//! another server if this one has never answered the flow.
+//! another server if this one has never responded to the flow.
 
 mod flows;
 mod host;
@@ -49,15 +49,15 @@ const FLOWS_DEFAULT: usize = 16_384;
 const QUARANTINED_MAX: usize = 8192;
 /// The most idle flows that end in one tick; each takes 1 us.
 const EXPIRED_PER_TICK: usize = 2048;
-/// The most answers that are read from one socket in one turn, because the other sockets wait.
-const ANSWERS_PER_TURN: usize = 16;
+/// The most responses that are read from one socket in one turn, because the other sockets wait.
+const RESPONSES_PER_TURN: usize = 16;
 
-/// How long a client waits for the answer to its only question, as resolvers do.
-const ANSWER_TIME: Duration = Duration::from_secs(5);
-/// After so many answers from one socket in one turn, its server is assumed to send trains.
+/// How long a client waits for the response to its only question, as resolvers do.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
 
-/// What a descriptor is registered as.
+/// Identifies a registered UDP socket in its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Token(u32);
 
@@ -76,13 +76,13 @@ impl Token {
     }
 }
 
-/// What flows need from their worker.
+/// The services that flows need from their worker.
 pub(super) trait Host {
     /// Reports input on a descriptor (level-triggered) until it is closed.
     fn watch(&self, socket: BorrowedFd<'_>, token: Token) -> io::Result<()>;
 
     /// Whether the kernel has reported all descriptors with input in this turn.
-    fn told_all(&self) -> bool;
+    fn returned_all_events(&self) -> bool;
 
     /// Counts and logs that there is no server for a client.
     fn refused(&self, service: &ServicePlan, client: SocketAddr, why: &NoServer, now: Time);
@@ -100,40 +100,40 @@ struct Flow {
     socket: SocketId,
     /// Counts against the server's limit as long as the flow lives.
     lease: Lease,
-    /// Its server's position in the service.
+    /// The position of the flow's server in the service.
     server: usize,
     /// Bytes so far.
     to_client: u64,
     from_client: u64,
     /// Datagrams so far, from the client and from the server. Only whether it was one each matters.
-    asked: u32,
-    answered: u32,
+    requests: u32,
+    responses: u32,
     begun: Time,
-    /// When the server answered first; 0: it did not.
-    first_answer: Time,
+    /// The time of the server's first response, or 0 if there was none.
+    first_response: Time,
 }
 
 impl Flow {
     fn new(socket: SocketId, lease: Lease, server: usize, begun: Time) -> Self {
-        let (to_client, from_client, asked, answered) = (0, 0, 0, 0);
-        let first_answer = Time::ZERO;
-        Self { socket, lease, server, to_client, from_client, asked, answered, begun, first_answer }
+        let (to_client, from_client, requests, responses) = (0, 0, 0, 0);
+        let first_response = Time::ZERO;
+        Self { socket, lease, server, to_client, from_client, requests, responses, begun, first_response }
     }
 
-    /// Whether it was one question and one answer. With several questions, one may have been answered twice
-    /// and another not at all.
+    /// Whether there was exactly one request and one response. With several requests, one may have had two
+    /// responses and another none.
     fn is_settled(&self) -> bool {
-        (self.asked, self.answered) == (1, 1)
+        (self.requests, self.responses) == (1, 1)
     }
 
-    /// Whether nothing more is expected after `idle`: there was one question, and it has its answer or
-    /// nobody waits for that any longer.
+    /// Whether nothing more is expected after `idle`: there was one request, and its response has arrived or
+    /// is overdue.
     fn is_done(&self, idle: Duration) -> bool {
-        self.is_settled() || self.asked == 1 && idle >= ANSWER_TIME
+        self.is_settled() || self.requests == 1 && idle >= RESPONSE_TIMEOUT
     }
 }
 
-/// A flow, for people.
+/// A flow as shown to an operator.
 pub(super) struct OpenFlow<'a> {
     pub(super) client: SocketAddr,
     pub(super) service: &'a Arc<str>,
@@ -166,12 +166,12 @@ pub(super) struct Udp {
     flows_max: usize,
     /// Allocated with the first listener.
     batches: Option<Box<Batches>>,
-    /// Listeners with input. They are read after all answers of servers, at the end of the turn.
+    /// Listeners with input. They are read after all responses of servers, at the end of the turn.
     waiting: Vec<usize>,
     /// Counts the turns of the worker's loop.
     turn: u64,
-    /// What the log is to be told of flows that have ended in this turn.
-    told: Vec<(Arc<ServicePlan>, Record)>,
+    /// The log records of the flows that have ended in this turn.
+    log_records: Vec<(Arc<ServicePlan>, Record)>,
 }
 
 #[derive(Debug, Default)]
@@ -193,7 +193,7 @@ pub(super) struct Limits {
 impl Limits {
     /// One worker's part of the limits. `flows_max` is the limit on flows over all workers, if it is
     /// configured; `descriptors` is what the process may open, of which connections need a part.
-    pub(super) fn of_one(workers: usize, flows_max: Option<usize>, descriptors: usize) -> Self {
+    pub(super) fn per_worker(workers: usize, flows_max: Option<usize>, descriptors: usize) -> Self {
         let each = |all: usize| (all / workers.max(1)).max(1);
         Self {
             flows: each(flows_max.unwrap_or(FLOWS_DEFAULT).min(descriptors / 4)),
@@ -217,7 +217,7 @@ impl Udp {
             batches: None,
             waiting: Vec::new(),
             turn: 0,
-            told: Vec::new(),
+            log_records: Vec::new(),
         }
     }
 
@@ -257,7 +257,7 @@ impl Udp {
         self.listeners.iter().flatten().map(|listening| listening.at)
     }
 
-    /// The same, with their sockets.
+    /// The listening addresses with their sockets.
     pub(super) fn sockets(&self) -> impl Iterator<Item = (SocketAddr, &Listener)> {
         self.listeners.iter().flatten().map(|listening| (listening.at, &listening.socket))
     }
@@ -271,8 +271,8 @@ impl Udp {
             let position = |flow: &Flow| {
                 service.servers.iter().position(|server| server.is(&before.servers[flow.server]))
             };
-            // They end with the old service, because their positions are those of its servers.
-            self.end_those(index, now, |_, flow| position(flow).is_none());
+            // The flows end with the old service, because their server positions refer to it.
+            self.end_matching(index, now, |_, flow| position(flow).is_none());
             if let Some(listening) = &mut self.listeners[index] {
                 listening.flows.for_each(|_, flow| flow.server = position(flow).unwrap_or(flow.server));
                 listening.service = Arc::clone(service);
@@ -284,7 +284,7 @@ impl Udp {
     /// there were.
     pub(super) fn close_server(&mut self, server: &Arc<ServerState>, now: Time) -> usize {
         let is_there = |_: &Key, flow: &Flow| Arc::ptr_eq(flow.lease.server(), server);
-        (0..self.listeners.len()).map(|index| self.end_those(index, now, is_there)).sum()
+        (0..self.listeners.len()).map(|index| self.end_matching(index, now, is_there)).sum()
     }
 
     /// All flows.
@@ -305,23 +305,23 @@ impl Udp {
         })
     }
 
-    /// Ends the flows that are meant: by client, service and server. Returns how many there were.
+    /// Ends the flows that match by client, service and server. Returns their number.
     pub(super) fn end_flows(
         &mut self,
         now: Time,
         is_meant: impl Fn(SocketAddr, &str, &str) -> bool,
     ) -> usize {
         let count = self.listeners.len();
-        let of_one = |index: usize| {
+        let per_worker = |index: usize| {
             let Some(listening) = &self.listeners[index] else { return 0 };
             let service = Arc::clone(&listening.service);
             let name = |flow: &Flow| service.servers.get(flow.server).map_or("", |server| &server.name);
-            self.end_those(index, now, |key, flow| is_meant(key.client, &service.name, name(flow)))
+            self.end_matching(index, now, |key, flow| is_meant(key.client, &service.name, name(flow)))
         };
-        (0..count).map(of_one).sum()
+        (0..count).map(per_worker).sum()
     }
 
-    fn end_those(&mut self, index: usize, now: Time, which: impl Fn(&Key, &Flow) -> bool) -> usize {
+    fn end_matching(&mut self, index: usize, now: Time, which: impl Fn(&Key, &Flow) -> bool) -> usize {
         let mut those = Vec::new();
         if let Some(listening) = &self.listeners[index] {
             let meant = listening.flows.iter().filter(|(_, key, _, flow)| which(key, flow));
@@ -335,12 +335,12 @@ impl Udp {
     /// Handles input on a descriptor.
     pub(super) fn ready(&mut self, token: Token, host: &impl Host, now: Time) {
         match token.0 & LISTENER {
-            0 => self.answers(SocketId(token.0), host, now),
+            0 => self.receive_responses(SocketId(token.0), host, now),
             _ => self.waiting.push((token.0 & !LISTENER) as usize),
         }
     }
 
-    /// Sends the answers and reads the clients' datagrams. Called once in each turn, after all events.
+    /// Sends the responses and reads the clients' datagrams. Called once in each turn, after all events.
     pub(super) fn end_turn(&mut self, host: &impl Host, now: Time) {
         self.flush();
         self.turn += 1;
@@ -389,12 +389,12 @@ impl Udp {
         self.batches = Some(batches);
     }
 
-    /// Reads the answers of a server.
-    fn answers(&mut self, id: SocketId, host: &impl Host, now: Time) {
+    /// Reads the responses of a server.
+    fn receive_responses(&mut self, id: SocketId, host: &impl Host, now: Time) {
         let Some((index, flow)) = self.sockets.owner(id) else { return self.sockets.discard(id) };
-        let most = if self.sockets.is_busy(id, self.turn) { ANSWERS_PER_TURN } else { 1 };
+        let most = if self.sockets.is_busy(id, self.turn) { RESPONSES_PER_TURN } else { 1 };
         for taken in 0..most {
-            match self.answer(index, flow, id, now) {
+            match self.forward_response(index, flow, id, now) {
                 Ok(()) if taken + 1 == TRAIN => self.sockets.coalesce(id),
                 Ok(()) => {}
                 Err(error) if is_transient(&error) => return,
@@ -403,8 +403,8 @@ impl Udp {
         }
     }
 
-    /// Reads one answer, or a train of them.
-    fn answer(&mut self, index: usize, flow: FlowId, id: SocketId, now: Time) -> io::Result<()> {
+    /// Forwards one response, or several that the kernel has coalesced (`UDP_GRO`).
+    fn forward_response(&mut self, index: usize, flow: FlowId, id: SocketId, now: Time) -> io::Result<()> {
         if self.batches.as_ref().is_some_and(|batches| batches.through != index || batches.outbox.is_full()) {
             self.flush();
         }
@@ -418,11 +418,11 @@ impl Udp {
         if let Some((key, flow)) = listening.flows.touch(flow, now) {
             let answers = segment.map_or(1, |segment| length.div_ceil(segment.get().into()));
             batches.outbox.push(length, segment, key.client, key.to);
-            if flow.answered == 0 {
-                flow.first_answer = now;
+            if flow.responses == 0 {
+                flow.first_response = now;
                 listening.service.state.shard(self.worker).first_byte.add(now.since(flow.begun));
             }
-            flow.answered = flow.answered.saturating_add(answers as u32);
+            flow.responses = flow.responses.saturating_add(answers as u32);
             flow.to_client += length as u64;
             flow.lease.server().shard(self.worker).to_client.add(length as u64);
         }
@@ -447,7 +447,7 @@ fn expired(listening: &Listening, now: Time) -> Option<FlowId> {
     (now.since(seen) >= limit + table::GRAIN).then_some(flow)
 }
 
-/// Whether the error passes: nothing is there, or there is no room at the moment. The flow continues.
+/// Whether the error is temporary: no input is there, or no room for output. The flow continues.
 fn is_transient(error: &io::Error) -> bool {
     /// ENOBUFS, ENOMEM, EMSGSIZE: only this datagram is lost.
     const LOST: [i32; 3] = [105, 12, 90];

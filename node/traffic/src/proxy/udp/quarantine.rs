@@ -1,14 +1,14 @@
 //! Quarantine of sockets between two flows. Without sockets and clock: the caller has both.
 //!
 //! A socket stays connected to its server and keeps its port, and can serve the next flow to the same server
-//! without a system call. If a server answers late, to a client whose flow has ended, the answer arrives at
+//! without a system call. If a server answers late, to a client whose flow has ended, the response arrives at
 //! the same port, and must not reach another client there. Hence the rules, each of which has a test:
 //!
 //! - While a socket is in quarantine, nobody else has its port, and everything that arrives is discarded.
 //! - It is used again only after nothing arrived for the whole quarantine. An arrival starts a new one.
 //! - The quarantine is long ([`QUARANTINE`]), counted from the last datagram of the flow. It is short
 //!   ([`QUARANTINE_SETTLED`]) only when sockets are scarce, and only after a flow in which each question had
-//!   its answer: nothing more is expected then.
+//!   its response: nothing more is expected then.
 //! - If there are too many, the one that has been in quarantine for the longest time is closed.
 
 use std::collections::VecDeque;
@@ -18,10 +18,10 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_netlink::udp::Origin;
 
-/// How long a port is unused after the last datagram: as long as a resolver waits for its answer
-/// (resolv.conf(5)), and hundreds of times what an answer takes.
+/// How long a port is unused after the last datagram: as long as a resolver waits for its response
+/// (resolv.conf(5)), and hundreds of times what a response takes.
 pub(super) const QUARANTINE: Duration = Duration::from_secs(5);
-/// The same after one question and one answer, when sockets are scarce. Another answer could only be a
+/// The same after one question and one response, when sockets are scarce. Another answer could only be a
 /// duplicate, and duplicates arrive close together.
 pub(super) const QUARANTINE_SETTLED: Duration = Duration::from_millis(50);
 /// How long a socket is kept that no flow needs. A server that still sends to it then gets an ICMP error.
@@ -50,7 +50,7 @@ pub(super) struct Quarantined {
     pub(super) since: Time,
     /// Nothing was sent or received later than this.
     pub(super) silent_since: Time,
-    /// Whether the flow was one question and one answer.
+    /// Whether the flow was one question and one response.
     pub(super) is_settled: bool,
 }
 

@@ -1,6 +1,6 @@
 //! The sockets towards servers: one per flow, used again for other flows after a quarantine.
 //!
-//! A late answer must not reach the next flow of its socket. The rules for that are in `quarantine.rs`; this
+//! A late response must not reach the next flow of its socket. The rules for that are in `quarantine.rs`; this
 //! module finds out whether a socket has received anything in quarantine, and whether anything is left in its
 //! queue.
 
@@ -23,22 +23,22 @@ const CLOSED_PER_TICK: usize = 400;
 const DISCARD_MAX: usize = 1024;
 /// The most sockets in quarantine that are checked for a new flow before a new one is opened. A check fails
 /// if something arrived late.
-const LOOKS_MAX: usize = 4;
+const REUSE_ATTEMPTS_MAX: usize = 4;
 
 /// The flow that a socket serves: the listener's position, and the flow's in its table.
 pub(super) type Owner = (usize, FlowId);
 
-/// What happens to a socket whose flow has ended.
+/// The fate of a socket whose flow has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AfterFlow {
-    /// It goes into quarantine, and is used again.
+    /// Reuse the socket after a quarantine.
     Quarantine {
         /// Nothing was sent or received later than this.
         silent_since: Time,
-        /// Whether the flow was one question and one answer.
+        /// Whether the flow was one question and one response.
         is_settled: bool,
     },
-    /// It is closed.
+    /// Close the socket.
     Close,
 }
 
@@ -52,7 +52,7 @@ struct Slot {
     turn: u64,
     /// Whether something arrived in quarantine.
     has_late_input: bool,
-    /// Whether its datagrams may arrive as trains.
+    /// Whether the kernel may coalesce datagrams for this socket (`UDP_GRO`).
     coalesces: bool,
 }
 
@@ -72,8 +72,13 @@ impl Sockets {
 
     /// Returns a socket that is connected to its peer, and whether it is a new one that has to be registered.
     /// `told_all`: everything that was in a queue at the start of this turn has been discarded.
-    pub(super) fn connect(&mut self, peer: Peer, told_all: bool, now: Time) -> io::Result<(SocketId, bool)> {
-        match self.take_reusable(&peer, told_all, now) {
+    pub(super) fn connect(
+        &mut self,
+        peer: Peer,
+        returned_all_events: bool,
+        now: Time,
+    ) -> io::Result<(SocketId, bool)> {
+        match self.take_reusable(&peer, returned_all_events, now) {
             Some(id) => Ok((id, false)),
             None => Ok((self.open_new(peer, now)?, true)),
         }
@@ -95,8 +100,8 @@ impl Sockets {
         self.get(id).map(|slot| &slot.upstream)
     }
 
-    /// Receives the server's next datagram, or a train of them. Returns the length, and for a train that of
-    /// each datagram.
+    /// Receives the server's next datagram, or several coalesced ones. Returns the total length and, if
+    /// coalesced, that of each datagram.
     ///
     /// Errors are those of the socket; `WouldBlock` if there is none.
     pub(super) fn receive(&self, id: SocketId, room: &mut [u8]) -> io::Result<(usize, Option<NonZeroU16>)> {
@@ -107,7 +112,7 @@ impl Sockets {
         slot.upstream.receive(room).map(|length| (length, None))
     }
 
-    /// Allows trains, because its server sends many datagrams at once.
+    /// Lets the kernel coalesce datagrams, because the server sends many at once.
     pub(super) fn coalesce(&mut self, id: SocketId) {
         if let Some(slot) = self.get_mut(id).filter(|slot| !slot.coalesces) {
             slot.coalesces = true;
@@ -177,12 +182,12 @@ impl Sockets {
     /// Returns a socket whose quarantine is over, and that has received nothing up to this turn. Sockets in
     /// quarantine are registered (level-triggered), so the kernel has reported everything in their queues. If
     /// it has not reported all events, the queue is checked here.
-    fn take_reusable(&mut self, peer: &Peer, told_all: bool, now: Time) -> Option<SocketId> {
-        for _ in 0..LOOKS_MAX {
+    fn take_reusable(&mut self, peer: &Peer, returned_all_events: bool, now: Time) -> Option<SocketId> {
+        for _ in 0..REUSE_ATTEMPTS_MAX {
             let entry = self.quarantine.take(peer, now)?;
             let slot = self.get_mut(entry.id)?;
             let had_late_input = std::mem::take(&mut slot.has_late_input);
-            if !had_late_input && (told_all || slot.upstream.discard(DISCARD_MAX) == 0) {
+            if !had_late_input && (returned_all_events || slot.upstream.discard(DISCARD_MAX) == 0) {
                 return Some(entry.id);
             }
             // The server still sends to this port, so the socket stays in quarantine; but not for ever,

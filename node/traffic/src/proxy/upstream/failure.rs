@@ -38,7 +38,7 @@ impl Failure {
     pub(super) fn blame(&self) -> By {
         match self {
             Self::Local(_) => By::Exhausted,
-            Self::Server(error) if error.kind() == io::ErrorKind::TimedOut => By::SilentServer,
+            Self::Server(error) if error.kind() == io::ErrorKind::TimedOut => By::ServerTimeout,
             Self::Server(_) => By::Server,
         }
     }

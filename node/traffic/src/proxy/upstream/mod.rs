@@ -40,7 +40,7 @@ use super::stage::{Stage, Status};
 use super::stream::{HANDSHAKE_TIMEOUT, Stream};
 use super::{events, proxy_protocol};
 use crate::balance::{Choice, NoServer, Pick, QueueEnd};
-use crate::plan::{Lease, ServerPlan, ServicePlan, Standing, Start};
+use crate::plan::{Lease, ServerPlan, ServicePlan, SourceAddress, Standing};
 use crate::tls::{self, Scratch, Session};
 
 /// The pause before a retry. Timeouts are late by up to two ticks, so the pause lasts 200 to 300 ms.
@@ -90,7 +90,7 @@ pub(super) enum Progress {
 pub(super) struct Unavailable {
     pub(super) why: NoServer,
     /// An error on this node that prevented a connect, with the source address of the last attempt.
-    pub(super) local_error: Option<(io::Error, Option<Start>)>,
+    pub(super) local_error: Option<(io::Error, Option<SourceAddress>)>,
 }
 
 /// The attempts to connect one client to a server. The owner calls [`Upstream::cancel`] before it drops a pending one.
@@ -167,7 +167,7 @@ impl Upstream {
                 self.fail_over(&Failure::timeout(settings.connect_timeout), downstream, local)
             }
             State::TlsHandshake(_) => {
-                self.fail_over(&Failure::tls("no end of its handshake"), downstream, local)
+                self.fail_over(&Failure::tls("the handshake timed out"), downstream, local)
             }
             State::Queued => {
                 self.cancel(downstream.service, local);
@@ -197,7 +197,7 @@ impl Upstream {
 
     /// Continues with a newer plan of the same service. Only allowed in the queue and before a retry.
     pub(super) fn change_service(&mut self, old: &ServicePlan, new: &ServicePlan) {
-        self.choice.renew(old, new);
+        self.choice.change_service(old, new);
     }
 
     /// Leaves the queue, or closes the socket of the current attempt and releases its lease.
@@ -433,14 +433,16 @@ impl Attempt {
         let header = proxy_protocol::client_header(server.settings.proxy_v1, downstream.peer, destination);
         match self.stream.socket.send(&header, false) {
             Ok(count) if count == header.len() => Ok(()),
-            Ok(_) => Err(Failure::Server(io::Error::other("no room for a header of the PROXY protocol"))),
+            Ok(_) => {
+                Err(Failure::Server(io::Error::other("the PROXY protocol header could not be sent in full")))
+            }
             Err(error) => Err(Failure::classify(error.into())),
         }
     }
 
     /// Continues the TLS handshake as far as the socket allows.
     fn tls_handshake(&mut self, scratch: &mut Scratch) -> Result<tls::Handshake, Failure> {
-        let closed = || Failure::tls("it hung up in the handshake");
+        let closed = || Failure::tls("the server closed the connection during the handshake");
         loop {
             // The first step needs no input: it produces the ClientHello.
             if let tls::Handshake::Done = self.stream.handshake_step(scratch).map_err(Failure::tls)? {
@@ -484,7 +486,7 @@ fn open_socket(
 fn connect_tcp(
     server: &ServerPlan,
     address: SocketAddr,
-    source: Start,
+    source: SourceAddress,
     downstream: &Downstream<'_>,
     local: &mut Local,
 ) -> Result<OwnedFd, Failure> {
@@ -492,8 +494,8 @@ fn connect_tcp(
     let is_same_family = client.is_ipv4() == address.is_ipv4() && !client.is_unspecified();
     let origin = match source {
         _ if service.settings.transparent && is_same_family => Origin::Foreign(client),
-        Start::At(source) => Origin::Address(source),
-        Start::Kernel => Origin::Kernel,
+        SourceAddress::Fixed(source) => Origin::Address(source),
+        SourceAddress::Kernel => Origin::Kernel,
     };
     let sends_first = server.settings.proxy_protocol
         || server.tls.is_some()

@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use crate::plan::{Bell, Queue};
+use crate::plan::{Queue, Wake};
 use crate::proxy::slots::Key;
 
 /// The waiting clients of one worker.
 pub(in crate::proxy) struct LocalQueues {
-    waker: Arc<dyn Bell>,
+    waker: Arc<dyn Wake>,
     /// One for each service that has waiting clients.
     queues: Vec<LocalQueue>,
     /// The generation of the plan that the clients select their servers from.
@@ -27,7 +27,7 @@ struct LocalQueue {
 }
 
 impl LocalQueues {
-    pub(in crate::proxy) fn new(waker: Arc<dyn Bell>) -> Self {
+    pub(in crate::proxy) fn new(waker: Arc<dyn Wake>) -> Self {
         Self { waker, queues: Vec::new(), generation: 0 }
     }
 
@@ -55,7 +55,7 @@ impl LocalQueues {
         queue.clients.insert(position, (ticket, key));
         if position == 0 {
             queue.has_new_head = true;
-            shared.show(worker, Some(ticket), &self.waker);
+            shared.publish_head(worker, Some(ticket), &self.waker);
         }
     }
 
@@ -66,7 +66,7 @@ impl LocalQueues {
         if let Ok(position) = clients.binary_search_by_key(&ticket, |(ticket, _)| *ticket) {
             clients.remove(position);
             shared.leave();
-            shared.show(worker, clients.front().map(|(ticket, _)| *ticket), &self.waker);
+            shared.publish_head(worker, clients.front().map(|(ticket, _)| *ticket), &self.waker);
         }
         if clients.is_empty() {
             self.queues.swap_remove(index);
@@ -82,7 +82,7 @@ impl LocalQueues {
         force: bool,
     ) -> Option<(Arc<Queue>, bool)> {
         let queue = self.queues.get_mut(index)?;
-        let was_notified = queue.shared.was_called(worker);
+        let was_notified = queue.shared.take_notification(worker);
         let is_due = std::mem::take(&mut queue.has_new_head) || was_notified || force;
         is_due.then(|| (Arc::clone(&queue.shared), was_notified))
     }

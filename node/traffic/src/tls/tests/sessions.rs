@@ -116,7 +116,7 @@ fn what_a_short_read_leaves_stays_in_its_session_and_not_in_the_scratch() {
     let mut plain = vec![0; 10_000];
     assert_eq!(server.session.read(&mut server.scratch, &mut plain), Ok(ReadOutcome::Bytes(10_000)));
     assert!(!server.scratch.has_input(), "another session may use the scratch now");
-    assert!(server.session.has_left());
+    assert!(server.session.has_buffered_input());
     let mut others = Scratch::new();
     let mut got = 10_000;
     while let Ok(ReadOutcome::Bytes(length)) = server.session.read(&mut others, &mut plain) {
@@ -124,7 +124,7 @@ fn what_a_short_read_leaves_stays_in_its_session_and_not_in_the_scratch() {
         got += length;
     }
     assert_eq!(got, 100_000);
-    assert!(!server.session.has_left());
+    assert!(!server.session.has_buffered_input());
 }
 
 #[test]

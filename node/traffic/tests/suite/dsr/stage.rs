@@ -12,7 +12,7 @@ use socket2::{Domain, Socket, Type};
 pub(crate) const SERVICE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 80);
 pub(crate) const PIT: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 200);
 pub(crate) const PORT: u16 = 80;
-/// The length of a server's answer to each client, bytes.
+/// The length of a server's response to each client, bytes.
 pub(crate) const ANSWER: usize = 1 << 20;
 /// The last bytes of the client's addresses.
 pub(crate) const CLIENTS: std::ops::RangeInclusive<u8> = 1..=8;

@@ -66,7 +66,13 @@ impl Server {
         fs::read_to_string(self.directory.path().join("log")).unwrap()
     }
 
-    async fn ask(&self, protocol: ServerProtocol, user: &str, password: Option<&str>, role: Role) -> Outcome {
+    async fn run_check(
+        &self,
+        protocol: ServerProtocol,
+        user: &str,
+        password: Option<&str>,
+        role: Role,
+    ) -> Outcome {
         self.ask_over(None, protocol, user, password, role).await
     }
 
@@ -141,10 +147,11 @@ async fn mariadb_lets_a_check_in_with_its_password() {
                --bind-address=127.0.0.1 --init-file=$DIR/sql --skip-name-resolve --log-warnings=4 \
                --ssl-cert=$DIR/crt --ssl-key=$DIR/key";
     let server = Server::start("/usr/sbin/mariadbd", &prepare, run).await;
-    let ask = async |user, password, role| server.ask(ServerProtocol::MySql, user, password, role).await;
+    let run_check =
+        async |user, password, role| server.run_check(ServerProtocol::MySql, user, password, role).await;
     let before = server.told_since("").await;
     for _ in 0..3 {
-        passed(&ask("cygnet", Some(PASSWORD), Role::Primary).await);
+        passed(&run_check("cygnet", Some(PASSWORD), Role::Primary).await);
     }
     let tls = trusting(&server);
     let secured = server.ask_over(Some(&tls), ServerProtocol::MySql, "tls", Some(PASSWORD), Role::Any).await;
@@ -155,7 +162,7 @@ async fn mariadb_lets_a_check_in_with_its_password() {
         server.ask_over(Some(&stranger), ServerProtocol::MySql, "tls", Some(PASSWORD), Role::Any).await;
     assert!(failed(misnamed).to_lowercase().contains("hostname mismatch"));
     for (user, password) in [("cygnet", Some("wrong")), ("cygnet", None), ("tls", Some(PASSWORD))] {
-        let reason = failed(ask(user, password, Role::Any).await);
+        let reason = failed(run_check(user, password, Role::Any).await);
         assert!(reason.starts_with("error 1045: Access denied for user"), "{reason}");
     }
     hangs(&server, ServerProtocol::MySql).await;
@@ -178,14 +185,15 @@ async fn postgresql_lets_a_check_in_with_its_password() {
                -c ssl=on -c ssl_cert_file=$DIR/crt -c ssl_key_file=$DIR/key";
     let program = "/usr/lib/postgresql/15/bin/postgres";
     let server = Server::start(program, &prepare, run).await;
-    let ask = async |user, password, role| server.ask(ServerProtocol::PostgreSql, user, password, role).await;
+    let run_check =
+        async |user, password, role| server.run_check(ServerProtocol::PostgreSql, user, password, role).await;
     let began = Instant::now();
-    while !matches!(ask("postgres", Some(PASSWORD), Role::Primary).await, Outcome::Passed(_)) {
+    while !matches!(run_check("postgres", Some(PASSWORD), Role::Primary).await, Outcome::Passed(_)) {
         assert!(began.elapsed() < START, "{}", server.log());
     }
     let before = server.told_since("").await;
     for (user, role) in [("postgres", Role::Any), ("postgres", Role::Primary), ("old", Role::Primary)] {
-        passed(&ask(user, Some(PASSWORD), role).await);
+        passed(&run_check(user, Some(PASSWORD), role).await);
     }
     let tls = trusting(&server);
     for user in ["tls", "postgres"] {
@@ -193,9 +201,9 @@ async fn postgresql_lets_a_check_in_with_its_password() {
         passed(&server.ask_over(Some(&tls), asked.0, asked.1, asked.2, asked.3).await);
     }
     assert_eq!(server.told_since(&before).await, "", "it has a line about checks that passed");
-    let reason = failed(ask("postgres", Some("wrong"), Role::Any).await);
+    let reason = failed(run_check("postgres", Some("wrong"), Role::Any).await);
     assert_eq!(reason, "password authentication failed for user \"postgres\"");
-    assert!(failed(ask("postgres", None, Role::Primary).await).contains("add `password`"));
+    assert!(failed(run_check("postgres", None, Role::Primary).await).contains("add `password`"));
     hangs(&server, ServerProtocol::PostgreSql).await;
 }
 
@@ -204,12 +212,13 @@ async fn redis_lets_a_check_in_with_its_password() {
     let run = "printf 'user cygnet on >%s +ping +role\\nuser default off\\n' secret > $DIR/acl
                exec redis-server --bind 127.0.0.1 --port $PORT --save '' --dir $DIR --aclfile $DIR/acl";
     let server = Server::start("/usr/bin/redis-server", "true", run).await;
-    let ask = async |password, role| server.ask(ServerProtocol::Redis, "cygnet", password, role).await;
+    let run_check =
+        async |password, role| server.run_check(ServerProtocol::Redis, "cygnet", password, role).await;
     let before = server.told_since("").await;
-    passed(&ask(Some("secret"), Role::Any).await);
-    passed(&ask(Some("secret"), Role::Primary).await);
+    passed(&run_check(Some("secret"), Role::Any).await);
+    passed(&run_check(Some("secret"), Role::Primary).await);
     assert_eq!(server.told_since(&before).await, "", "it has a line about checks that passed");
-    assert_eq!(failed(ask(Some("wrong"), Role::Any).await), "refuses the login (WRONGPASS)");
+    assert_eq!(failed(run_check(Some("wrong"), Role::Any).await), "refuses the login (WRONGPASS)");
     hangs(&server, ServerProtocol::Redis).await;
 }
 
@@ -226,11 +235,12 @@ rootpw "$PASSWORD"
 END"#;
     let run = "exec slapd -h ldap://127.0.0.1:$PORT -f $DIR/conf -d none";
     let server = Server::start("/usr/sbin/slapd", prepare, run).await;
-    let ask = async |user, password| server.ask(ServerProtocol::Ldap, user, password, Role::Any).await;
+    let run_check =
+        async |user, password| server.run_check(ServerProtocol::Ldap, user, password, Role::Any).await;
     let before = server.told_since("").await;
-    passed(&ask("cn=cygnet,cn=test", Some(PASSWORD)).await);
+    passed(&run_check("cn=cygnet,cn=test", Some(PASSWORD)).await);
     assert_eq!(server.told_since(&before).await, "", "it has a line about checks that passed");
-    let reason = failed(ask("cn=cygnet,cn=test", Some("wrong")).await);
+    let reason = failed(run_check("cn=cygnet,cn=test", Some("wrong")).await);
     assert_eq!(reason, "refuses the login (wrong name or password, result 49)");
     hangs(&server, ServerProtocol::Ldap).await;
 }
@@ -259,21 +269,21 @@ async fn a_server_of_grpc_tells_its_health_and_that_of_a_service() {
         let program = "/usr/lib/python3/dist-packages/grpc/__init__.py";
         let server = Server::start(program, CERTIFICATE, &run).await;
         let tls = secure.then(|| Ok(ClientContext::new(&trusting(&server)).unwrap()));
-        let ask = async |service: Option<&str>, limit| {
+        let run_check = async |service: Option<&str>, limit| {
             let kind = CheckKind::Grpc(service.map(str::to_owned));
             probe(&Target { tls: tls.clone(), ..target(server.address, kind, limit) }).await
         };
         let before = server.told_since("").await;
-        passed(&ask(None, PATIENCE).await);
-        let shop = ask(Some("shop"), PATIENCE).await;
+        passed(&run_check(None, PATIENCE).await);
+        let shop = run_check(Some("shop"), PATIENCE).await;
         assert_eq!(shop, Outcome::NotReady("says NOT_SERVING".to_owned()));
-        let other = failed(ask(Some("other"), PATIENCE).await);
+        let other = failed(run_check(Some("other"), PATIENCE).await);
         assert_eq!(other, "does not know the service \"other\"");
         assert_eq!(server.told_since(&before).await, "", "it has a line about checks");
     }
     let (address, _served) = serving("HTTP/1.1 400 Bad Request\r\n\r\n", "\r\n\r\n").await;
     let outcome = probe(&target(address, CheckKind::Grpc(None), PATIENCE)).await;
-    assert_eq!(failed(outcome), "does not speak HTTP/2 as gRPC has it");
+    assert_eq!(failed(outcome), "does not speak HTTP/2 as gRPC requires");
     let (_silent, address) = listening().await;
     assert_eq!(failed(probe(&target(address, CheckKind::Grpc(None), SHORT)).await), "no answer within 200ms");
 }

@@ -133,23 +133,23 @@ fn what_does_not_ask_for_the_service_is_not_answered() {
 #[test]
 fn servers_are_asked_every_second_until_they_answer_and_every_minute_afterwards() {
     let mut core = core(&[1, 2]);
-    let asked = |core: &mut Core, seconds| {
+    let last_request = |core: &mut Core, seconds| {
         let requests = core.tick(at(seconds));
         requests.iter().map(|frame| frame[41]).collect::<Vec<_>>()
     };
-    assert_eq!(asked(&mut core, 0), [1, 2]);
+    assert_eq!(last_request(&mut core, 0), [1, 2]);
     assert_eq!(core.tick(at(0) + Duration::from_millis(900)), [[0; 42]; 0]);
     hear(&mut core, 2, at(0));
-    assert_eq!((asked(&mut core, 1), core.reachable()), (vec![1], 1));
+    assert_eq!((last_request(&mut core, 1), core.reachable()), (vec![1], 1));
     hear(&mut core, 1, at(1));
-    assert_eq!((asked(&mut core, 59), core.reachable()), (vec![], 2));
-    assert_eq!(asked(&mut core, 60), [2]);
-    assert_eq!(asked(&mut core, 61), [1, 2]);
+    assert_eq!((last_request(&mut core, 59), core.reachable()), (vec![], 2));
+    assert_eq!(last_request(&mut core, 60), [2]);
+    assert_eq!(last_request(&mut core, 61), [1, 2]);
     hear(&mut core, 1, at(61));
-    assert_eq!(asked(&mut core, 64), [2]);
-    assert_eq!((asked(&mut core, 65), core.reachable()), (vec![2], 1), "the silent one is out");
+    assert_eq!(last_request(&mut core, 64), [2]);
+    assert_eq!((last_request(&mut core, 65), core.reachable()), (vec![2], 1), "the silent one is out");
     hear(&mut core, 2, at(66));
-    assert_eq!((asked(&mut core, 67), core.reachable()), (vec![], 2));
+    assert_eq!((last_request(&mut core, 67), core.reachable()), (vec![], 2));
 }
 
 #[test]

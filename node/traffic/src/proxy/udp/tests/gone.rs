@@ -21,8 +21,8 @@ impl Stand {
         }
     }
 
-    fn is_left_alone(&self, server: usize) -> bool {
-        self.service().standing(server, self.now).is_left_alone()
+    fn is_excluded(&self, server: usize) -> bool {
+        self.service().standing(server, self.now).is_excluded()
     }
 }
 
@@ -76,7 +76,7 @@ fn a_refusal_after_an_answer_is_no_reason_to_leave_a_server_alone_and_with_pens_
         }
         drop(server);
         stand.be_refused(&client);
-        assert_eq!(stand.is_left_alone(0), quirks == Quirks::default() && !is_answered, "{quirks:?}");
+        assert_eq!(stand.is_excluded(0), quirks == Quirks::default() && !is_answered, "{quirks:?}");
     }
 }
 

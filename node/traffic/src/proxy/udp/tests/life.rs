@@ -85,7 +85,7 @@ fn a_socket_is_read_before_it_is_reused_even_without_an_event() {
     third.send_to(b"2", stand.listen).expect("sent");
     // More sockets had input than the kernel reported at once: the listener was reported, the socket in
     // quarantine was not.
-    stand.poll.told_all.set(false);
+    stand.poll.returned_all_events.set(false);
     stand.udp.ready(Token(LISTENER), &stand.poll, stand.now);
     stand.udp.end_turn(&stand.poll, stand.now);
     let (word, flow) = stand.receive(&server);
@@ -123,7 +123,7 @@ fn a_doubled_answer_does_not_stand_for_one_that_is_owed() {
     server.send_to(b"0", first).expect("sent twice");
     assert_eq!(stand.receive(&client).0, b"0");
     stand.say(&client, b"1", &server);
-    // Two questions and two answers; another answer may follow.
+    // Two questions and two responses; another response may follow.
     let others: Vec<_> = (0..2).map(|_| peer()).collect();
     stand.ask(&others[0], b"2", &server);
     stand.pass(quarantine::QUARANTINE_SETTLED);

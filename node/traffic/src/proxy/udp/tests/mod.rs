@@ -16,7 +16,7 @@ use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use super::*;
 use crate::clients::ClientTable;
 use crate::plan::tests::one_service;
-use crate::plan::{Admin, ListenAt, Plan, Registry, Start};
+use crate::plan::{Admin, ListenAt, Plan, Registry, SourceAddress};
 use crate::proxy::tests::own_address;
 
 const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
@@ -33,7 +33,7 @@ const DEADLINE: Duration = Duration::from_secs(10);
 struct Poll {
     epoll: std::os::fd::OwnedFd,
     failures: RefCell<Vec<String>>,
-    told_all: Cell<bool>,
+    returned_all_events: Cell<bool>,
 }
 
 impl Host for Poll {
@@ -42,8 +42,8 @@ impl Host for Poll {
         Ok(epoll::add(&self.epoll, socket, data, EventFlags::IN)?)
     }
 
-    fn told_all(&self) -> bool {
-        self.told_all.get()
+    fn returned_all_events(&self) -> bool {
+        self.returned_all_events.get()
     }
 
     fn refused(&self, service: &ServicePlan, _client: SocketAddr, _why: &NoServer, _now: Time) {
@@ -87,7 +87,7 @@ impl Stand {
         let poll = Poll {
             epoll: epoll::create(CreateFlags::CLOEXEC).expect("an epoll instance"),
             failures: RefCell::default(),
-            told_all: Cell::new(false),
+            returned_all_events: Cell::new(false),
         };
         let registry = Registry::new(1);
         let now = Time::ZERO + Duration::from_secs(1);
@@ -102,7 +102,7 @@ impl Stand {
     fn plan(&self) -> Plan {
         let source = |_: &_, server: &cygnet_config::model::Server| {
             let v6 = server.address.inet().is_some_and(|address| address.is_ipv6());
-            Ok(if v6 { Start::Kernel } else { Start::At(LOOPBACK) })
+            Ok(if v6 { SourceAddress::Kernel } else { SourceAddress::Fixed(LOOPBACK) })
         };
         self.registry.plan(&self.config, &self.clients, &|_, _| Admin::Ready, &source)
     }
@@ -123,7 +123,7 @@ impl Stand {
         let mut events = Vec::with_capacity(EVENTS);
         let wait = Timespec { tv_sec: 0, tv_nsec: 1_000_000 };
         epoll::wait(&self.poll.epoll, spare_capacity(&mut events), Some(&wait)).expect("a round");
-        self.poll.told_all.set(events.len() < EVENTS);
+        self.poll.returned_all_events.set(events.len() < EVENTS);
         for event in &events {
             let token = Token::from_bits(u32::try_from({ event.data }.u64()).expect("of ours"));
             self.udp.ready(token, &self.poll, self.now);
@@ -167,7 +167,7 @@ impl Stand {
         flow
     }
 
-    /// Sends a datagram from a client, and its answer, so that each datagram of the flow is answered.
+    /// Sends a datagram from a client, and its response, so that each datagram of the flow is answered.
     fn ask(&mut self, client: &UdpSocket, word: &[u8], server: &UdpSocket) -> SocketAddr {
         let flow = self.say(client, word, server);
         server.send_to(word, flow).expect("sent");

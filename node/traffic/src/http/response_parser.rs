@@ -1,47 +1,47 @@
-//! Reads the status of an answer to one of our own requests.
+//! Reads the status of a response to one of our own requests.
 
-use super::awaited::Kind;
 use super::body::{Body, Next};
+use super::pending::Kind;
 use super::response::{Meaning, ResponseHead};
 use super::section::Section;
 
-/// The most interim answers (100, 103) before the final one.
+/// The most interim responses (100, 103) before the final one.
 const INTERIM_MAX: u32 = 16;
 
-/// Reads the head of an answer, in any number of pieces. Ignores everything after it.
+/// Reads the head of a response, in any number of pieces. Ignores everything after it.
 #[derive(Debug, Default)]
-pub struct Answer {
+pub struct ResponseParser {
     section: Section,
     head: ResponseHead,
     interim: u32,
-    /// Where the body begins in the input that ended the head.
+    /// The offset of the body in the input that completed the head.
     end: usize,
 }
 
-/// The body of an answer, without the lines between its chunks.
+/// The body of a response, without the lines between its chunks.
 #[derive(Debug)]
-pub struct AnswerBody {
+pub struct ResponseBody {
     /// `None`: it is over.
     rest: Option<Body>,
-    /// What has come so far.
+    /// The body so far.
     pub text: Vec<u8>,
 }
 
-impl Answer {
-    /// Takes the next bytes. `Some` is the status of the final answer; then nothing more may be passed. Holds
-    /// at most 64 KiB, and reads at most 17 heads.
+impl ResponseParser {
+    /// Parses the next bytes, and returns the status once the final head is complete; the parser must not be
+    /// fed after that. Holds at most 64 KiB, and reads at most 17 heads.
     ///
     /// # Errors
-    /// The bytes are no answer of HTTP/1; the reason as text.
+    /// The bytes are no response of HTTP/1; the reason as text.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<Option<u16>, &'static str> {
         let mut at = 0;
         loop {
             let read = self.section.read(bytes, at, &mut self.head).map_err(|fault| fault.reason)?;
             let Some((_, end)) = read else { return Ok(None) };
             match self.head.status {
-                101 => return Err("the server switches protocols without being asked"),
+                101 => return Err("the server switches protocols without an Upgrade request"),
                 100..=199 if self.interim == INTERIM_MAX => {
-                    return Err("the server sends interim answers only");
+                    return Err("the server sends only interim (1xx) responses");
                 }
                 100..=199 => self.interim += 1,
                 status => {
@@ -59,20 +59,20 @@ impl Answer {
     /// request was one of HEAD.
     ///
     /// # Errors
-    /// The head does not say where the body ends; the reason as text.
-    pub fn body(&self, bytes: &[u8], is_head: bool) -> Result<AnswerBody, &'static str> {
+    /// The reason why the end of the body cannot be determined from the head.
+    pub fn body(&self, bytes: &[u8], is_head: bool) -> Result<ResponseBody, &'static str> {
         let kind = if is_head { Kind::Head } else { Kind::Plain };
         let rest = match self.head.finish(kind).map_err(|fault| fault.reason)? {
             Meaning::Body(body) => Some(body),
             Meaning::Interim | Meaning::Tunnel | Meaning::Complete => None,
         };
-        let mut body = AnswerBody { rest, text: Vec::new() };
+        let mut body = ResponseBody { rest, text: Vec::new() };
         body.feed(bytes.get(self.end..).unwrap_or_default())?;
         Ok(body)
     }
 }
 
-impl AnswerBody {
+impl ResponseBody {
     /// Whether nothing more belongs to it.
     #[must_use]
     pub fn is_over(&self) -> bool {
@@ -90,7 +90,7 @@ impl AnswerBody {
                 self.text.extend_from_slice(&bytes[..data]);
                 (data, body.passed(data as u64))
             } else {
-                let (taken, next) = body.look(&bytes[..1]);
+                let (taken, next) = body.scan(&bytes[..1]);
                 (taken, next.map_err(|fault| fault.reason)?)
             };
             bytes = &bytes[taken..];
@@ -108,7 +108,7 @@ mod tests {
     use super::*;
 
     fn fed(pieces: &[&[u8]]) -> Result<Option<u16>, &'static str> {
-        let mut answer = Answer::default();
+        let mut answer = ResponseParser::default();
         for piece in pieces {
             if let Some(status) = answer.feed(piece)? {
                 return Ok(Some(status));
@@ -135,7 +135,7 @@ mod tests {
         let endless = b"HTTP/1.0 200 OK\r\n\r\nready".as_slice();
         for (whole, ends) in [(chunked, true), (counted, true), (endless, false)] {
             for size in [1, 7, whole.len()] {
-                let mut answer = Answer::default();
+                let mut answer = ResponseParser::default();
                 let mut pieces = whole.chunks(size);
                 let last = pieces.find(|piece| answer.feed(piece).unwrap().is_some()).unwrap();
                 let mut body = answer.body(last, false).unwrap();
@@ -153,7 +153,7 @@ mod tests {
         assert!(fed(&[b"HTTP/2 200\r\n\r\n"]).is_err());
         assert_eq!(
             fed(&[b"HTTP/1.1 100 Continue\r\n\r\n".repeat(99).as_slice()]),
-            Err("the server sends interim answers only")
+            Err("the server sends only interim (1xx) responses")
         );
         let endless =
             [b"HTTP/1.1 200 OK\r\n".as_slice()].into_iter().chain((0..99).map(|_| [b'x'; 1024].as_slice()));

@@ -9,7 +9,7 @@ use cygnet_config::{CLUSTER_FILE, Problem};
 /// Ports at which clients use TLS from the first byte: HTTPS, submission, LDAP, DNS, IMAP, POP, SIP, AMQP,
 /// Kubernetes, HTTPS again, MQTT.
 const TLS_PORTS: [u16; 11] = [443, 465, 636, 853, 993, 995, 5061, 5671, 6443, 8443, 8883];
-/// What events are about, beside virtual addresses and services.
+/// The subjects of events, other than virtual addresses and services.
 const SUBJECTS: [&str; 10] = [
     "vip",
     "cluster",
@@ -25,7 +25,7 @@ const SUBJECTS: [&str; 10] = [
 
 /// The parts that the author may want to check again.
 #[must_use]
-pub fn doubts(config: &ClusterConfig) -> Vec<Problem> {
+pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
     let routed: BTreeSet<&str> =
         config.services.iter().flat_map(|service| &service.routes).map(|route| &*route.service).collect();
     let doubled = |service: &&Service| {
@@ -34,16 +34,17 @@ pub fn doubts(config: &ClusterConfig) -> Vec<Problem> {
         is_plain && !service.dummy && (by_name || is_passed_through(service))
     };
     let doubled = config.services.iter().filter(doubled);
-    let doubts = doubled.filter_map(tls_within_tls).chain(config.services.iter().filter_map(on_one_link));
-    doubts.chain(about_nothing(config)).collect()
+    let warnings =
+        doubled.filter_map(tls_within_tls).chain(config.services.iter().filter_map(link_local_servers));
+    warnings.chain(hooks_without_events(config)).collect()
 }
 
 /// Finds hooks that wait for events about something that is not there.
-fn about_nothing(config: &ClusterConfig) -> Vec<Problem> {
+fn hooks_without_events(config: &ClusterConfig) -> Vec<Problem> {
     let vips = config.vips.iter().map(|vip| format!("vip {}", vip.name));
     let services = config.services.iter().map(|service| format!("service {}", service.name));
     let known: Vec<String> = vips.chain(services).collect();
-    let doubt = |hook: &Hook| {
+    let warning = |hook: &Hook| {
         let is_known = |about: &String| known.contains(about) || SUBJECTS.contains(&about.as_str());
         let about = hook.about.iter().find(|about| !is_known(about))?;
         let alike = known.iter().find(|known| known.split_once(' ').is_some_and(|(_, name)| name == about));
@@ -53,19 +54,19 @@ fn about_nothing(config: &ClusterConfig) -> Vec<Problem> {
         let remedy = format!("write it as `cygnet events` does, such as \"{example}\"");
         Some(Problem::new(CLUSTER_FILE, key, what, remedy))
     };
-    config.hooks.iter().filter_map(doubt).collect()
+    config.hooks.iter().filter_map(warning).collect()
 }
 
 /// Finds a server with a link-local address. It needs the name of the link, which a file for all nodes cannot
 /// have.
-fn on_one_link(service: &Service) -> Option<Problem> {
+fn link_local_servers(service: &Service) -> Option<Problem> {
     let lost = |address: SocketAddr| match address {
         SocketAddr::V6(address) => address.ip().is_unicast_link_local() && address.scope_id() == 0,
         SocketAddr::V4(_) => false,
     };
     let server = service.servers.iter().find(|server| server.address.inet().is_some_and(lost))?;
     let key = format!("service[{}].server[{}].address", service.name, server.name);
-    let what = format!("{} is valid on one link only, and cannot be reached", server.address);
+    let what = format!("{} is a link-local address, and cannot be reached", server.address);
     let remedy = "write a global or a unique local address (fd00::/8)";
     Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
@@ -98,7 +99,7 @@ mod tests {
     #[test]
     fn a_server_that_needs_its_link_named_is_doubted() {
         let doubted = |address: &str| {
-            doubts(&one_service(([127, 0, 0, 1], 80).into(), &[address.parse().unwrap()])).len()
+            warnings(&one_service(([127, 0, 0, 1], 80).into(), &[address.parse().unwrap()])).len()
         };
         assert_eq!(["[fe80::5]:80", "[fe80::5%2]:80", "[fd00::5]:80"].map(doubted), [1, 0, 0]);
     }
@@ -108,7 +109,9 @@ mod tests {
         let mut config = one_service(([127, 0, 0, 1], 80).into(), &[]);
         let mut told = |about: &str| {
             config.hooks = vec![Hook { about: vec![about.to_owned()], ..Hook::new("chat") }];
-            doubts(&config).pop().map(|doubt| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy))
+            warnings(&config)
+                .pop()
+                .map(|warning| format!("{}: {}; {}", warning.key, warning.what, warning.remedy))
         };
         let expected = |about: &str| {
             format!(
@@ -127,7 +130,7 @@ mod tests {
             let mut config = one_service(at(listen), &[at(server)]);
             config.services[0].servers[0].tls = Some(TlsConnect::default());
             change(&mut config);
-            doubts(&config).into_iter().map(|doubt| doubt.key).collect::<Vec<_>>()
+            warnings(&config).into_iter().map(|warning| warning.key).collect::<Vec<_>>()
         };
         let told = ["service[web].server[s0].tls"];
         assert_eq!(of(6443, 6443, &|_| {}), told);

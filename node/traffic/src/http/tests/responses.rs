@@ -119,7 +119,7 @@ fn a_tunnel_that_the_server_does_not_want_is_none() {
         exchange.server("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n").goes_on();
         assert!(exchange.at_server().ends_with(&format!("GET / HTTP/1.1\r\nHost: h\r\n{OWN}\r\n")));
     }
-    // The answer may come before the end of the request.
+    // The response may come before the end of the request.
     let mut exchange = asked("POST / HTTP/1.1\r\nHost: h\r\nUpgrade: x\r\nContent-Length: 2\r\n\r\n1");
     exchange.server("HTTP/1.1 403 No\r\nContent-Length: 0\r\n\r\n").client("2").client(GET).goes_on();
     assert_eq!(exchange.at_server().matches(OWN).count(), 2);

@@ -9,7 +9,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::select;
 
-/// Text that is often an answer.
+/// Text that is often a response.
 fn nearly_an_answer() -> impl Strategy<Value = Vec<u8>> {
     let pieces = select(vec![
         "HTTP/1.1 ",

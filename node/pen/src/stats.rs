@@ -10,14 +10,14 @@ use cygnet_traffic::proxy::{ConnectionInfo, Stage, Workers};
 
 use super::accounts::Account;
 use super::clock;
-use super::observe::Watch;
-use super::{ClientFigures, ConnectionFigures, Facts, ServerFigures, ServerId};
+use super::observe::TrafficObserver;
+use super::{ClientStats, ConnectionStats, ServerId, ServerStats, Statistics};
 
 /// The statistics at the start, when commands of the command line and of the file run.
 #[derive(Debug)]
-pub struct Before;
+pub struct StartupStatistics;
 
-impl Facts for Before {
+impl Statistics for StartupStatistics {
     fn unix_time(&self) -> i64 {
         clock::unix()
     }
@@ -30,19 +30,19 @@ impl Facts for Before {
         std::process::id()
     }
 
-    fn server(&self, _server: ServerId) -> ServerFigures {
-        ServerFigures::default()
+    fn server(&self, _server: ServerId) -> ServerStats {
+        ServerStats::default()
     }
 
     fn current_server(&self) -> ServerId {
         ServerId::Regular(0)
     }
 
-    fn clients(&self) -> Vec<ClientFigures> {
+    fn clients(&self) -> Vec<ClientStats> {
         Vec::new()
     }
 
-    fn connections(&self) -> Vec<ConnectionFigures> {
+    fn connections(&self) -> Vec<ConnectionStats> {
         Vec::new()
     }
 
@@ -57,9 +57,9 @@ impl Facts for Before {
 
 /// The statistics of the running balancer.
 #[derive(Clone, Copy)]
-pub(super) struct Figures<'a> {
+pub(super) struct LiveStatistics<'a> {
     pub(super) workers: &'a Workers,
-    pub(super) watch: &'a Watch,
+    pub(super) observer: &'a TrafficObserver,
     /// Maximum number of connections.
     pub(super) conn_max: usize,
     /// Number of worker threads.
@@ -92,7 +92,7 @@ fn id_at(service: &ServicePlan, position: usize) -> ServerId {
     }
 }
 
-impl Figures<'_> {
+impl LiveStatistics<'_> {
     /// Converts a time of the workers' clock, in nanoseconds, to seconds since 1970.
     fn unix_of(&self, nanos: i64) -> i64 {
         let Time(now) = self.workers.now();
@@ -101,13 +101,13 @@ impl Figures<'_> {
     }
 }
 
-impl Facts for Figures<'_> {
+impl Statistics for LiveStatistics<'_> {
     fn unix_time(&self) -> i64 {
-        Before.unix_time()
+        StartupStatistics.unix_time()
     }
 
     fn local_time(&self) -> String {
-        Before.local_time()
+        StartupStatistics.local_time()
     }
 
     fn is_running(&self) -> bool {
@@ -119,14 +119,14 @@ impl Facts for Figures<'_> {
     }
 
     fn pid(&self) -> u32 {
-        Before.pid()
+        StartupStatistics.pid()
     }
 
-    fn server(&self, server: ServerId) -> ServerFigures {
-        let Some(service) = service(self.workers) else { return ServerFigures::default() };
-        let Some(server) = find(&service, server) else { return ServerFigures::default() };
+    fn server(&self, server: ServerId) -> ServerStats {
+        let Some(service) = service(self.workers) else { return ServerStats::default() };
+        let Some(server) = find(&service, server) else { return ServerStats::default() };
         let state = &server.state;
-        ServerFigures {
+        ServerStats {
             connections: state.connections(),
             sent: state.sum(|shard| &shard.to_server),
             received: state.sum(|shard| &shard.to_client),
@@ -139,7 +139,7 @@ impl Facts for Figures<'_> {
         service.map_or(ServerId::Regular(0), |service| id_at(&service, service.state.current()))
     }
 
-    fn clients(&self) -> Vec<ClientFigures> {
+    fn clients(&self) -> Vec<ClientStats> {
         let Some(service) = service(self.workers) else { return Vec::new() };
         // The accounts are updated when a connection ends, so current connections are added here.
         let mut running: HashMap<IpAddr, (u64, u64)> = HashMap::new();
@@ -148,9 +148,9 @@ impl Facts for Figures<'_> {
             *sent += info.to_client;
             *received += info.from_client;
         }
-        let figures = |(slot, account): (usize, Account)| {
+        let stats = |(slot, account): (usize, Account)| {
             let (sent, received) = running.get(&account.address).copied().unwrap_or_default();
-            ClientFigures {
+            ClientStats {
                 slot,
                 address: account.address,
                 last_used: account.last_used,
@@ -160,14 +160,14 @@ impl Facts for Figures<'_> {
                 received: account.received + received,
             }
         };
-        self.watch.accounts.all().into_iter().enumerate().map(figures).collect()
+        self.observer.accounts.all().into_iter().enumerate().map(stats).collect()
     }
 
-    fn connections(&self) -> Vec<ConnectionFigures> {
+    fn connections(&self) -> Vec<ConnectionStats> {
         let Some(service) = service(self.workers) else { return Vec::new() };
-        let accounts = self.watch.accounts.all().into_iter().enumerate();
+        let accounts = self.observer.accounts.all().into_iter().enumerate();
         let slots: HashMap<IpAddr, usize> = accounts.map(|(slot, account)| (account.address, slot)).collect();
-        let figures = |info: ConnectionInfo| ConnectionFigures {
+        let stats = |info: ConnectionInfo| ConnectionStats {
             number: number_of(info.id, self.threads),
             state: state_of(info.stage),
             client_fd: info.client_fd,
@@ -178,7 +178,7 @@ impl Facts for Figures<'_> {
             client: slots.get(&info.peer.ip()).map_or(-1, |slot| i64::try_from(*slot).unwrap_or(-1)),
             server: info.server.map(|position| id_at(&service, position)),
         };
-        let mut all: Vec<_> = self.workers.connections(self.conn_max).into_iter().map(figures).collect();
+        let mut all: Vec<_> = self.workers.connections(self.conn_max).into_iter().map(stats).collect();
         all.sort_unstable_by_key(|connection| connection.number);
         all
     }
@@ -195,8 +195,8 @@ impl Facts for Figures<'_> {
 
 /// Pen's number of a connection: its index in the table. With several workers, the tables are interleaved.
 fn number_of(id: u64, threads: usize) -> usize {
-    let (worker, place) = ((id >> 32) as usize, (id & u64::from(u32::MAX)) as usize);
-    place.saturating_mul(threads.max(1)).saturating_add(worker)
+    let (worker, slot) = ((id >> 32) as usize, (id & u64::from(u32::MAX)) as usize);
+    slot.saturating_mul(threads.max(1)).saturating_add(worker)
 }
 
 /// The connection with this number; the inverse of [`number_of`].

@@ -1,6 +1,6 @@
-//! The requests that were sent on and have no answer yet.
+//! The requests that were sent on and have no response yet.
 //!
-//! The meaning of an answer's head depends on the request (RFC 9112 section 6.3), so the kind of each is
+//! The meaning of a response's head depends on the request (RFC 9112 section 6.3), so the kind of each is
 //! kept, in order. Equal neighbours are counted together: a client that pipelines thousands of GETs costs as
 //! much as one with a single one.
 
@@ -9,16 +9,16 @@ use std::collections::VecDeque;
 /// How often the kind may change among the unanswered requests of a connection.
 pub(super) const RUNS_MAX: usize = 64;
 
-/// How a request affects the answer.
+/// How a request affects the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Not at all.
+    /// The response is framed as usual.
     Plain,
-    /// The answer has no body, whatever its head says.
+    /// The response has no body, whatever its head says.
     Head,
-    /// An answer 2xx starts a tunnel.
+    /// A response 2xx starts a tunnel.
     Connect,
-    /// An answer 101 starts a tunnel.
+    /// A response 101 starts a tunnel.
     Upgrade,
 }
 
@@ -30,13 +30,13 @@ struct Run {
 
 /// The queue. Its first run needs no allocation.
 #[derive(Debug, Default)]
-pub(super) struct Awaited {
+pub(super) struct PendingRequests {
     first: Option<Run>,
     more: VecDeque<Run>,
 }
 
-impl Awaited {
-    /// The request whose answer is next.
+impl PendingRequests {
+    /// The request that the next response belongs to.
     pub(super) fn next(&self) -> Option<Kind> {
         self.first.map(|run| run.kind)
     }
@@ -57,7 +57,7 @@ impl Awaited {
         true
     }
 
-    /// Removes the next request: it was answered.
+    /// Removes the oldest request, whose response is complete.
     pub(super) fn pop(&mut self) {
         let Some(first) = &mut self.first else { return };
         first.count -= 1;
@@ -74,23 +74,23 @@ mod tests {
     #[test]
     fn kinds_come_back_in_order() {
         let kinds = [Kind::Plain, Kind::Plain, Kind::Head, Kind::Plain, Kind::Upgrade];
-        let mut awaited = Awaited::default();
-        assert!(kinds.iter().all(|kind| awaited.push(*kind)));
+        let mut pending = PendingRequests::default();
+        assert!(kinds.iter().all(|kind| pending.push(*kind)));
         for kind in kinds {
-            assert_eq!(awaited.next(), Some(kind));
-            awaited.pop();
+            assert_eq!(pending.next(), Some(kind));
+            pending.pop();
         }
-        assert_eq!(awaited.next(), None);
-        awaited.pop();
+        assert_eq!(pending.next(), None);
+        pending.pop();
     }
 
     #[test]
     fn a_long_pipeline_of_one_kind_needs_no_memory_and_changing_ones_are_bounded() {
-        let mut awaited = Awaited::default();
-        assert!((0..100_000).all(|_| awaited.push(Kind::Plain)));
-        assert_eq!(awaited.more.capacity(), 0);
+        let mut pending = PendingRequests::default();
+        assert!((0..100_000).all(|_| pending.push(Kind::Plain)));
+        assert_eq!(pending.more.capacity(), 0);
         let kinds = [Kind::Head, Kind::Plain];
-        let taken = kinds.iter().cycle().take_while(|kind| awaited.push(**kind)).count();
+        let taken = kinds.iter().cycle().take_while(|kind| pending.push(**kind)).count();
         assert_eq!(taken, RUNS_MAX - 1);
     }
 }

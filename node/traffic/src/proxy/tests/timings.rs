@@ -3,19 +3,19 @@
 use cygnet_config::model::Http;
 
 use super::*;
-use crate::plan::{BOUNDS, Spread};
+use crate::plan::{BOUNDS, Distribution};
 
 /// How often connections have ended in this way.
 fn ended(stand: &Stand, word: &str) -> u64 {
     stand.course().ends.iter().find(|(known, _)| *known == word).map(|(_, count)| *count).unwrap()
 }
 
-fn count(spread: &Spread) -> u64 {
+fn count(spread: &Distribution) -> u64 {
     spread.counts.iter().sum()
 }
 
 /// How many took at least as long as this bound.
-fn above(spread: &Spread, bound: Duration) -> u64 {
+fn above(spread: &Distribution, bound: Duration) -> u64 {
     BOUNDS.iter().zip(spread.counts).filter(|(at, _)| **at > bound).map(|(_, count)| count).sum()
 }
 

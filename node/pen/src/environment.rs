@@ -1,5 +1,5 @@
-//! The interface of [`Pen`](super::Pen): statistics of the running balancer, name look-ups and files come in;
-//! answers and effects go out.
+//! The interface between [`Pen`](super::Pen) and the system. Statistics, name look-ups and files come in
+//! through traits; responses and effects go out as values.
 
 use std::fmt;
 use std::io;
@@ -12,20 +12,20 @@ use super::model::{LogTarget, ServerId};
 
 /// Everything that the model cannot know itself.
 #[derive(Clone, Copy)]
-pub struct Surroundings<'a> {
-    pub facts: &'a dyn Facts,
+pub struct Environment<'a> {
+    pub statistics: &'a dyn Statistics,
     pub names: &'a dyn Names,
     pub files: &'a dyn Files,
 }
 
-impl fmt::Debug for Surroundings<'_> {
+impl fmt::Debug for Environment<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("Surroundings")
     }
 }
 
 /// Statistics of the running balancer.
-pub trait Facts {
+pub trait Statistics {
     /// Seconds since 1970.
     fn unix_time(&self) -> i64;
     /// The local time as `YYYY-MM-DD HH:MM:SS`.
@@ -33,13 +33,13 @@ pub trait Facts {
     /// The process id.
     fn pid(&self) -> u32;
     /// The statistics of a server; zeros if it never had a connection.
-    fn server(&self, server: ServerId) -> ServerFigures;
+    fn server(&self, server: ServerId) -> ServerStats;
     /// The server that was chosen last.
     fn current_server(&self) -> ServerId;
     /// The clients in the table, in the order of its slots.
-    fn clients(&self) -> Vec<ClientFigures>;
+    fn clients(&self) -> Vec<ClientStats>;
     /// The current connections, in the order of their numbers.
-    fn connections(&self) -> Vec<ConnectionFigures>;
+    fn connections(&self) -> Vec<ConnectionStats>;
     /// The number given to the newest connection.
     fn newest_connection(&self) -> usize;
     /// Number of idle connections to servers that are ready for use.
@@ -56,7 +56,7 @@ pub trait Facts {
 
 /// Look-ups of host and service names.
 pub trait Names {
-    /// The first address of a host name, or the address itself if it is one. `None`: there is none.
+    /// Resolves a host name to its first address, or parses an address. Returns `None` on failure.
     fn address(&self, name: &str) -> Option<IpAddr>;
     /// The port of a service name (`http`) or number. `None`: unknown. Some services exist for one transport
     /// only.
@@ -76,7 +76,7 @@ pub trait Files {
 
 /// The statistics of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ServerFigures {
+pub struct ServerStats {
     /// Number of current connections.
     pub connections: u32,
     /// Bytes sent to it.
@@ -89,7 +89,7 @@ pub struct ServerFigures {
 
 /// The statistics of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClientFigures {
+pub struct ClientStats {
     /// Its slot in the table.
     pub slot: usize,
     pub address: IpAddr,
@@ -106,7 +106,7 @@ pub struct ClientFigures {
 
 /// The state of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ConnectionFigures {
+pub struct ConnectionStats {
     /// Its number, which is below the size of the table.
     pub number: usize,
     /// Its state, as Pen numbers it.
@@ -130,14 +130,14 @@ pub struct ConnectionFigures {
 /// The result of a command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcome {
-    /// The answer to the client; may be empty.
-    pub answer: String,
+    /// The response to the client; may be empty.
+    pub response: String,
     /// The effects, in their order.
     pub effects: Vec<Effect>,
 }
 
 /// An action that the runtime performs for a command. If one fails, the runtime restores the previous
-/// [`Pen`](super::Pen) and answers that the command failed.
+/// [`Pen`](super::Pen) and reports that the command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
     /// Applies a new plan with the sizes and limits of the model, because a setting of the data path has
@@ -155,7 +155,7 @@ pub enum Effect {
     Blacklist { server: ServerId, seconds: u32 },
     /// Shuts down in good order.
     Exit,
-    /// Text for standard output: the answers of commands in an included file.
+    /// Text for standard output: the responses of commands in an included file.
     Print(String),
     /// Text for the administrator: standard error in the foreground, else syslog.
     Message(String),

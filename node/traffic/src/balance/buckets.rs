@@ -1,13 +1,13 @@
-//! Which servers get the new clients of a service that the kernel forwards: the kernel has a table of places, a
-//! hash of the client selects one, and each place belongs to a server.
+//! The bucket table of a service that the kernel forwards. A hash of the client selects a bucket, and each
+//! bucket belongs to a server.
 //!
-//! All nodes compute the same table from the same servers. A server that leaves gives up its own places and no
-//! other one changes, so that few clients get another server than before.
+//! All nodes compute the same table from the same servers. When a server leaves, only its own buckets are
+//! reassigned, so few clients change their server.
 
 use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
 
-use crate::hash::{hash_of_place, score};
+use crate::hash::{hash_of_bucket, score};
 use crate::plan::{Admin, ServerPlan, ServicePlan, Standing};
 
 /// The positions of the servers of one address family that get its new clients at `now`; empty: clients are
@@ -21,13 +21,13 @@ pub fn serving(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
     };
     let regular: Vec<usize> = (0..service.regular).filter(ready).collect();
     let emergency: Vec<usize> = service.emergency.into_iter().filter(ready).collect();
-    let rounds: [fn(Standing) -> bool; 2] = [|standing| !standing.is_left_alone(), Standing::is_last_resort];
+    let rounds: [fn(Standing) -> bool; 2] = [|standing| !standing.is_excluded(), Standing::is_last_resort];
     for fits in rounds {
         for group in [&regular, &emergency] {
             let found: Vec<usize> =
                 group.iter().copied().filter(|position| fits(service.standing(*position, now))).collect();
             if !found.is_empty() {
-                return first(service, found);
+                return highest_priority(service, found);
             }
         }
     }
@@ -35,7 +35,7 @@ pub fn serving(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
 }
 
 /// With `algorithm = "priority"`, only the servers that are equally the first.
-fn first(service: &ServicePlan, mut found: Vec<usize>) -> Vec<usize> {
+fn highest_priority(service: &ServicePlan, mut found: Vec<usize>) -> Vec<usize> {
     if service.settings.algorithm == Algorithm::Priority {
         let priority = |position: &usize| service.servers[*position].settings.priority;
         let lowest = found.iter().map(priority).min();
@@ -44,12 +44,13 @@ fn first(service: &ServicePlan, mut found: Vec<usize>) -> Vec<usize> {
     found
 }
 
-/// The table with `count` places: for each the position of its server within `servers`. Empty without servers.
+/// A table of `count` buckets, each with the index of its server in `servers`. The table is empty if there
+/// are no servers.
 #[must_use]
-pub fn places(servers: &[&ServerPlan], count: usize) -> Vec<usize> {
-    let owner = |place: usize| {
-        let place = hash_of_place(place);
-        let scores = servers.iter().map(|server| score(place, server.hash, server.settings.weight));
+pub fn bucket_table(servers: &[&ServerPlan], count: usize) -> Vec<usize> {
+    let owner = |bucket: usize| {
+        let bucket = hash_of_bucket(bucket);
+        let scores = servers.iter().map(|server| score(bucket, server.hash, server.settings.weight));
         scores.enumerate().min_by(|one, other| one.1.total_cmp(&other.1)).map(|(position, _)| position)
     };
     (0..count).map_while(owner).collect()
@@ -64,7 +65,7 @@ mod tests {
 
     use super::*;
     use crate::clients::ClientTable;
-    use crate::plan::{Admission, Plan, Registry, Start};
+    use crate::plan::{Admission, Plan, Registry, SourceAddress};
 
     const PLACES: usize = 2039;
     const NOW: Time = Time(1_000);
@@ -73,7 +74,7 @@ mod tests {
         let (registry, clients) = (Registry::new(1), ClientTable::new(64));
         let config = ClusterConfig { services: vec![service], ..ClusterConfig::default() };
         let admin = |_: &str, server: &str| if server == drained { Admin::Drain } else { Admin::Ready };
-        registry.plan(&config, &clients, &admin, &|_, _| Ok(Start::Kernel))
+        registry.plan(&config, &clients, &admin, &|_, _| Ok(SourceAddress::Kernel))
     }
 
     fn server(n: usize, weight: u16) -> Server {
@@ -120,7 +121,7 @@ mod tests {
             let all: Vec<&ServerPlan> = plan.services[0].servers.iter().collect();
             let gone = which.index(all.len());
             let left: Vec<&ServerPlan> = all.iter().copied().filter(|server| server.hash != all[gone].hash).collect();
-            let (before, after) = (places(&all, PLACES), places(&left, PLACES));
+            let (before, after) = (bucket_table(&all, PLACES), bucket_table(&left, PLACES));
             prop_assert_eq!(before.len(), PLACES);
             prop_assert_eq!(after.len(), if left.is_empty() { 0 } else { PLACES });
             for (before, after) in before.iter().zip(&after) {
@@ -141,6 +142,6 @@ mod tests {
         // The nodes of a pair may run different versions: a change would lead clients elsewhere after a failover.
         let plan = plan_of(service(&[1, 2, 3]), "");
         let all: Vec<&ServerPlan> = plan.services[0].servers.iter().collect();
-        assert_eq!(places(&all, 12), [2, 1, 0, 0, 1, 2, 1, 2, 2, 2, 1, 1]);
+        assert_eq!(bucket_table(&all, 12), [2, 1, 0, 0, 1, 2, 1, 2, 2, 2, 1, 1]);
     }
 }
