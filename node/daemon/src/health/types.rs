@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use cygnet_traffic::hash::hash_of_name;
 use cygnet_traffic::health::{ActiveReport, Claim};
 use serde::{Deserialize, Serialize};
 
@@ -38,11 +39,9 @@ impl Passing {
             .then(|| Self { servers, bits: passes.chunks(4).filter_map(digit).collect() })
     }
 
-    /// FNV-1a, which is the same in every version of this program.
+    /// The value is compared between nodes, so it must be the same in every version.
     pub(crate) fn digest(servers: impl Iterator<Item = String>) -> u64 {
-        let bytes = servers.flat_map(|server| server.into_bytes().into_iter().chain([0]));
-        bytes
-            .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
+        hash_of_name(&servers.collect::<Vec<_>>().join("\0"))
     }
 
     /// `None` if this is about another list of servers.
