@@ -9,6 +9,19 @@
 //! ```
 //! Every queue is bounded. The core knows neither clock nor socket. When it fails, the node loses its voice in the
 //! cluster, and nothing else.
+//!
+//! - `store` writes each round in one transaction before anything is acknowledged. `reads` serves linearizable reads.
+//! - A node joins once, by a token, as a learner; the leader promotes it. A node without a log may be a voter that has lost it,
+//!   so it does not vote before it has caught up. In a pair it may, because nothing was committed without the other node.
+//! - Raft needs disks that forget nothing. `core::lineage` detects a log that was restored from a backup.
+//! - A recovery makes the survivor the only voter of a new epoch. Nodes of different epochs exchange no Raft messages; the one
+//!   that is behind keeps its state until the survivor's snapshot replaces it.
+//! - Links are TLS with certificates of the cluster's authority. Both sides check them after the handshake, so that they can
+//!   name the reason of a refusal; nothing is sent or believed before that.
+//! - Ticket keys and certificates are encrypted in the log (`seal`). A ticket key is announced long before it is used, so that
+//!   every node can open every ticket (`rotation`).
+//! - Each node counts down a configuration on trial by its own clock (`countdown`). The leader then proposes the return, which
+//!   names the version, so that a second proposal does nothing.
 
 pub mod authority;
 mod calling;

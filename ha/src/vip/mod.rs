@@ -2,6 +2,19 @@
 //! [`driver`] that owns sockets and clock.
 //!
 //! Settings go in, [`VipView`]s come out; both are plain data.
+//!
+//! An advertisement takes this path:
+//!
+//! 1. `cygnet_netlink::capture` receives protocol 112, and the ARP and neighbour advertisements that claim one of the addresses.
+//! 2. [`watch`] verifies the signature, tracks the holder, and names rivals, replays and junk. Only a packet that passes every
+//!    check reaches an election or moves a timer; the others are counted.
+//! 3. [`speaker`] runs the election of RFC 9568 section 6.4, or of CARP.
+//! 4. [`holder`] derives the node's role from it, from readiness and from the link. `group` gives a sync group one role.
+//! 5. `station` turns the roles of all routers into orders. It never waits: the result of a change in the kernel is an input.
+//! 6. [`driver`] carries the orders out. It changes addresses on a second thread, and notifies the guard before it adds one.
+//!
+//! Over their own links (`peers`) the nodes of a cluster also hand addresses over, and yield to a node that can serve more
+//! (`fitness`). Without those links the protocol decides alone.
 
 pub mod auth;
 pub mod driver;
