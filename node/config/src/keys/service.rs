@@ -165,8 +165,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// The server returns earlier if it passes `rise` health checks. A UDP server is blacklisted when it rejects a datagram of a flow to
     /// which it has never responded.
     ///
-    /// When the holder of the virtual address blacklists a TCP server, the other nodes do so too, unless they can reach it. A node that
-    /// takes the address over therefore avoids the same servers.
+    /// Each node keeps its own blacklist. A standby tests TCP servers itself, so it avoids dead ones when it takes the address over.
     ///
     ///     blacklist = "10s"
     blacklist = |v| duration(v, Duration::ZERO..=24 * HOUR), in_diff: InDiff::Always, inheritable: true;

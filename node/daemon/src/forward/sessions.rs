@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use cygnet_ha::events::Severity;
 use cygnet_netlink::conntrack::{Connection, Table, Transport};
@@ -20,6 +20,10 @@ use crate::machines;
 
 /// The interval for changes without a notification: of the plan, and of the held addresses.
 const POLL: Duration = Duration::from_millis(200);
+
+/// The delay of the second reset. It ends the connections that began before the server had lost its buckets: the
+/// rejector resets only their clients.
+const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
 /// Runs until it is dropped.
 pub(crate) async fn run(handles: Handles) {
@@ -46,6 +50,8 @@ struct Sessions {
     rejector: Option<Rejector>,
     /// The servers whose connections have been reset.
     done: Vec<Dead>,
+    /// When the connections of those servers are reset once more.
+    repeat_at: Option<Instant>,
     held: BTreeSet<IpAddr>,
 }
 
@@ -63,6 +69,11 @@ impl Sessions {
         }
         self.held = held;
         self.done.retain(|server| dead.contains(server));
+        if dead.iter().any(|server| !self.done.contains(server)) {
+            self.repeat_at = Some(Instant::now() + REPEAT_AFTER);
+        } else if self.repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
+            self.done.clear();
+        }
         let new: Vec<&Dead> = dead.iter().filter(|server| !self.done.contains(server)).collect();
         let rejected = rejected(services, &dead);
         // The rejector would reset a busy client before its server's sequence numbers are known, so it comes second.
