@@ -1,7 +1,7 @@
 //! Resets the connections of servers whose sessions must end: they are down, have another role, or were drained with
 //! `--move`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
@@ -52,6 +52,8 @@ struct Sessions {
     done: Vec<Dead>,
     /// When the connections of those servers are reset once more.
     repeat_at: Option<Instant>,
+    /// Their connections that were closed before the first reset, and so not by the rejector.
+    closed_before: HashSet<Connection>,
     held: BTreeSet<IpAddr>,
 }
 
@@ -70,9 +72,14 @@ impl Sessions {
         self.held = held;
         self.done.retain(|server| dead.contains(server));
         if dead.iter().any(|server| !self.done.contains(server)) {
-            self.repeat_at = Some(Instant::now() + REPEAT_AFTER);
+            if self.repeat_at.replace(Instant::now() + REPEAT_AFTER).is_none() {
+                self.closed_before = self.closed(&dead).unwrap_or_default();
+            }
         } else if self.repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
             self.done.clear();
+            let before = std::mem::take(&mut self.closed_before);
+            let rejected: Vec<Connection> = self.closed(&dead)?.difference(&before).copied().collect();
+            reset(&rejected, || ())?;
         }
         let new: Vec<&Dead> = dead.iter().filter(|server| !self.done.contains(server)).collect();
         let rejected = rejected(services, &dead);
@@ -80,6 +87,17 @@ impl Sessions {
         let result = reset_connections(handles, services, &new, || _ = rejector.set(&rejected));
         self.rejector.insert(rejector).set(&rejected)?;
         result.map(|()| self.done.extend(new.into_iter().cloned()))
+    }
+
+    /// The closed connections to these servers through a held address. The kernel also counts a connection as closed
+    /// when only its client was reset.
+    fn closed(&self, servers: &[Dead]) -> io::Result<HashSet<Connection>> {
+        let entries = Table::open()?.entries(|entry| {
+            entry.is_closed()
+                && self.held.contains(&entry.connection.service.ip())
+                && servers.iter().any(|server| server.address == entry.connection.server)
+        })?;
+        Ok(entries.into_iter().map(|entry| entry.connection).collect())
     }
 }
 
