@@ -57,15 +57,16 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// `inherited`: `None` unless this process succeeds another one.
-    pub(crate) fn new(config: &NodeConfig, inherited: Option<Inherited>) -> Self {
+    /// `inherited`: `None` unless this process succeeds another one. `was_active`: that one held a virtual address.
+    pub(crate) fn new(config: &NodeConfig, inherited: Option<Inherited>, was_active: bool) -> Self {
         // The seed depends on the node and on the time of the start, so that no two nodes check in step, even
         // if they start together.
         let mut hasher = DefaultHasher::new();
         (&config.name, utc()).hash(&mut hasher);
         let (checks, is_upgrade) = (Checks::new(hasher.finish()), inherited.is_some());
         let checks = inherited.into_iter().fold(checks, Checks::inheriting);
-        let servers = Mutex::new(Servers::new(checks, claims::read(&config.state_dir), is_upgrade));
+        let reports = peers::Reports::at_start(is_upgrade, was_active);
+        let servers = Mutex::new(Servers::new(checks, claims::read(&config.state_dir), reports));
         Self { started: Instant::now(), servers, changed: watch::Sender::new(0), wake: Notify::new() }
     }
 

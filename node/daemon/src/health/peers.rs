@@ -31,6 +31,8 @@ pub(super) struct Reports {
     /// say nothing about a server, which must not count as its failure.
     pub(super) is_changing: bool,
     differs_since: Option<Time>,
+    /// The previous process held a virtual address, and this one gets its clients before its election has started.
+    is_resuming: bool,
     peers: Vec<Peer>,
 }
 
@@ -44,13 +46,14 @@ struct Peer {
 
 impl Reports {
     /// After an upgrade the node continues what it did, and waits for no other.
-    pub(super) fn at_start(is_upgrade: bool) -> Self {
+    pub(super) fn at_start(is_upgrade: bool, was_active: bool) -> Self {
         Self {
             link: if is_upgrade { Link::Lost } else { Link::Awaited },
             is_alone: false,
-            is_active: false,
+            is_active: was_active,
             is_changing: false,
             differs_since: None,
+            is_resuming: was_active,
             peers: Vec::new(),
         }
     }
@@ -79,12 +82,14 @@ impl Reports {
         } else {
             Link::Lost
         };
-        let is_active = node.is_active();
+        let holds = node.is_active();
+        let is_resuming = last.is_resuming && !holds && node.started.elapsed() < CONNECT_TIME;
+        let is_active = holds || is_resuming;
         let differs_since =
             peers.iter().any(|peer| !peer.is_comparable).then(|| last.differs_since.unwrap_or(now));
         let is_changing = differs_since.is_some_and(|since| now.since(since) < CHANGE_TIME);
         let is_alone = others().next().is_some() && others().all(is_silent);
-        Self { link, is_alone, is_active, is_changing, differs_since, peers }
+        Self { link, is_alone, is_active, is_changing, differs_since, is_resuming, peers }
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &HealthReport> {

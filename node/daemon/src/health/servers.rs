@@ -87,9 +87,8 @@ pub(super) struct Server {
 }
 
 impl Servers {
-    pub(super) fn new(checks: Checks, stored: BTreeMap<String, Claim>, is_upgrade: bool) -> Self {
+    pub(super) fn new(checks: Checks, stored: BTreeMap<String, Claim>, reports: Reports) -> Self {
         let (targets, services, ending, positions, contexts) = Default::default();
-        let reports = Reports::at_start(is_upgrade);
         Self {
             checks,
             targets,

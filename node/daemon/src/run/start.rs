@@ -61,6 +61,7 @@ pub(super) async fn open(
     let (replica, mut replicated) = Replica::new(clients.clone(), tickets.clone(), Arc::clone(&kept));
     let Inheritance { sockets, peers, held, servers, former_primaries, level } = inheritance;
     let is_upgrade = held.is_some();
+    let was_active = held.as_ref().is_some_and(|held| !held.is_empty());
     let security = identity::security(config)?;
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
@@ -85,7 +86,7 @@ pub(super) async fn open(
         }
     };
     let (traffic, vips) = parts.unzip();
-    let health = Monitor::new(config, servers).with_former_primaries(former_primaries);
+    let health = Monitor::new(config, servers, was_active).with_former_primaries(former_primaries);
     let node = NodeContext {
         config: Arc::clone(config),
         started: Instant::now(),
