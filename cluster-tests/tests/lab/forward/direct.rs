@@ -43,6 +43,9 @@ fn servers_answer_clients_themselves_and_no_connection_is_lost_when_the_holder_d
         taken_by(&all, "lb2")?;
         revive(&mut all, "lb1")?;
         both_on(&all, "lb1")?;
-        standing.finish().map(drop)
+        standing.finish()?;
+        let drain = all.node("lb1")?.command(&["server", "drain", "192.0.2.21", "--yes", "--wait=1s"])?;
+        ensure!(drain.status.code() == Some(7), "uncounted connections keep a server busy: {drain:?}");
+        Ok(())
     })
 }

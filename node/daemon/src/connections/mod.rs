@@ -6,7 +6,7 @@ pub mod routes;
 pub(crate) mod sessions;
 pub mod types;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -60,7 +60,11 @@ impl OpenConnections {
             });
             // The connections, and whether the server gets new ones.
             let mut servers: BTreeMap<Upstream, (u64, bool)> = BTreeMap::new();
+            let mut direct = BTreeSet::new();
             for service in &traffic.workers.plan().services {
+                if service.settings.direct_return || service.direct.is_some() {
+                    direct.insert(service.name.to_string());
+                }
                 for server in &service.servers {
                     let kernel = server
                         .address
@@ -86,11 +90,13 @@ impl OpenConnections {
                 connections,
                 drained: !is_ready,
             });
-            Counts {
-                nodes: vec![name.clone()],
-                servers: servers.filter(|count| query.includes(count)).collect(),
-                silent,
-            }
+            let servers: Vec<ServerCount> = servers.filter(|count| query.includes(count)).collect();
+            direct.retain(|service| servers.iter().any(|count| count.upstream.service == *service));
+            silent.extend(direct.into_iter().filter(|_| query != CountsQuery::default()).map(|service| {
+                let why = format!("service {service} uses direct return, which tracks none");
+                SilentNode { node: name.clone(), gap: Gap::Node, why }
+            }));
+            Counts { nodes: vec![name.clone()], servers, silent }
         };
         Traffic::blocking(self.traffic.as_ref(), count).await.unwrap_or_default()
     }
