@@ -68,7 +68,7 @@ fn pass(http: &Http, requests: &[u8], responses: &[u8], cuts: &[u8]) -> Passed {
     passed
 }
 
-/// The same bytes in one piece and in many.
+/// Checks that whole and fragmented input give the same result.
 pub fn compare(settings: u8, requests: &[u8], responses: &[u8], cuts: &[u8]) {
     let http = plan(settings);
     let whole = pass(&http, requests, responses, &[]);

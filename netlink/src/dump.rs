@@ -22,7 +22,7 @@ pub(crate) struct Message<'b> {
 }
 
 impl Message<'_> {
-    /// `None`: this is no answer to a request. Otherwise 0, or the kernel's error as a positive number.
+    /// The status of a netlink acknowledgement: 0 or a positive errno. `None` for other messages.
     pub(crate) fn answer(&self) -> Option<i32> {
         // A list that the kernel could not finish ends with an error code.
         let is_answer = matches!(self.kind, DONE | ERROR);

@@ -135,7 +135,7 @@ impl History {
         self.start.elapsed()
     }
 
-    /// Converts a timestamp of a node.
+    /// Converts a node's Unix time to the time since the start of the run.
     pub(super) fn time_of(&self, unix_ms: u64) -> Time {
         Duration::from_millis(unix_ms.saturating_sub(self.start_unix_ms))
     }

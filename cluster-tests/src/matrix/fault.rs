@@ -102,7 +102,7 @@ impl Fault {
         })
     }
 
-    /// Makes it.
+    /// Injects the fault.
     fn make(self, stage: &mut Stage) -> Result<()> {
         match self {
             Self::ProcessKilled => stage.first().kill_process(),

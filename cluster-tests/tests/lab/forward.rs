@@ -30,7 +30,7 @@ use cygnet_lab::{command, enter};
 const VIP6: &str = "fd00:2::100";
 /// The port of the services and of their servers.
 const PORT: u16 = 5000;
-/// The servers, in the network of the clients: node, and the last part of its addresses.
+/// The servers in the clients' subnet: name, and host part of the addresses.
 const SERVERS: [(&str, u16); 3] = [("db1", 21), ("db2", 22), ("db3", 23)];
 /// Connections of each family, and as many flows of datagrams.
 const COUNT: u32 = 100;

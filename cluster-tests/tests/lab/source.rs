@@ -57,8 +57,8 @@ fn a_servers_session_from_the_configured_source_lives_through_the_loss_of_the_ad
         all.node_mut("lb2")?.stop()?;
         all.holder_is("lb1")?;
 
-        // Through the virtual address, with a client that stays silent (else the new holder would reset it); and
-        // through lb1's own address, from end to end.
+        // Two connections: an idle one through the virtual address (the new holder would reset a busy one), and one
+        // through lb1's own address.
         let held = Held::start(CLIENT, SERVICE, "through-the-virtual-address", Duration::from_millis(50))?;
         let talk = probe::Settings { interval: Duration::from_millis(50), ..probe::Settings::new(own) };
         let talk = Probe::start_warm(CLIENT, &talk)?;

@@ -98,8 +98,8 @@ pub(super) enum RuleSpec {
     AcceptArriving(End, BTreeSet<Endpoint>, BTreeSet<String>),
     /// Puts packets that arrive from one of these addresses on another host into the peer zone.
     ZoneFromPeer(BTreeSet<IpAddr>),
-    /// The same for packets to such an address. The route is looked up anew: an IPv6 socket keeps its cached route when the
-    /// address becomes local.
+    /// Puts packets to one of these addresses on another host into the peer zone. The route is looked up anew: an IPv6
+    /// socket keeps its cached route when the address becomes local.
     ZoneToPeer(BTreeSet<IpAddr>),
     /// Accepts packets in the peer zone.
     AcceptPeerZone,

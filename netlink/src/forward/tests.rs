@@ -98,7 +98,7 @@ fn the_kernel_leads_clients_to_their_servers() {
 fn connections_go_on_when_the_other_node_takes_the_address() {
     in_namespace(|| {
         lab();
-        // The other node would lead each client to the other server, if it did not know better.
+        // The servers are swapped, so that only a copied entry keeps a client on its server.
         let mut turned = SERVERS;
         turned.reverse();
         let _forwards = [open("a", &services(&SERVERS)), open("b", &services(&turned))];

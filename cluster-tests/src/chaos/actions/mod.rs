@@ -172,7 +172,7 @@ impl Turn<'_> {
         Ok(self.world.nodes.command(node, args)?.status.success())
     }
 
-    /// Repeats a repair until it succeeds. If another fault prevents that, it goes on in the next round.
+    /// Repeats a repair until it succeeds. If another fault blocks the repair, the next round retries it.
     fn insist(&self, mut repair: impl FnMut() -> Result<bool>) -> Result<()> {
         const ATTEMPTS: usize = 6;
         loop {

@@ -50,7 +50,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// The key that was asked for is made.
+    /// Proposes a newly generated ticket key to the log.
     pub(super) fn announce_ticket_key(&mut self, after: u64, sealed: Vec<u8>, now: Time) {
         let unix_ms = self.around.unix_ms;
         let announce = AnnounceTicketKey { after, unix_ms, sealed, hurry: false, author: String::new() };

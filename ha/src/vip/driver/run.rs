@@ -251,7 +251,7 @@ impl Driver {
         self.carry_on(now, frozen.into_iter().chain([input]));
     }
 
-    /// Does what follows from these, until nothing is left to be done at once.
+    /// Feeds the inputs to the station, and executes its orders until none is pending.
     fn carry_on(&mut self, now: Time, inputs: impl IntoIterator<Item = Input>) {
         let mut orders = VecDeque::new();
         for input in inputs {

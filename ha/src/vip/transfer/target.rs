@@ -10,7 +10,7 @@ const LISTS: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// Flows come in; the address is on the loopback.
+    /// Receives the old holder's flows, with the virtual address on `lo`.
     Prepared,
     /// It has the address, or had it: flows of the old holder are forwarded.
     Taken,

@@ -25,7 +25,7 @@ pub struct HooksReport {
 /// A node's runs of hooks that follow an address. The holder compares them with what it knew before its own last run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The incarnation of the process in which counting began. A crash may lose counts, so they restart after one.
+    /// Identifies the process that started the counters. A crash may lose counts, so they restart after one.
     pub origin: u64,
     /// The runs, by the name of the virtual address.
     pub vips: BTreeMap<String, Claim>,

@@ -86,7 +86,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
     let connections: u64 = service.servers.iter().map(|server| u64::from(server.connections)).sum();
     let mut listen_problems = running.listen_problems_of(&service.name);
     listen_problems.extend(direct.as_ref().and_then(|direct| direct.problem.clone()));
-    // The usable servers, limited to those that have answered in ARP.
+    // With direct server return, only servers that have responded to ARP count as usable.
     let well = regular().filter(usable).count();
     let servers_usable =
         direct.as_ref().filter(|direct| direct.serving).map_or(well, |direct| well.min(direct.reachable));

@@ -29,7 +29,7 @@ struct Request<'a> {
     method: &'a [u8],
     /// Path and query.
     target: &'a [u8],
-    /// The host without the port, which was that of HTTP.
+    /// The request's host, without its port.
     host: &'a [u8],
     /// Whether the connection ends after this response: the client has requested that, or its next bytes are
     /// a body.

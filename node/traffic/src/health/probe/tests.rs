@@ -148,8 +148,7 @@ async fn a_server_that_is_asked_nothing_never_hears_of_it() {
     let mut late = 0;
     for _ in 0..300 {
         match probe(&asked).await {
-            // After 200 ms the kernel completes a handshake by itself, if the machine was stopped for so
-            // long.
+            // Slow probes are counted: after a stall of 200 ms, the kernel's delayed ACK completes the handshake.
             Outcome::Passed(took) => late += usize::from(took > SHORT / 2),
             other => panic!("{other:?}"),
         }
