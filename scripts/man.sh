@@ -20,4 +20,4 @@ lists() {
 # Hyphenation is off, because it would split the names of keys.
 lists "$ROOT/docs/man/cygnet-config.5.md" |
     lowdown -s -tman -m title=cygnet-config -m section=5 |
-    sed '/^\.TH /a .nh\n.ad l' >"$TARGET/man/cygnet-config.5"
+    sed '/^\.TH /i .nr HY 0' >"$TARGET/man/cygnet-config.5"

@@ -542,7 +542,10 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
     assert!(wrong("keys = [{ id = 0, file = \"/k\" }]").contains("key 0 is out of range"));
     assert!(wrong(&format!("mode = \"on\"\nkeys = [{good}]")).contains("receive-only"));
     assert!(wrong(&format!("time_window = \"301s\"\nkeys = [{good}]")).contains("auth.time_window"));
-    assert!(wrong(&format!("time_window = \"1500ms\"\nkeys = [{good}]")).contains("not whole seconds"));
+    assert!(
+        wrong(&format!("time_window = \"1500ms\"\nkeys = [{good}]"))
+            .contains("not a whole number of seconds")
+    );
     assert!(
         wrong(&format!("anti_replay = \"monotonic\"\ntime_window = \"5s\"\nkeys = [{good}]"))
             .contains("monotonic replay protection has no time window")
