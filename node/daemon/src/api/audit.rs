@@ -44,7 +44,7 @@ struct Recorded(String, String, String);
 #[derive(Clone)]
 pub(crate) struct NotDone(pub(crate) ErrorCode, pub(crate) String);
 
-/// Runs a command, and attaches to the response the data that [`note`] records.
+/// Runs a command, and attaches to the response the data that `record` writes to the history.
 pub async fn command<C: Command, T: Serialize>(
     request: Body<C>,
     work: impl AsyncFnOnce(C) -> ApiResult<T>,

@@ -6,7 +6,7 @@
 //!    that removes suspiciously much.
 //! 2. Every reachable node checks that it could run the text (`preflight`), and tries changed health checks (`trial`).
 //!    One objection is enough to refuse the change.
-//! 3. [`ConfigManager`] proposes the text to the replicated log, on the condition that the version is still the one
+//! 3. `ConfigManager` proposes the text to the replicated log, on the condition that the version is still the one
 //!    that was checked. A follower forwards the proposal to the leader.
 //! 4. The `reconciler` of each node puts the committed version into effect.
 

@@ -5,11 +5,11 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | [`ruleset`] | installs the rules that `rules.rs` derives from the plan, and repairs them |
-//! | [`sync`] | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
-//! | [`sessions`] | resets the connections of servers that are down |
-//! | [`keepalive`] | keeps the entries of quiet connections from expiring, and ends those that are dead |
-//! | [`readiness`] | finds firewalls and a full table, which keep this node from forwarding |
+//! | `ruleset` | installs the rules that `rules.rs` derives from the plan, and repairs them |
+//! | `sync` | exchanges conntrack entries with the other nodes, frees source ports, and writes the log |
+//! | `sessions` | resets the connections of servers that are down |
+//! | `keepalive` | keeps the entries of quiet connections from expiring, and ends those that are dead |
+//! | `readiness` | finds firewalls and a full table, which keep this node from forwarding |
 
 mod clean;
 pub(crate) mod keepalive;

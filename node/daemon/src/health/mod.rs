@@ -5,7 +5,7 @@
 //! 2. `servers` combines the results with the blacklist, the routes, drains and the other nodes' reports (`peers`).
 //!    The outcome says whether a server gets new clients, and whether its sessions stay. Workers read it from one
 //!    atomic. They set only the blacklist themselves, because the next client must not wait for a decision.
-//! 3. [`Monitor`] holds that state for the other features, and for this node's report.
+//! 3. `Monitor` holds that state for the other features, and for this node's report.
 //!
 //! A new kind of check changes nothing here: its protocol goes into `cygnet_traffic::health::protocol`.
 

@@ -4,7 +4,7 @@
 //! 1. `core` decides which node runs a hook for an event, and when. The nodes exchange their progress in their
 //!    reports, so hooks need no quorum. Each node also saves its pending events in a file.
 //! 2. This module drives the core, and builds the `message`.
-//! 3. [`attempt`] delivers it, by `command` or by `webhook`. A new kind of hook is a module next to these two, and a
+//! 3. `attempt` delivers it, by `command` or by `webhook`. A new kind of hook is a module next to these two, and a
 //!    branch there.
 //!
 //! A command runs under a process of its own (`supervise`), which kills it after its timeout or when the node dies: by
