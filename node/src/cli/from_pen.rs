@@ -277,6 +277,6 @@ mod tests {
     #[test]
     fn a_file_without_a_listening_address_says_that_it_is_missing() {
         let text = text(&Pen::default(), &[]);
-        assert!(text.contains("# to correct: service[pen].listen: the service listens nowhere"), "{text}");
+        assert!(text.contains("# to correct: service[pen].listen: the service has no listening"), "{text}");
     }
 }
