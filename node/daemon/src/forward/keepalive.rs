@@ -61,8 +61,7 @@ pub(crate) async fn run(handles: Handles) {
 #[derive(Default)]
 struct Keepalive {
     held: BTreeSet<IpAddr>,
-    /// `None`: now.
-    next_scan: Option<Instant>,
+    last_scan: Option<Instant>,
     /// The times of the probes after a take-over.
     audits: VecDeque<Instant>,
     /// The connections to probe: those that are about to expire, and those that are quiet since a take-over.
@@ -79,7 +78,8 @@ impl Keepalive {
         }
         self.held = held;
         let is_audit = self.audits.pop_front_if(|due| *due <= now).is_some();
-        if is_audit || self.next_scan.is_none_or(|due| due <= now) {
+        // The timeouts are read each time, because an operator may shorten them.
+        if is_audit || self.last_scan.is_none_or(|last| now - last >= scan_interval(&Timeouts::read())) {
             self.scan(services, is_audit)?;
         }
         let connections = std::iter::from_fn(|| self.expiring.pop().or_else(|| self.quiet.pop()));
@@ -93,7 +93,7 @@ impl Keepalive {
 
     fn scan(&mut self, services: &Services, is_audit: bool) -> io::Result<()> {
         let (table, timeouts) = (Table::open()?, Timeouts::read());
-        self.next_scan = Some(Instant::now() + scan_interval(&timeouts));
+        self.last_scan = Some(Instant::now());
         let is_held = |entry: &Entry| self.held.contains(&entry.connection.service.ip());
         let is_quiet = |entry: &Entry| {
             is_audit
