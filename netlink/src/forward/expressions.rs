@@ -27,6 +27,7 @@ pub(super) const META_OIFNAME: u32 = 7;
 /// The states `established` and `related`.
 pub(super) const KNOWN: u32 = 6;
 pub(super) const UNTRACKED: u32 = 64;
+pub(super) const IPS_SRC_NAT: u32 = 0x10;
 pub(super) const IPS_DST_NAT: u32 = 0x20;
 const NF_NAT_RANGE_PROTO_SPECIFIED: u32 = 1 << 1;
 const NF_NAT_RANGE_PROTO_RANDOM_FULLY: u32 = 1 << 4;

@@ -132,6 +132,8 @@ pub(super) enum RuleSpec {
     AcceptTranslated,
     /// The same, and counts them as passed.
     CountTranslated,
+    /// Accepts both directions of connections with a translated source, such as those of containers.
+    AcceptMasqueraded,
     /// Counts and accepts connections to these services, unless they enter and leave over the same one of these
     /// interfaces.
     AcceptTransparent(BTreeSet<Endpoint>, BTreeSet<String>),
@@ -399,7 +401,7 @@ impl Plan {
         // Nearly all packets leave with this one.
         rules.insert(0, RuleSpec::AcceptTranslated);
         // Established connections get no exception: one that began during a flush of the ruleset would be routed for ever.
-        rules.push(RuleSpec::Drop);
+        rules.extend([RuleSpec::AcceptMasqueraded, RuleSpec::Drop]);
         self.hooked(GUARD, "filter", FORWARD, BEFORE_FILTER, rules);
     }
 }

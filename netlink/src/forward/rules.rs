@@ -7,8 +7,8 @@ use std::ops::RangeInclusive;
 use super::access::Range;
 use super::counters::PASSED;
 use super::expressions::{
-    CT_ADDRESS, CT_ADDRESS6, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, KNOWN, META_IIF, META_IIFNAME,
-    META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
+    CT_ADDRESS, CT_ADDRESS6, CT_STATE, CT_STATUS, CT_ZONE, IPS_DST_NAT, IPS_SRC_NAT, KNOWN, META_IIF,
+    META_IIFNAME, META_OIF, META_OIFNAME, META_PRIORITY, UNTRACKED,
 };
 use super::local::PEER_ZONE;
 use super::plan::{Chain, Endpoint, Plan, RuleSpec};
@@ -139,6 +139,9 @@ impl Writer<'_, '_> {
             }
             RuleSpec::AcceptTranslated => {
                 self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).verdict(Verdict::Accept));
+            }
+            RuleSpec::AcceptMasqueraded => {
+                self.rule(|it| _ = it.has(CT_STATUS, IPS_SRC_NAT).verdict(Verdict::Accept));
             }
             RuleSpec::CountTranslated => {
                 self.rule(|it| _ = it.has(CT_STATUS, IPS_DST_NAT).count(PASSED).verdict(Verdict::Accept));

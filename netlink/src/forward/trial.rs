@@ -133,6 +133,7 @@ fn module(spec: &RuleSpec) -> &'static str {
         RuleSpec::Report(_)
         | RuleSpec::AcceptKnown
         | RuleSpec::AcceptKnownOrUntracked
+        | RuleSpec::AcceptMasqueraded
         | RuleSpec::AcceptTranslated => "nft_ct",
         RuleSpec::Untrack(..) | RuleSpec::UntrackBetween(..) => "nft_ct",
         RuleSpec::AcceptPeerZone | RuleSpec::ZoneFromPeer(_) => "nft_ct",
