@@ -43,7 +43,7 @@ fn signed_settings(mode: AuthMode) -> WatchSettings {
     WatchSettings { auth: Some(auth), ..settings(Protocol::Vrrp3, 51) }
 }
 
-/// Who says by ARP that it has the address; every 16th one is damaged.
+/// An ARP claim of the address; every 16th one is damaged.
 fn neighbour(step: &[u8; STEP]) -> Vec<u8> {
     let [_, _, source, mac, .., counter] = *step;
     let mac = Mac([2, 0, 0, 0, mac, source]);

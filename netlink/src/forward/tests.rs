@@ -290,7 +290,7 @@ fn what_another_program_has_flushed_is_installed_again_and_its_own_table_is_left
             assert_eq!(forward.counters().expect("read")[0].begun, 3, "counters go on");
             run("nft", "flush ruleset");
             run("nft", &format!("add table ip {TABLE}"));
-            let error = forward.repair().expect_err("it belongs to somebody else");
+            let error = forward.repair().expect_err("another program owns it");
             assert!(error.to_string().contains(TABLE), "{error}");
             remove(None).expect("nothing to do");
             assert_eq!(listed(), format!("table ip {TABLE} {{\n}}\n"));

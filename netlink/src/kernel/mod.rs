@@ -136,7 +136,7 @@ impl Kernel {
     }
 
     /// Removes an address from the interface with this index if it is there as exactly /32 or /128. The same
-    /// address with a shorter prefix belongs to somebody else and stays.
+    /// address with a shorter prefix belongs to another program and stays.
     ///
     /// `Ok(true)`: it was there. `Ok(false)`: it was not, or the interface is gone.
     pub async fn remove_address(&self, interface: u32, address: IpAddr) -> io::Result<bool> {

@@ -9,7 +9,7 @@
 //! All rules are in tables named [`TABLE`], one per family; nothing else on the host is touched. A table is
 //! deleted with its last chain. [`Steer::clear`] deletes tables that an earlier process left, and
 //! [`Steer::restore`] creates those again that another program has deleted. A table of this name without our
-//! comment belongs to somebody else and is never changed. Each call is one nfnetlink transaction, which the
+//! comment belongs to another program and is never changed. Each call is one nfnetlink transaction, which the
 //! kernel applies completely or not at all, within microseconds.
 //!
 //! | chain | hook | effect |
@@ -143,7 +143,7 @@ impl Steer {
     ///
     /// # Errors
     /// No CAP_NET_ADMIN, a kernel whose nf_tables has no `dup`, sets or table comments (Linux before 5.10),
-    /// or a table of our name that belongs to somebody else.
+    /// or a table of our name that belongs to another program.
     pub fn open() -> io::Result<Self> {
         let mut steer = Self::connect()?;
         steer.clear()?;

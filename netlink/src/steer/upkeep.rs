@@ -40,7 +40,7 @@ impl Steer {
     /// calls this when something is missing.
     ///
     /// # Errors
-    /// The kernel's, or that a table of our name now belongs to somebody else.
+    /// The kernel's, or that a table of our name now belongs to another program.
     pub fn restore(&mut self) -> io::Result<bool> {
         let missing = self.missing()?;
         for family in &missing {

@@ -22,7 +22,7 @@
 //! an address on the link that has it.
 //!
 //! Our links are recognised by what they are: a macvlan with the name that belongs to this MAC and this
-//! interface. Any other link of that name belongs to somebody else.
+//! interface. Any other link of that name belongs to another program.
 //!
 //! All functions here wait for the kernel and its rtnl lock, a removal for some 10 ms. Do not call them from
 //! a thread that must not block.

@@ -2,7 +2,7 @@
 //! proxy, compared byte by byte on both sides.
 //!
 //! A client asks a few questions, one after the other, each again and again until it is answered: datagrams may be lost.
-//! What must hold, whatever happens: a datagram that arrives is whole and right, a response reaches the client who has asked
+//! The invariants: a datagram that arrives is whole and right, a response reaches the client that sent the request
 //! and no other, and in the end each client has all its responses. Servers answer some questions late, when the proxy may have
 //! ended the flow and given its place to another, and some twice; and they may die.
 

@@ -490,7 +490,7 @@ impl TransferSource {
         vec![SourceAction::SendMessage(TransferMessage::Ended(gone.clone())), SourceAction::Drop(gone)]
     }
 
-    /// So many were closed, as [`SourceAction::Close`] asked.
+    /// Records how many connections [`SourceAction::Close`] has closed.
     pub fn has_closed(&mut self, count: usize) {
         self.closed += count;
     }

@@ -1,4 +1,4 @@
-//! Who says by ARP or neighbour advertisement that it has a virtual address.
+//! Tracks the hosts that claim a virtual address by ARP or neighbour advertisement.
 //!
 //! A host that holds the address without advertising (a daemon that was killed and left it behind, a second daemon, a
 //! machine that was given the same address) is heard by nothing else. What is heard is what every host on the link

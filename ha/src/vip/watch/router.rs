@@ -62,7 +62,7 @@ pub struct RouterView {
     pub valid: u64,
     /// How regular the holder's advertisements are, since it holds the address.
     pub rhythm: Rhythm,
-    /// Who says by ARP or neighbour advertisement that it has the address; at most [`neighbour::CLAIMANTS_MAX`].
+    /// The hosts that claim the address by ARP or neighbour advertisement; at most [`neighbour::CLAIMANTS_MAX`].
     pub answers: Vec<Claimant>,
     /// What was wrong, by name.
     pub anomalies: Tallies,

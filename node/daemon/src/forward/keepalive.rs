@@ -158,7 +158,7 @@ enum Need {
     Both,
 }
 
-/// What keeps an entry from expiring. `is_held`: its packets pass this node; otherwise it is a copy.
+/// Chooses the action that keeps an entry from expiring. `is_held`: its packets pass this node; otherwise it is a copy.
 fn need(entry: &Entry, is_held: bool, timeouts: &Timeouts) -> Option<Need> {
     let is_below_half = |timeout: Duration| entry.timeout <= timeout / 2;
     let is_established = entry.tcp.is_some_and(Tcp::is_established);

@@ -38,7 +38,7 @@ fn problem(service: &Service, key: &str, what: String, remedy: impl Into<String>
 }
 
 impl Preflight<'_> {
-    /// What the kernel lacks, or what is in its way, when the first service of a kind comes.
+    /// Checks for missing kernel features and blocking firewalls when the first service of a kind is added.
     pub(crate) fn kernel_problems(&self) -> impl Iterator<Item = Problem> {
         let first = |is_such: fn(&&Service) -> bool| {
             forwarded(self.new).find(is_such).filter(|_| !forwarded(self.running).any(|it| is_such(&it)))
