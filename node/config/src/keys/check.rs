@@ -129,7 +129,7 @@ pub(crate) const CHECK: &[Key<Check>] = keys! {
     ///     fall = 2
     fall = check_count, in_diff: InDiff::IfPresent, inheritable: true;
 
-    /// The action for existing connections to a server when it is marked down.
+    /// Selects what happens to the existing connections of a server when it is marked down.
     /// Values: `"keep"` leaves them open; `"close"` resets them, so that the clients reconnect.
     ///
     /// Connections are closed only if another server of the service is not down, or if the service has `when_none = "refuse"`. A closed

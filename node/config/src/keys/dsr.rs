@@ -30,7 +30,8 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     ///     vip = "www"
     vip,
         read: Some(|direct, v| name(v).map(|vip| direct.binding = DsrBinding::Vip(vip))),
-        show: |direct| if let DsrBinding::Vip(vip) = &direct.binding { vip.show() } else { None };
+        show: |direct| if let DsrBinding::Vip(vip) = &direct.binding { vip.show() } else { None },
+        default: Some("none; required unless `interface` is set");
 
     /// The interface on which a standalone node forwards this service's frames, as an alternative to `vip`.
     /// Values: an interface name.
@@ -39,7 +40,8 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
     ///     interface = "eth0"
     interface,
         read: Some(|direct, v| interface(v).map(|interface| direct.binding = DsrBinding::Interface(interface))),
-        show: |direct| if let DsrBinding::Interface(interface) = &direct.binding { interface.show() } else { None };
+        show: |direct| if let DsrBinding::Interface(interface) = &direct.binding { interface.show() } else { None },
+        default: Some("none; required unless `vip` is set");
 
     /// An access list of unused IP addresses on which Cygnet runs a tarpit, to slow down port scanners.
     /// Values: the name of an `[[acl]]`.

@@ -23,15 +23,20 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///     name = "chat"
     name = name, required: Some("\"chat\""), in_diff: InDiff::Never;
 
-    /// The kinds of event that trigger the hook.
+    /// The events for which the hook runs its command or calls its URL.
     /// Values: a list of the event kinds below.
     ///
-    /// - `"active"`, `"standby"`, `"down"`: a node has taken this role for a virtual address.
+    /// - `"active"`: a node has become the holder of a virtual address.
+    /// - `"standby"`: a node has become a standby for a virtual address.
+    /// - `"down"`: a node cannot hold a virtual address.
     /// - `"server-down"`, `"server-up"`: the health checks have marked a server down or up.
-    /// - `"second-holder"`, `"flapping"`: two routers claim the same address, or an address keeps moving.
-    /// - `"command"`: an operator has changed something.
-    /// - `"warning"`: all warnings and alerts. `"alert"`: alerts only.
-    /// - A condition (docs/operation.md), which triggers the hook both when it begins and when it ends: `"no-server"`, `"service-down"`,
+    /// - `"second-holder"`: two routers claim the same virtual address.
+    /// - `"flapping"`: a virtual address keeps moving between the nodes.
+    /// - `"command"`: an operator has run a `cygnet` command that changes something.
+    /// - `"alert"`: any event with the severity alert.
+    /// - `"warning"`: any event with the severity warning or alert.
+    /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
+    ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
     ///   `"log-unwritable"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
     ///
@@ -51,7 +56,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     ///
     ///     command = ["/etc/cygnet/move-address", "--zone", "eu-1"]
     command, read: Some(|hook, v| put(&mut hook.command, v, command)), show: |hook| arguments(&hook.command), in_diff: InDiff::IfPresent,
-        mask: Some(Mask::Arguments);
+        default: Some("none; required unless `url` is set"), mask: Some(Mask::Arguments);
 
     /// The webhook URL to which each event is posted as JSON, as an alternative to `command`.
     /// Values: an `https://` or `http://` URL.
@@ -59,7 +64,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// `config diff` hides the URL, because webhook URLs often contain a secret.
     ///
     ///     url = "https://chat.example.org/hooks/4711"
-    url = url, in_diff: InDiff::IfPresent, mask: Some(Mask::Url);
+    url = url, default: Some("none; required unless `command` is set"), in_diff: InDiff::IfPresent, mask: Some(Mask::Url);
 
     /// The name of the HTTP header in which the webhook request carries the `secret`.
     /// Values: a header name.

@@ -18,7 +18,8 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
     /// Values: a name.
     ///
     ///     name = "s1"
-    name = name, required: Some("\"s1\""), in_diff: InDiff::Never;
+    name = name, required: Some("\"s1\""), in_diff: InDiff::Never,
+        default: Some(r#"`"emergency"` in `[service.emergency]`; `"abuse"` in `[service.abuse]`; otherwise required"#);
 
     /// The address at which Cygnet connects to the server.
     /// Values: an address with a port, a host name with a port, an SRV name without a port, or a Unix socket; not a virtual address.

@@ -43,7 +43,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A service needs no `listen` if it is the target of a `[[service.route]]`, or if it has `[service.dsr]`.
     ///
     ///     listen = ["192.0.2.100:80", "unix:/run/cygnet/web.sock"]
-    listen, show: |service| service.listen.show(), default: Some("none; required"), scope: Scope::NotDsr, in_diff: InDiff::Always;
+    listen, show: |service| service.listen.show(), scope: Scope::NotDsr, in_diff: InDiff::Always,
+        default: Some("none; required unless the service has `[service.dsr]` or is the target of a route");
 
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
     /// Values: `"proxy"` or `"kernel"`.
@@ -75,7 +76,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
         default: Some(r#"`"round-robin"`; `"source-port-hash"` with kernel forwarding; `"source-hash"` with `[service.dsr]`"#);
 
-    /// Sends a returning client to the same server, for this long after its last connection.
+    /// Enables session persistence: a client that returns within this time after its last connection gets the same server.
     /// Values: 1 s to 30 days, or `"forever"` (until the table of clients is full).
     ///
     ///     sticky = "30m"
@@ -178,12 +179,14 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     max = 5000
     max = |v| integer(v, 0..=CONNECTIONS_MAX, "limit"), scope: Scope::Proxied;
 
-    /// The number of clients that may wait for a free connection when the service, or all its servers, have reached `max`.
+    /// The maximum number of clients that wait in a queue while the connection limit (`max`) is reached.
     /// Values: 0 to 100000; with 0, such clients are refused at once.
     ///
-    /// Waiting clients are served in order of arrival, whenever a connection ends. With HTTP, they also wait for the end of a connection,
-    /// not of a request. A sticky client does not wait while its server is below its `hard` limit. If servers have an `acl`, or the
-    /// service is `stubborn`, a client can overtake an earlier one that cannot use the free server.
+    /// A new client is queued if the service is at its `max`, or if all its servers are at theirs. Whenever a connection ends, the client
+    /// that has waited longest is connected. With HTTP, the end of a request is not enough: the connection must end.
+    ///
+    /// A sticky client skips the queue while its server is below its `hard` limit. A client also overtakes an earlier one that may not use
+    /// the free server, because of the server's `acl` or because the service is `stubborn`.
     ///
     /// Each node has its own queue and counts its own connections. `cygnet status`, `cygnet server list` and the metric
     /// `cygnet_service_waiting` show how many clients wait.
@@ -293,7 +296,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     idlers = 10
     idlers = |v| integer(v, 0..=IDLERS_MAX, "number of connections"), scope: Scope::ProxiedTcp;
 
-    /// The number of usable servers below which `cygnet status` reports `DEGRADED`.
+    /// The minimum number of usable servers; with fewer, `cygnet status` reports `DEGRADED`.
     /// Values: 1 up to the number of servers.
     ///
     /// Servers that are healthy but do not have the `role` that the check requires are not counted as missing. Set `1` if a check
@@ -302,7 +305,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     min_usable = 1
     min_usable = |v| integer(v, 1..=SERVERS_MAX as u32, "number of servers"), default: Some("all servers");
 
-    /// The action for new clients while all servers fail their health check.
+    /// Selects what happens to new clients while all servers fail their health check.
     /// Values: `"try"` connects them to the servers anyway; `"refuse"` refuses them.
     ///
     /// The service must have a health check.
@@ -312,7 +315,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     type = "http"
     when_none = word::<WhenNone>, scope: Scope::NotDsr;
 
-    /// Selects whether one or all of the database servers that report to be the primary get clients.
+    /// Selects whether one server or all of them get clients when several database servers claim to be the primary.
     /// Values: `"one"` or `"many"`.
     ///
     /// The health check must have `role = "primary"`. With `"one"`, clients stay with the current primary, and a second primary raises an
@@ -422,16 +425,19 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
 
     /// Defines a server of last resort, which gets clients only when no regular server can take them.
     ///
-    /// The table takes the keys `address`, `max`, `check_port`, `proxy_protocol`, `tls` and `name` (default `"emergency"`) of
+    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol` and `tls`, as in
     /// `[[service.server]]`. Clients never become sticky to this server.
     ///
     ///     [service.emergency]
     ///     address = "10.1.0.13:80"
     emergency, table: Some("[service.emergency]"), show: |service| table(service.emergency.as_ref()), scope: Scope::NotDsr;
 
-    /// Defines a server for the clients that `clients` denies or that exceed `client_rate`, which would otherwise be refused.
+    /// Defines a server for denied and rate-limited clients, for example to show them an error page.
     ///
-    /// The table takes the keys `address`, `max`, `check_port`, `proxy_protocol`, `tls` and `name` (default `"abuse"`) of
+    /// A client is sent here if the access list in `clients` denies it, or if it exceeds `client_rate`. Without this table, such clients
+    /// are refused.
+    ///
+    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol` and `tls`, as in
     /// `[[service.server]]`.
     ///
     ///     client_rate = "100/10s"

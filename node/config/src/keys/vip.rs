@@ -124,7 +124,7 @@ pub(crate) const VIP: &[Key<Vip>] = keys! {
         }),
         show: |vip| vip.drain_policy.deadline.show(), default: Some("none; connections continue until they end");
 
-    /// The action for connections that still use the previous holder when `drain_deadline` expires.
+    /// Selects what happens to connections that still pass through the previous holder when `drain_deadline` expires.
     /// Values: `"close"` resets them; `"keep"` reports them once and lets them continue.
     ///
     ///     drain_deadline = "1h"
@@ -265,7 +265,7 @@ fn local_address(value: &DeValue<'_>) -> Result<Endpoint, Fault> {
 }
 
 pub(crate) const AUTH: &[Key<VipAuth>] = keys! {
-    /// Lists the signing keys that this node accepts, 1 to 8 keys.
+    /// Lists the 1 to 8 keys with which advertisements may be signed.
     ///
     /// All routers in the election need the same keys. Each key has an `id`, and either `file` or `key`.
     ///
@@ -327,7 +327,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
     /// world-readable. The node reads it when a configuration is applied.
     ///
     ///     keys = [{ id = 1, file = "/etc/cygnet/vrrp-1.key" }]
-    file;
+    file, default: Some("none; required unless `key` is set");
 
     /// The secret of the signing key, written into the cluster file as an alternative to `file`.
     /// Values: 32 to 64 bytes, as text or as `hex:` followed by hexadecimal digits.
@@ -335,7 +335,7 @@ pub(crate) const AUTH_KEY: &[Key<VipKey>] = keys! {
     /// The secret is then also in the replicated log and in backups.
     ///
     ///     keys = [{ id = 1, key = "replace-this-with-32-random-bytes" }]
-    key, mask: Some(Mask::SigningKey);
+    key, default: Some("none; required unless `file` is set"), mask: Some(Mask::SigningKey);
 };
 
 /// A virtual address with the default values and no addresses.
