@@ -27,7 +27,7 @@ pub use check::{
 };
 pub use dsr::{Direct, DsrBinding};
 pub use forward::{DataPath, Forward};
-pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, Trigger};
+pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve};
 pub use http::{Forwarded, Http, Redirect};
 pub use log::{LogFormat, LogTo};

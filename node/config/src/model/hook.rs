@@ -18,15 +18,15 @@ pub const HOOK: &str = "hook";
 /// A command that is run, or a URL that is called, for some events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hook {
-    /// Its name.
+    /// The name, unique among the hooks.
     pub name: String,
     /// The events that trigger the hook; at least one.
     pub events: Vec<Trigger>,
     /// The subjects that the hook is restricted to, as `cygnet events` shows them; empty for all.
     pub about: Vec<String>,
-    /// The program by its absolute path, and its arguments; empty if there is a URL.
+    /// The absolute path of the program and its arguments; empty for a webhook.
     pub command: Vec<String>,
-    /// The URL that gets the event.
+    /// The URL to which a webhook posts the event.
     pub url: Option<String>,
     /// The header that has the secret. Default `Authorization`.
     pub header: String,
@@ -42,6 +42,15 @@ pub struct Hook {
     pub latest_only: bool,
     /// Whether each node runs the hook only for its own events.
     pub local: bool,
+}
+
+/// How a hook delivers its events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HookKind<'h> {
+    /// Runs this program with its arguments.
+    Command(&'h [String]),
+    /// Posts the event to this URL.
+    Webhook(&'h str),
 }
 
 /// A kind or severity of event that triggers a hook.
@@ -97,6 +106,12 @@ impl Hook {
             latest_only: false,
             local: false,
         }
+    }
+
+    /// How the hook delivers its events. The parser ensures that exactly one of `command` and `url` is set.
+    #[must_use]
+    pub fn kind(&self) -> HookKind<'_> {
+        self.url.as_deref().map_or(HookKind::Command(&self.command), HookKind::Webhook)
     }
 
     /// Whether the hook's last run for this subject must be on the node that holds the address.

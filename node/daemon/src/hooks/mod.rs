@@ -4,8 +4,8 @@
 //! 1. `core` decides which node runs a hook for an event, and when. The nodes exchange their progress in their
 //!    reports, so hooks need no quorum. Each node also saves its pending events in a file.
 //! 2. This module drives the core, and builds the `message`.
-//! 3. `attempt` delivers it, by `command` or by `webhook`. A new kind of hook is a module next to these two, and a
-//!    branch there.
+//! 3. `attempt` delivers it according to the hook's [`HookKind`]. A new kind of hook is a variant of that enum, and a
+//!    module next to `command` and `webhook`.
 //!
 //! A command runs under a process of its own (`supervise`), which kills it after its timeout or when the node dies: by
 //! then the other node may have begun with the next event.
@@ -24,7 +24,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use cygnet_config::model::{ClusterConfig, Hook};
+use cygnet_config::model::{ClusterConfig, Hook, HookKind};
 use cygnet_config::{CLUSTER_FILE, Problem};
 use cygnet_ha::clock::unix_ms;
 use cygnet_ha::consensus::{MemberStatus, Status};
@@ -60,7 +60,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PEER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Maximum number of local events in one update: all that the event log keeps.
 const EVENTS_MAX: usize = cygnet_ha::events::EVENTS_KEPT;
-/// The time that a test has, below that of a request.
+/// The time limit for a test run, which must be below that of an API request.
 const TEST_TIME_MAX: Duration = Duration::from_secs(40);
 
 /// Maximum length of a failure's reason in a report, which has 16 KiB for everything.
@@ -91,7 +91,7 @@ pub(crate) struct Hooks {
 
 /// The result of an attempt.
 struct Delivery {
-    /// Why it has failed; `None`: it has not.
+    /// The failure; `None` on success.
     failed: Option<Failure>,
     /// The end of the command's output, or the server's response.
     output: String,
@@ -148,13 +148,13 @@ impl Hooks {
             HookView {
                 name: hook.name.clone(),
                 events: hook.events.iter().map(|occasion| occasion.name().to_owned()).collect(),
-                runs: runs(hook),
+                runs: describe_target(hook),
                 local: hook.local,
                 waiting: state.waiting,
                 running_ms: state.running_for.map(milliseconds),
                 failed: state.failing.map(|(_, why)| why.to_owned()),
                 again_ms: state.again.map(milliseconds),
-                last: last(&self.node, &status, &subject_of_hook(&hook.name)),
+                last: last_event(&self.node, &status, &subject_of_hook(&hook.name)),
             }
         };
         HookList { node: self.node.config.name.clone(), hooks: configured.hooks.iter().map(view).collect() }
@@ -313,11 +313,11 @@ pub(crate) async fn close(hooks: &Arc<Hooks>, end: End) {
         core.update(view, now);
         core.close(end, &standby);
     });
-    // Without the file, the next process repeats what it cannot know to be done.
+    // Without the file, the next process repeats all runs that may be unfinished.
     let _ = timeout(CLOSE_TIMEOUT, save(hooks)).await;
 }
 
-fn read(state_dir: &Path) -> Stored {
+fn read_stored(state_dir: &Path) -> Stored {
     // Without the file, the hooks start with the next event.
     std::fs::read(state_dir.join(FILE))
         .ok()
@@ -325,7 +325,7 @@ fn read(state_dir: &Path) -> Stored {
         .unwrap_or_default()
 }
 
-/// `before` is the configuration until now, and `since` the last local event at the time when that was taken.
+/// `before` is the previous configuration, and `since` the last local event at the time when it was applied.
 async fn configure(
     hooks: &Arc<Hooks>,
     configured: &ClusterConfig,
@@ -337,7 +337,7 @@ async fn configure(
             return;
         }
         let reading = Arc::clone(hooks);
-        let stored = tokio::task::spawn_blocking(move || read(&reading.node.config.state_dir))
+        let stored = tokio::task::spawn_blocking(move || read_stored(&reading.node.config.state_dir))
             .await
             .unwrap_or_default();
         let own = (hooks.node.log.status().id, hooks.node.events.life());
@@ -376,10 +376,10 @@ fn with_view<T>(hooks: &Hooks, work: impl FnOnce(&mut Core, &View<'_>, Time) -> 
     if status.removed {
         return None;
     }
-    let (peers, held) = (peers(&hooks.node, &status), held(&hooks.node));
+    let (peers, held) = (peer_states(&hooks.node, &status), held_vips(&hooks.node));
     let mut core = hooks.core();
     let core = core.as_mut()?;
-    // In this order: what is in the history is among the local events then.
+    // Read the history first, so that every local event in it is also in the local list.
     let chronicle = hooks.node.log.chronicle();
     let own = hooks.node.events.next(core.seen(), EVENTS_MAX);
     let view = View {
@@ -411,12 +411,17 @@ fn execute(hooks: &Arc<Hooks>, attempts: &mut JoinSet<Ended>, action: Action) {
 }
 
 async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
-    if hook.url.is_none() {
-        return command::run(&hook.command, message, hook.timeout).await;
+    match hook.kind() {
+        HookKind::Command(command) => command::run(command, message, hook.timeout).await,
+        HookKind::Webhook(_) => send_webhook(hooks, hook, message).await,
     }
-    let (place, kept) = (hook.secret.clone(), hooks.kept.watch().borrow().clone());
+}
+
+/// Reads the hook's secret, which may block on a file, and sends the request.
+async fn send_webhook(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
+    let (source, kept) = (hook.secret.clone(), hooks.kept.watch().borrow().clone());
     let secret =
-        tokio::task::spawn_blocking(move || place.map(|place| passwords::read(&place, &kept)).transpose());
+        tokio::task::spawn_blocking(move || source.map(|source| passwords::read(&source, &kept)).transpose());
     match secret.await {
         Ok(Ok(secret)) => webhook::send(hook, secret, message).await,
         Ok(Err(why)) => Delivery::failed(format!("its secret cannot be read: {why}")),
@@ -424,13 +429,13 @@ async fn attempt(hooks: &Hooks, hook: &Hook, message: &Message) -> Delivery {
     }
 }
 
-/// The programs that this node lacks for the hooks of a configuration, or may not run.
+/// Reports the hook programs that are missing or not executable on this node.
 pub(crate) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
     let problem = |hook: &Hook| {
         let program = hook.command.first()?;
         let what = match std::fs::metadata(program) {
             Err(error) => format!("{program}: {error}"),
-            Ok(facts) if !facts.is_file() => format!("{program} is no file"),
+            Ok(metadata) if !metadata.is_file() => format!("{program} is no file"),
             Ok(_) => format!("{program}: {}", access(program.as_str(), Access::EXEC_OK).err()?),
         };
         let key = format!("hook[{}].command", hook.name);
@@ -440,15 +445,20 @@ pub(crate) fn missing(cluster: &ClusterConfig) -> Vec<Problem> {
     cluster.hooks.iter().filter_map(problem).collect()
 }
 
-/// The program, or the server: the rest of a URL may be a secret.
-fn runs(hook: &Hook) -> String {
-    let url: Option<axum::http::Uri> = hook.url.as_ref().and_then(|url| url.parse().ok());
-    let server = url.and_then(|url| Some(format!("{}://{}", url.scheme_str()?, url.authority()?)));
-    server.or_else(|| hook.command.first().cloned()).unwrap_or_default()
+/// The program of a command, or the scheme and host of a webhook. The rest of a URL may be a secret.
+fn describe_target(hook: &Hook) -> String {
+    let target = match hook.kind() {
+        HookKind::Command(command) => command.first().cloned(),
+        HookKind::Webhook(url) => {
+            let url = url.parse::<axum::http::Uri>().ok();
+            url.and_then(|url| Some(format!("{}://{}", url.scheme_str()?, url.authority()?)))
+        }
+    };
+    target.unwrap_or_default()
 }
 
 /// The other nodes that carry traffic, with their last reports.
-fn peers(node: &NodeContext, status: &Status) -> BTreeMap<u64, Peer> {
+fn peer_states(node: &NodeContext, status: &Status) -> BTreeMap<u64, Peer> {
     let version = node.running.borrow().version;
     let peer = |member: &MemberStatus| {
         let report = node.report_of(member.id);
@@ -462,7 +472,7 @@ fn peers(node: &NodeContext, status: &Status) -> BTreeMap<u64, Peer> {
 }
 
 /// The addresses that this node holds, each with whether it has a rival.
-fn held(node: &NodeContext) -> BTreeMap<String, bool> {
+fn held_vips(node: &NodeContext) -> BTreeMap<String, bool> {
     let held = |view: &VipView| (view.name.clone(), !view.rivals.is_empty());
     node.vip_views().iter().filter(|view| view.role == Role::Active).map(held).collect()
 }
@@ -482,7 +492,7 @@ fn message(node: &NodeContext, status: &Status, run: &Run) -> Message {
 }
 
 /// The newest event about a hook, of all nodes.
-fn last(node: &NodeContext, status: &Status, subject: &str) -> Option<HookEvent> {
+fn last_event(node: &NodeContext, status: &Status, subject: &str) -> Option<HookEvent> {
     let is_about = |event: &Event| event.subject == subject;
     let shared = events::newest(node, status, 1, is_about);
     let own = node.events.newest(1, is_about).into_iter().map(|event| (node.config.name.clone(), event));
