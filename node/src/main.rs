@@ -1,4 +1,4 @@
-//! The program `cygnet`; called `pen` or `penctl`, it is these.
+//! The `cygnet` program. When it is invoked as `pen` or `penctl`, it acts as that program.
 
 mod cli;
 
@@ -14,7 +14,7 @@ fn main() -> ExitCode {
     if let Some(end) = front_end(name, &called, arguments) {
         return end;
     }
-    // `cygnet pen -h` is a command line of Pen's, which clap must not take for its own.
+    // The arguments after `cygnet pen` are Pen's, and must not be parsed by clap.
     let mut arguments = std::env::args_os().skip(1);
     let noun = arguments.next().unwrap_or_default();
     if let Some(end) = front_end(&noun, &noun, arguments) {

@@ -1,9 +1,10 @@
 //! Configuration writes and reads of three clients are linearizable while nodes are killed, frozen and cut off, and their clocks
-//! set: there is one order in which they could have happened one after the other, and it keeps to the order in which clients saw them end.
+//! set: there is one order in which they could have happened one after the other, and it respects the order in which clients saw
+//! them end.
 //!
-//! `CYGNET_RUNS` histories are recorded and checked; each takes some 8 s. The checker is that of the crate `todc-utils`
-//! (Wing and Gong's algorithm with Lowe's cache). Whether a write was made whose end its client was not told is read from the
-//! histories of the nodes, which are looked at all the time and must not differ: guessing would take the checker for ever.
+//! `CYGNET_RUNS` histories are recorded and checked; each takes some 8 s. The checker is that of the crate `todc-utils` (Wing
+//! and Gong's algorithm with Lowe's cache). The outcome of a write without a response is taken from the nodes' histories,
+//! which are polled constantly and must agree: guessing would take the checker too long.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,20 +32,20 @@ const CLIENTS: u64 = 3;
 const FAULTS: usize = 3;
 /// More reads, and more writes, than these must be in a history for it to prove anything.
 const ENOUGH: u64 = 10;
-/// Between two looks at the history of a node, in which no more than 32 versions may come.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How wrong a clock may become, either way: seconds.
+/// The interval for polling a node's history. At most 32 versions may be committed in between.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The maximum clock error in either direction, in seconds.
 const WRONG_MAX: u64 = 24 * 3600;
-/// The exit code of a change that was refused: it is not made, now or later.
+/// The exit code of a refused change, which is never committed later.
 const REFUSED: i32 = 6;
 const NODES: [&str; 3] = [BALANCERS[0], BALANCERS[1], WITNESS];
 
-/// What a client did, and what he was told.
+/// A client's operation, with its result.
 #[derive(Clone, Copy, Debug)]
 enum Operation {
-    /// He saw this text as this version.
+    /// A read that returned this text as this version.
     Look { version: u64, text: u64 },
-    /// He put a text, and it became `version`; `None`: he was not told.
+    /// A write of a text, which became `version`; `None` if the client got no response.
     Put { text: u64, version: Option<u64> },
 }
 
@@ -68,13 +69,13 @@ impl Specification for Register {
             Operation::Put { text, version: Some(version) } => {
                 (current.is_none_or(|current| current + 1 == version), Some((version, text)))
             }
-            // It is in no history, so it was not made.
+            // The write is in no history, so it was not committed.
             Operation::Put { version: None, .. } => (true, *state),
         }
     }
 }
 
-/// An operation and when it was, by a common count of beginnings and ends. One whose end was not told may still be going on.
+/// An operation with its start and end on a shared logical clock. An operation without a response may still be in progress.
 #[derive(Clone, Copy, Debug)]
 struct Recorded {
     began: u64,
@@ -82,10 +83,10 @@ struct Recorded {
     operation: Operation,
 }
 
-/// Whether there is an order that explains all.
+/// Whether some sequential order explains all operations.
 fn is_linearizable(recorded: &[Recorded]) -> bool {
     let mut moments = Vec::new();
-    // Each is a process of its own for the checker: what overlaps is told by the count.
+    // The checker treats each operation as its own process; the logical clock shows which ones overlap.
     for (process, Recorded { began, ended, operation }) in recorded.iter().enumerate() {
         moments.push((*began, (process, Action::Call(*operation))));
         moments.push((ended.unwrap_or(u64::MAX), (process, Action::Response(*operation))));
@@ -101,7 +102,7 @@ fn is_linearizable(recorded: &[Recorded]) -> bool {
 struct Versions(Mutex<BTreeMap<u64, u64>>);
 
 impl Versions {
-    /// Looks at the history of a node again and again: it keeps 32 versions. Two nodes must not differ.
+    /// Polls a node's history, which keeps 32 versions. All nodes must agree.
     fn watch(&self, node: &str, done: &AtomicBool) -> Result<()> {
         loop {
             let last = done.load(Ordering::Relaxed);
@@ -112,7 +113,7 @@ impl Versions {
             if last {
                 return Ok(());
             }
-            thread::sleep(LOOK_EVERY);
+            thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -120,7 +121,7 @@ impl Versions {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for entry in history["versions"].as_array().context("no list of versions")? {
             let version = entry["version"].as_u64().context("no version")?;
-            // The first of all has a comment of its own.
+            // The initial version has a comment that is not a number.
             let text = entry["comment"].as_str().and_then(|comment| comment.parse().ok()).unwrap_or(0);
             let before = *known.entry(version).or_insert(text);
             ensure!(before == text, "version {version} is text {before}, and on {node} it is {text}");
@@ -128,7 +129,7 @@ impl Versions {
         Ok(())
     }
 
-    /// What became of the writes whose end was not told.
+    /// Determines the outcome of the writes that got no response.
     fn settle(self, recorded: &mut [Recorded]) -> Result<()> {
         let mut known = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         for Recorded { operation, .. } in &*recorded {
@@ -153,12 +154,12 @@ impl Versions {
     }
 }
 
-/// What the clients have in common.
+/// The state that the clients share.
 struct Clients<'a> {
     done: AtomicBool,
     moments: AtomicU64,
     texts: &'a AtomicU64,
-    /// Operations whose end was told: reads, and writes.
+    /// The numbers of reads and of writes that got a response.
     looks: AtomicU64,
     puts: AtomicU64,
 }
@@ -215,7 +216,7 @@ impl Clients<'_> {
     }
 }
 
-/// Reads by the word of a quorum. Nothing, if there is none.
+/// Reads with the confirmation of a quorum; `None` without a quorum.
 fn look(node: &str) -> Result<Option<Operation>> {
     let output = command_against(node, &["config", "show", "--agreed", "-o", "json"])?;
     if !output.status.success() {
@@ -229,7 +230,7 @@ fn look(node: &str) -> Result<Option<Operation>> {
     Ok(Some(Operation::Look { version, text }))
 }
 
-/// Something goes wrong for a while, and right again.
+/// Injects a fault for a while, and then repairs it.
 fn fault(all: &mut CygnetPair, random: &mut Random) -> Result<&'static str> {
     let node = random.one_of(&NODES);
     let lasting = Duration::from_millis(500 + random.below(2_000));
@@ -267,7 +268,7 @@ fn fault(all: &mut CygnetPair, random: &mut Random) -> Result<&'static str> {
     }
 }
 
-/// One history: clients work while things go wrong. Also how many writes had an end that was not told.
+/// Records one history of clients under faults. Also returns the number of writes without a response.
 fn record(all: &mut CygnetPair, random: &mut Random, texts: &AtomicU64) -> Result<(Vec<Recorded>, usize)> {
     let first = look(NODES[0])?.context("nothing is wrong yet, and no configuration is shown")?;
     let clients = Clients {
@@ -292,7 +293,7 @@ fn record(all: &mut CygnetPair, random: &mut Random, texts: &AtomicU64) -> Resul
         let outcome: Result<()> = (0..FAULTS).try_for_each(|_| {
             let what = fault(all, random)?;
             println!("{what}");
-            // Time to agree again, so that there is something to contradict.
+            // Let the nodes agree again, so that there are operations to check.
             thread::sleep(Duration::from_millis(500 + random.below(1_000)));
             Ok(())
         });
@@ -322,7 +323,7 @@ fn record(all: &mut CygnetPair, random: &mut Random, texts: &AtomicU64) -> Resul
 }
 
 #[test]
-fn writes_and_reads_are_linearizable_whatever_becomes_of_nodes_and_their_clocks() -> Result<()> {
+fn writes_and_reads_are_linearizable_under_node_and_clock_faults() -> Result<()> {
     enter::patient(|| {
         let (mut random, texts) = (Random::of_environment("agreement"), AtomicU64::new(1));
         let with_clock = |name| {
@@ -360,7 +361,7 @@ fn writes_and_reads_are_linearizable_whatever_becomes_of_nodes_and_their_clocks(
     })
 }
 
-/// One after the other: began and ended, and what it was.
+/// Builds a history from steps: start, end and operation.
 fn history(steps: &[(u64, Option<u64>, Operation)]) -> Vec<Recorded> {
     steps.iter().map(|&(began, ended, operation)| Recorded { began, ended, operation }).collect()
 }
@@ -380,7 +381,7 @@ fn the_checker_finds_a_stale_read_a_lost_write_and_a_version_given_twice() {
 }
 
 #[test]
-fn the_checker_lets_a_write_of_unknown_end_happen_late_or_never_but_not_twice() {
+fn the_checker_accepts_an_indeterminate_write_at_most_once() {
     let look = |version, text| Operation::Look { version, text };
     let settled = |steps: &[(u64, Option<u64>, Operation)], made: &[(u64, u64)]| {
         let mut recorded = history(steps);

@@ -15,23 +15,23 @@ use cygnet_lab::wait;
 /// Where clients connect.
 const FRONT: ([u8; 4], u16) = ([127, 0, 0, 1], 8000);
 const SERVER: ([u8; 4], u16) = ([127, 0, 0, 1], 9001);
-/// How long somebody else may wait for an answer meanwhile.
-const PATIENCE: Duration = Duration::from_secs(20);
-/// How long it takes at most until all buffers of the kernel are full.
+/// How long a normal client may wait for its response meanwhile.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The maximum time until all kernel buffers are full.
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
 
-/// What one connection may cost that has a backlog: one read of a worker (64 KiB), and its own state.
+/// The memory allowed for a connection with a backlog: one read of a worker (64 KiB), and its own state.
 const BACKLOGGED_MAX: u64 = 80 * 1024;
-/// What one may cost that has none.
+/// The memory allowed for a connection without a backlog.
 const QUIET_MAX: u64 = 2 * 1024;
-/// What the process may grow by, however few there are: buffers of the workers, the allocator's slack.
+/// The fixed memory growth that is allowed: the workers' buffers and the allocator's slack.
 const GROWTH_FREE: u64 = 2 * 1024 * 1024;
 
-/// What the server sends at once.
+/// The size of the server's writes.
 const PIECE: usize = 4096;
-/// What it has sent without end.
+/// The number of bytes that the server has sent.
 static SENT: AtomicU64 = AtomicU64::new(0);
-/// Nothing has moved for so long: it will not any more.
+/// The transfer counts as stalled after this time without progress.
 const STILL: Duration = Duration::from_millis(500);
 
 /// Sends without end after an `S`, and echoes anything else.
@@ -71,12 +71,12 @@ fn connect_with(window: Option<usize>) -> Result<TcpStream> {
     }
     socket.connect(&SocketAddr::from(FRONT).into()).context("no connection")?;
     let stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(stream)
 }
 
-/// Somebody else is served: how long that took.
-fn another() -> Result<Duration> {
+/// Measures how long it takes to serve a normal client.
+fn measure_normal_client() -> Result<Duration> {
     let start = Instant::now();
     let mut stream = connect()?;
     stream.write_all(b"hello")?;
@@ -87,7 +87,7 @@ fn another() -> Result<Duration> {
 }
 
 /// Waits until nothing moves and the memory has stopped growing, and checks the bound.
-fn under(what: &str, solo: &Solo, before: u64, clients: usize, each: u64) -> Result<()> {
+fn check_memory_bound(what: &str, solo: &Solo, before: u64, clients: usize, each: u64) -> Result<()> {
     let mut last = (0, 0);
     let settled = wait::until(SETTLE_LIMIT, "everything to come to a rest", || {
         thread::sleep(STILL);
@@ -97,7 +97,7 @@ fn under(what: &str, solo: &Solo, before: u64, clients: usize, each: u64) -> Res
         Ok((!grows).then_some(now.1))
     })?;
     let (grown, bound) = (settled.saturating_sub(before), GROWTH_FREE + each * clients as u64);
-    let other = another()?;
+    let other = measure_normal_client()?;
     figure(
         &format!("attack, {what}"),
         &format!(
@@ -117,7 +117,7 @@ fn start() -> Result<(Solo, u64)> {
     let front = SocketAddr::from(FRONT);
     let solo =
         Solo::start(&service(&format!("listen = [\"{front}\"]"), &[SocketAddr::from(SERVER).to_string()]))?;
-    another()?;
+    measure_normal_client()?;
     let memory = solo.memory()?;
     Ok((solo, memory))
 }
@@ -134,12 +134,12 @@ fn clients_that_never_read_cost_one_buffer_each() -> Result<()> {
             stream.write_all(b"S")?;
             greedy.push(stream);
         }
-        under("clients that never read", &solo, before, CLIENTS, BACKLOGGED_MAX)
+        check_memory_bound("clients that never read", &solo, before, CLIENTS, BACKLOGGED_MAX)
     })
 }
 
 #[test]
-fn clients_that_send_a_byte_now_and_then_cost_their_state_only() -> Result<()> {
+fn slow_clients_cost_only_their_connection_state() -> Result<()> {
     enter::lab(|| {
         const CLIENTS: usize = 1_000;
         const ROUNDS: u8 = 5;
@@ -155,17 +155,17 @@ fn clients_that_send_a_byte_now_and_then_cost_their_state_only() -> Result<()> {
                 ensure!(answer[0] == b'a' + round, "{answer:?}");
             }
         }
-        under("clients that send a byte now and then", &solo, before, CLIENTS, QUIET_MAX)
+        check_memory_bound("clients that send a byte now and then", &solo, before, CLIENTS, QUIET_MAX)
     })
 }
 
 #[test]
-fn clients_that_say_nothing_cost_their_state_only() -> Result<()> {
+fn silent_clients_cost_only_their_connection_state() -> Result<()> {
     enter::lab(|| {
         // The lab's own files are the limit here: two for each client, and one at its server.
         const CLIENTS: usize = 4_000;
         let (solo, before) = start()?;
         let silent = (0..CLIENTS).map(|_| connect()).collect::<Result<Vec<_>>>()?;
-        under("clients that say nothing", &solo, before, silent.len(), QUIET_MAX)
+        check_memory_bound("clients that say nothing", &solo, before, silent.len(), QUIET_MAX)
     })
 }

@@ -1,5 +1,5 @@
-//! A certificate with its key that is given to one node serves on both, is replaced without a connection being dropped, and lies
-//! open nowhere.
+//! A certificate with its key that is given to one node serves on both, is replaced without a connection being dropped, and is
+//! never stored unencrypted.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -84,7 +84,7 @@ impl Kept {
 
 impl Drop for Kept {
     fn drop(&mut self) {
-        // It ends with its standard input at the latest.
+        // The child also exits when its standard input is closed.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
@@ -100,7 +100,7 @@ fn a_certificate_given_to_one_node_serves_on_both_and_is_replaced_under_running_
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
         ensure!(!refused.status.success() && said.contains("cygnet certificate add"), "{said}");
         one.json(&["certificate", "add", "shop", "--certificate", &certificate, "--key", &key])?;
-        // At once, and by the other node.
+        // Use the certificate at once, and through the other node.
         let applied = two.try_apply(&cluster("cluster:shop"))?;
         ensure!(applied.status.success(), "{}", String::from_utf8_lossy(&applied.stderr));
         both_show("old.test")?;

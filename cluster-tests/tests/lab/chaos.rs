@@ -15,12 +15,12 @@ fn keeps_its_promises(schedule: &Schedule) -> Result<()> {
 }
 
 #[test]
-fn a_seed_with_a_pair() -> Result<()> {
+fn random_faults_in_a_pair() -> Result<()> {
     keeps_its_promises(&Schedule::draw(6, 2))
 }
 
 #[test]
-fn a_seed_with_a_witness() -> Result<()> {
+fn random_faults_with_a_witness() -> Result<()> {
     keeps_its_promises(&Schedule::draw(7, 1))
 }
 
@@ -45,12 +45,12 @@ fn clients_return_to_the_holder_when_a_second_one_loses_its_link_during_a_split(
 }
 
 #[test]
-fn quiet_sessions_outlive_a_reboot_and_the_return_of_the_address() -> Result<()> {
+fn idle_sessions_survive_a_reboot_and_the_failback() -> Result<()> {
     keeps_its_promises(&"3s reboot-node holder until judged\njudge".parse()?)
 }
 
 #[test]
-fn a_node_is_no_router_after_a_reload_of_its_firewall_while_it_was_stopped() -> Result<()> {
+fn a_stopped_node_does_not_forward_after_a_firewall_reload() -> Result<()> {
     keeps_its_promises(&"0s stop-node standby for 2500ms\n1500ms reload-firewall standby\njudge".parse()?)
 }
 

@@ -52,7 +52,7 @@ fn runs(all: &CygnetPair, node: &str, version: u64, text: &str) -> Result<()> {
 }
 
 #[test]
-fn a_trial_returns_by_itself_after_the_node_that_began_it_was_killed() -> Result<()> {
+fn an_unconfirmed_change_rolls_back_after_its_node_was_killed() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         let output = apply("lb1", &other("a trial"), &["--confirm-within", "5s", "--comment", "try it"])?;
@@ -86,18 +86,18 @@ fn a_trial_returns_by_itself_after_the_node_that_began_it_was_killed() -> Result
 }
 
 #[test]
-fn a_confirmed_trial_stays_and_a_rollback_is_a_new_version_with_the_old_text() -> Result<()> {
+fn a_confirmed_change_stays_and_a_rollback_creates_a_new_version() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         done(&apply("lb1", &other("kept"), &["--confirm-within", "6s", "--wait"])?)?;
-        // Whoever changes it for good meanwhile would end the trial by the way.
+        // A permanent change would end the pending confirmation as a side effect, so it is refused.
         let refused = apply("lb2", &good(), &[])?;
         ensure!(refused.status.code() == Some(REFUSED), "{}", said(&refused));
         ensure!(said(&refused).contains("v2 waits for its confirmation"), "{}", said(&refused));
         done(&command_against("lb2", &["config", "confirm"])?)?;
         let again = command_against("lb1", &["config", "confirm"])?;
         ensure!(again.status.code() == Some(REFUSED), "{}", said(&again));
-        // Longer than the trial would have lasted, and nothing comes back.
+        // Wait past the confirmation deadline: there must be no rollback.
         let start = std::time::Instant::now();
         wait::until(LIMIT, "7 s", || Ok((start.elapsed().as_secs() >= 7).then_some(())))?;
         runs(&all, "lb2", 2, &other("kept"))?;
@@ -113,7 +113,7 @@ fn a_confirmed_trial_stays_and_a_rollback_is_a_new_version_with_the_old_text() -
 }
 
 #[test]
-fn of_two_changes_of_the_same_version_at_the_same_moment_one_is_made_and_one_is_refused() -> Result<()> {
+fn one_of_two_concurrent_changes_is_committed_and_the_other_refused() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         for version in 1..=5u64 {
@@ -143,7 +143,7 @@ fn of_two_changes_of_the_same_version_at_the_same_moment_one_is_made_and_one_is_
 }
 
 #[test]
-fn what_one_node_cannot_take_changes_nothing_anywhere() -> Result<()> {
+fn a_change_that_one_node_rejects_is_applied_nowhere() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start_with_witness(&ClusterSettings::default())?;
         // An address that only lb1 has.
@@ -164,7 +164,7 @@ fn what_one_node_cannot_take_changes_nothing_anywhere() -> Result<()> {
             let history = all.node(node)?.json(&["config", "history"])?;
             ensure!(history["versions"].as_array().map(Vec::len) == Some(1), "{history}");
         }
-        // A node that is gone holds nobody up, and is named.
+        // A dead node does not block the change, and is named in the output.
         all.node_mut("lb2")?.kill()?;
         all.node("lb1")?
             .wait_status(LIMIT, "lb2 is gone", |status| status.summary.contains("unreachable"))?;
@@ -177,7 +177,7 @@ fn what_one_node_cannot_take_changes_nothing_anywhere() -> Result<()> {
 }
 
 #[test]
-fn a_file_that_is_cut_off_is_refused_in_numbers() -> Result<()> {
+fn a_truncated_file_is_refused_with_the_number_of_removals() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let text = good();

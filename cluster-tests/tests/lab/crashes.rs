@@ -18,10 +18,10 @@ use cygnet_lab::pair::{BACK, BALANCERS, FRONT};
 use cygnet_lab::peers::cygnet::LIMIT;
 use cygnet_lab::wait::{holds_for, until};
 
-/// Set it to have more: `CYGNET_CONNECTIONS=1000`.
+/// Overrides the number of connections, as in `CYGNET_CONNECTIONS=1000`.
 const CONNECTIONS: &str = "CYGNET_CONNECTIONS";
 const CONNECTIONS_SHORT: u32 = 200;
-/// A connection that has sent into the gap of the address is silent for up to twice as long, until it tries again, and for so long more.
+/// A connection that sent during the failover gap may be silent for twice the gap until it retransmits, plus this margin.
 const SILENCE_MORE: Duration = Duration::from_millis(300);
 
 fn connections() -> u32 {
@@ -37,7 +37,7 @@ fn crashes(interval_ms: u64) -> Result<()> {
         pair.connect(connections())?;
         pair.told(holder)?;
         let gap = pair.crash(holder)?;
-        // Whoever has sent in vain tries again after at most as long.
+        // A connection whose segment was lost retransmits within the length of the gap.
         std::thread::sleep(gap + SILENCE_MORE);
         let (silence, late) = pair.standing.silence();
         count +=
@@ -64,7 +64,7 @@ fn no_connection_is_lost_when_the_power_of_the_holder_fails() -> Result<()> {
 }
 
 #[test]
-fn nor_with_an_advertisement_a_second() -> Result<()> {
+fn no_connection_is_lost_in_a_power_failure_with_one_second_advertisements() -> Result<()> {
     enter::lab(|| crashes(1000))
 }
 
@@ -90,7 +90,7 @@ fn no_connection_is_lost_in_two_crashes_after_a_change_of_the_servers() -> Resul
     })
 }
 
-/// Both balancers reach clients and servers, but not each other: both hold the addresses, and tell the network so.
+/// Both balancers reach clients and servers, but not each other: both hold the addresses, and announce them.
 #[test]
 fn no_connection_is_lost_in_a_split_nor_when_it_heals() -> Result<()> {
     const SPLIT: Duration = Duration::from_secs(2);

@@ -1,4 +1,4 @@
-//! `docs/tutorial.md` is true: a day with a cluster, command by command, each with its answer and its exit status.
+//! Runs `docs/tutorial.md` command by command, and compares each output and exit status.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{MetadataExt, symlink};
@@ -15,14 +15,14 @@ use cygnet_lab::transcript::{Step, matches_page, steps};
 use cygnet_lab::{command, enter, wait};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/tutorial.md");
-/// Set to a file: what was really said goes there, and differences are passed over. For whoever writes the page.
+/// If set to a file, the actual output is written there and differences are ignored. For updating the page.
 const RECORD: &str = "CYGNET_RECORD";
-/// Whoever writes the page wants to see what is said when all is quiet.
+/// When recording, wait this long so that the output shows the settled state.
 const SETTLED: Duration = Duration::from_secs(4);
 /// Gives a node a name and folders of its own: `/etc/cygnet`, `/var/lib`, `/run/cygnet`.
 const HOST: &str = "set -e; d=$1; shift; hostname \"${d##*/}\"; mkdir -p $d/etc/cygnet $d/lib/cygnet $d/run; \
     mount --bind $d/etc/cygnet /etc/cygnet; mount --bind $d/lib /var/lib; mount --bind $d/run /run/cygnet; exec \"$@\"";
-/// Once for all of them: places for these folders, whatever the machine has.
+/// Mounts private copies of these directories once, for all nodes.
 const PLACES: &str = "set -e; cd /run/lab; mkdir -p /run/cygnet etc/cygnet work; \
     mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/lab/etc,workdir=/run/lab/work /etc";
 
@@ -30,12 +30,12 @@ const PLACES: &str = "set -e; cd /run/lab; mkdir -p /run/cygnet etc/cygnet work;
 #[derive(Default)]
 struct Hosts {
     units: BTreeMap<String, Process>,
-    /// Those whose unit starts when they boot.
+    /// The nodes whose unit starts at boot.
     enabled: BTreeSet<String>,
     off: BTreeSet<String>,
     /// The last one that was printed: the page has `cyg1-...` for it.
     token: String,
-    /// How long a look may take to be what the page says.
+    /// How long a query may take to match the page.
     patience: Duration,
 }
 
@@ -52,7 +52,7 @@ fn on_host(node: &str, words: &[&str]) -> Command {
     command
 }
 
-/// Those in the network of a node.
+/// The processes in the network namespace of a node.
 fn processes(node: &str) -> Result<Vec<u32>> {
     let network = std::fs::metadata(Path::new("/run/netns").join(node))?.ino();
     let is_there = |pid: &u32| {
@@ -67,7 +67,7 @@ fn said_of(output: &Output) -> String {
 }
 
 impl Hosts {
-    /// `start` returns when the node answers, as `Type=notify` has it.
+    /// `start` returns when the node responds, as with `Type=notify`.
     fn start(&mut self, node: &str) -> Result<()> {
         ensure!(self.enabled.contains(node), "{node} would stay down after its next boot: enable the unit");
         let unit = Process::start(&format!("cygnet-{node}"), on_host(node, &["cygnet", "run"]))?;
@@ -78,7 +78,7 @@ impl Hosts {
         })
     }
 
-    /// systemctl, as far as the page needs it; what it prints.
+    /// Emulates the systemctl commands of the page, and returns their output.
     fn systemctl(&mut self, node: &str, words: &[&str]) -> Result<Option<&'static str>> {
         match words {
             ["enable", "--now", _] => {
@@ -92,7 +92,7 @@ impl Hosts {
         }
     }
 
-    /// All that runs on the host: after an upgrade that is another process than the one that was started.
+    /// Kills all processes of the host, which after an upgrade differ from the one that was started.
     fn power_off(&mut self, node: &str) -> Result<()> {
         // All at once: a guard must not see its node die.
         let all = processes(node)?;
@@ -102,13 +102,13 @@ impl Hosts {
         self.units.remove(node).context("not started").map(drop)
     }
 
-    /// Whoever types something on a host that was off has switched it on.
+    /// Boots a host that is off, before a command runs on it.
     fn boot(&mut self, node: &str) -> Result<()> {
         if self.off.remove(node) && self.enabled.contains(node) { self.start(node) } else { Ok(()) }
     }
 
-    /// Types it, until the answer is the one of the page: a node may take a moment to learn of the others. Commands that change
-    /// something are typed once.
+    /// Repeats a command until its output matches the page, because a node may need a moment to learn of the others. Commands
+    /// that change something run only once.
     fn command(&mut self, node: &str, line: &str, page: &[String], status: i32) -> Result<Option<String>> {
         self.boot(node)?;
         match line.split_whitespace().collect::<Vec<&str>>()[..] {
@@ -140,7 +140,7 @@ impl Hosts {
 }
 
 #[test]
-fn a_day_with_a_cluster_goes_as_the_page_says() -> Result<()> {
+fn the_commands_of_the_tutorial_work_as_documented() -> Result<()> {
     let page = std::fs::read_to_string(PAGE).context(PAGE)?;
     enter::patient(|| {
         let _pair = Pair::build()?;

@@ -23,7 +23,7 @@ const MARIADB: &str = include_str!("../../../examples/mariadb-galera/cluster.tom
 const INSIDE: &str = "[vip.inside]\ninterface = \"eth1\"\n";
 /// The machines of the servers, as the examples have them.
 const MACHINES: [&str; 2] = ["backend1", "backend2"];
-/// How often the primary of PostgreSQL changes, unless `CYGNET_SWITCHES` says it.
+/// How often the primary of PostgreSQL changes, unless `CYGNET_SWITCHES` overrides it.
 const SWITCHES: usize = 3;
 
 /// The pair with a file of the examples.
@@ -67,7 +67,7 @@ impl Deployed {
     }
 }
 
-/// Runs a program in a node; its answer, or what it complained of.
+/// Runs a program on a node, and returns its output or its error message.
 fn told(node: &str, program: impl AsRef<std::ffi::OsStr>, args: &[&str]) -> Result<String> {
     let Output { stdout, stderr, .. } = in_node(node, program).args(args).output()?;
     Ok(format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr)).trim().to_owned())
@@ -103,7 +103,7 @@ fn clients_of_redis_follow_the_primary() -> Result<()> {
         until(LIMIT, "a write through the balancers", || Ok((write()? == "OK").then_some(())))?;
         let role = told("backend2", "redis-cli", &["-h", "10.1.0.12", "get", "key"])?;
         ensure!(role == "value", "{role}");
-        // The standby knows it from the other node.
+        // The standby has learnt the primary from the other node.
         all.remembers("redis", &["redis1 is the primary", "redis2 is the primary"])
     })
 }
@@ -173,7 +173,7 @@ impl Postgres {
         self.run("pg_ctl", &[&["-D", &data, "-w", "-o", &options], args].concat())
     }
 
-    /// Starts it as a replica of `primary`.
+    /// Starts the server as a replica of `primary`.
     fn follow(&self, primary: &Self) -> Result<()> {
         let settings = format!("primary_conninfo = 'host={} user=postgres'\n", primary.address);
         fs::write(self.data.join("postgresql.auto.conf"), settings)?;

@@ -1,4 +1,5 @@
-//! `cygnet drill` moves the address there and back under a client, with preemption and without, and its report says what the client saw.
+//! `cygnet drill` moves the address there and back under a client, with preemption and without, and its report matches the
+//! client's view.
 
 use std::time::Duration;
 
@@ -10,7 +11,7 @@ use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, print_report};
 use serde_json::Value;
 
-/// Drills a pair under a client, and looks at the report.
+/// Runs a drill while a client is active, and checks the report.
 fn drilled(preempt: bool) -> Result<CygnetPair> {
     let all = CygnetPair::start(&ClusterSettings { preempt, ..ClusterSettings::default() })?;
     let settings = probe::Settings { deadline: Duration::from_secs(5), ..probe::Settings::new(SERVICE) };
@@ -40,7 +41,7 @@ fn a_drill_brings_the_address_back_where_nodes_preempt() -> Result<()> {
 }
 
 #[test]
-fn a_drill_brings_the_address_back_where_they_do_not_and_moves_nothing_without_a_peer() -> Result<()> {
+fn a_drill_returns_the_address_without_preemption_and_needs_a_peer() -> Result<()> {
     enter::lab(|| {
         let mut all = drilled(false)?;
         all.node_mut("lb2")?.kill()?;

@@ -20,9 +20,9 @@ const ADDRESS: &str = "10.1.0.80";
 const PORT: u16 = 8080;
 /// Long-lived connections: enough for both servers.
 const SESSIONS: usize = 12;
-/// The prober is content when nothing has failed for so long.
+/// The prober finishes after this time without a failure.
 const QUIET: Duration = Duration::from_secs(1);
-/// 100 ms advertisements: three of them and the skew, and what the machine takes.
+/// Three advertisements of 100 ms, the skew, and a margin for the machine.
 const GAP_MAX_MS: f64 = 1000.0;
 
 /// The pair, with a second virtual address on the servers' side for the service to go with.
@@ -53,7 +53,7 @@ fn service() -> Result<SocketAddr> {
     Ok(format!("{ADDRESS}:{PORT}").parse()?)
 }
 
-/// What a node says of the service.
+/// A node's status of the DSR service.
 fn direct(all: &CygnetPair, node: &str) -> Result<Value> {
     let status = all.node(node)?.get("/v1/status")?;
     let services = status["services"].as_array().cloned().unwrap_or_default();
@@ -70,7 +70,7 @@ fn serves(all: &CygnetPair, node: &str) -> Result<()> {
 }
 
 #[test]
-fn connections_of_direct_server_return_live_through_the_death_of_the_holder() -> Result<()> {
+fn dsr_connections_survive_the_death_of_the_holder() -> Result<()> {
     enter::patient(|| {
         let (mut all, _backends) = start()?;
         serves(&all, "lb1")?;

@@ -1,5 +1,5 @@
-//! What was acknowledged is never lost: nodes are killed with -9 while configurations are written, and afterwards
-//! every node has every version that an operator was told of, with the same text.
+//! Acknowledged writes are never lost: nodes are killed with -9 while configurations are written, and afterwards every
+//! node has every acknowledged version with the same text.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -19,11 +19,11 @@ use serde_json::Value;
 
 /// Nodes that die in one run of [`runs`].
 const KILLS_PER_RUN: usize = 4;
-/// A node dies after so long, so that something was written...
+/// The minimum time before a node is killed, so that something is written.
 const PAUSE_LEAST_MS: u64 = 100;
-/// ...and at most so much later, often in the middle of a write.
+/// The maximum extra time before the kill, which often hits the middle of a write.
 const PAUSE_MORE_MS: u64 = 400;
-/// Changes between two looks at the histories, which keep 32 versions.
+/// Maximum number of changes between two reads of the histories, which keep 32 versions.
 const WRITES_MOST: usize = 24;
 
 /// The texts that were acknowledged, by version.
@@ -35,7 +35,7 @@ fn text(number: usize) -> String {
     format!("# change {number} {padding}\n{}", ClusterSettings::default().text())
 }
 
-/// An operator who applies one change after the other on whichever balancer takes it, and notes what was promised.
+/// Applies one change after the other on any balancer that accepts it, and records the acknowledged ones.
 fn write_until(done: &AtomicBool, number: &AtomicUsize, promised: &Acknowledged) -> Result<()> {
     let mut newest = 0;
     let mut written = 0;
@@ -65,7 +65,7 @@ fn lock(promised: &Acknowledged) -> MutexGuard<'_, BTreeMap<u64, String>> {
     promised.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// One of them, or now and then all at once: then only the disks remember.
+/// Selects one node, or sometimes all, so that only the disks have the state.
 fn victims(random: &mut Random) -> Vec<&'static str> {
     let all = [BALANCERS[0], BALANCERS[1], WITNESS];
     if random.below(4) == 0 { all.to_vec() } else { vec![random.one_of(&all)] }
@@ -99,7 +99,7 @@ fn kill_during_writes(
     Ok(promised.into_inner().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// All nodes come to run `newest` or a later version, and have every promised text.
+/// Waits until all nodes run `newest` or a later version, and checks that they have every acknowledged text.
 fn all_have(all: &CygnetPair, promised: &BTreeMap<u64, String>, newest: u64) -> Result<()> {
     for node in &all.nodes {
         node.wait_status(LIMIT, &format!("version {newest}"), |status| {
@@ -111,7 +111,7 @@ fn all_have(all: &CygnetPair, promised: &BTreeMap<u64, String>, newest: u64) -> 
             ensure!(shown["text"] == **text, "{} has another text as version {version}", node.name);
         }
     }
-    // A change whose end nobody was told may still arrive, on one node after the other.
+    // A change without a response may still be committed, on one node after the other.
     wait::until(LIMIT, "the same history everywhere", || {
         let histories: Vec<Value> =
             all.nodes.iter().map(|node| node.json(&["config", "history"])).collect::<Result<_>>()?;

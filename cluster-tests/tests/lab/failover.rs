@@ -30,7 +30,8 @@ impl Gaps {
         self.all.push(report.longest_gap_ms - report.late_in_gap_ms);
     }
 
-    /// All runs are made before any is judged: the figures show how often and by how much.
+    /// All runs complete before any is evaluated, so that the figures show how often and by how much the limit is
+    /// missed.
     fn judge(&self) -> Result<()> {
         figure(&format!("failover, {}", self.what), &median_and_max(&self.all, "ms"));
         let long: Vec<_> = self.all.iter().filter(|gap| **gap >= GAP_LIMIT_MS).collect();
@@ -95,7 +96,7 @@ fn a_holder_without_link_is_replaced() -> Result<()> {
 }
 
 #[test]
-fn a_holder_that_is_cut_off_in_silence_is_replaced_and_the_heal_leaves_one() -> Result<()> {
+fn a_partitioned_holder_is_replaced_and_one_holder_remains_after_the_heal() -> Result<()> {
     enter::alone(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let mut gaps = Gaps::new("holder's port cut, then healed");
@@ -113,7 +114,7 @@ fn a_holder_that_is_cut_off_in_silence_is_replaced_and_the_heal_leaves_one() -> 
 }
 
 #[test]
-fn a_frozen_holder_is_replaced_and_yields_or_takes_back_when_it_goes_on() -> Result<()> {
+fn a_frozen_holder_is_replaced_and_yields_or_preempts_when_resumed() -> Result<()> {
     enter::alone(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let mut gaps = Gaps::new("holder frozen, then continued");
@@ -131,7 +132,7 @@ fn a_frozen_holder_is_replaced_and_yields_or_takes_back_when_it_goes_on() -> Res
 }
 
 #[test]
-fn a_holder_that_is_stopped_in_order_resigns() -> Result<()> {
+fn a_cleanly_stopped_holder_resigns() -> Result<()> {
     enter::alone(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let mut gaps = Gaps::new("holder stopped with SIGTERM");

@@ -107,7 +107,7 @@ fn all_on(all: &CygnetPair, node: &str, addresses: [IpAddr; 2]) -> Result<()> {
         if holders.iter().all(|holders| holders == &[node]) {
             return Ok(Some(()));
         }
-        // The addresses move one by one: those that began on the other node are asked to come.
+        // The addresses move one by one, so those on the other node are switched over.
         for other in all.nodes.iter().filter(|other| other.name != node) {
             if holders.iter().flatten().any(|holder| *holder == other.name) {
                 other.command(&["switchover", "--to", node, "--yes"])?;
@@ -122,7 +122,7 @@ fn connect(standing: &mut Standing) -> Result<()> {
     standing.connect(CLIENT, SocketAddr::new(VIP6.parse()?, PORT), COUNT)
 }
 
-/// Waits until the other node knows all connections of `node`.
+/// Waits until the other node has synced all connections of `node`.
 fn told(all: &CygnetPair, node: &str) -> Result<()> {
     all_told(all, node, 4 * COUNT)
 }
@@ -143,7 +143,7 @@ fn crash(all: &mut CygnetPair, node: &str) -> Result<()> {
     all.node_mut(node)?.kill()
 }
 
-/// It comes back, with an empty table of connections.
+/// Restarts a node with an empty conntrack table.
 fn revive(all: &mut CygnetPair, node: &str) -> Result<()> {
     all.pair.lab.heal_port(node, FRONT)?;
     all.pair.lab.heal_port(node, BACK)?;
@@ -159,7 +159,7 @@ fn taken_by(all: &CygnetPair, node: &str) -> Result<()> {
 }
 
 #[test]
-fn no_connection_is_lost_when_the_holder_dies_nor_when_the_other_one_does_after_its_return() -> Result<()> {
+fn no_connection_is_lost_in_two_successive_failovers() -> Result<()> {
     enter::lab(|| {
         let (mut all, mut standing) = start()?;
         connect(&mut standing)?;
@@ -177,7 +177,7 @@ fn no_connection_is_lost_when_the_holder_dies_nor_when_the_other_one_does_after_
 }
 
 #[test]
-fn no_connection_is_lost_when_the_addresses_move_as_planned_there_and_back() -> Result<()> {
+fn no_connection_is_lost_in_a_switchover_and_back() -> Result<()> {
     enter::lab(|| {
         let (all, mut standing) = start()?;
         connect(&mut standing)?;
@@ -208,7 +208,7 @@ fn a_drained_server_keeps_its_clients_and_those_of_a_dead_one_are_reset() -> Res
         let after = standing.by_server();
         ensure!(before.get("db1") == after.get("db1"), "a drained server gets nobody: {before:?}, {after:?}");
         let clients = *after.get("db2").context("db2 has clients")?;
-        // Its host is gone without a word.
+        // The server's host disappears silently.
         all.pair.lab.cut_port("db2", "eth0")?;
         until(LIMIT, &format!("{clients} clients of db2 to notice"), || {
             Ok((standing.unaware_of("db2") == 0).then_some(()))

@@ -90,13 +90,13 @@ fn a_holder_whose_link_to_the_clients_is_cut_silently_gives_up_both_addresses() 
 }
 
 #[test]
-fn both_addresses_stay_where_they_went_when_a_firewall_drops_the_adverts_of_one() -> Result<()> {
+fn both_addresses_stay_on_the_new_holder_when_a_firewall_drops_the_adverts_of_one() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start_with(&NodeSettings::pair().map(on_both_links), &cluster())?;
         both_on(&all.pair, "lb1")?;
         all.pair.lab.drop_adverts("lb1", BACK)?;
         both_on(&all.pair, "lb2")?;
-        // The preferred node stands by again, and lb2 hears of it.
+        // The preferred node stands by again, and lb2 learns of it.
         all.redundant()?;
         wait::holds_for(STAYS, "lb2 holds both addresses", || {
             let holders = [all.pair.lab.holders(VIP)?, all.pair.lab.holders(INNER)?];
@@ -108,7 +108,7 @@ fn both_addresses_stay_where_they_went_when_a_firewall_drops_the_adverts_of_one(
 #[test]
 fn a_planned_move_of_one_moves_the_other_to_the_same_node() -> Result<()> {
     enter::lab(|| {
-        // Without preemption they stay where they were moved to.
+        // Without preemption, the addresses stay where they were moved to.
         let more = INNER_VIP.replace("sync_group", "preempt = false\nsync_group");
         let cluster = ClusterSettings { preempt: false, more, ..cluster() };
         let all = CygnetPair::start_with(&NodeSettings::pair().map(on_both_links), &cluster)?;
@@ -159,7 +159,7 @@ fn beside_a_sync_group_of_keepalived_there_is_one_holder_of_both_addresses() -> 
         let pair = Pair::build()?;
         let mut other = Keepalived::start_with("lb2", &keepalived())?;
         both_on(&pair, "lb2")?;
-        // The preferred node comes.
+        // The preferred node starts.
         let nodes = [on_both_links(NodeSettings::new("lb1", &["lb1"]))];
         let mut started = Cygnet::start_all(&nodes, &cluster())?;
         both_on(&pair, "lb1")?;

@@ -1,5 +1,5 @@
-//! Ten thousand clients that begin a TLS handshake and say nothing more: there are at most so many of them in a worker,
-//! memory stays under what those may cost, and somebody else shakes hands meanwhile.
+//! Ten thousand clients begin a TLS handshake and then stall. Each worker keeps a bounded number of them, memory stays
+//! within their budget, and a normal client completes its handshake meanwhile.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -17,20 +17,20 @@ use openssl::ssl::{Ssl, SslContextBuilder, SslMethod, SslStream, SslVerifyMode};
 
 const FRONT: ([u8; 4], u16) = ([127, 0, 0, 1], 8000);
 const SERVER: ([u8; 4], u16) = ([127, 0, 0, 1], 9001);
-/// Who come.
+/// The number of stalling clients.
 const CLIENTS: usize = 10_000;
 /// How many of them the node keeps: 4096 for each of its two workers.
 const KEPT_MAX: u64 = 2 * 4096;
-/// What one of those may cost: the library's session in the middle of its handshake.
+/// The memory allowed for each kept client: the TLS library's session in the middle of a handshake.
 const EACH_MAX: u64 = 40 * 1024;
-/// What the process may grow by in any case: the buffers of its workers, the allocator's slack.
+/// The fixed memory growth that is allowed: the workers' buffers and the allocator's slack.
 const GROWTH_FREE: u64 = 8 * 1024 * 1024;
-/// Between two looks at the memory.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// The interval at which the memory is sampled.
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// How soon those beyond that must have gone: before handshakes are given up for their age, which is 10 seconds.
 const SETTLED: Duration = Duration::from_secs(3);
-/// How long somebody else may wait meanwhile.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a normal client may wait meanwhile.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Clients as most are. With P-384, which a machine's openssl.cnf may put first, each handshake costs the node many times as much.
 fn client() -> Result<SslContextBuilder> {
@@ -42,7 +42,7 @@ fn client() -> Result<SslContextBuilder> {
 
 /// The first message of a client.
 fn hello() -> Result<Vec<u8>> {
-    /// A stream that nobody answers.
+    /// A stream that records writes and never responds.
     struct Recorder(Vec<u8>);
     impl Read for Recorder {
         fn read(&mut self, _: &mut [u8]) -> std::io::Result<usize> {
@@ -65,12 +65,12 @@ fn hello() -> Result<Vec<u8>> {
 
 fn connect() -> Result<TcpStream> {
     let stream = TcpStream::connect(SocketAddr::from(FRONT)).context("no connection")?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     Ok(stream)
 }
 
-/// Somebody else shakes hands and is served: how long that took.
-fn another() -> Result<Duration> {
+/// Measures how long a normal client takes to complete a handshake and be served.
+fn measure_normal_client() -> Result<Duration> {
     let start = Instant::now();
     let mut stream = SslStream::new(Ssl::new(&client()?.build())?, connect()?)?;
     stream.connect().context("others cannot shake hands")?;
@@ -100,14 +100,14 @@ fn ten_thousand_half_open_tls_handshakes_stay_under_the_bound_of_each_worker() -
         let (tls, _) = Dress::new(Path::new(enter::FILES), true, false, false)?.keys();
         let keys = format!("listen = [\"{}\"]\n{tls}", SocketAddr::from(FRONT));
         let solo = Solo::start(&service(&keys, &[SocketAddr::from(SERVER).to_string()]))?;
-        another()?;
+        measure_normal_client()?;
         let before = solo.memory()?;
         let (most, over) = (AtomicU64::new(0), AtomicBool::new(false));
         let (opened, waited) = thread::scope(|scope| {
             scope.spawn(|| {
                 while !over.load(Ordering::Relaxed) {
                     most.fetch_max(solo.memory().unwrap_or(0), Ordering::Relaxed);
-                    thread::sleep(LOOK_EVERY);
+                    thread::sleep(SAMPLE_INTERVAL);
                 }
             });
             let outcome = attack();
@@ -131,21 +131,21 @@ fn ten_thousand_half_open_tls_handshakes_stay_under_the_bound_of_each_worker() -
     })
 }
 
-/// All come and stay; then somebody else. How long each took.
+/// Connects all stalling clients, then a normal one. Returns the duration of both steps.
 fn attack() -> Result<(Duration, Duration)> {
     let (start, hello) = (Instant::now(), hello()?);
     let mut clients = Vec::with_capacity(CLIENTS);
     for number in 0..CLIENTS {
         let mut stream = connect()?;
-        // Every fourth stops within its first message; the others have the library answer it.
+        // Every fourth client stops within its ClientHello; the others get the server's response.
         let said = if number % 4 == 0 { hello.len() / 2 } else { hello.len() };
-        // Those that had to make room are told by a reset.
+        // Evicted clients get a reset.
         let _ = stream.write_all(&hello[..said]);
         clients.push(stream);
     }
     let opened = start.elapsed();
-    let waited = another()?;
-    // The first make room for the last, as these are accepted: so many are not kept.
+    let waited = measure_normal_client()?;
+    // Later clients evict the earliest ones, because the node keeps fewer than this.
     for stream in &clients {
         stream.set_nonblocking(true)?;
     }
@@ -157,7 +157,7 @@ fn attack() -> Result<(Duration, Duration)> {
     Ok((opened, waited))
 }
 
-/// The node has not let go of this client.
+/// Whether the node has kept this client's connection open.
 fn is_there(stream: &mut TcpStream) -> bool {
     let mut bytes = [0; 4096];
     loop {

@@ -1,5 +1,5 @@
-//! Health checks: a server that says it is not well gets no new connection until it is; the nodes' views stand side by
-//! side; and an address moves only to a node that sees more.
+//! Health checks: a failing server gets no new connections, the nodes show each other's results, and an address moves
+//! only to a node that reaches more servers.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -22,10 +22,10 @@ const INTERVAL: Duration = Duration::from_millis(200);
 const FALL: u32 = 3;
 /// Beside `fall` intervals: the check that is on its way, and the machine.
 const SLACK: Duration = Duration::from_secs(5);
-/// Where the servers are asked.
+/// The port of the health checks.
 const CHECK_PORT: u16 = 8081;
 
-/// The pair with health checks, and what answers them.
+/// A pair with health checks, and the servers that respond to them.
 struct Checked {
     all: CygnetPair,
     health: Vec<Health>,
@@ -64,7 +64,7 @@ impl Checked {
         self.all.node(node)
     }
 
-    /// What a node's checks say of a server.
+    /// A node's health check result for a server.
     fn check(&self, node: &str, server: &str) -> Result<Value> {
         let shown = self.node(node)?.get("/v1/servers")?;
         let servers = shown["servers"].as_array().cloned().unwrap_or_default();
@@ -79,7 +79,7 @@ impl Checked {
         })
     }
 
-    /// Waits until `node` knows what the other one thinks of a server.
+    /// Waits until `node` has the other node's result for a server.
     fn hears(&self, node: &str, server: &str, up: bool) -> Result<()> {
         let other = if node == "lb1" { "lb2" } else { "lb1" };
         until(LIMIT, &format!("{node} to hear of {server} from {other}"), || {
@@ -89,7 +89,7 @@ impl Checked {
         })
     }
 
-    /// Who answers so many requests.
+    /// Sends requests, and returns the names of the servers that responded.
     fn answered(&self, requests: usize) -> Result<Vec<String>> {
         let answers = (0..requests).map(|_| Ok(ask(CLIENT, SERVICE, None)?.0));
         answers.collect()
@@ -112,7 +112,7 @@ impl Checked {
 }
 
 #[test]
-fn a_server_that_answers_503_gets_no_new_connection_until_it_has_risen() -> Result<()> {
+fn a_server_that_returns_503_gets_no_connections_until_it_is_up_again() -> Result<()> {
     enter::patient(|| {
         let checked = Checked::start("", "")?;
         let both = checked.answered(10)?;
@@ -145,8 +145,7 @@ fn a_server_that_answers_503_gets_no_new_connection_until_it_has_risen() -> Resu
 }
 
 #[test]
-fn down_from_here_is_told_apart_from_down_and_the_address_moves_only_to_a_node_that_sees_more() -> Result<()>
-{
+fn a_locally_failed_check_moves_the_address_only_to_a_node_with_more_servers() -> Result<()> {
     enter::patient(|| {
         let checked = Checked::start("", "")?;
         let all = &checked.all;
@@ -162,7 +161,7 @@ fn down_from_here_is_told_apart_from_down_and_the_address_moves_only_to_a_node_t
         ensure!(status.contains("server backend1 is down from here, up from lb2"), "{status}");
         // One server is enough to serve: no reason to move.
         holds_for(Duration::from_secs(6), "lb1 holds the address", || {
-            // Both have it for a moment where the machine has stopped one of them.
+            // Both nodes hold the address briefly if the machine has paused one of them.
             Ok(all.pair.lab.holders(VIP)? != ["lb2"])
         })?;
 
@@ -182,7 +181,7 @@ fn down_from_here_is_told_apart_from_down_and_the_address_moves_only_to_a_node_t
         all.holder_is("lb1")?;
         figure("health, servers back until steady at home", &format!("{} ms", since.elapsed().as_millis()));
 
-        // What is down for both moves nothing, and is served as well as it goes.
+        // Servers that are down for both nodes move no address, and are still tried.
         for health in &checked.health {
             health.set_status(500)?;
         }
@@ -192,7 +191,7 @@ fn down_from_here_is_told_apart_from_down_and_the_address_moves_only_to_a_node_t
             }
         }
         holds_for(Duration::from_secs(6), "lb1 holds the address", || {
-            // Both have it for a moment where the machine has stopped one of them.
+            // Both nodes hold the address briefly if the machine has paused one of them.
             Ok(all.pair.lab.holders(VIP)? != ["lb2"])
         })?;
         ensure!(checked.answered(4)?.len() == 4, "the last resort serves");
@@ -209,15 +208,14 @@ async fn stay(name: String) -> Result<(String, BufReader<TcpStream>)> {
     Ok((greeting.split(' ').next().unwrap_or_default().to_owned(), stream))
 }
 
-/// The next line that comes to a client.
+/// Reads the next line that a client receives.
 async fn line(stream: &mut BufReader<TcpStream>) -> std::io::Result<String> {
     let mut line = String::new();
     timeout(LIMIT, stream.read_line(&mut line)).await?.map(|_| line)
 }
 
 #[test]
-fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the_last_one_too() -> Result<()>
-{
+fn on_down_close_resets_connections_even_of_the_last_server() -> Result<()> {
     enter::patient(|| {
         let checked = Checked::start("when_none = \"refuse\"\n", "on_down = \"close\"\n")?;
         let clients = inside::runtime(CLIENT)?;
@@ -253,7 +251,7 @@ fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the
             let events = checked.said("lb1", &["events"])?;
             Ok(events.contains(&told).then_some(()))
         })?;
-        // Nobody passes now, and nobody is to be served: also who was there before.
+        // No server passes now, so all clients are refused and existing ones are closed.
         checked.health[1].set_status(503)?;
         are_closed(still)?;
         for _ in 0..4 {
@@ -268,7 +266,7 @@ fn a_server_that_goes_down_loses_its_connections_where_the_check_says_so_and_the
 }
 
 #[test]
-fn the_standby_leaves_the_asking_to_the_active_node_until_that_one_has_doubts_or_is_gone() -> Result<()> {
+fn the_standby_checks_less_often_until_the_active_node_sees_failures_or_dies() -> Result<()> {
     enter::patient(|| {
         let mut checked = Checked::start("", "standby_interval = \"1h\"\n")?;
         let passed =

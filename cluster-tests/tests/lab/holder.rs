@@ -1,5 +1,5 @@
-//! The holder of the address goes, in every way that a holder can go, and the gap that a client sees stays below the bar that is
-//! published for it. `make test` makes two runs of each, `make bars` twenty.
+//! The holder fails in every possible way, and the gap that a client sees stays below the published limit. `make test` runs each
+//! case twice, `make bars` twenty times.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ use cygnet_lab::wait;
 /// A planned move may keep no new connection waiting for longer.
 const SLOW: Duration = Duration::from_millis(200);
 
-/// With fewer runs, beside other work, the scheduler alone costs up to so much: 186 ms were seen with a load of 14 on two CPUs.
+/// With fewer runs, beside other work, the scheduler alone can add this much: 186 ms were seen with a load of 14 on two CPUs.
 const BESIDE_OTHERS_MS: f64 = 400.0;
 fn every(interval_ms: u64) -> ClusterSettings {
     ClusterSettings { interval_ms, ..ClusterSettings::default() }
@@ -39,7 +39,8 @@ impl Bar {
         self.gaps.push(report.longest_gap_ms);
     }
 
-    /// All runs are made before any is judged: the figures show how often and by how much.
+    /// All runs complete before any is evaluated, so that the figures show how often and by how much the limit is
+    /// missed.
     fn judge(&self) -> Result<()> {
         figure(&self.what, &format!("{}, bar {} ms", median_and_max(&self.gaps, "ms"), self.limit_ms));
         let limit = if runs() >= BARS_RUNS { self.limit_ms } else { self.limit_ms.max(BESIDE_OTHERS_MS) };
@@ -64,7 +65,7 @@ fn return_of_lb1(all: &mut CygnetPair) -> Result<()> {
 }
 
 #[test]
-fn a_holder_killed_with_9_is_replaced_at_once_although_it_advertises_every_second() -> Result<()> {
+fn a_holder_killed_with_sigkill_is_replaced_at_once() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&every(1000))?;
         let mut bar = Bar::new("killed with -9, advertisements every 1 s".to_owned(), 50.0);
@@ -80,7 +81,7 @@ fn a_holder_killed_with_9_is_replaced_at_once_although_it_advertises_every_secon
 }
 
 #[test]
-fn a_death_that_nobody_can_confirm_is_waited_for_as_the_protocol_says() -> Result<()> {
+fn an_unconfirmed_death_waits_for_the_protocol_timeout() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&every(100))?;
         // Three intervals, the skew of priority 100 (61 ms), and 20 ms for the machine.
@@ -90,7 +91,7 @@ fn a_death_that_nobody_can_confirm_is_waited_for_as_the_protocol_says() -> Resul
             let why = all.node("lb2")?.vip()?.reason;
             ensure!(why.contains("no advertisement from"), "{why}");
             all.node_mut("lb1")?.process.wait_end(LIMIT)?;
-            // Node and guard were killed at once: what they left behind goes at the next start.
+            // Node and guard were killed together, so their leftovers are removed at the next start.
             return_of_lb1(&mut all)?;
         }
         bar.judge()
@@ -98,7 +99,7 @@ fn a_death_that_nobody_can_confirm_is_waited_for_as_the_protocol_says() -> Resul
 }
 
 #[test]
-fn a_holder_whose_link_is_down_says_so_and_is_replaced_at_once() -> Result<()> {
+fn a_holder_reports_its_link_down_and_is_replaced_at_once() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&every(100))?;
         let mut bar = Bar::new("link of the holder down, advertisements every 100 ms".to_owned(), 100.0);
@@ -128,7 +129,7 @@ fn planned(interval_ms: u64) -> Result<()> {
             all.node_mut("lb1")?.stop()?;
             let since = probe::unix_ms();
             all.holder_is("lb2")?;
-            // It comes back, and takes the address from a node that lives.
+            // lb1 returns, and takes the address from a live node.
             return_of_lb1(&mut all)?;
             probe.settled(since, Duration::from_millis(500), LIMIT)?;
             let report = probe.finish()?;
@@ -171,7 +172,7 @@ fn a_holder_frozen_for_five_seconds_is_replaced_and_gives_way_when_it_wakes() ->
             let report = all.measure(&mut [&mut |all| all.signal("lb1", Signal::Stop), &mut |all| {
                 std::thread::sleep(Duration::from_secs(5));
                 all.signal("lb1", Signal::Continue)?;
-                // While it wakes: how long two kernels have the address.
+                // Measures how long both kernels have the address while the node resumes.
                 let end = Instant::now() + Duration::from_secs(1);
                 let mut since = None;
                 while Instant::now() < end {
@@ -192,7 +193,7 @@ fn a_holder_frozen_for_five_seconds_is_replaced_and_gives_way_when_it_wakes() ->
     })
 }
 
-/// The two cannot hear each other while both hold the address; then they can, in several phases of their timers.
+/// Splits the nodes so that both hold the address, then heals the split at several phases of their timers.
 fn split_brain(interval_ms: u64) -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&every(interval_ms))?;
@@ -203,7 +204,7 @@ fn split_brain(interval_ms: u64) -> Result<()> {
             wait::until(LIMIT, "both to hold the address", || {
                 Ok((all.pair.lab.holders(VIP)?.len() == 2).then_some(()))
             })?;
-            // Which of the two speaks first after the heal depends on when it comes.
+            // The timing of the heal decides which node advertises first.
             std::thread::sleep(Duration::from_millis(round * 37 % (2 * interval_ms)));
             let settings = probe::Settings { sessions: 0, ..probe::Settings::new(SERVICE) };
             let probe = Probe::start_warm(CLIENT, &settings)?;
@@ -249,7 +250,7 @@ fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> Result<()> {
 }
 
 #[test]
-fn a_holder_that_alone_has_lost_its_servers_yields_and_what_both_have_lost_moves_nothing() -> Result<()> {
+fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&every(100))?;
         servers_out_of_reach(&all, "lb1", true)?;

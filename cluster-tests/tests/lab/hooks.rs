@@ -64,7 +64,7 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
         let told = String::from_utf8_lossy(&refused.stderr).into_owned();
         ensure!(!refused.status.success() && told.contains("/bin/no-shell: No such file"), "{told}");
 
-        // The node has dozens of them.
+        // The node has dozens of sockets, and the hook must inherit none.
         let first = "begin lb2 192.0.2.100 on 10.1.0.2 with 0 sockets";
         chat.set_status(500)?;
         move_from(&all, "lb1")?;
@@ -90,14 +90,14 @@ fn a_hook_that_dies_with_its_node_runs_on_the_other_one() -> Result<()> {
         let again = "begin lb1 192.0.2.100 on 10.1.0.2 with 0 sockets";
         written(&[first, "end lb2 on 10.1.0.2", second, again])?;
         std::fs::write(file("go"), "")?;
-        // The command on lb1 was killed with its node. What the survivor did itself comes last.
+        // The command on lb1 was killed with its node. The survivor's own run comes last.
         let rest = ["end lb1 on 10.1.0.2", first, "end lb2 on 10.1.0.2"];
         written(&[&[first, "end lb2 on 10.1.0.2", second, again][..], &rest].concat())
     })
 }
 
 #[test]
-fn an_address_follows_a_program_and_stays_where_it_is_when_it_fails_everywhere() -> Result<()> {
+fn an_address_follows_its_local_check_and_stays_if_that_fails_everywhere() -> Result<()> {
     enter::patient(|| {
         let check = format!("[vip.check]\ntype = \"http\"\naddress = \"{OWN}\"\ninterval = \"200ms\"\n");
         let all = CygnetPair::start(&ClusterSettings::default())?;
@@ -161,7 +161,7 @@ fn the_holder_runs_the_address_hook_again_after_a_second_holder_whose_run_ends_l
 }
 
 #[test]
-fn a_node_that_is_stopped_runs_its_own_hooks_and_their_children_live_on() -> Result<()> {
+fn a_stopping_node_runs_its_own_hooks_and_their_children_survive() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let (log, shared, go) = (file("hook.log"), file("shared.log"), file("go"));

@@ -13,22 +13,22 @@ use cygnet_lab::figures::figure;
 use cygnet_lab::integrity::{At, Dress, Outcome, Servers, Settings, datagrams, run};
 use cygnet_lab::solo::{Solo, service};
 
-/// Set it to repeat a run, or to run longer: `CYGNET_CONNECTIONS=10000`.
+/// Set these variables to repeat a run, or to run longer: `CYGNET_CONNECTIONS=10000`.
 const SEED: &str = "CYGNET_SEED";
 const CONNECTIONS: &str = "CYGNET_CONNECTIONS";
-/// Connections of a short run, and flows of datagrams: so many that they must make room for each other.
+/// The numbers of connections and of UDP flows in a short run: enough flows to cause evictions.
 const CONNECTIONS_SHORT: u64 = 400;
 const FLOWS_SHORT: u64 = 1_000;
 /// Files that the node may open where datagrams are concerned: it allows itself 250 flows a worker then, and as many sockets at
-/// rest. So flows end early, and sockets serve again; but none must be closed before the latest answer has come to it.
+/// rest. So flows end early, and sockets serve again; but none must be closed before its last response has arrived.
 const FILES_SCARCE: u32 = 2000;
 /// Flows at once.
 const FLOWS_TOGETHER: usize = 110;
 /// Between two deaths, and how long a server is dead: about.
 const DEATHS_EVERY: Duration = Duration::from_millis(150);
 
-/// By chance from half of [`DEATHS_EVERY`] to one and a half: in a fixed rhythm, a lone client that asks again in a rhythm of
-/// its own could meet each server just before it dies, for as long as the test goes on.
+/// A random time between half of [`DEATHS_EVERY`] and one and a half times that. With a fixed period, a client that retries
+/// periodically could hit each server just before it dies, for the whole test.
 fn until_next() -> Duration {
     DEATHS_EVERY / 2 + DEATHS_EVERY.mul_f64(chance() as f64 / u64::MAX as f64)
 }
@@ -54,7 +54,7 @@ fn settings() -> Settings {
 }
 
 /// TLS on either side, and HTTP.
-fn dressed(client: bool, server: bool, http: bool) -> Result<Settings> {
+fn layered_settings(client: bool, server: bool, http: bool) -> Result<Settings> {
     let dress = Dress::new(Path::new(enter::FILES), client, server, http)?;
     Ok(Settings { dress, ..settings() })
 }
@@ -92,7 +92,7 @@ fn through(what: &str, settings: &Settings, front: &At, servers: &[At]) -> Resul
     Ok(outcome)
 }
 
-/// One server after the other dies and comes back.
+/// Kills and restarts one server after the other.
 async fn deaths(servers: Arc<Servers>, over: Arc<AtomicBool>) -> Result<()> {
     for which in 0.. {
         if over.load(Ordering::Relaxed) {
@@ -105,7 +105,7 @@ async fn deaths(servers: Arc<Servers>, over: Arc<AtomicBool>) -> Result<()> {
 }
 
 #[test]
-fn every_byte_arrives_over_tcp_and_what_is_broken_off_does_not_look_finished() -> Result<()> {
+fn every_byte_arrives_over_tcp_and_aborts_are_not_seen_as_clean_closes() -> Result<()> {
     enter::patient(|| {
         let settings = settings();
         let outcome = through("tcp", &settings, &tcp(8000), &servers())?;
@@ -142,7 +142,7 @@ fn servers() -> [At; 3] {
 #[test]
 fn every_byte_arrives_through_tls_of_clients() -> Result<()> {
     enter::patient(|| {
-        let settings = dressed(true, false, false)?;
+        let settings = layered_settings(true, false, false)?;
         let outcome = through("tls", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
         Ok(())
@@ -152,7 +152,7 @@ fn every_byte_arrives_through_tls_of_clients() -> Result<()> {
 #[test]
 fn every_byte_arrives_through_tls_to_servers() -> Result<()> {
     enter::patient(|| {
-        let settings = dressed(false, true, false)?;
+        let settings = layered_settings(false, true, false)?;
         let outcome = through("tls to servers", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
         Ok(())
@@ -162,7 +162,7 @@ fn every_byte_arrives_through_tls_to_servers() -> Result<()> {
 #[test]
 fn no_byte_is_wrong_through_tls_on_both_sides_while_servers_die() -> Result<()> {
     enter::patient(|| {
-        let settings = Settings { deaths: true, ..dressed(true, true, false)? };
+        let settings = Settings { deaths: true, ..layered_settings(true, true, false)? };
         let outcome = through("tls both ways, servers die", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
         Ok(())
@@ -172,7 +172,7 @@ fn no_byte_is_wrong_through_tls_on_both_sides_while_servers_die() -> Result<()> 
 #[test]
 fn every_body_arrives_through_http() -> Result<()> {
     enter::patient(|| {
-        let settings = dressed(false, false, true)?;
+        let settings = layered_settings(false, false, true)?;
         let outcome = through("http", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
         Ok(())
@@ -182,7 +182,7 @@ fn every_body_arrives_through_http() -> Result<()> {
 #[test]
 fn every_body_arrives_through_http_over_tls_on_both_sides() -> Result<()> {
     enter::patient(|| {
-        let settings = dressed(true, true, true)?;
+        let settings = layered_settings(true, true, true)?;
         let outcome = through("http over tls both ways", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 2, "{}", outcome.text());
         Ok(())
@@ -192,7 +192,7 @@ fn every_body_arrives_through_http_over_tls_on_both_sides() -> Result<()> {
 #[test]
 fn no_body_is_wrong_or_looks_finished_through_http_over_tls_while_servers_die() -> Result<()> {
     enter::patient(|| {
-        let settings = Settings { deaths: true, ..dressed(true, false, true)? };
+        let settings = Settings { deaths: true, ..layered_settings(true, false, true)? };
         let outcome = through("http over tls, servers die", &settings, &tcp(8000), &servers())?;
         ensure!(outcome.whole > settings.connections / 10, "{}", outcome.text());
         Ok(())
@@ -236,7 +236,7 @@ fn flows(what: &str, deaths: bool) -> Result<()> {
 }
 
 #[test]
-fn every_datagram_arrives_whole_at_the_one_for_whom_it_is_while_flows_must_make_room() -> Result<()> {
+fn every_datagram_reaches_its_client_intact_while_flows_are_evicted() -> Result<()> {
     enter::patient(|| flows("udp", false))
 }
 

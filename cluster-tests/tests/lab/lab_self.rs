@@ -65,7 +65,7 @@ fn print(what: &str, report: &Report) {
 }
 
 #[test]
-fn without_a_fault_nothing_fails_and_the_gap_is_the_interval() -> Result<()> {
+fn without_a_fault_no_probe_fails_and_the_gap_equals_the_interval() -> Result<()> {
     enter::lab(|| {
         let mut all = Keepalives::start()?;
         let report = all.probe(|_| Ok(()))?;
@@ -117,7 +117,7 @@ fn a_killed_keepalived_leaves_its_address_on_both_nodes() -> Result<()> {
 }
 
 #[test]
-fn a_cut_port_makes_two_holders_and_its_heal_one() -> Result<()> {
+fn a_cut_port_causes_two_holders_until_it_is_restored() -> Result<()> {
     enter::lab(|| {
         let mut all = Keepalives::start()?;
         let report = all.probe(|all| all.pair.lab.cut_port("lb1", FRONT))?;
@@ -134,7 +134,7 @@ fn a_partition_separates_one_pair_only() -> Result<()> {
     enter::lab(|| {
         let all = Keepalives::start()?;
         all.pair.lab.partition(FRONT, "lb1", "lb2")?;
-        // Neither hears the other: both hold the address, and both still reach the watcher.
+        // The nodes cannot reach each other: both hold the address, and both still reach the watcher.
         cygnet_lab::wait::until(LIMIT, "two holders", || {
             Ok((all.pair.lab.holders(VIP)?.len() == 2).then_some(()))
         })?;
@@ -158,7 +158,7 @@ fn a_frozen_keepalived_loses_the_address_and_gets_it_back() -> Result<()> {
 }
 
 #[test]
-fn ucarp_with_pen_takes_seconds() -> Result<()> {
+fn ucarp_with_pen_takes_seconds_to_fail_over() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
         let _proxies = [pen("lb1")?, pen("lb2")?];
@@ -190,7 +190,7 @@ fn the_lab_needs_no_root() -> Result<()> {
 }
 
 #[test]
-fn a_node_has_the_settings_of_a_common_host() -> Result<()> {
+fn a_lab_node_has_common_host_settings() -> Result<()> {
     enter::lab(|| {
         let _pair = Pair::build()?;
         let get = |name: &str| {
@@ -212,7 +212,7 @@ fn a_node_has_the_settings_of_a_common_host() -> Result<()> {
 }
 
 #[test]
-fn a_clock_that_is_set_is_that_of_one_node() -> Result<()> {
+fn setting_the_clock_affects_only_one_node() -> Result<()> {
     enter::lab(|| {
         let (wrong, right) = (clock::environment("lb1")?, clock::environment("lb2")?);
         clock::set("lb1", -3600)?;
@@ -227,7 +227,7 @@ fn a_clock_that_is_set_is_that_of_one_node() -> Result<()> {
 }
 
 #[test]
-fn each_client_of_a_crowd_is_served_under_its_own_address() -> Result<()> {
+fn each_simulated_client_has_its_own_address() -> Result<()> {
     enter::lab(|| {
         let _all = Keepalives::start()?;
         let mut crowd = cygnet_lab::clients::Crowd::new(SERVICE, 500);

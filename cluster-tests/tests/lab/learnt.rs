@@ -1,4 +1,4 @@
-//! What a new holder knows because the last one has learnt it: clients that come too often, and servers that do not answer.
+//! State that a new holder has from the previous one: rate-limited clients, and unresponsive servers.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use serde_json::Value;
 
 /// Connections that a client may make within a minute.
 const RATE: usize = 10;
-/// What is told for so long has been taken over, ms: servers are looked at every 2 s, for 0.9 s at most.
+/// The time in ms after which reported state has been adopted: servers are tested every 2 s, for at most 0.9 s.
 const TAKEN_OVER: u64 = 3_000;
 /// A client that waits for a server that is silent waits for 3 s.
 const AT_ONCE: Duration = Duration::from_millis(2_500);
@@ -30,8 +30,8 @@ fn pair(lines: &str) -> Result<CygnetPair> {
     Ok(all)
 }
 
-/// Waits until lb2 has heard lb1 say so for a while.
-fn lb2_is_told(all: &CygnetPair, what: &str, says: impl Fn(&Value) -> bool) -> Result<()> {
+/// Waits until lb2 has had this report from lb1 for a while.
+fn wait_for_report_on_lb2(all: &CygnetPair, what: &str, says: impl Fn(&Value) -> bool) -> Result<()> {
     let mut since = None;
     until(LIMIT, &format!("lb1 to tell lb2 of {what}"), || {
         let status = all.node("lb2")?.get("/v1/status")?;
@@ -54,7 +54,7 @@ fn server_view(all: &CygnetPair, node: &str, server: &str) -> Result<Value> {
 }
 
 #[test]
-fn a_client_that_has_made_its_connections_makes_no_more_at_the_next_holder() -> Result<()> {
+fn client_rate_counts_survive_a_failover() -> Result<()> {
     enter::patient(|| {
         let mut all = pair(&format!("client_rate = \"{RATE}/1m\"\n"))?;
         let served = || (0..2 * RATE).filter(|_| ask(CLIENT, SERVICE, None).is_ok()).count();
@@ -62,12 +62,12 @@ fn a_client_that_has_made_its_connections_makes_no_more_at_the_next_holder() -> 
         ensure!(before == RATE, "{before} of {} connections were served", 2 * RATE);
         let events = String::from_utf8(all.node("lb1")?.command(&["events"])?.stdout)?;
         ensure!(events.contains("makes more connections than its `client_rate` allows"), "{events}");
-        lb2_is_told(&all, "the client", |learnt| {
+        wait_for_report_on_lb2(&all, "the client", |learnt| {
             learnt["clients"]["web"].as_object().is_some_and(|clients| !clients.is_empty())
         })?;
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
-        // What was counted fades within the minute: one or two may pass by now.
+        // The counts decay within the minute, so one or two connections may pass by now.
         let after = served();
         ensure!(after < RATE / 2, "{after} more at lb2");
         let others = Crowd::new(SERVICE, 200).run_in(CLIENT)?;
@@ -77,8 +77,7 @@ fn a_client_that_has_made_its_connections_makes_no_more_at_the_next_holder() -> 
 }
 
 #[test]
-fn a_server_that_is_silent_keeps_no_client_waiting_at_the_next_holder_and_one_that_answers_there_is_used()
--> Result<()> {
+fn the_new_holder_avoids_an_unresponsive_server_and_uses_a_reachable_one() -> Result<()> {
     enter::patient(|| {
         let mut all = pair("blacklist = \"5m\"\n")?;
         let (server, address) = SERVERS[0];
@@ -92,7 +91,7 @@ fn a_server_that_is_silent_keeps_no_client_waiting_at_the_next_holder_and_one_th
         loses(&all, "lb1")?;
         (0..4).try_for_each(|_| ask(CLIENT, SERVICE, None).map(drop))?;
 
-        lb2_is_told(&all, "the server", |learnt| !learnt["left_alone"]["web"][server].is_null())?;
+        wait_for_report_on_lb2(&all, "the server", |learnt| !learnt["left_alone"]["web"][server].is_null())?;
         ensure!(!is_down_at_lb2(&all)?, "it answers there");
         loses(&all, "lb2")?;
         until(LIMIT, "lb2 to find the server down", || Ok(is_down_at_lb2(&all)?.then_some(())))?;

@@ -1,4 +1,5 @@
-//! Which link fails, and what clients see: rows of `docs/failures.md`, with the pair of the README and its own file.
+//! Link failures and their effect on clients: the rows of `docs/failures.md`, with the pair and the file from the
+//! README.
 
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ fn cluster_of_the_readme() -> Result<String> {
     Ok(file.replace("10.0.0.", "10.1.0."))
 }
 
-/// One row: what fails, and for how long requests may.
+/// Runs one row of the table: a fault, and the time for which requests may fail.
 fn row(all: &mut CygnetPair, what: &str, limit: Duration, fault: Fault<'_>) -> Result<Report> {
     let report = all.measure(&mut [fault])?;
     print_report(&format!("links, {what}"), &report);
@@ -99,8 +100,7 @@ fn the_pair_of_the_readme_serves_on_when_any_one_link_or_node_fails() -> Result<
 }
 
 #[test]
-fn a_switch_port_that_dies_in_silence_moves_the_address_once_and_the_switch_itself_moves_nothing()
--> Result<()> {
+fn a_silent_switch_port_failure_moves_the_address_once_and_a_switch_failure_does_not() -> Result<()> {
     enter::lab(|| {
         let cluster = ClusterSettings { interval_ms: 1000, preempt: false, ..ClusterSettings::default() };
         let mut all = CygnetPair::start_with(&NodeSettings::pair(), &cluster)?;
@@ -129,7 +129,7 @@ fn a_switch_port_that_dies_in_silence_moves_the_address_once_and_the_switch_itse
 }
 
 #[test]
-fn a_node_whose_switch_port_to_the_clients_dies_in_silence_leaves_the_address_to_the_other() -> Result<()> {
+fn a_node_with_a_silently_failed_client_port_leaves_the_address_to_the_other() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         all.node("lb1")?.apply(&cluster_of_the_readme()?)?;

@@ -41,7 +41,7 @@ impl Client {
         clients.block_on(stay)?
     }
 
-    /// Says a word, and returns the client if the server answers it.
+    /// Sends a line, and returns the client if the server responds.
     fn served(self, clients: &Runtime) -> Result<Option<Self>> {
         let Self { server, mut stream } = self;
         let asked = clients.spawn(async move {
@@ -61,7 +61,7 @@ fn drained(all: &CygnetPair, node: &str) -> Result<Vec<Value>> {
     Ok(shown["machines"].as_array().cloned().unwrap_or_default())
 }
 
-/// Runs a command on a node, and returns what it says.
+/// Runs a command on a node, and returns its output.
 fn run(all: &CygnetPair, node: &str, args: &[&str]) -> Result<String> {
     let done = all.node(node)?.command(args)?;
     let told = format!("{}{}", String::from_utf8_lossy(&done.stdout), String::from_utf8_lossy(&done.stderr));
@@ -69,7 +69,7 @@ fn run(all: &CygnetPair, node: &str, args: &[&str]) -> Result<String> {
     Ok(told)
 }
 
-fn nobody_comes_to(machine: &str) -> Result<()> {
+fn no_client_reaches(machine: &str) -> Result<()> {
     for target in [SERVICE, OTHER, SERVICE, OTHER] {
         let (server, _) = ask(CLIENT, target, None)?;
         ensure!(server != machine, "a client came to {machine}");
@@ -78,7 +78,7 @@ fn nobody_comes_to(machine: &str) -> Result<()> {
 }
 
 #[test]
-fn a_machine_leaves_all_services_with_its_clients_until_it_is_ready() -> Result<()> {
+fn a_drained_machine_leaves_all_services_until_it_is_ready() -> Result<()> {
     enter::patient(|| {
         let mut other = format!("[[service]]\nname = \"other\"\nlisten = [\"{OTHER}\"]\n");
         for (name, address) in SERVERS {
@@ -105,22 +105,22 @@ fn a_machine_leaves_all_services_with_its_clients_until_it_is_ready() -> Result<
         ensure!(remembered == machine, "and a client that is remembered comes back");
 
         run(&all, "lb2", &["server", "drain", &machine, "--move", "--comment", "new disk"])?;
-        // The node that was asked hears of it first, and the clients are on the other one.
+        // The node that got the command applies it first, and the clients are on the other one.
         for client in web.into_iter().chain(there) {
             is_cut(client, &clients)?;
         }
         for client in elsewhere {
             ensure!(client.served(&clients)?.is_some(), "a client of the other machine was cut");
         }
-        nobody_comes_to(&machine)?;
+        no_client_reaches(&machine)?;
 
-        // The wish outlives a move of the address, and a restart.
+        // The drain survives a move of the address, and a restart.
         all.node_mut("lb1")?.kill()?;
         all.holder_is("lb2")?;
-        nobody_comes_to(&machine)?;
+        no_client_reaches(&machine)?;
         all.restart("lb1")?;
         all.holder_is("lb1")?;
-        nobody_comes_to(&machine)?;
+        no_client_reaches(&machine)?;
         for node in BALANCERS {
             until(LIMIT, &format!("{node} to say why"), || {
                 let known = drained(&all, node)?;
@@ -215,7 +215,7 @@ fn the_standby_lists_counts_and_ends_the_sessions_of_old_processes_on_the_holder
 }
 
 #[test]
-fn a_changed_check_is_tried_first_and_one_that_is_forced_reaches_old_processes() -> Result<()> {
+fn a_changed_check_is_tested_first_and_a_forced_one_reaches_old_processes() -> Result<()> {
     enter::patient(|| {
         let text = |expect: &str| {
             let mut more = format!(

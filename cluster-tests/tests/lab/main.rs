@@ -1,5 +1,5 @@
-//! The scenarios of the lab: one module each, in one program, for each program costs the linker as much as all of them.
-//! `.config/nextest.toml` says by module which of them run side by side.
+//! The scenarios of the lab: one module each, in one program, because linking each program separately would take as
+//! long as linking all of them. `.config/nextest.toml` says by module which of them run side by side.
 
 mod agreement;
 mod attack;

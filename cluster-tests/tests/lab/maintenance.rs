@@ -1,5 +1,5 @@
-//! A node is taken out of service on purpose, stays out across a restart, and comes back; and each move is told afterwards, also by
-//! the node that is left when the other one is dead.
+//! A node is drained, stays drained across a restart, and returns. `cygnet why` explains each move, also on the survivor of a
+//! dead node.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -21,7 +21,7 @@ fn last_move(all: &CygnetPair, node: &str) -> Result<Value> {
 }
 
 #[test]
-fn a_drained_node_gives_way_stays_away_across_a_restart_and_comes_back_when_told() -> Result<()> {
+fn a_drained_node_yields_and_stays_drained_across_a_restart_until_set_ready() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let refused = all.node("lb1")?.command(&["node", "drain"])?;
@@ -41,13 +41,13 @@ fn a_drained_node_gives_way_stays_away_across_a_restart_and_comes_back_when_told
             vip.role == "down" && vip.reason.contains("drained by") && vip.reason.contains("new disk")
         })?;
         all.holder_is("lb2")?;
-        // Nobody is left to take the address now.
+        // No node is left to take the address.
         let refused = all.node("lb2")?.command(&["node", "drain", "--yes"])?;
         ensure!(refused.status.code() == Some(6), "without a standby: {refused:?}");
         let ready = all.node("lb1")?.command(&["node", "ready"])?;
         ensure!(ready.status.success(), "{}", String::from_utf8_lossy(&ready.stderr));
         all.holder_is("lb1")?;
-        // Who did that is known on both nodes, and lb1 was restarted in between.
+        // Both nodes know the author of the drain, although lb1 was restarted in between.
         for node in BALANCERS {
             until(LIMIT, &format!("{node} to know both commands"), || {
                 let shown = all.node(node)?.json(&["events", "--cluster", "--kind", "command"])?;
@@ -78,7 +78,7 @@ fn a_lone_node_whose_adverts_are_dropped_keeps_its_address_until_the_other_one_r
             Ok(String::from_utf8_lossy(&events.stdout).contains("lb2 has died").then_some(()))
         })?;
         all.pair.lab.drop_adverts("lb1", FRONT)?;
-        // It would give way after three advertisements of 50 ms.
+        // A yielding node would give way after three advertisements of 50 ms.
         holds_for(Duration::from_millis(500), "lb1 holds the address", || {
             Ok(all.pair.lab.holders(VIP)? == ["lb1"])
         })?;
@@ -90,7 +90,7 @@ fn a_lone_node_whose_adverts_are_dropped_keeps_its_address_until_the_other_one_r
 }
 
 #[test]
-fn the_survivor_tells_why_it_holds_the_address_and_what_that_cost() -> Result<()> {
+fn why_explains_a_failover_and_its_cost() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
@@ -109,7 +109,7 @@ fn the_survivor_tells_why_it_holds_the_address_and_what_that_cost() -> Result<()
         ensure!(last["why"].as_str().is_some_and(|why| !why.is_empty()), "{last}");
         all.restart("lb1")?;
         all.holder_is("lb1")?;
-        // Both tell the same now, whoever is asked.
+        // Both nodes now report the same.
         for node in ["lb1", "lb2"] {
             until(LIMIT, &format!("{node} to have heard of the move back"), || {
                 let last = last_move(&all, node)?;
@@ -121,10 +121,10 @@ fn the_survivor_tells_why_it_holds_the_address_and_what_that_cost() -> Result<()
 }
 
 #[test]
-fn a_second_host_that_has_the_address_is_named_by_both_nodes() -> Result<()> {
+fn both_nodes_report_a_duplicate_address() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
-        // It answers for the address and advertises nothing, like a daemon that was killed and left it behind.
+        // This host has the address but does not advertise, as if a killed daemon had left it behind.
         all.pair.lab.add_address("watch", FRONT, VIP, 32)?;
         let named = |node: &str| -> Result<bool> {
             let shown = all.node(node)?.json(&["events"])?;
@@ -132,7 +132,7 @@ fn a_second_host_that_has_the_address_is_named_by_both_nodes() -> Result<()> {
             Ok(events.into_iter().any(|event| event["kind"] == "other-answers"))
         };
         until(LIMIT, "both nodes to name it", || {
-            // Whom it asks for from the address, it tells of the address.
+            // The host's ARP requests from the address reveal it to their targets.
             all.pair.lab.ip("watch", "neigh flush all")?;
             let asked = probe::ask("watch", SocketAddr::from(([192, 0, 2, 10], 9)), Some(VIP));
             ensure!(asked.is_err(), "nobody listens there");

@@ -1,5 +1,5 @@
-//! A short form of the failure matrix: one fault, once, on all three pairs. The figures are `make matrix`'s; here it is shown that
-//! each pair can be measured, and that what comes out is what is known of it.
+//! A short form of the failure matrix: one fault, once, on all three pairs. `make matrix` produces the figures; these tests show
+//! that each pair can be measured, with the expected result.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ fn tried(contender: Contender, fault: Fault, interval: Duration) -> Result<Trial
     Ok(trial)
 }
 
-/// Its death is the death of the election as well, and so is noticed.
+/// The election dies with the node, so the failure is noticed.
 #[test]
 fn a_killed_node_of_cygnet_is_replaced() -> Result<()> {
     let interval = Duration::from_millis(100);
@@ -28,7 +28,7 @@ fn a_killed_node_of_cygnet_is_replaced() -> Result<()> {
 }
 
 #[test]
-fn a_killed_haproxy_leaves_the_address_where_nobody_serves() -> Result<()> {
+fn the_address_stays_on_a_node_whose_haproxy_was_killed() -> Result<()> {
     enter::lab(|| {
         let trial = tried(Contender::Keepalived, Fault::ProcessKilled, Duration::from_millis(100))?;
         ensure!(!trial.recovered && trial.holders == ["lb1"], "{trial:?}");
@@ -45,7 +45,7 @@ fn ucarp_with_pen_can_be_measured_beside_them() -> Result<()> {
     })
 }
 
-/// Its kernel goes on, and so does the other node's after it.
+/// The node's kernel continues to forward, and then the other node's does.
 #[test]
 fn a_kernel_service_keeps_its_connections_when_its_node_is_cut_off() -> Result<()> {
     enter::lab(|| {
@@ -56,7 +56,7 @@ fn a_kernel_service_keeps_its_connections_when_its_node_is_cut_off() -> Result<(
 }
 
 #[test]
-fn a_killed_haproxy_is_replaced_where_a_script_looks_for_it() -> Result<()> {
+fn a_killed_haproxy_fails_over_with_a_track_script() -> Result<()> {
     enter::lab(|| {
         let trial = tried(Contender::Checked, Fault::ProcessKilled, Duration::from_millis(100))?;
         ensure!(trial.recovered && trial.holders == ["lb2"], "{trial:?}");

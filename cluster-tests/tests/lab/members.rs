@@ -30,34 +30,34 @@ fn done(output: &Output) -> Result<()> {
     Ok(())
 }
 
-fn events_say(node: &Cygnet, what: &str) -> Result<()> {
+fn events_contain(node: &Cygnet, what: &str) -> Result<()> {
     let text = said(&node.command(&["events"])?);
     ensure!(text.contains(what), "{} says nothing of {what:?}: {text}", node.name);
     Ok(())
 }
 
 #[test]
-fn a_witness_joins_by_its_own_kind_of_token_and_every_wrong_one_is_refused_on_both_sides() -> Result<()> {
+fn a_witness_joins_only_with_a_witness_token() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let (first, witness) = (all.node("lb1")?, encrypted(WITNESS));
         let plain = first.token(&[])?;
         refused(&Cygnet::join(&witness, "lb1", &plain)?, "the token is for a node with traffic")?;
-        // It is of the wrong kind too, so that nobody is let in while it lives.
+        // The token is also of the wrong kind, so that it admits no node while it is valid.
         let short = first.token(&["--ttl", "1s"])?;
         cygnet_lab::wait::until(LIMIT, "the token to end", || {
             let output = Cygnet::join(&witness, "lb1", &short)?;
             refused(&output, "the token")?;
             Ok(said(&output).contains("the token has ended").then_some(()))
         })?;
-        events_say(first, "the token has ended")?;
+        events_contain(first, "the token has ended")?;
         drop(all);
         Ok(())
     })
 }
 
 #[test]
-fn a_third_node_joins_is_transferred_to_and_removed() -> Result<()> {
+fn a_third_node_joins_becomes_leader_and_is_removed() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;
         let witness = encrypted(WITNESS);
@@ -66,24 +66,24 @@ fn a_third_node_joins_is_transferred_to_and_removed() -> Result<()> {
         all.nodes.push(Cygnet::start(&witness)?);
         let (lb1, lb2) = (all.node("lb1")?, all.node("lb2")?);
         lb1.wait_voters(3)?;
-        events_say(lb1, "w1 is a voter now")?;
-        // The same token does not let a second one in.
+        events_contain(lb1, "w1 is a voter now")?;
+        // A token works only once.
         let other = NodeSettings { name: "backend1".to_owned(), ..encrypted(WITNESS) };
         refused(&Cygnet::join(&other, "lb1", &token)?, "the token was used already, by w1")?;
-        events_say(lb1, "refused to let \"backend1\" in")?;
+        events_contain(lb1, "refused to let \"backend1\" in")?;
         // lb1 holds the address, and leads again after a while; until then the transfer counts.
         done(&lb2.command(&["cluster", "transfer", "lb2"])?)?;
-        events_say(lb2, "lb2 leads")?;
+        events_contain(lb2, "lb2 leads")?;
         done(&lb1.command(&["cluster", "remove", WITNESS, "--yes"])?)?;
         lb1.wait_voters(2)?;
         all.node(WITNESS)?.wait_status(LIMIT, "the witness to know", |status| !status.quorum.reached)?;
-        events_say(all.node(WITNESS)?, "removed from the cluster")?;
+        events_contain(all.node(WITNESS)?, "removed from the cluster")?;
         Ok(())
     })
 }
 
 #[test]
-fn a_learner_stays_one_until_it_is_promoted() -> Result<()> {
+fn a_learner_does_not_vote_until_it_is_promoted() -> Result<()> {
     enter::patient(|| {
         let pair = Pair::build()?;
         let nodes = NodeSettings::encrypted_pair();
@@ -100,7 +100,7 @@ fn a_learner_stays_one_until_it_is_promoted() -> Result<()> {
         done(&promoted)?;
         first.wait_voters(2)?;
         second.wait_voters(2)?;
-        // A node can also remove itself, although it takes no part in the answer then.
+        // A node can also remove itself, although it never sees the commit.
         let removed = first.command(&["cluster", "remove", "lb1", "--yes"])?;
         done(&removed)?;
         anyhow::ensure!(
@@ -132,7 +132,7 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
         all.restart("lb1")?;
         let back = all.node("lb1")?;
         back.wait_status(LIMIT, "the new version", |status| status.config.running == 2)?;
-        events_say(back, "the cluster was recovered without this node")?;
+        events_contain(back, "the cluster was recovered without this node")?;
         back.wait_voters(2)?;
         refused(&back.command(&["cluster", "recover", "--yes-cluster", "lab"])?, "there is a quorum")?;
         Ok(())
@@ -140,7 +140,7 @@ fn a_survivor_is_recovered_and_the_other_comes_back_into_the_new_epoch() -> Resu
 }
 
 #[test]
-fn a_node_that_is_in_no_cluster_says_what_to_do() -> Result<()> {
+fn a_node_without_a_cluster_prints_the_remedy() -> Result<()> {
     enter::patient(|| {
         let _pair = Pair::build()?;
         let mut node = Cygnet::start(&encrypted("lb1"))?;

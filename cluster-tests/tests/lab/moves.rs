@@ -1,6 +1,6 @@
 //! The address moves on purpose, there and back, and no connection breaks: established ones go on through the node that they were
-//! made to, new ones are handed to the new holder before the address moves. When all has ended nothing is left in a kernel, whatever
-//! failed on the way. `make test` makes a few moves, `make bars` fifty.
+//! made to, new ones are handed to the new holder before the address moves. Afterwards no rules are left in any kernel, even
+//! after failures. `make test` makes a few moves, `make bars` fifty.
 
 mod both;
 mod bytes;
@@ -38,7 +38,7 @@ fn pair() -> Result<CygnetPair> {
 
 /// `more`: further services, whose servers run already.
 fn pair_on(pair: Pair, more: String) -> Result<CygnetPair> {
-    // Without preemption it stays where it was moved to.
+    // Without preemption, the address stays where it was moved to.
     let cluster = ClusterSettings { preempt: false, more, ..ClusterSettings::default() };
     CygnetPair::start_on(pair, &NodeSettings::pair(), &cluster)
 }
@@ -60,7 +60,8 @@ fn nothing_is_left(node: &str) -> Result<()> {
     .with_context(what_is_left)
 }
 
-/// The rules of both nodes, and all connections: what one has left often waits for the other, or for a client.
+/// The rules of both nodes and all connections, because one node's leftovers often wait for the other node or for a
+/// client.
 fn what_is_left() -> String {
     let shown = |node: &str, words: &[&str]| {
         let shown = in_node(node, words).unwrap_or_else(|error| format!("{error:#}"));
@@ -72,7 +73,7 @@ fn what_is_left() -> String {
     rules.chain(connections).collect()
 }
 
-/// What `drain status` says of the address; `None`: nothing is left.
+/// The output of `drain status` for the address; `None` if no connection is left.
 fn drain(all: &CygnetPair, node: &str) -> Result<Option<Value>> {
     let done = all.node(node)?.command(&["drain", "status", "-o", "json"])?;
     let said: Value = serde_json::from_slice(&done.stdout)?;
@@ -84,7 +85,7 @@ fn drain(all: &CygnetPair, node: &str) -> Result<Option<Value>> {
     Ok(drain)
 }
 
-/// All that a command has said.
+/// The complete output of a command.
 fn said_of(done: &Output) -> String {
     String::from_utf8_lossy(&done.stdout).into_owned() + &String::from_utf8_lossy(&done.stderr)
 }
@@ -226,7 +227,7 @@ fn a_move_that_the_kernel_refuses_leaves_the_address_where_it_is_and_breaks_noth
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         let since = probe::unix_ms();
         for (node, chain) in [("lb1", "hand"), ("lb2", "keep")] {
-            // A chain of this name that is none of ours.
+            // A foreign chain with the same name.
             in_node(node, &["nft", &format!("add table ip cygnet; add chain ip cygnet {chain}_{VIP}")])?;
             let refused = all.node("lb1")?.command(&["switchover", "--to", "lb2", "--yes"])?;
             let said = String::from_utf8_lossy(&refused.stdout).into_owned();
@@ -253,7 +254,7 @@ fn a_new_holder_that_is_frozen_leaves_the_address_where_it_is_and_breaks_nothing
         let settings = probe::Settings { deadline: Duration::from_secs(5), ..probe::Settings::new(SERVICE) };
         let probe = Probe::start_warm(CLIENT, &settings)?;
         let since = probe::unix_ms();
-        // It has said a moment ago that it stands by.
+        // lb2 has just reported that it is a standby.
         all.signal("lb2", Signal::Stop)?;
         let done = all.node("lb1")?.command(&["switchover", "--to", "lb2", "--yes"])?;
         let said = said_of(&done);
@@ -270,8 +271,7 @@ fn a_new_holder_that_is_frozen_leaves_the_address_where_it_is_and_breaks_nothing
 }
 
 #[test]
-fn a_new_holder_that_dies_gives_the_old_connections_back_and_an_old_one_that_dies_leaves_no_rule()
--> Result<()> {
+fn a_dying_new_holder_returns_the_connections_and_a_dying_old_one_leaves_no_rule() -> Result<()> {
     enter::lab(|| {
         let mut all = pair()?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
@@ -293,7 +293,7 @@ fn a_new_holder_that_dies_gives_the_old_connections_back_and_an_old_one_that_die
         wait::until(LIMIT, "the rules to go", || {
             Ok(in_node("lb2", &["nft", "list", "ruleset"])?.is_empty().then_some(()))
         })?;
-        // With the rules gone each session is told at its next line.
+        // Without the rules, each session is reset at its next line.
         let since = probe::unix_ms();
         probe.settled(since, Duration::from_secs(2), LIMIT)?;
         let report = probe.finish()?;

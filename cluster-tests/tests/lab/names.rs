@@ -21,7 +21,7 @@ const CLIENTS: u32 = 40;
 const HERE: &str = "one A 10.1.0.11\ntwo A 10.1.0.12";
 const SWAPPED: &str = "one A 10.1.0.12\ntwo A 10.1.0.11";
 
-/// The usual service with names in the place of addresses.
+/// The usual service, with host names instead of addresses.
 fn text(more: &str) -> String {
     let usual = ClusterSettings { sticky: Some("30m"), ..ClusterSettings::default() }.text();
     let named =
@@ -41,7 +41,7 @@ fn servers(all: &CygnetPair, node: &str) -> Result<BTreeMap<String, String>> {
 fn moves(all: &CygnetPair, nodes: &[&str], server: &str, address: &str) -> Result<()> {
     for node in nodes {
         until(FOLLOWS, &format!("{server} at {address} on {node}"), || {
-            // A node that starts does not answer yet.
+            // A starting node does not respond yet.
             let Ok(servers) = servers(all, node) else { return Ok(None) };
             Ok(servers.get(server).is_some_and(|at| at == address).then_some(()))
         })
@@ -62,7 +62,7 @@ fn failing(all: &CygnetPair, node: &str) -> Result<usize> {
 }
 
 #[test]
-fn clients_follow_a_name_and_a_silent_name_server_changes_nothing() -> Result<()> {
+fn clients_follow_a_dns_change_and_a_dns_outage_changes_nothing() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, HERE)?;
@@ -125,9 +125,9 @@ fn the_other_node_goes_on(all: &mut CygnetPair, dns: &mut NameServer) -> Result<
 }
 
 #[test]
-fn a_name_with_many_addresses_and_srv_records_are_as_many_servers() -> Result<()> {
+fn each_address_and_srv_record_of_a_name_becomes_a_server() -> Result<()> {
     enter::patient(|| {
-        // More than fits into a datagram: the answer comes over TCP.
+        // Too many records for a datagram, so the response comes over TCP.
         let many: String = (1..=180).map(|last| format!("many A 10.1.9.{last}\n")).collect();
         let records =
             "_web._tcp SRV 1 10 8080 one\n_web._tcp SRV 1 20 8080 two\n_web._tcp SRV 2 0 9999 one\n";
@@ -224,7 +224,7 @@ fn a_server_that_is_down_is_looked_up_again_and_moves_to_an_address_that_works()
 }
 
 #[test]
-fn names_are_followed_when_only_the_node_that_resolves_them_loses_its_name_server() -> Result<()> {
+fn another_node_resolves_names_when_the_resolving_node_loses_dns() -> Result<()> {
     enter::patient(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let mut dns = NameServer::start(WITNESS, DNS, HERE)?;

@@ -1,5 +1,5 @@
-//! The page for browsers, in one: what breaks shows within two seconds, texts of others stay texts, and nothing comes from elsewhere.
-//! `make page-check` installs Chromium and runs it.
+//! The dashboard in a real browser: faults show within two seconds, untrusted text is escaped, and nothing external is loaded.
+//! `make page-check` installs Chromium and runs the test.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -25,7 +25,7 @@ use openssl::x509::{X509, X509Name};
 
 /// The page shows a fault within this time.
 const SOON: Duration = Duration::from_secs(2);
-/// For how long the certificate is good: longer than the test needs until it waits for its end.
+/// The validity of the certificate: longer than the test takes until it waits for the expiry.
 const GOOD_FOR: Duration = Duration::from_secs(25);
 /// A folder for pictures of the page.
 const PICTURES: &str = "CYGNET_PICTURES";
@@ -44,7 +44,7 @@ fn lead_to(socket: PathBuf) -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// Until one of them ends. Errors are the ends of connections here.
+/// Relays between the two streams until one ends. Errors count as the end of a connection.
 fn pass(client: &TcpStream, node: &UnixStream) {
     thread::scope(|scope| {
         scope.spawn(|| {
@@ -85,7 +85,7 @@ fn cluster(certificate: &Path) -> String {
     )
 }
 
-/// Waits until the page says this, and tells how long after `since` that was.
+/// Waits until the page shows `words`, and prints the time since `since`.
 fn says(browser: &mut Browser, words: &str, since: Instant) -> Result<()> {
     let seen = wait::until(LIMIT, &format!("{words:?} on the page"), || {
         let text = browser.value("document.body.innerText")?;
@@ -97,7 +97,7 @@ fn says(browser: &mut Browser, words: &str, since: Instant) -> Result<()> {
     Ok(())
 }
 
-/// Pictures for people who ask for them.
+/// Saves screenshots, if they were requested.
 fn pictures(browser: &mut Browser) -> Result<()> {
     let folder = std::env::var_os(PICTURES).filter(|folder| !folder.is_empty());
     for (width, dark) in [(360, false), (360, true), (1400, false), (1400, true)] {
@@ -114,7 +114,7 @@ fn pictures(browser: &mut Browser) -> Result<()> {
     Ok(())
 }
 
-/// Each name that a page could show is one with markup in it. A node refuses such names, so they are put into its answers here.
+/// Puts markup into every name that the page shows. A node refuses such names, so they are injected into its responses.
 fn markup_stays_text(browser: &mut Browser) -> Result<()> {
     let shown = browser.value(&format!(
         "(async () => {{
@@ -135,7 +135,7 @@ fn markup_stays_text(browser: &mut Browser) -> Result<()> {
 
 #[test]
 #[ignore = "make page-check"]
-fn what_breaks_is_on_the_page_within_two_seconds_and_nothing_comes_from_elsewhere() -> Result<()> {
+fn the_dashboard_shows_a_fault_within_two_seconds_and_loads_nothing_external() -> Result<()> {
     let program = browser::program()
         .with_context(|| format!("Chromium is not installed, and {} is not set", browser::PROGRAM))?;
     enter::lab(|| {
@@ -151,7 +151,7 @@ fn what_breaks_is_on_the_page_within_two_seconds_and_nothing_comes_from_elsewher
             let nodes = browser.value("document.querySelectorAll('#nodes tbody tr').length")?;
             Ok((nodes == 2).then_some(()))
         })?;
-        // Something for the graphs.
+        // Generate traffic for the graphs.
         all.measure(&mut [])?;
         markup_stays_text(&mut browser)?;
 

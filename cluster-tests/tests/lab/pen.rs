@@ -1,4 +1,4 @@
-//! Pen's front end from outside: what scripts, units and administrators of Pen rely on.
+//! Tests the Pen front end from outside: the behaviour that scripts, units and administrators rely on.
 
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
@@ -42,14 +42,14 @@ fn pen_starts_in_the_background_serves_and_ends_cleanly_on_term() -> Result<()> 
         running.wait_end()?;
         ensure!(!installed.folder().join("pid").exists(), "the pid file stayed");
         ensure!(installed.folder().join("ctl").exists(), "Pen leaves its socket's file behind");
-        // It is no obstacle for the next one.
+        // The leftover socket file does not prevent the next start.
         installed.start(&["8080", "127.0.0.1:101"])?.ctl("mode")?;
         Ok(())
     })
 }
 
 #[test]
-fn what_is_wrong_at_the_start_is_said_with_status_1() -> Result<()> {
+fn a_startup_error_is_printed_and_exits_with_1() -> Result<()> {
     enter::patient(|| {
         let installed = two_servers()?;
         let cases: [(&[&str], &str); 6] = [
@@ -76,7 +76,7 @@ fn what_is_wrong_at_the_start_is_said_with_status_1() -> Result<()> {
 }
 
 #[test]
-fn a_hang_up_reads_the_file_again_and_opens_the_log_anew() -> Result<()> {
+fn sighup_reloads_the_file_and_reopens_the_log() -> Result<()> {
     enter::patient(|| {
         let installed = two_servers()?;
         let (file, log, moved) = (installed.path("cfg"), installed.path("log"), installed.path("log.1"));
@@ -141,7 +141,7 @@ fn a_silent_control_client_holds_up_neither_traffic_nor_other_commands() -> Resu
 }
 
 #[test]
-fn in_the_jail_as_another_user_nothing_of_root_is_left() -> Result<()> {
+fn chroot_and_user_drop_all_root_privileges() -> Result<()> {
     enter::patient(|| {
         ensure!(enter::is_root(), "only root can");
         let installed = two_servers()?;
@@ -190,7 +190,7 @@ fn a_network_log_gets_a_datagram_for_each_request() -> Result<()> {
 }
 
 #[test]
-fn statistics_count_clients_and_bytes_and_are_written_on_user1() -> Result<()> {
+fn statistics_count_clients_and_bytes_and_are_written_on_sigusr1() -> Result<()> {
     enter::patient(|| {
         let installed = two_servers()?;
         let page = installed.path("page.html");
@@ -233,7 +233,7 @@ fn a_dead_server_is_blacklisted_and_the_emergency_server_serves_when_all_are() -
     enter::patient(|| {
         let installed = two_servers()?;
         serve_page(103, "emergency")?;
-        // Nobody listens at port 99.
+        // Nothing listens on port 99.
         let words = ["-r", "-e", "127.0.0.1:103", "8080", "127.0.0.1:101", "127.0.0.1:99"];
         let running = installed.start(&words)?;
         for _ in 0..4 {
@@ -258,7 +258,7 @@ fn weight_hash_and_prio_choose_as_pen_does() -> Result<()> {
         let running = installed.start(&["-W", "-r", "8080", "127.0.0.1:101:0:0:0", "127.0.0.1:102:0:0:5"])?;
         ensure!(ask(PORT)? == "b" && ask(PORT)? == "b", "weight 0 is none");
         drop(running);
-        // 127.0.0.1 as it lies in memory is 0x0100007f, an odd number.
+        // 127.0.0.1 in little-endian order is 0x0100007f, an odd number.
         let running = installed.start(&["-h", "8080", "127.0.0.1:101", "127.0.0.1:102"])?;
         ensure!(ask(PORT)? == "b");
         running.ctl("no hash")?;
@@ -306,13 +306,13 @@ fn datagrams_go_to_the_servers_in_turn() -> Result<()> {
     })
 }
 
-/// The recipe for a good mark, as it is published: paths, options and file.
+/// Runs the published recipe for a good TLS rating, with its paths, options and file.
 #[test]
-fn the_recipe_for_tls_works_as_it_stands() -> Result<()> {
+fn the_documented_tls_recipe_works() -> Result<()> {
     enter::patient(|| {
         ensure!(enter::is_root(), "port 443 and another user");
         let installed = two_servers()?;
-        recipe_places()?;
+        create_recipe_directories()?;
         let words = "-u pen -C /var/run/pen/https.ctl -F /etc/pen/https.cfg -p /var/run/pen/https.pid \
                      -K /etc/pen/your.domain.key -E /etc/pen/your.domain.crt -G /etc/pen/intermediate.crt -S 2 443";
         let words: Vec<&str> = words.split_whitespace().collect();
@@ -367,7 +367,7 @@ fn the_recipe_for_tls_works_as_it_stands() -> Result<()> {
 }
 
 /// `/etc/pen`, `/var/run/pen` and the user `pen`, for this lab alone.
-fn recipe_places() -> Result<()> {
+fn create_recipe_directories() -> Result<()> {
     // /run is the lab's own already, and /var/run leads there.
     std::fs::create_dir_all("/run/pen")?;
     let etc = "/run/lab/etc";

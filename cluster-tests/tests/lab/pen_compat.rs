@@ -1,6 +1,6 @@
-//! Pen's front end beside the pen of Debian: the same command lines, commands and clients, and the same answers, byte for
-//! byte, except where a reason is given. The tables are data: `pen_compat/options.txt`, and the table of commands that the
-//! unit tests use too.
+//! Pen's front end beside the pen of Debian: the same command lines, commands and clients, and the same responses, byte
+//! for byte, except where a reason is given. The tables are data: `pen_compat/options.txt`, and the table of commands that
+//! the unit tests use too.
 
 mod servers;
 mod stage;
@@ -16,7 +16,7 @@ use table::{Case, Row};
 const OPTIONS: &str = include_str!("pen_compat/options.txt");
 const COMMANDS: &str = include_str!("../../../node/pen/src/tests/commands.txt");
 
-/// Runs one case with one program: what it said.
+/// Runs one case with one program, and returns its transcript.
 fn transcript(program: Program, case: &Case, servers: &mut Servers) -> Result<String> {
     let mut stage = Stage::new(program)?;
     let mut said = String::new();
@@ -32,12 +32,12 @@ fn transcript(program: Program, case: &Case, servers: &mut Servers) -> Result<St
     Ok(said)
 }
 
-/// Only what was said, without the steps.
+/// The responses of a transcript, without the steps.
 fn answers(transcript: &str) -> String {
     transcript.lines().filter(|line| !line.starts_with("> ")).map(|line| format!("{line}\n")).collect()
 }
 
-/// What is wrong with a case, if anything is.
+/// Compares the two programs for one case, and returns the difference, if any.
 fn compare(case: &Case, servers: &mut Servers) -> Option<String> {
     let pens = match transcript(Program::Pen, case, servers) {
         Ok(pens) => pens,
@@ -76,7 +76,7 @@ fn options_and_files_and_signals_do_what_they_do_in_pen() -> Result<()> {
     })
 }
 
-/// Gives all commands of the table to one program; what is not as in the table.
+/// Sends all commands of the table to one program, and returns the responses that differ from the table.
 fn replay(program: Program, expected: impl Fn(&Row) -> String) -> Result<Vec<String>> {
     let mut wrong = Vec::new();
     for session in table::sessions(COMMANDS)? {
@@ -97,7 +97,7 @@ fn replay(program: Program, expected: impl Fn(&Row) -> String) -> Result<Vec<Str
 }
 
 #[test]
-fn the_table_of_commands_is_what_the_real_pen_answers() -> Result<()> {
+fn the_command_table_matches_the_real_pen() -> Result<()> {
     enter::patient(|| {
         let wrong = replay(Program::Pen, |row| row.pens.clone())?;
         ensure!(wrong.is_empty(), "{}", wrong.join("\n"));
@@ -106,7 +106,7 @@ fn the_table_of_commands_is_what_the_real_pen_answers() -> Result<()> {
 }
 
 #[test]
-fn the_table_of_commands_is_what_our_pen_answers() -> Result<()> {
+fn the_command_table_matches_our_pen() -> Result<()> {
     enter::patient(|| {
         let ours = |row: &Row| row.ours.clone().unwrap_or_else(|| row.pens.clone());
         let missing = "No such file or directory (os error 2)";

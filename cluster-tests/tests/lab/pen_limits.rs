@@ -43,7 +43,7 @@ fn connect() -> Result<TcpStream> {
     Ok(stream)
 }
 
-/// One byte there and back.
+/// Sends one byte, and reads its echo.
 fn turn(stream: &mut TcpStream) -> Result<()> {
     let mut byte = [7];
     stream.write_all(&byte)?;
@@ -56,7 +56,7 @@ fn is_taken(running: &Running<'_>, number: usize) -> Result<bool> {
 }
 
 #[test]
-fn idle_connections_to_servers_are_kept_and_let_go() -> Result<()> {
+fn idle_connections_to_servers_are_opened_and_released() -> Result<()> {
     enter::patient(|| {
         let (open, installed) = (echo()?, Installed::new("pen")?);
         let running = installed.start(&["-O", "idlers 3", "8080", "127.0.0.1:101"])?;
@@ -77,7 +77,7 @@ fn idle_connections_to_servers_are_kept_and_let_go() -> Result<()> {
 }
 
 #[test]
-fn a_silent_connection_ends_after_the_idle_timeout_and_a_talking_one_goes_on() -> Result<()> {
+fn the_idle_timeout_closes_only_idle_connections() -> Result<()> {
     enter::patient(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let running = installed.start(&["8080", "127.0.0.1:101"])?;
@@ -85,7 +85,7 @@ fn a_silent_connection_ends_after_the_idle_timeout_and_a_talking_one_goes_on() -
         turn(&mut silent)?;
         turn(&mut talking)?;
         ensure!(running.ctl("idle_timeout 2")? == "Idle timeout: 2 seconds\n");
-        // It counts for connections from then on.
+        // The timeout applies to connections that are opened from now on.
         let (mut late, start) = (connect()?, Instant::now());
         turn(&mut late)?;
         let mut chatty = connect()?;
@@ -128,7 +128,7 @@ fn conn_max_grows_while_clients_wait() -> Result<()> {
 fn pending_max_holds_clients_back_until_it_grows() -> Result<()> {
     enter::patient(|| {
         let installed = Installed::new("pen")?;
-        // Nobody answers there, not even with a refusal.
+        // Packets to this address are dropped, without even a reset.
         command::run("nft", &["add", "table", "inet", "hole"])?;
         let hook = "{ type filter hook input priority 0; }";
         command::run("nft", &["add", "chain", "inet", "hole", "in", hook])?;
@@ -146,7 +146,7 @@ fn pending_max_holds_clients_back_until_it_grows() -> Result<()> {
 }
 
 #[test]
-fn nobody_is_let_in_by_a_process_that_ends_at_its_start() -> Result<()> {
+fn a_process_that_fails_at_startup_accepts_no_client() -> Result<()> {
     enter::patient(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let (over, came) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -208,7 +208,7 @@ fn most_pipes(stream: &TcpStream, wanted: usize, count: impl Fn() -> Result<usiz
                 enough.store(true, Ordering::Relaxed);
             }
         };
-        // Also after an error: the sender waits for room.
+        // Set this after an error too, because the sender is blocked.
         enough.store(true, Ordering::Relaxed);
         let _ = stream.shutdown(Shutdown::Both);
         outcome
@@ -216,10 +216,10 @@ fn most_pipes(stream: &TcpStream, wanted: usize, count: impl Fn() -> Result<usiz
 }
 
 #[test]
-fn bulk_is_spliced_but_for_what_is_logged() -> Result<()> {
+fn bulk_data_is_spliced_unless_it_is_logged() -> Result<()> {
     enter::patient(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
-        // A pipe has two descriptors. The log sees what clients send, not what they get.
+        // A pipe has two descriptors. Only the data from clients is logged.
         for (log, descriptors) in [(false, 4), (true, 2)] {
             let log = if log { &["-l", "./log"][..] } else { &[] };
             let running = installed.start(&[log, &["8080", "127.0.0.1:101"]].concat())?;
@@ -233,7 +233,7 @@ fn bulk_is_spliced_but_for_what_is_logged() -> Result<()> {
 }
 
 #[test]
-fn a_list_with_countries_needs_a_database_and_says_so() -> Result<()> {
+fn a_country_list_without_a_database_is_reported() -> Result<()> {
     enter::patient(|| {
         let (_open, installed) = (echo()?, Installed::new("pen")?);
         let output =

@@ -1,8 +1,8 @@
 //! Pen's own public test suite, run against our `pen` and `penctl`.
 //!
-//! The script is not ours and not here: `PEN_SUITE=/path/to/testsuite.sh` names it. The lab is what the end of the script
-//! asks for: web servers on ports 100 to 103, a second address, and a name server that gives each of the two networks an
-//! answer of its own.
+//! The script is not ours and not here: `PEN_SUITE=/path/to/testsuite.sh` names it. The lab provides the environment that
+//! the script requires: web servers on ports 100 to 103, a second address, and a name server that gives each of the two
+//! networks an answer of its own.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,9 +13,9 @@ use cygnet_lab::{command, enter};
 
 /// Names the script.
 const VARIABLE: &str = "PEN_SUITE";
-/// What each port's web server says.
+/// The page that the web server on each port returns.
 const PAGES: [(u16, &str); 4] = [(100, "100"), (101, "101"), (102, "Emergency"), (103, "Abuse")];
-/// The sections that need nothing but this machine. The others want remote ones, and say nothing without them.
+/// The sections that need nothing but this machine. The others need remote hosts, and print nothing without them.
 const SECTIONS: [&str; 11] = [
     "Testing TCP with IP-based client tracking",
     "Testing TCP without client tracking",

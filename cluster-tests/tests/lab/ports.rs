@@ -16,7 +16,7 @@ const PORTS: &str = "40000 40019";
 /// More than two addresses have. The node itself may need a few, to see whether the server listens.
 const CLIENTS: u8 = 52;
 /// Longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A server that greets each client, and keeps it.
 fn greeting() -> Result<SocketAddr> {
@@ -25,7 +25,7 @@ fn greeting() -> Result<SocketAddr> {
     thread::spawn(move || {
         let mut kept = Vec::new();
         while let Ok((mut stream, _)) = listener.accept() {
-            // One that only looks whether somebody listens has gone already.
+            // A client that only probes the port has already gone.
             if stream.write_all(b"x").is_ok() {
                 kept.push(stream);
             }
@@ -34,14 +34,14 @@ fn greeting() -> Result<SocketAddr> {
     Ok(address)
 }
 
-/// A client with an address of its own. Its port is none of those that are scarce: where a program has bound one, the kernel
-/// gives it to no connection.
+/// Connects from the client's own address and from a port outside the scarce range, because the kernel gives a bound port to
+/// no other connection.
 fn connect(number: u8) -> Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&SocketAddr::from((Ipv4Addr::new(127, 0, 9, number), 50_000)).into())?;
     socket.connect(&SocketAddr::from(FRONT).into())?;
     let mut stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TEST_TIMEOUT))?;
     let mut greeting = [0; 1];
     stream.read_exact(&mut greeting).with_context(|| format!("client {number} was refused"))?;
     Ok(stream)

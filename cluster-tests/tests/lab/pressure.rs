@@ -1,5 +1,5 @@
-//! What must not move an address: junk, replays, spoofs and foreign claims on the wire, and a machine that has far too much to do.
-//! `make test` does each for some seconds, `CYGNET_RUNS=20` for a minute.
+//! Disturbances that must not move an address: junk, replays, spoofs and foreign claims on the wire, and an overloaded machine.
+//! `make test` runs each for some seconds, `CYGNET_RUNS=20` for a minute.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,7 +28,7 @@ fn time() -> Duration {
     Duration::from_secs(if runs() >= BARS_RUNS { 60 } else { 4 })
 }
 
-/// The best claim that there is, as one that must not count is made of it.
+/// An advertisement with the best possible priority, from which the invalid ones are derived.
 fn claim(version: Version, vrid: u8) -> Vec<u8> {
     let advert = Advertisement {
         version,
@@ -42,7 +42,7 @@ fn claim(version: Version, vrid: u8) -> Vec<u8> {
     advert.emit(OWN, GROUP.into())
 }
 
-/// Another protocol under the same number, with a password that nobody here has.
+/// A CARP advertisement, which has the same IP protocol number, with an unknown password.
 fn foreign_carp() -> Result<Vec<u8>> {
     let mut advert = carp::Advertisement {
         vhid: VRID,
@@ -57,7 +57,7 @@ fn foreign_carp() -> Result<Vec<u8>> {
     Ok(advert.emit().to_vec())
 }
 
-/// From his own address: whatever does not pass every check.
+/// Packets from the sender's own address that each fail some check.
 fn junk() -> Result<Vec<Vec<u8>>> {
     let good = claim(Version::V3, VRID);
     let mut wrong_sum = good.clone();
@@ -67,7 +67,7 @@ fn junk() -> Result<Vec<Vec<u8>>> {
     Ok(all)
 }
 
-/// Nobody has another role than before, and nobody has touched an address.
+/// Checks that no node has changed its role or touched an address.
 fn nothing_has_moved(all: &CygnetPair, steady: Instant, addresses: &str) -> Result<()> {
     for node in BALANCERS {
         has_its_role_since(node, steady)?;
@@ -86,7 +86,7 @@ fn junk_replays_spoofs_and_foreign_ids_change_no_holder() -> Result<()> {
         attacker.hears(holder, 3)?;
         let mut replays = attacker.recorded(holder, |_| true);
         replays.truncate(3);
-        // What looks as if the holder let go; it has said nothing of the kind.
+        // A forged resignation of the holder.
         let resigns =
             Advertisement { priority: 0, ..Advertisement::parse(&replays[0], holder, GROUP.into())? };
         replays.push(resigns.emit(holder, GROUP.into()));
@@ -110,7 +110,7 @@ fn junk_replays_spoofs_and_foreign_ids_change_no_holder() -> Result<()> {
 }
 
 /// Every processor has several busy loops and all the traffic that it can bear.
-fn holds_out(what: &str, interval_ms: u64) -> Result<()> {
+fn keeps_address_under_load(what: &str, interval_ms: u64) -> Result<()> {
     let all = CygnetPair::start(&ClusterSettings { interval_ms, ..ClusterSettings::default() })?;
     let over = AtomicBool::new(false);
     let (steady, monitor) = (Instant::now(), address_monitor("lb1")?);
@@ -141,19 +141,22 @@ fn holds_out(what: &str, interval_ms: u64) -> Result<()> {
 
 #[test]
 #[ignore = "make bars"]
-fn a_machine_with_far_too_much_to_do_keeps_the_address_with_advertisements_every_10_ms() -> Result<()> {
-    enter::alone(|| holds_out("overload, adverts every 10 ms in real time", 10))
+fn an_overloaded_machine_keeps_the_address_with_10_ms_advertisements() -> Result<()> {
+    enter::alone(|| keeps_address_under_load("overload, adverts every 10 ms in real time", 10))
 }
 
-/// As with these rights where the kernel serves those early whose turns are short (Linux since 6.12). Elsewhere as the event at the
-/// start says: below 50 ms a busy machine may flap, for nothing of ours runs within the three advertisements then.
+/// Linux 6.12 and later schedule short time slices early, so the result is the same as with real-time priority. On older kernels
+/// a busy machine may flap below 50 ms, as the event at the start warns.
 #[test]
 #[ignore = "make bars"]
-fn without_real_time_rights_it_keeps_it_too() -> Result<()> {
+fn an_overloaded_machine_keeps_the_address_without_realtime_priority() -> Result<()> {
     enter::alone_with(Rights::UserNamespace, || {
         let urgency = thread::spawn(make_urgent).join().map_err(|_| anyhow!("it panicked"))??;
         ensure!(urgency != Urgency::RealTime, "the lab has these rights");
         let interval_ms = if urgency == Urgency::Early { 10 } else { 50 };
-        holds_out(&format!("overload, adverts every {interval_ms} ms, no real time"), interval_ms)
+        keeps_address_under_load(
+            &format!("overload, adverts every {interval_ms} ms, no real time"),
+            interval_ms,
+        )
     })
 }

@@ -1,5 +1,4 @@
-//! The real HAProxy as a server that answers nobody without a header of the PROXY protocol, and as a balancer in front that
-//! sends one.
+//! Tests against the real HAProxy: as a server that requires a PROXY header, and as a balancer in front that sends one.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -17,12 +16,12 @@ const FRONT: ([u8; 4], u16) = ([127, 0, 0, 1], 8000);
 const SERVER: ([u8; 4], u16) = ([127, 0, 0, 1], 9001);
 /// Where HAProxy listens as the balancer in front, with both versions of the header.
 const IN_FRONT: [([u8; 4], u16); 2] = [([127, 0, 0, 1], 8101), ([127, 0, 0, 1], 8102)];
-/// From where the client comes; the node's own connections start from 127.0.0.1.
+/// The client's source address; the node's own connections use 127.0.0.1.
 const CLIENT: ([u8; 4], u16) = ([127, 0, 0, 9], 0);
 /// Longer than anything here takes.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// It tells each client from where it comes and which address it has asked.
+/// Starts a HAProxy that responds with each client's source and destination address.
 fn haproxy() -> Result<Process> {
     let in_front = IN_FRONT.iter().zip(["send-proxy", "send-proxy-v2"]).map(|(at, how)| {
         let (at, cygnet) = (SocketAddr::from(*at), SocketAddr::from(FRONT));
@@ -40,7 +39,7 @@ fn haproxy() -> Result<Process> {
     command.args(["-db", "-f"]).arg(config);
     let process = Process::start("haproxy", command)?;
     for at in IN_FRONT.into_iter().chain([SERVER]) {
-        wait::until(PATIENCE, "HAProxy to listen", || Ok(TcpStream::connect(SocketAddr::from(at)).ok()))?;
+        wait::until(TEST_TIMEOUT, "HAProxy to listen", || Ok(TcpStream::connect(SocketAddr::from(at)).ok()))?;
     }
     Ok(process)
 }
@@ -50,7 +49,7 @@ fn ask(at: ([u8; 4], u16)) -> Result<String> {
     socket.bind(&SocketAddr::from(CLIENT).into())?;
     socket.connect(&SocketAddr::from(at).into())?;
     let mut stream = TcpStream::from(socket);
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(TEST_TIMEOUT))?;
     stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
@@ -65,7 +64,7 @@ fn haproxy_learns_the_clients_address_and_passes_its_health_checks() -> Result<(
         let cluster = service(&keys, &[SocketAddr::from(SERVER).to_string()]);
         let solo =
             Solo::start(&format!("{cluster}proxy_protocol = true\n[service.check]\ntype = \"http\"\n"))?;
-        wait::until(PATIENCE, "HAProxy to be up", || {
+        wait::until(TEST_TIMEOUT, "HAProxy to be up", || {
             let shown = solo.json(&["server", "list"])?;
             Ok((shown["servers"][0]["check"]["state"] == "up").then_some(()))
         })?;
@@ -79,7 +78,7 @@ fn haproxy_learns_the_clients_address_and_passes_its_health_checks() -> Result<(
 }
 
 #[test]
-fn the_client_that_haproxy_names_in_front_is_told_to_the_server() -> Result<()> {
+fn the_client_address_from_haproxy_is_passed_to_the_server() -> Result<()> {
     enter::patient(|| {
         let _haproxy = haproxy()?;
         let list = "[[acl]]\nname = \"in-front\"\nentries = [\"permit 127.0.0.1\"]\n";

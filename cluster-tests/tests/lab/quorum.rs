@@ -1,5 +1,5 @@
-//! What the nodes agree on survives their restart; without a quorum traffic and failover go on, and only changes are
-//! refused; a witness makes the pair ordinary.
+//! Committed state survives their restart; without a quorum traffic and failover go on, and only changes are refused; a
+//! witness makes the pair ordinary.
 
 use std::process::Output;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn changed() -> String {
     format!("# changed\n{}", remembering().text().replace("round-robin", "least-connections"))
 }
 
-/// The refusal says that there is no quorum and what helps, in time.
+/// Checks that a change is refused in time, with the missing quorum and a remedy in the message.
 fn refused(all: &CygnetPair, node: &str) -> Result<()> {
     let start = std::time::Instant::now();
     let Output { status, stdout, stderr } = all.node(node)?.try_apply(&changed())?;
@@ -53,7 +53,7 @@ fn configuration_version_and_clients_survive_the_restart_of_both_nodes() -> Resu
             all.node(name)?.wait_status(LIMIT, "200 clients", |status| status.soft.clients >= 200)?;
         }
         let history = all.node("lb1")?.json(&["config", "history"])?;
-        // One is stopped in order, the other dies.
+        // One node stops cleanly, and the other is killed.
         all.node_mut("lb2")?.stop()?;
         all.node_mut("lb1")?.kill()?;
         for name in BALANCERS {
@@ -79,7 +79,7 @@ fn configuration_version_and_clients_survive_the_restart_of_both_nodes() -> Resu
 fn without_a_quorum_traffic_and_failover_go_on_and_changes_are_refused() -> Result<()> {
     enter::patient(|| {
         let mut all = CygnetPair::start(&remembering())?;
-        // A machine that stands still for a moment is no failure; a segment that was lost is, for it comes again after a second.
+        // A brief pause of the machine is not a failure, but a lost segment is: it is retransmitted after a second.
         let settings =
             probe::Settings { deadline: Duration::from_millis(900), ..probe::Settings::new(SERVICE) };
         let report = all.measure_with(

@@ -12,7 +12,7 @@ use cygnet_lab::enter;
 use cygnet_lab::figures::figure;
 use cygnet_lab::solo::{Solo, service};
 
-/// Set it to 200 for the long run.
+/// The number of reloads; set it to 200 for the long run.
 const RELOADS: &str = "CYGNET_RELOADS";
 const RELOADS_SHORT: usize = 20;
 /// Where clients connect, in every configuration...
@@ -22,10 +22,10 @@ const ALSO: &str = "127.0.0.1:8001";
 const SERVERS: [u16; 3] = [9001, 9002, 9003];
 /// Clients that connect for each request, and as many that keep their connection.
 const CLIENTS: usize = 4;
-/// An answer that takes longer has failed.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// A response that takes longer counts as failed.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Answers each line with the same line.
+/// Echoes each line.
 fn serve(port: u16) -> Result<()> {
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], port)))?;
     thread::spawn(move || {
@@ -48,7 +48,7 @@ fn echo(stream: &TcpStream) -> Option<()> {
 
 fn connect() -> Result<BufReader<TcpStream>> {
     let stream = TcpStream::connect(SocketAddr::from(FRONT)).context("no connection")?;
-    stream.set_read_timeout(Some(PATIENCE))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     stream.set_nodelay(true)?;
     Ok(BufReader::new(stream))
 }
@@ -62,7 +62,7 @@ fn ask(stream: &mut BufReader<TcpStream>, request: u64) -> Result<()> {
     Ok(())
 }
 
-/// Asks until it is over: how many requests, each of which was answered.
+/// Sends requests until `over` is set, and counts them. Each must get a response.
 fn client(keeps: bool, over: &AtomicBool, asked: &AtomicU64) -> Result<()> {
     let mut kept = connect()?;
     while !over.load(Ordering::Relaxed) {
@@ -75,7 +75,7 @@ fn client(keeps: bool, over: &AtomicBool, asked: &AtomicU64) -> Result<()> {
     Ok(())
 }
 
-/// Servers come and go, their weights and limits change, and so do listeners and the way of choosing.
+/// Each configuration changes the servers, their weights and limits, the listeners and the algorithm.
 fn configuration(number: usize) -> String {
     let front = SocketAddr::from(FRONT);
     let listen = if number.is_multiple_of(2) {
@@ -112,7 +112,7 @@ fn no_request_fails_while_the_configuration_changes_again_and_again() -> Result<
             let before = asked.load(Ordering::Relaxed);
             solo.apply(&configuration(number)).with_context(|| format!("configuration {number}"))?;
             // Each configuration has its share of requests, also on a fast machine.
-            cygnet_lab::wait::until(PATIENCE, "requests in between", || {
+            cygnet_lab::wait::until(RESPONSE_TIMEOUT, "requests in between", || {
                 let stopped = clients.iter().any(thread::JoinHandle::is_finished);
                 Ok((stopped || asked.load(Ordering::Relaxed) > before + 10).then_some(()))
             })

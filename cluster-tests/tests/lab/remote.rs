@@ -1,5 +1,5 @@
-//! The API from another machine: by a file that one node has made, and for nobody without one; and the metrics, for everybody. And the
-//! nodes to each other, over two links.
+//! Access from another machine: the API only with an identity file, and the metrics without one. Also tests two links between the
+//! nodes.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -28,7 +28,7 @@ fn elsewhere(program: &Path, arguments: &[&str]) -> Result<Output> {
 }
 
 #[test]
-fn lb1_is_asked_and_changed_from_another_machine_by_a_certificate_and_by_nothing_else() -> Result<()> {
+fn remote_access_needs_a_client_certificate() -> Result<()> {
     enter::patient(|| {
         let address = format!("{}:{PORT}", back_address("lb1"));
         let mut nodes = NodeSettings::encrypted_pair();
@@ -72,7 +72,7 @@ fn lb1_is_asked_and_changed_from_another_machine_by_a_certificate_and_by_nothing
 }
 
 #[test]
-fn a_collector_sees_from_another_machine_who_holds_the_address_and_what_went_through() -> Result<()> {
+fn a_remote_collector_sees_the_holder_and_the_traffic_counters() -> Result<()> {
     enter::patient(|| {
         let mut nodes = NodeSettings::pair();
         for node in &mut nodes {
@@ -113,7 +113,7 @@ fn talk_over(all: &CygnetPair, address: fn(&str) -> IpAddr) -> Result<()> {
 }
 
 #[test]
-fn the_link_between_the_nodes_is_cut_during_a_change_and_they_agree_over_the_other_one() -> Result<()> {
+fn a_change_commits_over_the_second_link_when_the_first_is_cut() -> Result<()> {
     enter::patient(|| {
         let nodes = NodeSettings::encrypted_pair().map(|node| NodeSettings { both_links: true, ..node });
         let cluster = ClusterSettings::default();

@@ -10,7 +10,7 @@ use cygnet_lab::peers::cygnet::{ClusterSettings, Cygnet, LIMIT, command_against}
 use cygnet_lab::probe::{self, Probe};
 use cygnet_lab::scenario::{CygnetPair, address_monitor, print_report};
 
-/// Applies it, and waits until both nodes run with it.
+/// Applies the settings, and waits until both nodes run them.
 fn apply(all: &CygnetPair, version: u64, settings: &ClusterSettings) -> Result<()> {
     let file = Path::new(enter::FILES).join("changed.toml");
     std::fs::write(&file, settings.text())?;
@@ -24,7 +24,7 @@ fn apply(all: &CygnetPair, version: u64, settings: &ClusterSettings) -> Result<(
     Ok(())
 }
 
-/// What the second part of an election's life would begin with.
+/// Whether an election has restarted.
 fn began_anew(all: &CygnetPair) -> Result<bool> {
     let mut events = String::new();
     for name in BALANCERS {
@@ -38,7 +38,7 @@ fn role_age_ms(node: &Cygnet) -> Result<u64> {
     shown["vips"][0]["role_age_ms"].as_u64().with_context(|| shown.to_string())
 }
 
-/// Each with one more change than the one before it.
+/// A series of settings, each with one more change than the previous one.
 fn changes() -> Vec<ClusterSettings> {
     let first = ClusterSettings { preempt: false, ..ClusterSettings::default() };
     let slower = ClusterSettings { interval_ms: 200, ..first.clone() };
@@ -50,7 +50,7 @@ fn changes() -> Vec<ClusterSettings> {
 }
 
 #[test]
-fn preemption_interval_and_peers_change_and_the_address_stays_and_no_request_fails() -> Result<()> {
+fn changing_preemption_interval_and_peers_keeps_the_address_and_fails_no_request() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
@@ -77,7 +77,7 @@ fn preemption_interval_and_peers_change_and_the_address_stays_and_no_request_fai
 }
 
 #[test]
-fn a_holder_of_lower_priority_keeps_it_until_preemption_is_switched_on() -> Result<()> {
+fn a_lower_priority_holder_keeps_the_address_until_preemption_is_enabled() -> Result<()> {
     enter::lab(|| {
         let patient = ClusterSettings { preempt: false, ..ClusterSettings::default() };
         let mut all = CygnetPair::start(&patient)?;
@@ -101,7 +101,7 @@ fn a_holder_of_lower_priority_keeps_it_until_preemption_is_switched_on() -> Resu
 }
 
 #[test]
-fn another_priority_comes_with_the_next_program_on_holder_and_backup_and_the_address_stays() -> Result<()> {
+fn an_upgrade_applies_a_new_priority_without_moving_the_address() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings::default())?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;

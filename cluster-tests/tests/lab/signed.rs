@@ -1,5 +1,5 @@
-//! Advertisements that are signed under a key (`[vip.auth]`): a pair moves its address and replaces its keys; what is forged, sent
-//! again, or made by a wrong clock is named and moves nothing; and beside keepalived 2.2, which knows nothing of it.
+//! Signed advertisements (`[vip.auth]`): a pair fails over and rotates its keys; forged, replayed and badly timed advertisements
+//! are reported and ignored; and keepalived 2.2, which cannot sign, runs alongside.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -23,7 +23,7 @@ const PERMISSIVE: &str =
     "[vip.auth]\nmode = \"permissive\"\nkeys = [{ id = 1, key = \"the first key, of 32 bytes, or so\" }]\n";
 /// Between two replays.
 const PAUSE: Duration = Duration::from_millis(10);
-/// Ten times what a standby waits for adverts (three of 50 ms, and its skew).
+/// Ten times the standby's timeout (three advertisements of 50 ms, and its skew).
 const FAR_TOO_LONG: Duration = Duration::from_millis(1_800);
 /// The steps of a rotation: the new key is everywhere before it signs, the old one goes when nothing is signed with it any more.
 const ROTATION: [&str; 3] = [
@@ -46,7 +46,7 @@ fn utc() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
-/// What was wrong by this name: how often, how it is put, how much it matters.
+/// The count, the text and the severity of the anomaly with this name.
 fn anomaly(node: &str, name: &str) -> Result<Option<(u64, String, String)>> {
     let shown = shown(node)?;
     let all = shown["wire"]["anomalies"].as_array().cloned().unwrap_or_default();
@@ -55,7 +55,7 @@ fn anomaly(node: &str, name: &str) -> Result<Option<(u64, String, String)>> {
     Ok(found.map(|one| (one["count"].as_u64().unwrap_or(0), text(one, "what"), text(one, "severity"))))
 }
 
-/// So many were discarded by this name.
+/// The number of advertisements that were discarded for this reason.
 fn discarded(node: &str, name: &str) -> Result<u64> {
     let shown = shown(node)?;
     let all = shown["discarded"].as_array().cloned().unwrap_or_default();
@@ -109,7 +109,7 @@ fn a_keyed_pair_replaces_its_keys_without_the_address_moving_and_fails_over() ->
                 ensure!(!name.as_str().unwrap_or_default().starts_with("auth"), "{node}: {count} {name}");
             }
         }
-        // The nodes say all to each other that counts, but this: lb1 and its guard are dead.
+        // Kill lb1 together with its guard, so that nothing reports the death to the other node.
         all.node("lb1")?.process.signal_all(Signal::Kill)?;
         all.node("lb2")?.wait_vip(LIMIT, "lb2 to hold it", |vip| vip.role == "active")?;
         all.node_mut("lb1")?.process.wait_end(LIMIT)?;
@@ -119,10 +119,10 @@ fn a_keyed_pair_replaces_its_keys_without_the_address_moving_and_fails_over() ->
 }
 
 #[test]
-fn the_last_word_of_a_killed_node_is_signed_and_believed() -> Result<()> {
+fn the_resignation_of_a_killed_node_is_signed_and_accepted() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
-        // It is signed anew after each advertisement of such an interval.
+        // The resignation is signed again after each advertisement at this interval.
         let cluster = ClusterSettings { interval_ms: 200, ..keyed(KEYED) };
         let [mut lb1, lb2] = two_alone(&pair, [&cluster, &cluster])?;
         lb1.kill()?;
@@ -134,7 +134,7 @@ fn the_last_word_of_a_killed_node_is_signed_and_believed() -> Result<()> {
 }
 
 #[test]
-fn what_is_not_signed_under_a_key_of_ours_is_named_and_moves_nothing() -> Result<()> {
+fn advertisements_without_a_known_key_are_reported_and_ignored() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&keyed(KEYED))?;
         let attacker = Attacker::start()?;
@@ -149,7 +149,7 @@ fn what_is_not_signed_under_a_key_of_ours_is_named_and_moves_nothing() -> Result
             ("auth-clock", Some(&first_key()?), hour, "alert"),
         ];
         for (name, key, ahead, severity) in cases {
-            // The best claim that there is, and what looks like the end of the holder.
+            // Send the best possible priority, and a forged resignation.
             for priority in [254, 0] {
                 let seal = key.map(|key| (key.clone(), Stamp::at(utc() + ahead)));
                 attacker.claims(priority, seal)?;
@@ -165,7 +165,7 @@ fn what_is_not_signed_under_a_key_of_ours_is_named_and_moves_nothing() -> Result
             has_its_role_since(node, steady)?;
             ensure!(discarded(node, "auth-missing")? == 2, "{}", shown(node)?);
         }
-        // The same claim, rightly signed, is heard: it was the signature that counted.
+        // The same claim with a valid signature is accepted, so the signature made the difference.
         attacker.claims(254, Some((first_key()?, Stamp::at(utc()))))?;
         all.node("lb1")?.wait_vip(LIMIT, "lb1 to give way", |vip| vip.reason.contains("higher priority"))?;
         Ok(())
@@ -181,7 +181,7 @@ fn replayed_advertisements_neither_keep_a_dead_node_alive_nor_end_a_living_one()
         let attacker = Attacker::start()?;
         let from = front_address("lb1");
         attacker.hears(from, 5)?;
-        // Its resignation is recorded too.
+        // The resignation is recorded too.
         lb1.stop()?;
         lb2.wait_vip(LIMIT, "lb2 to hold it", |vip| vip.role == "active")?;
         let lb1 = Cygnet::start(&NodeSettings::new("lb1", &["lb1"]))?;
@@ -195,7 +195,7 @@ fn replayed_advertisements_neither_keep_a_dead_node_alive_nor_end_a_living_one()
         until(LIMIT, "lb2 to discard it", || Ok((discarded("lb2", "auth-replay")? > 0).then_some(())))?;
         holds_for(STEADY, "lb1 to hold the address", || Ok(pair.lab.holders(VIP)? == ["lb1"]))?;
         has_its_role_since("lb2", steady)?;
-        // It dies without a word, and goes on speaking: what it said before.
+        // The holder dies silently, and its recorded advertisements are replayed.
         let replay = attacker.repeat(from, attacker.recorded(from, |priority| priority > 0), PAUSE)?;
         lb1.process.signal_all(Signal::Kill)?;
         lb2.wait_vip(LIMIT, "lb2 to hold it", |vip| vip.role == "active")?;
@@ -207,9 +207,9 @@ fn replayed_advertisements_neither_keep_a_dead_node_alive_nor_end_a_living_one()
     })
 }
 
-/// What the test above would see if nothing were checked.
+/// The control for the test above: without verification, the replay works.
 #[test]
-fn without_enforce_a_recording_keeps_a_dead_node_alive_and_that_is_told() -> Result<()> {
+fn without_enforce_a_replay_keeps_a_dead_node_alive_and_is_reported() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
         let cluster = keyed(PERMISSIVE);
@@ -230,7 +230,7 @@ fn without_enforce_a_recording_keeps_a_dead_node_alive_and_that_is_told() -> Res
 }
 
 #[test]
-fn a_pair_is_changed_over_step_by_step_without_the_address_moving() -> Result<()> {
+fn a_pair_migrates_to_signed_advertisements_without_moving_the_address() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&keyed(""))?;
         let steady = Instant::now();
@@ -249,7 +249,7 @@ fn a_pair_is_changed_over_step_by_step_without_the_address_moving() -> Result<()
         for node in ["lb1", "lb2"] {
             has_its_role_since(node, steady)?;
         }
-        // What a wrong clock does: heard and named before, refused now.
+        // A wrong clock, which was accepted and reported before, is refused now.
         let attacker = Attacker::start()?;
         let seal =
             (Key::new(1, &[0x5e, 0xc0, 0xd0].repeat(11)[..32])?, Stamp::at(utc() - Duration::from_secs(60)));
@@ -261,14 +261,14 @@ fn a_pair_is_changed_over_step_by_step_without_the_address_moving() -> Result<()
     })
 }
 
-/// keepalived as its users have it, without keys.
+/// A normal keepalived without keys.
 fn keepalived(interval: Duration) -> Result<Keepalived> {
     let settings = Settings { interval, ..Settings::new(100) };
     Keepalived::start("lb2", &settings)
 }
 
 #[test]
-fn beside_a_keepalived_without_keys_a_node_that_only_receives_is_heard_and_hears() -> Result<()> {
+fn receive_only_mode_interoperates_with_keepalived_without_keys() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
         let mut other = keepalived(Duration::from_millis(50))?;
@@ -284,15 +284,15 @@ fn beside_a_keepalived_without_keys_a_node_that_only_receives_is_heard_and_hears
 }
 
 #[test]
-fn a_keepalived_without_keys_does_not_hear_a_node_that_signs_and_that_is_told() -> Result<()> {
+fn keepalived_without_keys_discards_signed_advertisements_and_this_is_reported() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
-        // Whatever a keepalived hears makes it wait for a whole interval before it advertises again, even what it refuses
-        // (its vrrp_dispatcher_read). With an interval as long as lb1's it may be silent for ever, and the holder all the same.
+        // Every advertisement that keepalived receives, even one that it rejects, delays its own by a whole interval (its
+        // vrrp_dispatcher_read). With an interval as long as lb1's it may be silent for ever, and the holder all the same.
         let mut other = keepalived(Duration::from_millis(20))?;
         on(&pair, "lb2")?;
         let started = Cygnet::start_all(&[NodeSettings::new("lb1", &["lb1"])], &keyed(PERMISSIVE))?;
-        // Why `receive-only` comes first in a change-over.
+        // This is why a migration begins with `receive-only`.
         until(LIMIT, "keepalived to refuse the trailer", || {
             Ok(other.log().contains("too long").then_some(()))
         })?;

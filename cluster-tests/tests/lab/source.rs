@@ -20,7 +20,7 @@ use cygnet_lab::wait::{holds_for, until};
 /// How long the sessions must live on without the address. Longer than any retransmission that would end them.
 const AFTERLIFE: Duration = Duration::from_secs(5);
 
-/// The newest word on a session of any server.
+/// The latest report about a session, from any server.
 fn session(pair: &Pair, name: &str) -> Result<(String, SessionReport)> {
     for backend in &pair.backends {
         if let Some(report) = backend.sessions().into_iter().find(|report| report.session == name) {
@@ -30,8 +30,7 @@ fn session(pair: &Pair, name: &str) -> Result<(String, SessionReport)> {
     anyhow::bail!("no server knows {name}")
 }
 
-/// What the server's kernel says of its connection with `peer`: bytes that the other end has acknowledged, and bytes
-/// that wait.
+/// The acknowledged and the queued bytes of the server's connection with `peer`, from its kernel.
 fn flow(server: &str, peer: SocketAddr) -> Result<(u64, u64)> {
     let filter = format!("dport = :{} and dst {}", peer.port(), peer.ip());
     let args = [format!("--net=/run/netns/{server}"), "--".into(), "ss".into(), "-Htin".into(), filter];
@@ -42,7 +41,7 @@ fn flow(server: &str, peer: SocketAddr) -> Result<(u64, u64)> {
 }
 
 #[test]
-fn a_servers_session_from_the_configured_source_lives_through_the_loss_of_the_address() -> Result<()> {
+fn a_session_from_the_configured_source_survives_the_loss_of_the_address() -> Result<()> {
     enter::lab(|| {
         // lb2 is preferred and will take the address from lb1, which lives on.
         let mut settings = NodeSettings::pair();
@@ -96,7 +95,7 @@ fn a_source_that_is_the_virtual_address_is_refused() -> Result<()> {
             node.wait_status(LIMIT, "a quorum", |status| status.quorum.reached)?;
         }
         for node in &nodes {
-            // On lb1 it is lb2 that objects.
+            // When applied on lb1, the objection comes from lb2.
             let output = node.try_apply(&text)?;
             let said = String::from_utf8_lossy(&output.stderr).into_owned();
             ensure!(!output.status.success(), "{} took it", node.name);
@@ -116,7 +115,7 @@ fn a_source_that_is_the_virtual_address_is_refused() -> Result<()> {
     })
 }
 
-/// One way in which addresses come about on the interface towards the servers.
+/// One way of adding addresses to the interface towards the servers.
 struct Case {
     what: &'static str,
     /// Run one after the other with `ip` in lb1; the interface is `eth2`.
@@ -198,7 +197,7 @@ impl Case {
         self.steps[0].contains("::")
     }
 
-    /// What the kernel would take as source.
+    /// The source address that the kernel would choose.
     fn kernel(&self, pair: &Pair) -> Result<IpAddr> {
         let target = if self.is_v6() { SERVER_6 } else { SERVER_4 };
         let said = pair.lab.ip("lb1", &format!("route get {target}"))?;
@@ -206,7 +205,7 @@ impl Case {
         Ok(after.split_whitespace().next().unwrap_or_default().parse()?)
     }
 
-    /// Brings the addresses about, and gives what the kernel takes.
+    /// Adds the addresses, and returns the source address that the kernel chooses.
     fn set_up(&self, pair: &Pair) -> Result<IpAddr> {
         pair.lab.ip("lb1", &format!("address flush dev {FARM} scope global"))?;
         for step in self.steps {
@@ -282,7 +281,8 @@ fn farm_cluster() -> String {
     text
 }
 
-/// A third network with a server of its own, and a keepalived on it that advertises an address nobody has configured.
+/// A third network with a server of its own, and a keepalived on it that advertises an address that is not in the
+/// configuration.
 fn build_farm() -> Result<(Pair, [Backend; 2], Keepalived)> {
     let mut pair = Pair::build()?;
     let lab = &mut pair.lab;
@@ -305,7 +305,7 @@ fn build_farm() -> Result<(Pair, [Backend; 2], Keepalived)> {
 }
 
 #[test]
-fn the_kernel_takes_the_virtual_address_in_the_cases_that_count() -> Result<()> {
+fn the_kernel_would_choose_the_virtual_address_as_source() -> Result<()> {
     enter::lab(|| {
         let (pair, _servers, _other) = build_farm()?;
         for case in &CASES {
@@ -336,7 +336,7 @@ fn auto_never_takes_a_virtual_address_also_where_the_kernel_would() -> Result<()
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/man/cygnet-config.5.md");
 
 #[test]
-fn with_the_rules_of_the_manual_servers_see_the_client_itself() -> Result<()> {
+fn the_documented_transparent_rules_show_servers_the_client_address() -> Result<()> {
     let page = std::fs::read_to_string(PAGE).context(PAGE)?;
     let rules = page.split("```").find(|block| block.contains("socket transparent")).context("no rules")?;
     let rules = rules.trim_start_matches("text").to_owned();

@@ -14,19 +14,20 @@ use cygnet_lab::scenario::CygnetPair;
 
 /// How many clients are to be replicated, in `make test` and in `make bars`.
 const CLIENTS: [u32; 2] = [20_000, 100_000];
-/// Of them, those that may be forgotten: a place in the table that is full by chance, one in a hundred runs, or a thread
-/// that was put to sleep at the very place that another one wants.
+/// The number of clients that may be lost: to a bucket that overflows by chance (one run in a hundred), or to a thread
+/// that is descheduled while it locks a bucket.
 const FORGOTTEN_MAX: u64 = 3;
-/// And how soon after the last one has come.
+/// The time limit for replication after the last client.
 const REPLICATION_LIMIT: Duration = Duration::from_secs(5);
 /// Clients of the run without memory, against which the latency is compared.
 const COMPARED: [u32; 2] = [4_000, 20_000];
 /// Clients that come without a quorum: more than a node gathers for two entries of the log.
 const WAITING: [u32; 2] = [10_000, 20_000];
-/// What p99 may grow by on a small machine that also writes 100,000 facts to two disks. That no connection waits for
-/// the log is shown where the log stands still: see [`STANDSTILL_P99_US`].
+/// The allowed growth of p99 on a small machine that also writes 100,000 entries to two disks. That no connection waits
+/// for the log is shown where the log stands still: see [`STANDSTILL_P99_US`].
 const P99_SLACK_US: u64 = 50_000;
-/// While nothing can be committed for seconds, connections are made as ever: one that waited would wait for the quorum.
+/// The limit on p99 while nothing can be committed. A connection that depended on the log would wait seconds for the
+/// quorum.
 const STANDSTILL_P99_US: u64 = 100_000;
 
 fn count([short, long]: [u32; 2]) -> u32 {
@@ -102,7 +103,7 @@ fn print(what: &str, crowd: &CrowdReport, report: &Report) {
 }
 
 #[test]
-fn clients_by_the_ten_thousand_reach_the_peer_and_no_connection_waits() -> Result<()> {
+fn ten_thousands_of_sticky_entries_replicate_without_delaying_connections() -> Result<()> {
     enter::alone(|| {
         let clients = count(CLIENTS);
         let all = CygnetPair::start(&ClusterSettings::default())?;

@@ -1,5 +1,5 @@
-//! TLS sessions that begin on one node and go on at the other, by the `openssl` command's own word: with TLS 1.2 and 1.3, after
-//! the keys were changed, and after both nodes were restarted.
+//! TLS sessions that begin on one node resume on the other, according to the `openssl` command: with TLS 1.2 and 1.3, after the
+//! keys were changed, and after both nodes were restarted.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use serde_json::Value;
 
 /// The port of the service with TLS, on every address of a node: both nodes serve it at any time.
 const PORT: u16 = 8443;
-/// The protocols, in the words of `openssl s_client`.
+/// The protocols, as options of `openssl s_client`.
 const PROTOCOLS: [&str; 2] = ["-tls1_2", "-tls1_3"];
 
 fn file(name: &str) -> PathBuf {
@@ -45,8 +45,8 @@ fn cluster() -> String {
     )
 }
 
-/// One session with the service on `node`: whether it was resumed. A line goes there and back in it; with TLS 1.3 the ticket
-/// comes before.
+/// Runs one session with the service on `node`, and returns whether it was resumed. It exchanges a line, which in TLS 1.3
+/// arrives after the ticket.
 fn session(node: &str, protocol: &str, more: [&str; 2]) -> Result<bool> {
     let address = format!("{}:{PORT}", front_address(node));
     let mut command = in_node(CLIENT, "timeout");
@@ -62,7 +62,7 @@ fn session(node: &str, protocol: &str, more: [&str; 2]) -> Result<bool> {
             resumed = Some(line.starts_with("Reused"));
         }
         if line.starts_with(SERVERS[0].0) {
-            // The end of the session, in the words of s_client.
+            // The s_client command that ends the session.
             stdin.write_all(b"Q\n")?;
         }
         said.push_str(&line);
@@ -91,7 +91,7 @@ fn tickets(node: &Cygnet) -> Result<Value> {
     Ok(node.get("/v1/status")?["tickets"].clone())
 }
 
-/// Waits until every node seals with this key.
+/// Waits until every node encrypts tickets with this key.
 fn key_is(all: &CygnetPair, number: u64) -> Result<()> {
     for node in &all.nodes {
         let mut last = Value::Null;
@@ -110,7 +110,7 @@ fn rotate(all: &CygnetPair, next: u64) -> Result<()> {
 }
 
 #[test]
-fn a_session_goes_on_at_the_other_node_also_after_a_rotation_and_a_restart_of_both() -> Result<()> {
+fn a_session_resumes_on_the_other_node_after_a_rotation_and_a_restart() -> Result<()> {
     enter::patient(|| {
         make_certificate()?;
         let mut all = CygnetPair::start_with(&NodeSettings::encrypted_pair(), &ClusterSettings::default())?;

@@ -1,6 +1,6 @@
-//! A new program takes the place of the one that runs, on the node that holds the address, under long-lived connections and new ones:
-//! none is lost, none fails, the address stays, the other node notices nothing. One that does not come up changes nothing.
-//! `make test` does it twice with 200 connections, `CYGNET_RUNS=20` twenty times with 2,000.
+//! The holder is upgraded under long-lived and new connections: none is lost, none fails, the address stays, the other node
+//! notices nothing. One that does not come up changes nothing. `make test` does it twice with 200 connections, `CYGNET_RUNS=20`
+//! twenty times with 2,000.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use cygnet_lab::scenario::{CygnetPair, address_monitor, print_report};
 use cygnet_lab::{command, wait};
 use serde_json::Value;
 
-/// `cygnet upgrade` of a node; its answer.
+/// Runs `cygnet upgrade` on a node, and returns its response.
 fn upgrade(all: &CygnetPair, node: &str) -> Result<Value> {
     all.node(node)?.json(&["upgrade"])
 }
@@ -31,7 +31,7 @@ fn is_alive(pid: u32) -> bool {
     command::stat_field(pid, 0).is_some_and(|state| state != "Z")
 }
 
-/// The process that runs as this node now says so.
+/// Checks that the node reports this process ID.
 fn runs_as(node: &str, program: u32) -> Result<()> {
     let what = format!("process {program} to run as {node}");
     wait::until(LIMIT, &what, || {
@@ -43,7 +43,7 @@ fn runs_as(node: &str, program: u32) -> Result<()> {
     })
 }
 
-/// So many sessions; thousands say a line twice a second only.
+/// Settings for `sessions` sessions; with thousands, each sends only two lines a second.
 fn crowded(sessions: usize) -> probe::Settings {
     probe::Settings {
         sessions,
@@ -54,7 +54,7 @@ fn crowded(sessions: usize) -> probe::Settings {
 }
 
 #[test]
-fn a_new_program_takes_over_again_and_again_and_no_connection_is_lost_and_none_fails() -> Result<()> {
+fn repeated_upgrades_lose_and_fail_no_connection() -> Result<()> {
     enter::lab(|| {
         let long = runs() >= BARS_RUNS;
         let (upgrades, sessions) = if long { (20, 2000) } else { (2, 200) };
@@ -76,11 +76,11 @@ fn a_new_program_takes_over_again_and_again_and_no_connection_is_lost_and_none_f
             probe.settled(since, Duration::from_millis(500), LIMIT)?;
             let peer = all.node("lb2")?.json(&["vip"])?;
             let role_age = peer["vips"][0]["role_age_ms"].as_u64().context("an age")?;
-            // What is shown is a moment old.
+            // The status lags by a moment.
             let elapsed = began.elapsed().as_millis().saturating_sub(500);
             ensure!(peer["vips"][0]["role"] == "standby" && u128::from(role_age) >= elapsed, "{peer}");
         }
-        // The address has not moved, and nobody says that it has.
+        // The address has not moved, and no node reports a move.
         for node in BALANCERS {
             let told = all.node(node)?.json(&["why", "www"])?;
             let last = &told["stories"][0]["last_move"];
@@ -109,11 +109,11 @@ fn a_new_program_takes_over_again_and_again_and_no_connection_is_lost_and_none_f
         ensure!(report.failures() == 0, "{} of {}: {:?}", report.failures(), report.requests, report.failed);
         ensure!(report.sessions.iter().all(|session| session.fate == "up"), "{}", report.fates());
         ensure!(!monitor.log().contains(&VIP.to_string()), "the address stays: {}", monitor.log());
-        // With their connections the processes end, and the node is a whole member.
+        // The old processes end with their connections, and the node is a full member.
         wait::until(LIMIT, "the processes before to end", || {
             Ok(get("lb1", "/v1/status")?["before"].is_null().then_some(()))
         })?;
-        // The last thing that it does is to be gone from the status.
+        // The old process must finally disappear from the status.
         let first = all.node("lb1")?.process.pid();
         wait::until(LIMIT, "the first process to end", || Ok((!is_alive(first)).then_some(())))?;
         all.node("lb1")?.apply(&cluster.text().replace("2s", "3s"))
@@ -136,7 +136,7 @@ fn roles(all: &CygnetPair, node: &str) -> Result<(Vec<String>, u64)> {
 }
 
 #[test]
-fn addresses_that_move_together_and_those_of_carp_stay_where_they_are() -> Result<()> {
+fn an_upgrade_keeps_sync_groups_and_carp_addresses_in_place() -> Result<()> {
     enter::lab(|| {
         let cluster = ClusterSettings {
             vip_lines: "sync_group = \"all\"\n",
@@ -179,7 +179,7 @@ fn stand_in(end: &str) -> Result<PathBuf> {
 }
 
 #[test]
-fn a_new_program_that_does_not_come_up_changes_nothing() -> Result<()> {
+fn a_failed_upgrade_changes_nothing() -> Result<()> {
     enter::lab(|| {
         let cluster = ClusterSettings::default();
         let all = CygnetPair::start(&cluster)?;
@@ -195,7 +195,7 @@ fn a_new_program_that_does_not_come_up_changes_nothing() -> Result<()> {
             (stand_in("dies")?, "ended with exit status: 1"),
         ];
         if runs() >= BARS_RUNS {
-            // They cost the whole of their time.
+            // This case takes the whole timeout.
             programs.push((stand_in("hangs")?, "did not prepare itself within 20 s"));
             programs.push((stand_in("hangs-at-last")?, "did not serve within 15 s"));
         }
@@ -210,7 +210,7 @@ fn a_new_program_that_does_not_come_up_changes_nothing() -> Result<()> {
         let said = String::from_utf8_lossy(&dry.stdout).into_owned();
         ensure!(dry.status.success() && said.contains("nothing was changed"), "{dry:?}");
         ensure!(is_alive(all.node("lb1")?.process.pid()), "the process that ran runs");
-        // The log that was given away is back: something can be agreed on, from here.
+        // The log is open here again, so a change can be committed.
         all.node("lb1")?.apply(&cluster.text().replace("2s", "3s"))?;
         all.holder_is("lb1")?;
         probe.settled(since, Duration::from_millis(500), LIMIT)?;
@@ -223,11 +223,11 @@ fn a_new_program_that_does_not_come_up_changes_nothing() -> Result<()> {
 }
 
 #[test]
-fn a_process_that_has_taken_over_is_guarded_as_any_other_and_stops_as_any_other() -> Result<()> {
+fn an_upgraded_process_is_guarded_and_stops_normally() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&ClusterSettings { preempt: false, ..ClusterSettings::default() })?;
         let answer = upgrade(&all, "lb1")?;
-        // Nothing was connected: it ends at once, and leaves the address.
+        // Without connections, the process ends at once and releases the address.
         all.node_mut("lb1")?.ended()?;
         all.holder_is("lb1")?;
         all.redundant()?;

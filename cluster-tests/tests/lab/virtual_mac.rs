@@ -17,7 +17,7 @@ use cygnet_lab::{command, wait};
 
 /// RFC 9568 section 7.3, of the identifier 51.
 const MAC: &str = "00:00:5e:00:01:33";
-/// What a planned move may keep a request waiting for.
+/// The longest delay that a planned move may cause for a request.
 const SLOW: Duration = Duration::from_millis(200);
 /// A dead node's link must be gone after this time, ms.
 const GONE_WITHIN_MS: f64 = 100.0;
@@ -55,16 +55,16 @@ fn is_clean(pair: &Pair, node: &str, before: &str) -> Result<()> {
     .with_context(|| format!("{:?} {:?}", arp(node), pair.lab.ip(node, "link show")))
 }
 
-/// Every change of what the client believes of its neighbours.
-fn beliefs() -> Result<Process> {
+/// Monitors the changes of the client's neighbour table.
+fn neighbour_monitor() -> Result<Process> {
     let mut monitor = in_node(CLIENT, "ip");
     monitor.args(["monitor", "neigh"]);
     Process::start("beliefs", monitor)
 }
 
-/// The client has never believed another MAC.
-fn believed_one(beliefs: &Process) -> Result<()> {
-    let said = beliefs.log();
+/// Checks that the client has never cached another MAC.
+fn cached_only_virtual_mac(neighbour_monitor: &Process) -> Result<()> {
+    let said = neighbour_monitor.log();
     let of_it = said.lines().filter(|line| line.contains(&VIP.to_string()) && line.contains("lladdr"));
     let other: Vec<&str> = of_it.filter(|line| !line.contains(MAC)).collect();
     ensure!(other.is_empty(), "the client has learnt another MAC: {other:?}");
@@ -78,11 +78,11 @@ fn believes(pair: &Pair) -> Result<()> {
 }
 
 #[test]
-fn hosts_keep_the_virtual_mac_over_deaths_and_returns_and_nothing_is_left_on_a_dead_node() -> Result<()> {
+fn the_virtual_mac_survives_failovers_and_is_removed_from_a_dead_node() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&cluster())?;
-        // The one that does not hold it is as it was.
-        let (before, beliefs) = (arp("lb2")?, beliefs()?);
+        // The node that does not hold the address is unchanged.
+        let (before, neighbour_monitor) = (arp("lb2")?, neighbour_monitor()?);
         let (mut gaps, mut stayed) = (Vec::new(), Vec::new());
         for _ in 0..runs() {
             let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
@@ -104,7 +104,7 @@ fn hosts_keep_the_virtual_mac_over_deaths_and_returns_and_nothing_is_left_on_a_d
             believes(&all.pair)?;
             is_clean(&all.pair, "lb2", &before)?;
         }
-        believed_one(&beliefs)?;
+        cached_only_virtual_mac(&neighbour_monitor)?;
         figure("virtual MAC, killed with -9", &format!("gap {}", median_and_max(&gaps, "ms")));
         figure("virtual MAC, a dead node's link", &format!("gone after {}", median_and_max(&stayed, "ms")));
         ensure!(stayed.iter().any(|time| *time < GONE_WITHIN_MS), "{stayed:?}");
@@ -113,10 +113,10 @@ fn hosts_keep_the_virtual_mac_over_deaths_and_returns_and_nothing_is_left_on_a_d
 }
 
 #[test]
-fn planned_moves_fail_no_request_and_change_no_belief() -> Result<()> {
+fn planned_moves_fail_no_request_and_change_no_neighbour_entry() -> Result<()> {
     enter::lab(|| {
         let mut all = CygnetPair::start(&cluster())?;
-        let beliefs = beliefs()?;
+        let neighbour_monitor = neighbour_monitor()?;
         let before = arp("lb2")?;
         for _ in 0..runs() {
             let settings = probe::Settings { deadline: SLOW, ..probe::Settings::new(SERVICE) };
@@ -135,7 +135,7 @@ fn planned_moves_fail_no_request_and_change_no_belief() -> Result<()> {
             believes(&all.pair)?;
             is_clean(&all.pair, "lb2", &before)?;
         }
-        believed_one(&beliefs)?;
+        cached_only_virtual_mac(&neighbour_monitor)?;
         all.node_mut("lb2")?.stop()?;
         all.node_mut("lb1")?.stop()?;
         is_clean(&all.pair, "lb1", &before)
@@ -165,19 +165,18 @@ fn apply(all: &CygnetPair, version: u64, settings: &ClusterSettings) -> Result<(
 }
 
 #[test]
-fn it_is_switched_on_and_off_in_the_configuration_and_survives_the_loss_of_link_and_interface() -> Result<()>
-{
+fn the_virtual_mac_can_be_toggled_and_survives_the_loss_of_link_and_interface() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let before = arp("lb1")?;
         is_on(&all, FRONT)?;
         apply(&all, 2, &cluster())?;
         is_on(&all, "cyg4-")?;
-        believes_soon(&all.pair, MAC)?;
+        wait_for_cached_mac(&all.pair, MAC)?;
         // The servers see the node itself.
         let neighbours = all.pair.lab.ip("backend1", "neighbour show")?;
         ensure!(!neighbours.contains("00:00:5e"), "{neighbours}");
-        // Somebody deletes it.
+        // Another program deletes the link.
         let shown = all.pair.lab.ip("lb1", "-brief link show type macvlan")?;
         let name = shown.split('@').next().unwrap_or_default().to_owned();
         all.pair.lab.ip("lb1", &format!("link delete {name}"))?;
@@ -201,11 +200,11 @@ fn it_is_switched_on_and_off_in_the_configuration_and_survives_the_loss_of_link_
     })
 }
 
-/// After it has asked.
-fn believes_soon(pair: &Pair, mac: &str) -> Result<()> {
+/// Waits until the client has resolved the address to `mac`.
+fn wait_for_cached_mac(pair: &Pair, mac: &str) -> Result<()> {
     let ask = format!("exec 3<>/dev/tcp/{}/{}", SERVICE.ip(), SERVICE.port());
     wait::until(LIMIT, "the client to learn it", || {
-        // Whether somebody listens is of no matter.
+        // The connect only triggers ARP, so its result does not matter.
         let _ = in_node(CLIENT, "timeout").args(["1", "bash", "-c", &ask]).output()?;
         let shown = pair.lab.ip(CLIENT, &format!("neighbour show {VIP}"))?;
         Ok(shown.contains(mac).then_some(()))
@@ -213,10 +212,10 @@ fn believes_soon(pair: &Pair, mac: &str) -> Result<()> {
 }
 
 #[test]
-fn a_new_program_takes_the_link_over_and_its_guard_knows_it() -> Result<()> {
+fn an_upgrade_hands_the_macvlan_link_to_the_new_process_and_its_guard() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&cluster())?;
-        let (before, beliefs) = (arp("lb2")?, beliefs()?);
+        let (before, neighbour_monitor) = (arp("lb2")?, neighbour_monitor()?);
         let link = link_index(&all.pair, "lb1")?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         let since = probe::unix_ms();
@@ -232,12 +231,12 @@ fn a_new_program_takes_the_link_over_and_its_guard_knows_it() -> Result<()> {
         command::signal(command::Signal::Kill, &[u32::try_from(program)?])?;
         all.holder_is("lb2")?;
         is_clean(&all.pair, "lb1", &before)?;
-        believed_one(&beliefs)
+        cached_only_virtual_mac(&neighbour_monitor)
     })
 }
 
 #[test]
-fn a_name_that_is_taken_is_told_and_the_other_node_holds_the_address() -> Result<()> {
+fn a_taken_link_name_is_reported_and_the_other_node_holds_the_address() -> Result<()> {
     enter::lab(|| {
         let all = CygnetPair::start(&ClusterSettings::default())?;
         let index = all.pair.lab.ip("lb1", &format!("-o link show {FRONT}"))?;
@@ -268,7 +267,7 @@ fn one(pair: &Pair, node: &str) -> Result<()> {
     wait::until(LIMIT, &what, || Ok((pair.lab.holders(VIP)? == [node]).then_some(())))?;
     let holder = pair.lab.one_holder(VIP, STEADY, LIMIT)?;
     ensure!(holder == node, "{holder} holds it, not {node}");
-    believes_soon(pair, MAC)
+    wait_for_cached_mac(pair, MAC)
 }
 
 /// Cygnet has priority 150.
@@ -279,7 +278,7 @@ fn beside_keepalived(its_priority: u8) -> Result<()> {
         let before = arp("lb1")?;
         let mut other = Keepalived::start_with("lb2", &keepalived(its_priority))?;
         one(&pair, "lb2")?;
-        let beliefs = beliefs()?;
+        let neighbour_monitor = neighbour_monitor()?;
         let nodes = [NodeSettings::new("lb1", &["lb1"])];
         let mut started = Cygnet::start_all(&nodes, &cluster())?;
         started[0].wait_vip(LIMIT, "lb1 to take part", |vip| vip.holder.is_some())?;
@@ -296,7 +295,7 @@ fn beside_keepalived(its_priority: u8) -> Result<()> {
         started[0].stop()?;
         one(&pair, "lb2")?;
         is_clean(&pair, "lb1", &before)?;
-        believed_one(&beliefs)?;
+        cached_only_virtual_mac(&neighbour_monitor)?;
         other.stop()
     })
 }

@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(200);
 
 type Act = fn(&mut [Keepalived]) -> Result<()>;
 
-/// What the operator of keepalived does, and who must hold the address then.
+/// The operator's actions on keepalived, each with the expected holder.
 const STEPS: [(&str, Act, &str); 6] = [
     ("keepalived stops on lb1", |all| all[0].stop(), "lb2"),
     ("keepalived starts on lb1", |all| start("lb1", 150).map(|started| all[0] = started), "lb1"),
@@ -44,7 +44,7 @@ fn start(node: &str, priority: u8) -> Result<Keepalived> {
     Keepalived::start(node, &settings(priority))
 }
 
-/// What a capture on the front bridge shows: the truth.
+/// A packet capture on the front bridge, as the ground truth.
 struct Wire(Process);
 
 impl Wire {
@@ -56,7 +56,7 @@ impl Wire {
         Ok(wire)
     }
 
-    /// When `node` was first heard as holder (priority above 0) after `since`, both in ms since 1970.
+    /// When `node` first advertised as holder (priority above 0) after `since`, both in ms since 1970.
     fn first_heard(&self, node: &str, since: u64) -> Option<u64> {
         let from = format!(" IP {} >", front_address(node));
         let log = self.0.log();
@@ -66,7 +66,7 @@ impl Wire {
     }
 }
 
-/// What the kernel of a node says about each change of the virtual address, from now on: `+` and `-`.
+/// Monitors a node's kernel for additions (`+`) and removals (`-`) of the virtual address.
 struct Changes(Process);
 
 impl Changes {
@@ -74,7 +74,7 @@ impl Changes {
         let mut command = in_node(node, "ip");
         command.args(["monitor", "address"]);
         let monitor = Process::start(&format!("monitor-{node}"), command)?;
-        // It listens as soon as it tells of a change that we make.
+        // The monitor is ready once it reports a change that the test makes.
         until(LIMIT, "the monitor to listen", || {
             pair.lab.ip(node, "address add 203.0.113.1/32 dev lo")?;
             pair.lab.ip(node, "address del 203.0.113.1/32 dev lo")?;
@@ -95,7 +95,7 @@ impl Changes {
 /// When (ms since 1970) which holder was named.
 type Named = (u64, Option<IpAddr>);
 
-/// Looks at a node's view of the address many times a second, and notes when the holder that it names changes.
+/// Polls a node's view of the address, and records when the reported holder changes.
 struct Observer {
     seen: Arc<Mutex<Vec<Named>>>,
     stop: Arc<AtomicBool>,
@@ -131,11 +131,11 @@ impl Drop for Observer {
     }
 }
 
-/// All steps; gives the changes of the address on each node.
+/// Runs all steps, and returns the address changes on each node.
 fn play(pair: &Pair, observers: &[Observer]) -> Result<Vec<String>> {
     let changes = BALANCERS.map(|node| Changes::start(pair, node)).into_iter().collect::<Result<Vec<_>>>()?;
     let wire = Wire::start()?;
-    // One after the other: started together, the lesser one sometimes holds the address for a moment.
+    // Start them in sequence: if they start together, the lower priority sometimes holds the address briefly.
     let preferred = start("lb1", 150)?;
     until(LIMIT, "lb1 to hold the address", || Ok((pair.lab.holders(VIP)? == ["lb1"]).then_some(())))?;
     let mut all = vec![preferred, start("lb2", 100)?];
@@ -165,7 +165,7 @@ fn play(pair: &Pair, observers: &[Observer]) -> Result<Vec<String>> {
     Ok(changes.iter().map(Changes::seen).collect())
 }
 
-/// The new holder is named within one advertisement, and nobody is named in between who has not said anything.
+/// Checks that the new holder is reported within one advertisement, and that no silent node is reported in between.
 fn judge(observer: &Observer, node: &str, what: &str, holder: &str, since: u64, heard: u64) -> Result<()> {
     let (new, old) = (front_address(holder), front_address(if holder == "lb1" { "lb2" } else { "lb1" }));
     let named = until(LIMIT, &format!("{node} to name {holder}"), || {
@@ -190,7 +190,7 @@ fn the_right_holder_is_named_in_every_step_and_the_address_is_never_touched() ->
         let pair = Pair::build()?;
         let without = play(&pair, &[])?;
         ensure!(without.iter().all(|changes| changes.contains('+')), "no moves at all: {without:?}");
-        // Both were killed at the end; what they left would change the first move of the second run.
+        // Both were killed at the end; their leftovers would change the first move of the second run.
         BALANCERS.iter().try_for_each(|node| forget(&pair, node))?;
 
         let cluster = ClusterSettings {
@@ -207,7 +207,7 @@ fn the_right_holder_is_named_in_every_step_and_the_address_is_never_touched() ->
     })
 }
 
-/// Removes what a killed keepalived has left.
+/// Removes the leftovers of a killed keepalived.
 fn forget(pair: &Pair, node: &str) -> Result<()> {
     if pair.lab.addresses(node)?.iter().any(|held| held.address == VIP) {
         pair.lab.remove_address(node, FRONT, VIP, 32)?;

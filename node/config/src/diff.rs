@@ -21,14 +21,14 @@ use super::model::{
 use super::secrets::Mask;
 use super::server::default_server;
 
-/// One object that differs.
+/// An object that differs between two configurations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
     /// The object: `vip www`, `service web`, `service web, server s1`.
     pub object: String,
-    /// Whether it was added, removed or changed.
+    /// Whether the object was added, removed or changed.
     pub kind: ChangeKind,
-    /// Its fields: all of them when it was added or removed, else those that differ.
+    /// All fields of an added or removed object; otherwise the fields that differ.
     pub fields: Vec<FieldChange>,
 }
 
@@ -40,7 +40,7 @@ pub enum ChangeKind {
     Added,
     /// Only in the old one.
     Removed,
-    /// In both, and different.
+    /// The object is in both configurations, with different fields.
     Changed,
 }
 
@@ -49,9 +49,9 @@ pub enum ChangeKind {
 pub struct FieldChange {
     /// The key.
     pub field: String,
-    /// Its value before; absent when the object is new.
+    /// The old value; absent if the object is new.
     pub before: Option<String>,
-    /// Its value after; absent if the object was removed.
+    /// The new value; absent if the object was removed.
     pub after: Option<String>,
 }
 
@@ -245,7 +245,7 @@ fn plain(value: &Value) -> String {
 /// A field of an object that is listed in the diff.
 struct Field {
     name: String,
-    /// `None`: it is not set.
+    /// `None` if the key is not set.
     value: Option<Value>,
     mask: Option<Mask>,
 }

@@ -28,7 +28,7 @@ mod tests {
     use super::text_of;
 
     #[test]
-    fn a_file_is_the_same_however_an_editor_saved_it() {
+    fn encodings_and_line_endings_do_not_change_a_file() {
         let text = "name = \"lb1\" # für\r\n";
         let units: Vec<u16> = text.encode_utf16().collect();
         let little: Vec<u8> = units.iter().flat_map(|unit| unit.to_le_bytes()).collect();
@@ -45,7 +45,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_are_refused() {
+    fn binary_data_is_refused() {
         assert_eq!(text_of(b"f\xfcr".to_vec()), Err("it is not UTF-8 text"));
         assert_eq!(
             text_of(b"\xff\xfe\x00".to_vec()),

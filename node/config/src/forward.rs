@@ -1,4 +1,4 @@
-//! `forward = "kernel"`: what the kernel can do for a service, and why it cannot do the rest.
+//! Validates services with `forward = "kernel"`, and explains why a key is not supported there.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use super::section::Section;
 use super::validate::all_servers;
 use super::values;
 
-/// Why a service that the kernel forwards cannot have this key, and what helps.
+/// The error for a key that kernel forwarding does not support, with its remedy.
 pub(super) fn unfit(key: &str) -> Fault {
     let (what, remedy) = match key {
         "sticky" => (
@@ -47,8 +47,7 @@ pub(super) fn unfit(key: &str) -> Fault {
     Fault::new(what, remedy)
 }
 
-/// Refuses what does not go with the kernel, beside the keys that it does not have. `vips`: whether all virtual addresses could
-/// be read.
+/// Reports values that kernel forwarding cannot implement. `vips`: whether all virtual addresses could be parsed.
 pub(super) fn refuse_contradictions(
     cluster: &ClusterConfig,
     sections: &[Section<'_>],

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_with_a_typo_is_no_host_name() {
+    fn a_mistyped_address_is_not_taken_for_a_host_name() {
         for typo in ["10.0.0.1l:8080", "10.0.0.l:80", "10.0.0.1O:80", "10.0.0.l1:80", "10.0.0x1:80"] {
             let found = problems(typo);
             assert!(matches!(&found[..], [problem] if problem.line == 4), "{typo}: {found:?}");

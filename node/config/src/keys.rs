@@ -102,11 +102,11 @@ pub(crate) enum InDiff {
     First,
     /// Always; an unset key is listed as `none`.
     Always,
-    /// If it has a value, even the default.
+    /// Listed if the key has a value, even the default.
     IfPresent,
-    /// If it differs from its default.
+    /// Listed if the value differs from the default.
     IfNotDefault,
-    /// Never, because it names the object or is listed by other code.
+    /// Never listed, because the key names the object or other code lists it.
     Never,
 }
 

@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 use super::keys::{NODE, names};
 use super::problem::{Problem, position};
 
-/// Which of the two files a text is.
+/// The two kinds of configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// The node file.
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_found_by_its_path_or_by_what_is_around_it() {
+    fn a_key_is_located_by_its_path_or_its_enclosing_table() {
         assert_eq!(located("service[web].server[s1].address"), (7, 11));
         assert_eq!(located("service[web].server[s1].weight"), (5, 1));
         assert_eq!(located("service[a.b].listen"), (1, 1));
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_a_file_shows_in_its_keys() {
+    fn the_kind_of_a_file_is_detected_from_its_keys() {
         assert_eq!(file_kind("name = \"lb1\""), FileKind::Node);
         assert_eq!(file_kind("[vip.www]\npriority = 1"), FileKind::Node);
         assert_eq!(file_kind("[[vip]]\nname = \"www\""), FileKind::Cluster);

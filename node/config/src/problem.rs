@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_of_the_pen_is_recognised_and_another_word_is_not() {
+    fn a_typo_gets_a_suggestion_and_an_unrelated_word_does_not() {
         let keys = ["address", "weight", "round-robin", "idle_timeout"];
         assert_eq!(did_you_mean("adress", &keys), Some("address"));
         assert_eq!(did_you_mean("wieght", &keys), Some("weight"));

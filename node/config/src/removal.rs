@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn up_to_half_of_a_kind_may_go_and_one_always() {
+    fn removing_one_object_or_up_to_half_of_a_kind_is_allowed() {
         assert!(messages(&config(4, 4), &config(2, 4)).is_empty());
         assert!(messages(&config(1, 4), &config(1, 2)).is_empty());
         assert!(messages(&config(2, 1), &config(1, 1)).is_empty(), "the only one was meant");
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_told_in_numbers_for_each_kind() {
+    fn larger_removals_are_reported_with_counts_for_each_kind() {
         assert_eq!(messages(&config(4, 2), &config(1, 2)), ["3 of 4 services", "6 of 8 servers"]);
         assert_eq!(messages(&config(1, 3), &config(1, 1)), ["2 of 3 servers"]);
     }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_gets_a_host_name_is_still_there() {
+    fn a_server_that_gets_a_host_name_does_not_count_as_removed() {
         let (addresses, mut names) = (config(1, 4), config(1, 4));
         for (server, name) in names.services[0].servers.iter_mut().zip(["a", "b", "c", "d"]) {
             server.address = Endpoint::Named(HostName { name: name.to_owned(), port: Some(80) });
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_moves_to_another_service_is_still_there() {
+    fn a_server_that_moves_to_another_service_does_not_count_as_removed() {
         let mut after = config(1, 3);
         after.services[0].name = "other".to_owned();
         after.services[0].servers.iter_mut().for_each(|server| server.name.push('x'));

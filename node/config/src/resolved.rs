@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_one_server_or_one_at_each_address() {
+    fn a_name_yields_one_server_or_one_for_each_address() {
         let both = [plain("10.0.0.7"), plain("10.0.0.8")];
         let one = config("address = \"db1.example.org:5432\"");
         assert_eq!(shown(&one, &both), ["pg 10.0.0.7:5432 1"]);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn srv_records_say_port_weight_and_priority() {
+    fn srv_records_set_port_weight_and_priority() {
         let records = [
             place("10.0.0.7", 5001, 1, 40_000),
             place("10.0.0.8", 5002, 1, 20_000),

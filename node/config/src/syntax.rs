@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_named_where_it_is() {
+    fn a_syntax_error_is_reported_with_its_position() {
         let wrong = [
             (
                 "[[vip]]\nname = “www”",
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_of_file_is_named_once() {
+    fn a_file_of_another_format_gets_one_error() {
         let files = [
             (
                 "global\n  daemon\ndefaults\n  mode http\nfrontend www\n  bind :80\n",

@@ -18,7 +18,7 @@ pub(super) struct References {
     acls: Vec<String>,
     vips: Vec<String>,
     services: BTreeMap<String, RouteTarget>,
-    /// Services to which another one routes.
+    /// The services that are the target of a route.
     routed: Vec<String>,
 }
 

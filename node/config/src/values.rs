@@ -403,7 +403,7 @@ pub(super) fn client_rate(value: &DeValue<'_>) -> Checked<ClientRate> {
     }
 }
 
-/// As [`duration`], or `"never"`.
+/// Like [`duration`], but also accepts `"never"`.
 pub(super) fn duration_or_never(
     value: &DeValue<'_>,
     range: RangeInclusive<Duration>,

@@ -1,4 +1,4 @@
-//! How the program ends.
+//! The exit codes of the program.
 
 use std::process::ExitCode;
 
@@ -8,13 +8,13 @@ use crate::api::types::ErrorCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Done.
+    /// Success.
     Ok = 0,
-    /// Failed.
+    /// A general failure.
     Error = 1,
-    /// The command line makes no sense.
+    /// The command line is invalid.
     Usage = 2,
-    /// Something differs, or would change.
+    /// There are differences, or a dry run would change something.
     Differs = 3,
     /// The pair is degraded or down (`status --check`).
     Degraded = 4,

@@ -58,7 +58,7 @@ struct Created<'m> {
 
 /// The file that browsers import, and its password: some refuse a file without one. The authority is left out, because
 /// a browser that trusted it would believe the nodes about any site.
-fn for_browser(
+fn build_pkcs12(
     name: &str,
     given: &AccessGranted,
     key: &PKey<Private>,
@@ -82,7 +82,7 @@ pub(super) fn run(args: &AccessArgs, session: &mut Session<'_>) -> Outcome {
     let new = NewAccess { name: name.clone(), public_key, days: *days, author: session.author.to_owned() };
     let given: AccessGranted = session.client.post("/v1/access", &new)?;
     let (bytes, password) = if *browser {
-        for_browser(name, &given, &key).map_err(internal)?
+        build_pkcs12(name, &given, &key).map_err(internal)?
     } else {
         let key = key.private_key_to_pem_pkcs8().map_err(internal)?;
         ([given.certificate.as_bytes(), &key, given.authority.as_bytes()].concat(), None)

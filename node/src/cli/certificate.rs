@@ -78,7 +78,7 @@ pub(super) fn run(args: &CertificateArgs, session: &mut Session<'_>) -> Outcome 
 }
 
 /// Reads a file, up to the maximum length.
-fn read(path: &Path) -> Result<PemText, ApiError> {
+fn read_pem(path: &Path) -> Result<PemText, ApiError> {
     let file = path.display().to_string();
     let fail = |what: &str, remedy: &str| {
         ApiError::new(ErrorCode::Error, format!("cannot read {file}: {what}"), remedy)
@@ -104,10 +104,10 @@ fn read(path: &Path) -> Result<PemText, ApiError> {
 fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
     let new = PutCertificate {
         name: args.name.clone(),
-        certificate: args.certificate.as_deref().map(read).transpose()?.unwrap_or_default(),
-        password: args.password.as_deref().map(read).transpose()?,
-        key: args.key.as_deref().map(read).transpose()?,
-        chain: args.chain.as_deref().map(read).transpose()?,
+        certificate: args.certificate.as_deref().map(read_pem).transpose()?.unwrap_or_default(),
+        password: args.password.as_deref().map(read_pem).transpose()?,
+        key: args.key.as_deref().map(read_pem).transpose()?,
+        chain: args.chain.as_deref().map(read_pem).transpose()?,
         replace,
         author: session.author.to_owned(),
     };
@@ -117,8 +117,8 @@ fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
     }
     let name = &kept.name;
     let content = kept.content.as_ref().map(|content| {
-        let names = shortly(&content.names);
-        format!(" (for {names}; {})", end(content))
+        let names = summarize_names(&content.names);
+        format!(" (for {names}; {})", format_expiry(content))
     });
     let content = content.unwrap_or_default();
     let what = if kept.password { "password" } else { "certificate" };
@@ -134,8 +134,8 @@ fn put(args: &PutArgs, replace: bool, session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// The first name, and the number of further ones.
-fn shortly(names: &[String]) -> String {
+/// Summarizes names as the first one and the number of the others.
+fn summarize_names(names: &[String]) -> String {
     match names {
         [] => "no name".to_owned(),
         [one] => one.clone(),
@@ -143,7 +143,7 @@ fn shortly(names: &[String]) -> String {
     }
 }
 
-fn end(content: &CertificateContent) -> String {
+fn format_expiry(content: &CertificateContent) -> String {
     let left = u64::try_from(content.left_s).unwrap_or(0);
     if content.stage == Stage::Ended {
         "has ended".to_owned()
@@ -162,7 +162,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
         let (names, state) = match &kept.content {
             None if kept.password => ("health checks".to_owned(), Cell::from("a password")),
             None => ("-".to_owned(), Cell::coloured("cannot be opened here", Colour::Warning)),
-            Some(content) => (shortly(&content.names), state(content)),
+            Some(content) => (summarize_names(&content.names), state_cell(content)),
         };
         let services = if kept.services.is_empty() { "-".to_owned() } else { kept.services.join(", ") };
         table.row(vec![
@@ -177,11 +177,11 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn state(content: &CertificateContent) -> Cell {
+fn state_cell(content: &CertificateContent) -> Cell {
     match content.stage {
-        Stage::Good => Cell::from(end(content)),
-        Stage::Soon => Cell::coloured(end(content), Colour::Warning),
-        Stage::Urgent | Stage::Ended => Cell::coloured(end(content), Colour::Bad),
+        Stage::Good => Cell::from(format_expiry(content)),
+        Stage::Soon => Cell::coloured(format_expiry(content), Colour::Warning),
+        Stage::Urgent | Stage::Ended => Cell::coloured(format_expiry(content), Colour::Bad),
     }
 }
 

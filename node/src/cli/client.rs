@@ -22,10 +22,10 @@ use cygnet_daemon::api::REQUEST_TIME_MAX;
 use cygnet_daemon::api::types::{ApiError, ErrorCode, Reply, SCHEMA};
 
 /// Time limit for the response to a query.
-const READ_TIME_MAX: Duration = Duration::from_secs(10);
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for the response to a change: a little longer than the node's own, so that the node's error arrives
 /// first.
-const WRITE_TIME_MAX: Duration = Duration::from_secs(REQUEST_TIME_MAX.as_secs() + 5);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(REQUEST_TIME_MAX.as_secs() + 5);
 /// Maximum length of a response, bytes. A full page of anything is far smaller.
 const RESPONSE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -75,7 +75,7 @@ impl Target {
 
     /// Describes a connection that broke. With TLS 1.3, a node may still refuse the certificate after the
     /// client's handshake is complete.
-    fn broken(&self, error: &hyper::Error) -> ApiError {
+    fn connection_error(&self, error: &hyper::Error) -> ApiError {
         let remedy = match self {
             Self::Local(_) => "the node may have ended: see its log",
             Self::Remote(_) => {
@@ -108,7 +108,7 @@ impl Client {
     }
 
     pub(super) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ApiError> {
-        self.block_on(self.request(Method::GET, path, Bytes::new(), READ_TIME_MAX))
+        self.block_on(self.request(Method::GET, path, Bytes::new(), READ_TIMEOUT))
     }
 
     /// Sends a request that the node takes `extra` time for; `None` if `cancel` completes first.
@@ -120,7 +120,7 @@ impl Client {
     ) -> Result<Option<T>, ApiError> {
         self.block_on(async {
             tokio::select! {
-                response = self.request(Method::GET, path, Bytes::new(), READ_TIME_MAX + extra) => response.map(Some),
+                response = self.request(Method::GET, path, Bytes::new(), READ_TIMEOUT + extra) => response.map(Some),
                 () = cancel => Ok(None),
             }
         })
@@ -130,7 +130,7 @@ impl Client {
         let body = serde_json::to_vec(body).map_err(|error| {
             ApiError::new(ErrorCode::Error, format!("cannot write the request: {error}"), "")
         })?;
-        self.block_on(self.request(Method::POST, path, body.into(), WRITE_TIME_MAX))
+        self.block_on(self.request(Method::POST, path, body.into(), WRITE_TIMEOUT))
     }
 
     async fn request<T: DeserializeOwned>(
@@ -144,7 +144,7 @@ impl Client {
             let error = format!("{} did not answer within {} s", self.node, time.as_secs());
             ApiError::new(ErrorCode::TimedOut, error, "the node hangs or is overloaded: see its log")
         };
-        let work = within(time, exchange(&self.node, method, path, body));
+        let work = with_timeout(time, exchange(&self.node, method, path, body));
         let (status, bytes) = work.await.ok_or_else(late)??;
         if status.is_success() {
             return decode::<Reply<T>>(&bytes).map(|reply| reply.body);
@@ -153,7 +153,7 @@ impl Client {
     }
 }
 
-async fn within<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
+async fn with_timeout<T>(time: Duration, work: impl Future<Output = T>) -> Option<T> {
     tokio::time::timeout(time, work).await.ok()
 }
 
@@ -171,7 +171,7 @@ async fn exchange(
     body: Bytes,
 ) -> Result<(hyper::StatusCode, Bytes), ApiError> {
     let stream = node.connect().await?;
-    let broken = |error: hyper::Error| node.broken(&error);
+    let broken = |error: hyper::Error| node.connection_error(&error);
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let request = Request::builder()
@@ -203,14 +203,14 @@ pub(super) fn with_query(path: &str, query: &[(&str, Option<String>)]) -> String
     for (key, value) in query {
         if let Some(value) = value {
             whole.push(if whole.contains('?') { '&' } else { '?' });
-            whole.push_str(&format!("{key}={}", encoded(value)));
+            whole.push_str(&format!("{key}={}", percent_encode(value)));
         }
     }
     whole
 }
 
 /// Percent-encodes all but the unreserved characters (RFC 3986 section 2.3).
-fn encoded(value: &str) -> String {
+fn percent_encode(value: &str) -> String {
     value.bytes().fold(String::new(), |mut text, byte| {
         if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             text.push(byte.into());

@@ -28,7 +28,7 @@ enum Verb {
         #[arg(long, value_name = "SERVICE")]
         service: Option<String>,
         /// Maximum number of clients, 1 to 1000 [default: 100; all in a table that goes to a pipe or a file]
-        #[arg(long, value_name = "N", value_parser = limit)]
+        #[arg(long, value_name = "N", value_parser = parse_limit)]
         limit: Option<usize>,
         /// Continue after this cursor, which the previous page printed
         #[arg(long, value_name = "CURSOR")]
@@ -36,7 +36,7 @@ enum Verb {
     },
 }
 
-fn limit(text: &str) -> Result<usize, String> {
+fn parse_limit(text: &str) -> Result<usize, String> {
     text.parse()
         .ok()
         .filter(|n| (1..=CLIENTS_PAGE_MAX).contains(n))

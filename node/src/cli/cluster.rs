@@ -16,7 +16,7 @@ use super::Session;
 use super::config::AS_ROOT;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, ColumnSpec, Table, or_dash};
-use super::token::{TTL_DEFAULT, how_to_join};
+use super::token::{TTL_DEFAULT, join_command};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::cluster::types::RecoveryOutlook;
 use cygnet_daemon::cluster::types::{MemberAction, MemberChange, MemberChanged, MemberView, Members};
@@ -43,7 +43,7 @@ enum Verb {
     #[command(after_help = "Example: cygnet cluster join 10.0.0.1:7300 --token cyg1-...")]
     Join {
         /// A member with traffic, by the address that its node file names
-        #[arg(value_parser = with_port)]
+        #[arg(value_parser = parse_socket_address)]
         address: SocketAddr,
         /// From `cygnet cluster init` or `cygnet token create`
         #[arg(long)]
@@ -101,7 +101,7 @@ pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Verb::Init { file, ttl } => create(&file.config, *ttl, session),
         Verb::Join { address, token, file } => join_cluster(*address, token, &file.config, session),
-        Verb::Members => members(session),
+        Verb::Members => list_members(session),
         Verb::Remove { name, yes, force } => remove(name, *yes, *force, session),
         Verb::Promote { name } => change(MemberAction::Promote, name, false, session),
         Verb::Transfer { name } => change(MemberAction::Transfer, name, false, session),
@@ -111,15 +111,15 @@ pub(super) fn run(args: &ClusterArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 /// Parses an address with its port. The error says what is missing.
-fn with_port(text: &str) -> Result<SocketAddr, String> {
+fn parse_socket_address(text: &str) -> Result<SocketAddr, String> {
     text.parse().map_err(|_| match text.trim_matches(['[', ']']).parse::<std::net::IpAddr>() {
         Ok(address) => format!("the port is missing: {}", SocketAddr::new(address, 7300)),
         Err(_) => "write address and port, such as 10.0.0.1:7300".to_owned(),
     })
 }
 
-/// Reads this node's data for joining from its file.
-fn newcomer(file: &Path) -> Result<(NodeConfig, Newcomer), ApiError> {
+/// Reads the node file, and derives the data with which this node joins.
+fn read_newcomer(file: &Path) -> Result<(NodeConfig, Newcomer), ApiError> {
     let text = super::config::read(file)?;
     let config = parse_node(&text.text, &text.file).map_err(ApiError::invalid)?;
     let own = config.members.iter().find(|member| member.name == config.name).filter(|_| !config.insecure);
@@ -138,7 +138,7 @@ fn newcomer(file: &Path) -> Result<(NodeConfig, Newcomer), ApiError> {
     Ok((config, new))
 }
 
-/// Whether this machine has none of the addresses at which the other nodes are to reach it.
+/// Returns a warning if this machine has none of the cluster addresses in its node file.
 pub(super) fn without_address(config: &NodeConfig) -> Option<String> {
     let own = config.members.iter().find(|member| member.name == config.name)?;
     let is_absent = |at: &SocketAddr| {
@@ -150,7 +150,7 @@ pub(super) fn without_address(config: &NodeConfig) -> Option<String> {
     all.all(is_absent).then(|| format!("this machine does not have the address {}", own.address.ip()))
 }
 
-fn failed(error: JoinError) -> ApiError {
+fn to_api_error(error: JoinError) -> ApiError {
     let code = match &error {
         JoinError::Refused(_) | JoinError::Member { .. } | JoinError::Log(_) => ErrorCode::Refused,
         JoinError::Unreachable { .. } => ErrorCode::Unreachable,
@@ -171,14 +171,14 @@ struct Created {
 }
 
 fn create(file: &Path, ttl: Duration, session: &mut Session<'_>) -> Outcome {
-    let (config, new) = newcomer(file)?;
+    let (config, new) = read_newcomer(file)?;
     if new.witness {
         let error = "a witness cannot be the first node of a cluster";
         return Err(ApiError::new(ErrorCode::Refused, error, "begin with a node that carries traffic").into());
     }
-    let token = init(&config.state_dir, &new, ttl, session.author).map_err(failed)?.to_string();
+    let token = init(&config.state_dir, &new, ttl, session.author).map_err(to_api_error)?.to_string();
     let created =
-        Created { join: how_to_join(&new.address, &token), cluster: new.cluster, node: new.name, token };
+        Created { join: join_command(&new.address, &token), cluster: new.cluster, node: new.name, token };
     if session.screen.is_json() {
         session.screen.json(&created)?;
     } else {
@@ -205,13 +205,13 @@ struct Joined {
 fn join_cluster(address: SocketAddr, token: &str, file: &Path, session: &mut Session<'_>) -> Outcome {
     let token = JoinToken::parse(token)
         .map_err(|error| ApiError::new(ErrorCode::Usage, error.to_string(), "cygnet token create"))?;
-    let (config, new) = newcomer(file)?;
+    let (config, new) = read_newcomer(file)?;
     if let Some(what) = without_address(&config) {
         let remedy = format!("correct `address` in [cluster] of {}: it is this node's own", file.display());
         return Err(ApiError::new(ErrorCode::Refused, what, remedy).into());
     }
     let work = join(&config.state_dir, &new, address, &token);
-    let identity = session.client.block_on(work).map_err(failed)?;
+    let identity = session.client.block_on(work).map_err(to_api_error)?;
     let joined = Joined { cluster: identity.cluster, node: identity.name, id: identity.id };
     if session.screen.is_json() {
         session.screen.json(&joined)?;
@@ -222,14 +222,14 @@ fn join_cluster(address: SocketAddr, token: &str, file: &Path, session: &mut Ses
     Ok(Exit::Ok)
 }
 
-fn members(session: &mut Session<'_>) -> Outcome {
+fn list_members(session: &mut Session<'_>) -> Outcome {
     let response: Members = session.client.get("/v1/cluster/members")?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
     let columns: [ColumnSpec<'_, MemberView>; 6] = [
         ("NODE", &|member| Cell::from(&member.name)),
-        ("STANDING", &|member| Cell::from(standing(member))),
+        ("STANDING", &|member| Cell::from(format_membership(member))),
         ("CONNECTED", &|member| match (member.here, member.connected) {
             (true, _) => Cell::from("here"),
             (_, true) => Cell::from("yes"),
@@ -237,21 +237,21 @@ fn members(session: &mut Session<'_>) -> Outcome {
         }),
         (">BEHIND", &|member| Cell::from(or_dash(member.behind))),
         (">ID", &|member| Cell::from(member.id)),
-        ("ADDRESS", &|member| Cell::from(addresses(member))),
+        ("ADDRESS", &|member| Cell::from(format_addresses(member))),
     ];
     session.screen.table(&Table::of(&response.members, &columns))?;
     Ok(Exit::Ok)
 }
 
 /// All addresses, and the one in use if the first does not work.
-fn addresses(member: &MemberView) -> String {
+fn format_addresses(member: &MemberView) -> String {
     let more: String = member.more.iter().map(|address| format!(", {address}")).collect();
     let in_use = member.via.filter(|via| *via != member.address);
     let in_use = in_use.map_or_else(String::new, |via| format!(" (reached at {via})"));
     format!("{}{more}{in_use}", member.address)
 }
 
-fn standing(member: &MemberView) -> String {
+fn format_membership(member: &MemberView) -> String {
     let vote = match (member.leader, member.voter) {
         (true, _) => "leader",
         (_, true) => "voter",
@@ -297,7 +297,7 @@ fn recover(given: Option<&str>, session: &mut Session<'_>) -> Outcome {
     change(MemberAction::Recover, &outlook.cluster, false, session)
 }
 
-/// Describes the effects of a recovery, and what it loses.
+/// Describes the effects of a recovery, including its losses.
 fn describe_recovery(outlook: &RecoveryOutlook) -> Vec<String> {
     let RecoveryOutlook { voters, missing, last, uncommitted, version, known_lost, .. } = outlook;
     let mut lines = vec![
@@ -333,10 +333,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_may_not_write_the_nodes_files_is_reported_to_be_root() {
+    fn a_permission_error_suggests_running_as_root() {
         let describe_recovery = |error: ErrorKind| {
             let file = PathBuf::from("/var/lib/cygnet/identity.json");
-            failed(CredentialsError::File { file, error: error.into() }.into()).remedy
+            to_api_error(CredentialsError::File { file, error: error.into() }.into()).remedy
         };
         assert_eq!(
             (
@@ -376,15 +376,15 @@ mod tests {
             connected: true,
             behind: None,
         };
-        assert_eq!(addresses(&member), "10.0.0.2:7300");
+        assert_eq!(format_addresses(&member), "10.0.0.2:7300");
         member.more = vec![at("192.0.2.2:7300")];
-        assert_eq!(addresses(&member), "10.0.0.2:7300, 192.0.2.2:7300");
+        assert_eq!(format_addresses(&member), "10.0.0.2:7300, 192.0.2.2:7300");
         member.via = Some(at("192.0.2.2:7300"));
-        assert_eq!(addresses(&member), "10.0.0.2:7300, 192.0.2.2:7300 (reached at 192.0.2.2:7300)");
+        assert_eq!(format_addresses(&member), "10.0.0.2:7300, 192.0.2.2:7300 (reached at 192.0.2.2:7300)");
     }
 
     #[test]
-    fn a_recovery_says_in_numbers_what_it_loses() {
+    fn a_recovery_reports_its_losses_with_counts() {
         let mut outlook = RecoveryOutlook {
             cluster: "demo".into(),
             quorum: false,

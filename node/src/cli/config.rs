@@ -111,7 +111,7 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
         Verb::Rollback(args) => change::rollback(args, session),
         Verb::Confirm { version } => change::confirm(*version, session),
         Verb::Show { version, agreed } => show(*version, *agreed, session),
-        Verb::History => history(session),
+        Verb::History => show_history(session),
         Verb::FromPen { files, arguments, .. } => from_pen::run(files, arguments, session),
     }
 }
@@ -141,7 +141,7 @@ pub(super) fn read(path: &Path) -> Result<ConfigText, ApiError> {
 }
 
 /// Notes about settings that are valid but probably mistakes.
-fn notes(cluster: &ClusterConfig) -> Vec<String> {
+fn lint_notes(cluster: &ClusterConfig) -> Vec<String> {
     let note = |doubt: Problem| format!("{}: {}; {}", doubt.key, doubt.what, doubt.remedy);
     warnings(cluster).into_iter().map(note).collect()
 }
@@ -176,7 +176,10 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
             FileKind::Node => cygnet_config::parse_node(&read.text, &read.file).map(|node| {
                 let summary = format!("node {} of cluster {}", node.name, node.cluster);
                 let address = without_address(&node).map(|what| format!("{what}, which is the node's own"));
-                let notes = missing_interfaces(&node).into_iter().chain(address).chain(bad_countries(&node));
+                let notes = missing_interfaces(&node)
+                    .into_iter()
+                    .chain(address)
+                    .chain(country_database_problem(&node));
                 let (notes, could_forward) = (notes.collect(), Vec::new());
                 files.push(CheckedFile { file: read.file.clone(), summary, notes, could_forward });
                 nodes.push((read, node));
@@ -186,7 +189,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
                 let (vips, services) = (cluster.vips.len(), cluster.services.len());
                 let summary = format!("cluster file, virtual addresses: {vips}, services: {services}");
                 let empty = (vips + services == 0).then(|| "it configures nothing".to_owned());
-                let notes = empty.into_iter().chain(notes(&cluster)).collect();
+                let notes = empty.into_iter().chain(lint_notes(&cluster)).collect();
                 let could_forward =
                     cygnet_config::could_forward(&cluster).into_iter().map(str::to_owned).collect();
                 files.push(CheckedFile { file: read.file.clone(), summary, notes, could_forward });
@@ -233,7 +236,7 @@ fn check(paths: &[PathBuf], session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Parses a cluster file. One with only comments and white space is valid for a node, but is rather a truncated file.
+/// Parses a cluster file. A file with only comments and white space is valid, but has probably been truncated.
 fn parse_cluster(ConfigText { text, file }: &ConfigText) -> Result<ClusterConfig, Vec<Problem>> {
     if text.lines().map(str::trim).all(|line| line.is_empty() || line.starts_with('#')) {
         return Err(vec![Problem::new(
@@ -255,8 +258,9 @@ fn missing_interfaces(node: &NodeConfig) -> Vec<String> {
     missing.into_iter().map(|name| format!("this machine has no interface {name}; see `ip link`")).collect()
 }
 
-/// Why this machine cannot use the country database that a node's file names. No error, as above.
-fn bad_countries(node: &NodeConfig) -> Option<String> {
+/// Why this machine cannot use the country database that a node's file names. This is not an error, because the file
+/// may be for another node.
+fn country_database_problem(node: &NodeConfig) -> Option<String> {
     let error = Countries::open(node.countries.as_deref()?, None).err()?;
     Some(format!("{}; {}", error.what(), error.remedy()))
 }
@@ -278,7 +282,7 @@ fn check_against_node(
 fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> Outcome {
     let version = from.to_str().and_then(|name| name.trim_start_matches('v').parse::<u64>().ok());
     let difference = match version.filter(|_| to.is_some() || !from.exists()) {
-        Some(version) => between(version, to, session)?,
+        Some(version) => diff_versions(version, to, session)?,
         None if to.is_some() => {
             let error = format!("{} is not the number of a version", from.display());
             return Err(ApiError::new(ErrorCode::Usage, error, "see `cygnet config history`").into());
@@ -294,7 +298,7 @@ fn diff(from: &Path, to: Option<u64>, session: &mut Session<'_>) -> Outcome {
 }
 
 /// The changes from one version to another, or to the running one.
-fn between(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Result<ConfigDiff, ApiError> {
+fn diff_versions(from: u64, to: Option<u64>, session: &mut Session<'_>) -> Result<ConfigDiff, ApiError> {
     let text = |version: Option<u64>| -> Result<ConfigVersion, ApiError> {
         let version = version.map(|version| version.to_string());
         session.client.get(&with_query("/v1/config", &[("version", version)]))
@@ -355,7 +359,7 @@ fn show(version: Option<u64>, agreed: bool, session: &mut Session<'_>) -> Outcom
     Ok(Exit::Ok)
 }
 
-fn history(session: &mut Session<'_>) -> Outcome {
+fn show_history(session: &mut Session<'_>) -> Outcome {
     let history: ConfigHistory = session.client.get("/v1/config/history")?;
     if session.screen.write_if_json(&history)? {
         return Ok(Exit::Ok);
@@ -370,13 +374,13 @@ fn history(session: &mut Session<'_>) -> Outcome {
     session.screen.table(&Table::of(&history.versions, &columns))?;
     if let Some(waiting) = &history.confirmation {
         session.screen.line("")?;
-        session.screen.line(&on_trial(waiting))?;
+        session.screen.line(&describe_pending_confirmation(waiting))?;
     }
     Ok(Exit::Ok)
 }
 
-/// Describes what happens to a version that waits for its confirmation.
-fn on_trial(waiting: &Confirmation) -> String {
+/// Describes the pending rollback of an unconfirmed version.
+fn describe_pending_confirmation(waiting: &Confirmation) -> String {
     let Confirmation { version, back_to, left_ms } = waiting;
     format!(
         "v{version} is on trial: v{back_to} comes back in {} unless it is confirmed; cygnet config confirm",

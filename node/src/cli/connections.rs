@@ -19,7 +19,7 @@ use cygnet_daemon::status::age;
 /// Default number of rows on a terminal: one screen.
 const DEFAULT_LIMIT: usize = 20;
 /// The time over which rates are measured.
-const OVER: Duration = Duration::from_secs(1);
+const RATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// `cygnet connections`.
 #[derive(Debug, Args)]
@@ -39,7 +39,7 @@ enum Verb {
         #[command(flatten)]
         view: ViewArgs,
         /// How many rows at most, 1 to 50000 [default: 20 on a terminal, otherwise 50000]
-        #[arg(long, value_name = "N", value_parser = limit)]
+        #[arg(long, value_name = "N", value_parser = parse_limit)]
         limit: Option<usize>,
     },
     /// End connections on all nodes: one, or all of a client, a server or a service
@@ -97,7 +97,7 @@ fn name(value: &impl ValueEnum) -> Option<String> {
     value.to_possible_value().map(|value| value.get_name().to_owned())
 }
 
-fn limit(text: &str) -> Result<usize, String> {
+fn parse_limit(text: &str) -> Result<usize, String> {
     let limit = text.parse().ok().filter(|n| (1..=ROWS_MAX).contains(n));
     limit.ok_or_else(|| format!("write 1 to {ROWS_MAX}"))
 }
@@ -143,13 +143,13 @@ pub(super) fn fetch<T>(
     ];
     let own = with_query("/v1/connections", &query);
     match get(&with_query(&own, &[("cluster", Some("true".to_owned()))])) {
-        Err(error) if knows_no_cluster(&error) => Ok(get(&own)?),
+        Err(error) if rejects_cluster_field(&error) => Ok(get(&own)?),
         response => Ok(response?),
     }
 }
 
 /// Whether the node runs an older version than this command, and refuses the field `cluster`.
-fn knows_no_cluster(error: &ApiError) -> bool {
+fn rejects_cluster_field(error: &ApiError) -> bool {
     error.code == ErrorCode::Usage && error.error.contains("`cluster`")
 }
 
@@ -161,10 +161,10 @@ pub(super) fn silent(response: &Connections, screen: &mut Screen<'_>) -> io::Res
 /// The message for an empty list.
 pub(super) fn empty_message(response: &Connections) -> String {
     let nodes = if response.nodes.is_empty() { response.node.clone() } else { response.nodes.join(" or ") };
-    none_through(&nodes, &response.silent)
+    describe_no_connections(&nodes, &response.silent)
 }
 
-fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
+fn describe_no_connections(nodes: &str, silent: &[SilentNode]) -> String {
     match silent.iter().all(|silent| matches!(silent.gap, Gap::Node | Gap::Disconnected)) {
         true => format!("no such connection goes through {nodes}"),
         false => format!("no such connection was found on {nodes}"),
@@ -173,7 +173,8 @@ fn none_through(nodes: &str, silent: &[SilentNode]) -> String {
 
 fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Outcome {
     let limit = limit.unwrap_or(if session.screen.shortens() { DEFAULT_LIMIT } else { ROWS_MAX });
-    let response: Connections = fetch(view, By::Connection, limit, OVER, |path| session.client.get(path))?;
+    let response: Connections =
+        fetch(view, By::Connection, limit, RATE_WINDOW, |path| session.client.get(path))?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);
     }
@@ -205,7 +206,7 @@ fn list(view: &ViewArgs, limit: Option<usize>, session: &mut Session<'_>) -> Out
 pub(super) fn table(response: &Connections) -> Table {
     let has = |name: &dyn Fn(&Row) -> bool| response.rows.iter().any(name);
     let is_single = response.rows.iter().all(|row| row.client.is_some() && row.service.is_some());
-    // The numbers of two nodes may be the same, and `close` must not end the wrong connection.
+    // Two nodes may use the same connection ID, and `close` must not end the wrong connection.
     let id = |row: &Row| match (&row.node, &row.id) {
         (Some(node), Some(id)) if *node != response.node => format!("{node}/{id}"),
         (_, id) => or_dash(id.as_ref()),
@@ -214,7 +215,7 @@ pub(super) fn table(response: &Connections) -> Table {
     let counted = |row: &Row, count: u64, shown: String| {
         Cell::from(if row.kernel && count == 0 { "-".to_owned() } else { shown })
     };
-    let bytes = |row: &Row, count: u64| counted(row, count, size(count));
+    let bytes = |row: &Row, count: u64| counted(row, count, format_size(count));
     let columns: [(bool, ColumnSpec<'_, Row>); 12] = [
         (has(&|row| row.node.is_some()), ("NODE", &|row| Cell::from(or_dash(row.node.as_ref())))),
         (has(&|row| row.id.is_some()), ("ID", &|row| Cell::from(id(row)))),
@@ -234,8 +235,8 @@ pub(super) fn table(response: &Connections) -> Table {
     Table::of(&response.rows, &shown)
 }
 
-/// `812`, `3.4k`, `17M`: bytes.
-fn size(bytes: u64) -> String {
+/// Formats a number of bytes as `812`, `3.4k` or `17M`.
+fn format_size(bytes: u64) -> String {
     let (mut value, mut unit) = (bytes as f64, "");
     for next in ["k", "M", "G", "T", "P"] {
         // A value that would be rounded to 1000 gets the next unit.
@@ -249,7 +250,7 @@ fn size(bytes: u64) -> String {
 
 fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Session<'_>) -> Outcome {
     let first: ConnectionsEnded = match session.client.post("/v1/connections", &request) {
-        Err(error) if knows_no_cluster(&error) => {
+        Err(error) if rejects_cluster_field(&error) => {
             request.cluster = false;
             session.client.post("/v1/connections", &request)?
         }
@@ -261,10 +262,15 @@ fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Se
         if nodes.is_empty() { first.node.clone() } else { nodes.join(word) }
     };
     if first.ended == 0 {
-        return report(&first, &none_through(&nodes(&|_| true, " or "), &first.silent), Exit::Ok, session);
+        return print_close_result(
+            &first,
+            &describe_no_connections(&nodes(&|_| true, " or "), &first.silent),
+            Exit::Ok,
+            session,
+        );
     }
     if dry_run {
-        return report(
+        return print_close_result(
             &first,
             &format!("{} would be ended (dry run)", plural(first.ended)),
             Exit::Differs,
@@ -275,12 +281,17 @@ fn close(mut request: EndConnections, yes: bool, dry_run: bool, session: &mut Se
     session.confirm(yes || request.id.is_some(), &question)?;
     let done: ConnectionsEnded =
         session.client.post("/v1/connections", &EndConnections { dry_run: false, ..request })?;
-    report(&done, &format!("{} ended", plural(done.ended)), Exit::Ok, session)
+    print_close_result(&done, &format!("{} ended", plural(done.ended)), Exit::Ok, session)
 }
 
 /// Prints the result of `close`. It is an error if connections may be left, unless their node is down or cut off and
 /// another one was reached: closing must keep working during a failover.
-fn report(result: &ConnectionsEnded, line: &str, exit: Exit, session: &mut Session<'_>) -> Outcome {
+fn print_close_result(
+    result: &ConnectionsEnded,
+    line: &str,
+    exit: Exit,
+    session: &mut Session<'_>,
+) -> Outcome {
     let reached_none = result.nodes.is_empty() && !result.silent.is_empty();
     if !session.screen.write_if_json(result)? {
         if !reached_none {
@@ -300,12 +311,12 @@ fn report(result: &ConnectionsEnded, line: &str, exit: Exit, session: &mut Sessi
 
 #[cfg(test)]
 mod tests {
-    use super::size;
+    use super::format_size;
 
     #[test]
     fn sizes_have_two_or_three_digits() {
         let sizes = [0, 812, 999, 1000, 3449, 9949, 9950, 99_500, 999_499, 999_500, u64::MAX];
         let expected = ["0", "812", "999", "1.0k", "3.4k", "9.9k", "10k", "100k", "999k", "1.0M", "18447P"];
-        assert_eq!(sizes.map(size), expected);
+        assert_eq!(sizes.map(format_size), expected);
     }
 }

@@ -16,7 +16,7 @@ use cygnet_daemon::status::{Reason, Status, Verdict};
 
 /// The interval at which `--wait` polls.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long `--wait` tolerates a node that does not respond. Its API changes hands during an upgrade.
+/// How long `--wait` tolerates a node that does not respond. The API moves to the new process during an upgrade.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
 
 /// A response in JSON, with the counts of all nodes beside its own fields.
@@ -38,8 +38,8 @@ pub(super) fn get(query: &CountsQuery, session: &Session<'_>) -> Result<Option<C
     }
 }
 
-/// One line for each part of the cluster that the counts lack.
-fn gaps(counts: Option<&Counts>) -> Vec<String> {
+/// One line for each node or old process that could not be counted.
+fn describe_gaps(counts: Option<&Counts>) -> Vec<String> {
     match counts {
         Some(counts) => counts.silent.iter().map(SilentNode::describe).collect(),
         None => vec!["only this node's connections are counted: it runs an older version".to_owned()],
@@ -47,10 +47,10 @@ fn gaps(counts: Option<&Counts>) -> Vec<String> {
 }
 
 pub(super) fn print_gaps(counts: Option<&Counts>, screen: &mut Screen<'_>) -> io::Result<()> {
-    gaps(counts).iter().try_for_each(|line| screen.advice("", 2, line, ""))
+    describe_gaps(counts).iter().try_for_each(|line| screen.print_advice("", 2, line, ""))
 }
 
-/// Prepares a status for people: its services get the connections of all nodes, and a note names what is not counted.
+/// Adds the connections of all nodes to the services of a status, and a note about those that could not be counted.
 pub(super) fn complete(status: &mut Status, session: &Session<'_>) -> Result<(), ApiError> {
     if status.facts.services.is_empty() {
         return Ok(());
@@ -63,7 +63,7 @@ pub(super) fn complete(status: &mut Status, session: &Session<'_>) -> Result<(),
         }
     }
     let note = |what| Reason { verdict: Verdict::Ok, what, remedy: String::new() };
-    status.reasons.extend(gaps(counts.as_ref()).into_iter().map(note));
+    status.reasons.extend(describe_gaps(counts.as_ref()).into_iter().map(note));
     Ok(())
 }
 
@@ -110,7 +110,7 @@ impl Drain<'_> {
 }
 
 /// Why the servers are not idle yet; empty if they are.
-fn obstacles(counts: &Counts) -> Vec<String> {
+fn reasons_not_idle(counts: &Counts) -> Vec<String> {
     let open = (counts.total() > 0).then(|| format!("{} still open", counts.describe()));
     let serving = counts.servers.iter().find(|count| !count.drained);
     let serving = serving.map(|count| format!("it is not drained on {}", count.node));
@@ -143,7 +143,7 @@ fn wait_until_idle(
             Err(error) => return Err(error),
         };
         responded = Instant::now();
-        let obstacles = obstacles(&counts);
+        let obstacles = reasons_not_idle(&counts);
         // Twice in a row: while an address moves, neither node may count its kernel connections.
         if obstacles.is_empty() && was_idle {
             return Ok(counts);

@@ -29,12 +29,12 @@ enum Verb {
                             stopped without breaking one. With -o json, all of them are listed, up to 50000. `drain_deadline` of a [[vip]] bounds the time.")]
     Status {
         /// Maximum number of listed connections [default: 20 on a terminal, otherwise 50000]
-        #[arg(long, value_name = "N", value_parser = limit)]
+        #[arg(long, value_name = "N", value_parser = parse_limit)]
         limit: Option<usize>,
     },
 }
 
-fn limit(text: &str) -> Result<usize, String> {
+fn parse_limit(text: &str) -> Result<usize, String> {
     let limit = text.parse().ok().filter(|n| *n <= DRAIN_LISTED_MAX);
     limit.ok_or_else(|| format!("write 0 to {DRAIN_LISTED_MAX}"))
 }
@@ -44,8 +44,8 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     let all = if session.screen.shortens() { DEFAULT_LISTED } else { DRAIN_LISTED_MAX };
     let query = [("limit", Some(limit.unwrap_or(all).to_string()))];
     let response: Drains = session.client.get(&with_query("/v1/drain", &query))?;
-    let nobody_left = response.drains.iter().all(|drain| drain.left.left == 0);
-    let exit = if nobody_left && response.active.is_empty() { Exit::Ok } else { Exit::Differs };
+    let none_left = response.drains.iter().all(|drain| drain.left.left == 0);
+    let exit = if none_left && response.active.is_empty() { Exit::Ok } else { Exit::Differs };
     if session.screen.write_if_json(&response)? {
         return Ok(exit);
     }
@@ -74,7 +74,7 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
         return Ok(exit);
     }
     writeln!(session.screen.out)?;
-    session.screen.table(&connections(&response.drains))?;
+    session.screen.table(&connection_table(&response.drains))?;
     let (listed, left) = response
         .drains
         .iter()
@@ -85,7 +85,7 @@ pub(super) fn run(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     Ok(exit)
 }
 
-/// The deadline and its effect, as the end of a line.
+/// Describes the deadline and its action, as the end of a line.
 pub(super) fn deadline(left: &LeftView) -> String {
     match (left.deadline_ms, left.at_deadline) {
         (None, _) => String::new(),
@@ -96,7 +96,7 @@ pub(super) fn deadline(left: &LeftView) -> String {
     }
 }
 
-fn connections(drains: &[Drain]) -> Table {
+fn connection_table(drains: &[Drain]) -> Table {
     let all = drains.iter().flat_map(|drain| drain.connections.iter().map(move |one| (&drain.vip, one)));
     let columns: [ColumnSpec<'_, (&String, &LeftConnection)>; 6] = [
         ("VIP", &|(vip, _)| Cell::from(vip)),

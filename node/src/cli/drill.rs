@@ -81,12 +81,12 @@ fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<
         session.screen.line(&format!("- {reason}"))?;
     }
     session.screen.line("")?;
-    session.screen.table(&moves(report))?;
+    session.screen.table(&move_table(report))?;
     if report.seen.is_empty() {
         return Ok(());
     }
     session.screen.line("")?;
-    session.screen.table(&probes(&report.seen))?;
+    session.screen.table(&probe_table(&report.seen))?;
     let outside = |seen: &ProbeResult| seen.vantage == Vantage::Outside && seen.failed < seen.attempts;
     if !report.seen.iter().any(outside) {
         let what = "No node without a part in the moves reached the service: how a client sees them was not measured.";
@@ -95,18 +95,18 @@ fn print_result(report: &Drilled, session: &mut Session<'_>) -> std::io::Result<
     Ok(())
 }
 
-fn moves(report: &Drilled) -> Table {
+fn move_table(report: &Drilled) -> Table {
     let columns: [ColumnSpec<'_, DrillMove>; 5] = [
         ("VIP", &|one| Cell::from(&one.vip)),
         ("FROM", &|one| Cell::from(&one.from)),
         ("TO", &|one| Cell::from(&one.to)),
         (">TOOK", &|one| Cell::from(or_dash(one.took_ms.map(age)))),
-        ("CONNECTIONS", &|one| Cell::from(or_dash(report.verdict.map(|_| connections(one))))),
+        ("CONNECTIONS", &|one| Cell::from(or_dash(report.verdict.map(|_| describe_connections(one))))),
     ];
     Table::of(&report.moves, &columns)
 }
 
-fn connections(one: &DrillMove) -> String {
+fn describe_connections(one: &DrillMove) -> String {
     let count = one.connections.map_or_else(|| "an unknown number".to_owned(), |count| count.to_string());
     match (&one.stays, &one.broken, one.took_ms) {
         (Some(why), ..) => format!("it stays: {why}"),
@@ -116,7 +116,7 @@ fn connections(one: &DrillMove) -> String {
     }
 }
 
-fn probes(seen: &[ProbeResult]) -> Table {
+fn probe_table(seen: &[ProbeResult]) -> Table {
     let columns: [ColumnSpec<'_, ProbeResult>; 7] = [
         ("MOVE", &|one| Cell::from(if one.leg == Leg::There { "there" } else { "back" })),
         ("SEEN FROM", &|one| Cell::from(&one.node)),

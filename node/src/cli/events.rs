@@ -18,7 +18,7 @@ use super::when::{When, now};
 use cygnet_daemon::events::types::{ClusterEvent, ClusterEvents, EVENTS_PAGE_MAX, Events};
 
 /// Polling interval of `--follow`.
-const FOLLOW_EVERY: Duration = Duration::from_millis(500);
+const FOLLOW_INTERVAL: Duration = Duration::from_millis(500);
 /// Width of the subject column. A longer subject only shifts its own line.
 const SUBJECT_WIDTH: usize = 16;
 /// Width of the node column. A longer name only shifts its own line.
@@ -62,7 +62,7 @@ pub(super) struct EventsArgs {
 
 impl EventsArgs {
     /// Whether an event matches the filters. `now`: ms since 1970.
-    fn wants(&self, event: &Event, now: u64) -> bool {
+    fn matches_filters(&self, event: &Event, now: u64) -> bool {
         let at = |when: &Option<When>| when.map(|when| when.at(now));
         self.kind.as_ref().is_none_or(|kind| event.kind == *kind)
             && self.vip.as_ref().is_none_or(|vip| event.subject == format!("vip {vip}"))
@@ -152,7 +152,7 @@ fn show<P: Page>(args: &EventsArgs, session: &mut Session<'_>) -> Outcome {
         let more = page.items().len() == EVENTS_PAGE_MAX && newest > after;
         after = if anew { 0 } else { newest };
         kinds.extend(page.items().iter().map(|item| P::event(item).kind.clone()));
-        page.items().retain(|item| args.wants(P::event(item), now));
+        page.items().retain(|item| args.matches_filters(P::event(item), now));
         if args.follow || !session.screen.is_json() {
             for item in page.items() {
                 print::<P>(item, args.follow, session)?;
@@ -170,7 +170,7 @@ fn show<P: Page>(args: &EventsArgs, session: &mut Session<'_>) -> Outcome {
         if !args.follow {
             break;
         }
-        thread::sleep(FOLLOW_EVERY);
+        thread::sleep(FOLLOW_INTERVAL);
     }
     if let Some(kind) = args.kind.as_ref().filter(|kind| !args.follow && !kinds.contains(*kind)) {
         let known: Vec<&str> = kinds.iter().map(String::as_str).filter(|kind| !kind.is_empty()).collect();

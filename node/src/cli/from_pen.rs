@@ -21,14 +21,14 @@ use cygnet_daemon::api::types::{ApiError, ErrorCode};
 pub(super) fn run(files: &[PathBuf], arguments: &[String], session: &mut Session<'_>) -> Outcome {
     let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
     let (pen, messages) =
-        if files.is_empty() { of_arguments(arguments, around)? } else { of_files(files, around) };
-    for line in text(&pen, &messages).lines() {
+        if files.is_empty() { load_arguments(arguments, around)? } else { load_files(files, around) };
+    for line in render_cluster_file(&pen, &messages).lines() {
         session.screen.line(line)?;
     }
     Ok(Exit::Ok)
 }
 
-fn of_files(files: &[PathBuf], around: Environment<'_>) -> (Pen, Vec<String>) {
+fn load_files(files: &[PathBuf], around: Environment<'_>) -> (Pen, Vec<String>) {
     let (mut pen, mut messages) = (Pen::default(), Vec::new());
     for file in files {
         pen.config_file = Some(file.clone());
@@ -37,7 +37,7 @@ fn of_files(files: &[PathBuf], around: Environment<'_>) -> (Pen, Vec<String>) {
     (pen, messages)
 }
 
-fn of_arguments(arguments: &[String], around: Environment<'_>) -> Result<(Pen, Vec<String>), ApiError> {
+fn load_arguments(arguments: &[String], around: Environment<'_>) -> Result<(Pen, Vec<String>), ApiError> {
     let arguments = match arguments {
         // The whole command, as in a unit file.
         [program, rest @ ..] if Path::new(program).file_name().is_some_and(|name| name == "pen") => rest,
@@ -62,10 +62,10 @@ fn messages_of(effects: Vec<Effect>) -> Vec<String> {
 }
 
 /// Writes the cluster file. Settings without an equivalent become comments.
-fn text(pen: &Pen, messages: &[String]) -> String {
+fn render_cluster_file(pen: &Pen, messages: &[String]) -> String {
     let Translation { mut config, mut untranslated } = pen.to_config();
     for list in &mut config.acls {
-        without_strays(list);
+        remove_unmatchable_entries(list);
     }
     for service in &mut config.services {
         // Pen's other settings only concern connections.
@@ -74,11 +74,11 @@ fn text(pen: &Pen, messages: &[String]) -> String {
         }
         service.dummy = pen.dummy;
         service.idlers = u32::try_from(pen.idlers).unwrap_or(0).min(IDLERS_MAX);
-        fit(service, &mut untranslated);
+        clamp_service(service, &mut untranslated);
     }
     untranslated.extend(messages.iter().map(|message| format!("pen says: {message}")));
-    let places = config.acls.iter().flat_map(|list| &list.entries);
-    if places.clone().any(|entry| matches!(entry.who, AclMatch::Country(_))) {
+    let entries = config.acls.iter().flat_map(|list| &list.entries);
+    if entries.clone().any(|entry| matches!(entry.who, AclMatch::Country(_))) {
         untranslated
             .push("in the node file: countries = \"/usr/share/GeoIP/GeoLite2-Country.mmdb\"".to_owned());
     }
@@ -97,7 +97,7 @@ fn text(pen: &Pen, messages: &[String]) -> String {
 
 /// Removes entries whose address has bits outside of the mask, because they never match. As the last entry,
 /// such an entry still determines what happens to clients that no entry matches.
-fn without_strays(list: &mut Acl) {
+fn remove_unmatchable_entries(list: &mut Acl) {
     let is_stray = |entry: &AclEntry| match entry.who {
         AclMatch::V4 { address, mask } => address & mask != address,
         _ => false,
@@ -105,12 +105,12 @@ fn without_strays(list: &mut Acl) {
     let otherwise = list.entries.last().filter(|last| is_stray(last)).map(|last| !last.permit);
     list.entries.retain(|entry| !is_stray(entry));
     if let Some(permit) = otherwise {
-        let all = ["0.0.0.0/0", "::/0"].into_iter().filter_map(everybody);
+        let all = ["0.0.0.0/0", "::/0"].into_iter().filter_map(match_all);
         list.entries.extend(all.map(|who| AclEntry { permit, who }));
     }
 }
 
-fn everybody(network: &str) -> Option<AclMatch> {
+fn match_all(network: &str) -> Option<AclMatch> {
     Some(match network.split_once('/')?.0.parse().ok()? {
         IpAddr::V4(address) => AclMatch::V4 { address, mask: address },
         IpAddr::V6(address) => AclMatch::V6 { address, prefix: 0 },
@@ -118,7 +118,7 @@ fn everybody(network: &str) -> Option<AclMatch> {
 }
 
 /// Limits the settings of a service to what a cluster file allows.
-fn fit(service: &mut Service, untranslated: &mut Vec<String>) {
+fn clamp_service(service: &mut Service, untranslated: &mut Vec<String>) {
     /// The longest time in a cluster file.
     const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
     let mut cut = |what: &str, time: &mut Duration, most: Duration| {
@@ -152,7 +152,7 @@ fn fit(service: &mut Service, untranslated: &mut Vec<String>) {
         !twin
     });
     for server in service.servers.iter_mut().chain(&mut service.emergency).chain(&mut service.abuse) {
-        fit_server(server, untranslated);
+        clamp_server(server, untranslated);
     }
     for spare in [&mut service.emergency, &mut service.abuse].into_iter().flatten() {
         *spare = Server { max: spare.max, ..Server::new(spare.name.clone(), spare.address.clone()) };
@@ -172,7 +172,7 @@ fn fit(service: &mut Service, untranslated: &mut Vec<String>) {
     }
 }
 
-fn fit_server(server: &mut Server, untranslated: &mut Vec<String>) {
+fn clamp_server(server: &mut Server, untranslated: &mut Vec<String>) {
     if server.weight > WEIGHT_MAX {
         untranslated
             .push(format!("the weight of {} is cut from {} to {WEIGHT_MAX}", server.name, server.weight));
@@ -214,14 +214,14 @@ mod tests {
     fn of(arguments: &str) -> (String, Service) {
         let words: Vec<String> = arguments.split_whitespace().map(str::to_owned).collect();
         let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
-        let (pen, messages) = of_arguments(&words, around).unwrap();
-        let text = text(&pen, &messages);
+        let (pen, messages) = load_arguments(&words, around).unwrap();
+        let text = render_cluster_file(&pen, &messages);
         let config = parse_cluster(&text, "c").map_err(|problems| format!("{problems:?}\n{text}")).unwrap();
         (text, config.services.into_iter().next().unwrap())
     }
 
     #[test]
-    fn a_command_line_becomes_a_good_cluster_file() {
+    fn a_command_line_becomes_a_valid_cluster_file() {
         let (text, service) =
             of("pen -r -t 2 -H -b 5 127.0.0.1:8000 10.0.0.1:80:10:20 10.0.0.2:81:5:3 -e 10.0.0.3:82");
         assert_eq!(service.listen[0].to_string(), "127.0.0.1:8000");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_said_is_a_comment_with_its_reason() {
+    fn an_untranslatable_option_becomes_a_comment_with_the_reason() {
         let (text, service) = of("-l /var/log/pen -B 10.0.0.9:1 -E pen.pem 8000 10.0.0.1:80 10.0.0.1:80");
         assert!(text.contains("\n# the request log"), "{text}");
         assert!(text.contains("\n# the abuse server (-B) is left out"), "{text}");
@@ -254,8 +254,8 @@ mod tests {
             .unwrap();
         fs::write(&second, format!("server 0 port 81\nweight\nwrite {}\n", written.display())).unwrap();
         let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
-        let (pen, messages) = of_files(&[first, second], around);
-        let text = text(&pen, &messages);
+        let (pen, messages) = load_files(&[first, second], around);
+        let text = render_cluster_file(&pen, &messages);
         let config = parse_cluster(&text, "c").unwrap();
         assert_eq!(config.services[0].servers[0].address.to_string(), "10.0.0.1:81");
         let entries: Vec<String> = config.acls[0].entries.iter().map(ToString::to_string).collect();
@@ -268,15 +268,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_start_of_a_pen_is_refused_with_its_words() {
+    fn an_invalid_pen_command_line_is_refused_with_pens_message() {
         let around = Environment { statistics: &StartupStatistics, names: &System, files: &ReadOnlyFiles };
-        let error = of_arguments(&["99999".to_owned()], around).unwrap_err();
+        let error = load_arguments(&["99999".to_owned()], around).unwrap_err();
         assert_eq!((error.code, error.error.as_str()), (ErrorCode::Usage, "Port 99999 out of range"));
     }
 
     #[test]
-    fn a_file_without_a_listening_address_says_that_it_is_missing() {
-        let text = text(&Pen::default(), &[]);
+    fn a_missing_listen_address_is_reported() {
+        let text = render_cluster_file(&Pen::default(), &[]);
         assert!(text.contains("# to correct: service[pen].listen: the service has no listening"), "{text}");
     }
 }

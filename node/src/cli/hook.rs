@@ -54,7 +54,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
             Cell::from(hook.events.join(",")),
             Cell::from(&hook.runs),
             Cell::from(hook.waiting.to_string()),
-            state(hook, &list.node),
+            state_cell(hook, &list.node),
         ]);
         if let Some(HookEvent { node, event }) = &hook.last {
             table.note(format!("last on {node}: {}; {}", event.what, event.why));
@@ -65,7 +65,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
 }
 
 /// The state of a hook on the responding node.
-fn state(hook: &HookView, node: &str) -> Cell {
+fn state_cell(hook: &HookView, node: &str) -> Cell {
     match (hook.running_ms, &hook.failed, hook.waiting) {
         (Some(ms), ..) => Cell::from(format!("running on {node} for {}", age(ms))),
         (None, Some(_), _) if hook.again_ms.is_none() => {

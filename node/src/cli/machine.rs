@@ -19,7 +19,8 @@ pub(super) fn drain(
     wait: Option<Duration>,
     session: &mut Session<'_>,
 ) -> Outcome {
-    let request = SetMachine { moves, comment: comment.to_owned(), ..request(which, Admin::Drain, session) };
+    let request =
+        SetMachine { moves, comment: comment.to_owned(), ..build_request(which, Admin::Drain, session) };
     let first: MachineSet =
         session.client.post("/v1/machines", &SetMachine { dry_run: true, ..request.clone() })?;
     if which.dry_run || !first.changed {
@@ -38,7 +39,7 @@ pub(super) fn drain(
 }
 
 pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
-    let request = request(which, Admin::Ready, session);
+    let request = build_request(which, Admin::Ready, session);
     let set: MachineSet = session.client.post("/v1/machines", &request)?;
     let exit = print_result(&set, &request, None, session)?;
     if request.dry_run || session.screen.is_json() {
@@ -53,12 +54,12 @@ pub(super) fn ready(which: &SetArgs, session: &mut Session<'_>) -> Outcome {
     };
     for ServerView { service, name, .. } in servers.iter().filter(is_left) {
         let what = format!("server {name} of service {service} was drained on its own, and still is");
-        session.screen.advice("", 2, &what, &format!("cygnet server ready {service} {name}"))?;
+        session.screen.print_advice("", 2, &what, &format!("cygnet server ready {service} {name}"))?;
     }
     Ok(exit)
 }
 
-fn request(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
+fn build_request(which: &SetArgs, admin: Admin, session: &Session<'_>) -> SetMachine {
     SetMachine {
         machine: which.server.clone(),
         admin,

@@ -11,9 +11,9 @@ use super::{Cli, Session};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// The pages to which a section about files is added.
-const OF_FILES: [&str; 3] = ["cygnet.1", "cygnet-config.1", "cygnet-run.1"];
+const PAGES_WITH_FILES: [&str; 3] = ["cygnet.1", "cygnet-config.1", "cygnet-run.1"];
 /// The section about files.
-const FILES: &str = "\
+const FILES_SECTION: &str = "\
 .SH FILES
 .TP
 \\fI/etc/cygnet/node.toml\\fR
@@ -33,7 +33,7 @@ pub(super) struct ManArgs {
 }
 
 pub(super) fn run(args: &ManArgs, session: &mut Session<'_>) -> Outcome {
-    write(&args.directory).map_err(|error| {
+    write_pages(&args.directory).map_err(|error| {
         let what = format!("cannot write the manual pages to {}: {error}", args.directory.display());
         ApiError::new(ErrorCode::Error, what, "the directory must exist")
     })?;
@@ -43,10 +43,10 @@ pub(super) fn run(args: &ManArgs, session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn write(directory: &Path) -> io::Result<()> {
+fn write_pages(directory: &Path) -> io::Result<()> {
     clap_mangen::generate_to(Cli::command(), directory)?;
-    for page in OF_FILES {
-        File::options().append(true).open(directory.join(page))?.write_all(FILES.as_bytes())?;
+    for page in PAGES_WITH_FILES {
+        File::options().append(true).open(directory.join(page))?.write_all(FILES_SECTION.as_bytes())?;
     }
     Ok(())
 }
@@ -56,10 +56,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pages_lead_to_that_of_the_files() {
+    fn the_pages_refer_to_the_configuration_page() {
         let directory = tempfile::tempdir().unwrap();
-        write(directory.path()).unwrap();
-        for page in OF_FILES {
+        write_pages(directory.path()).unwrap();
+        for page in PAGES_WITH_FILES {
             let text = std::fs::read_to_string(directory.path().join(page)).unwrap();
             assert!(text.starts_with(".ie") && text.ends_with("has every key of both files\n"), "{text}");
         }

@@ -156,7 +156,7 @@ enum Command {
 }
 
 impl Command {
-    /// Whether the command only prints what happens, so that it can end when its reader does (`| head`).
+    /// Whether the command only prints a stream, and so can end when its reader does (`| head`).
     fn only_watches(&self) -> bool {
         match self {
             Self::Events(args) => args.follow,
@@ -170,7 +170,7 @@ impl Command {
 /// Parses a command line, the program's name first.
 ///
 /// # Errors
-/// Those of clap, which include the help text.
+/// A clap error, which may also be the help text.
 fn parse(arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Cli, clap::Error> {
     Cli::try_parse_from(arguments)
 }
@@ -186,7 +186,7 @@ pub(super) fn main() -> ExitCode {
         interactive: io::stdin().is_terminal(),
         colour: io::stdout().is_terminal() && set("NO_COLOR").is_none(),
         folds: io::stdout().is_terminal() || set("COLUMNS").is_some(),
-        author: author(|name| set(name)?.into_string().ok(), own_user(), host()),
+        author: author(|name| set(name)?.into_string().ok(), own_user(), host_name()),
     };
     // Standard input is not locked, because a command may read a file from it (`-`).
     let (mut out, mut err, mut input) =
@@ -195,11 +195,11 @@ pub(super) fn main() -> ExitCode {
         // The node's threads write their log to these streams, which must not be locked.
         Ok(Cli { command: Command::Run(args), .. }) => {
             drop((out, err, input));
-            return under_name(c"cygnet", || cygnet_daemon::run::run(&args));
+            return run_with_process_name(c"cygnet", || cygnet_daemon::run::run(&args));
         }
         Ok(Cli { command: Command::Guard, .. }) => {
             drop((out, err, input));
-            return under_name(c"cygnet-guard", || Ok(guard::run()?));
+            return run_with_process_name(c"cygnet-guard", || Ok(guard::run()?));
         }
         Ok(Cli { command: Command::Supervise(args), .. }) => {
             // The supervisor reads standard input itself, and its command writes to the other streams.
@@ -214,7 +214,7 @@ pub(super) fn main() -> ExitCode {
 
 /// Runs `work` under this process name. A node and its guard may be started as `/proc/self/exe`, and would be called
 /// `exe`. An error goes to the journal, and decides the exit status.
-fn under_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
+fn run_with_process_name(name: &CStr, work: impl FnOnce() -> anyhow::Result<()>) -> ExitCode {
     // The name is only cosmetic.
     let _ = process::set_name(name);
     work().map_or_else(|error| ended(&error), |()| Exit::Ok).into()
@@ -247,7 +247,7 @@ fn author(variable: impl Fn(&str) -> Option<String>, user: u32, host: Option<Str
 }
 
 /// The host name of this machine.
-fn host() -> Option<String> {
+fn host_name() -> Option<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").ok()?;
     Some(name.trim().to_owned()).filter(|name| !name.is_empty())
 }
@@ -303,7 +303,7 @@ impl Session<'_> {
 }
 
 /// Selects the node that gets the requests. Arguments take precedence over the environment.
-fn target(cli: &Cli, environment: &Environment) -> Result<Target, ApiError> {
+fn select_target(cli: &Cli, environment: &Environment) -> Result<Target, ApiError> {
     let from_environment = environment.node.as_ref().filter(|_| cli.api.is_none());
     let Some(address) = cli.node.as_ref().or(from_environment) else {
         let socket = cli.api.as_deref().or(environment.api.as_deref()).unwrap_or(Path::new(DEFAULT_API));
@@ -329,7 +329,7 @@ fn execute(
     let mut out = Stdout { to: out, end_with_reader: watches };
     let Environment { colour, folds, .. } = *environment;
     let mut screen = Screen { format: cli.output, colour, folds, out: &mut out, err };
-    let client = target(cli, environment).and_then(|node| {
+    let client = select_target(cli, environment).and_then(|node| {
         let failed = |error| ApiError::new(ErrorCode::Error, format!("cannot start: {error}"), "");
         Client::new(node).map_err(failed)
     });

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Session;
 use super::exit::{Exit, Outcome};
 use super::output::{Cell, Colour, Table, or_dash};
-use super::switchover::fate;
+use super::switchover::connection_effect;
 use cygnet_daemon::api::types::Admin;
 use cygnet_daemon::drain::types::{NodeSet, SetNode};
 use cygnet_daemon::status::{MemberFacts, Status, age};
@@ -59,13 +59,13 @@ pub(super) fn run(args: &NodeArgs, session: &mut Session<'_>) -> Outcome {
         Verb::List => list(session),
         Verb::Drain(args) => drain(args, session),
         Verb::Ready { dry_run } => {
-            let request = request(Admin::Ready, session);
-            set(&SetNode { dry_run: *dry_run, ..request }, session)
+            let request = build_request(Admin::Ready, session);
+            send_change(&SetNode { dry_run: *dry_run, ..request }, session)
         }
     }
 }
 
-fn request(admin: Admin, session: &Session<'_>) -> SetNode {
+fn build_request(admin: Admin, session: &Session<'_>) -> SetNode {
     SetNode { admin, author: session.author.to_owned(), comment: String::new(), force: false, dry_run: false }
 }
 
@@ -81,7 +81,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
         table.row(vec![
             Cell::from(&member.name),
             Cell::from(member.address),
-            state(member, &status),
+            state_cell(member, &status),
             Cell::from(or_dash(report.map(|report| format!("v{}", report.config_version)))),
             Cell::from(or_dash(report.map(|report| report.connections))),
             Cell::from(match member.heard_age_ms {
@@ -95,7 +95,7 @@ fn list(session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn state(member: &MemberFacts, status: &Status) -> Cell {
+fn state_cell(member: &MemberFacts, status: &Status) -> Cell {
     let facts = &status.facts;
     let reported = member.report.as_ref().map(|report| (report.ready, report.ready_reason.as_str()));
     let reported = if member.here { Some((facts.ready, facts.ready_reason.as_str())) } else { reported };
@@ -110,22 +110,26 @@ fn state(member: &MemberFacts, status: &Status) -> Cell {
 
 fn drain(args: &DrainArgs, session: &mut Session<'_>) -> Outcome {
     let request =
-        SetNode { comment: args.comment.clone(), force: args.force, ..request(Admin::Drain, session) };
+        SetNode { comment: args.comment.clone(), force: args.force, ..build_request(Admin::Drain, session) };
     let dry = SetNode { dry_run: true, ..request.clone() };
     if args.dry_run {
-        return set(&dry, session);
+        return send_change(&dry, session);
     }
     let first: NodeSet = session.client.post("/v1/node", &dry)?;
     if first.changed && !first.gives_up.is_empty() {
-        let question =
-            format!("{} gives up {}{}. Drain it?", first.node, first.gives_up.join(", "), cost(&first));
+        let question = format!(
+            "{} gives up {}{}. Drain it?",
+            first.node,
+            first.gives_up.join(", "),
+            describe_impact(&first)
+        );
         session.confirm(args.yes, &question)?;
     }
-    set(&request, session)
+    send_change(&request, session)
 }
 
-/// The effect of a drain on clients, for the question.
-fn cost(first: &NodeSet) -> String {
+/// The effect of a drain on clients, for the confirmation prompt.
+fn describe_impact(first: &NodeSet) -> String {
     let broken = first.moved.iter().filter(|one| one.breaks.is_some()).map(|one| one.vip.as_str());
     let broken: Vec<&str> = broken.chain(first.refused.iter().map(|kept| kept.vip.as_str())).collect();
     if !first.lost.is_empty() {
@@ -139,7 +143,7 @@ fn cost(first: &NodeSet) -> String {
 }
 
 /// Sends the change, and prints its effects.
-fn set(request: &SetNode, session: &mut Session<'_>) -> Outcome {
+fn send_change(request: &SetNode, session: &mut Session<'_>) -> Outcome {
     let set: NodeSet = session.client.post("/v1/node", request)?;
     let exit = if request.dry_run && set.changed { Exit::Differs } else { Exit::Ok };
     if session.screen.write_if_json(&set)? {
@@ -157,8 +161,8 @@ fn set(request: &SetNode, session: &mut Session<'_>) -> Outcome {
         session.screen.line(&format!("it {tense} up: {}", set.gives_up.join(", ")))?;
     }
     for one in &set.moved {
-        let fate = fate(one, node, request.dry_run);
-        session.screen.line(&format!("{} to {}: {fate}", one.vip, one.to))?;
+        let effect = connection_effect(one, node, request.dry_run);
+        session.screen.line(&format!("{} to {}: {effect}", one.vip, one.to))?;
     }
     for kept in &set.refused {
         let tense = if request.dry_run { "would break" } else { "break" };

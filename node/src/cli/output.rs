@@ -24,7 +24,7 @@ pub(super) enum Format {
     Json,
 }
 
-/// Lines are folded at this width, characters. Every terminal has it.
+/// The width in characters at which lines are folded. Every terminal is at least this wide.
 const WIDTH: usize = 80;
 
 /// Colours by their meaning.
@@ -54,7 +54,7 @@ pub(super) struct Stdout<'w> {
 
 impl Stdout<'_> {
     /// Returns `all` instead of an error if the reader has gone and the command shall continue.
-    fn unless_gone<T>(&self, written: io::Result<T>, all: T) -> io::Result<T> {
+    fn ignore_broken_pipe<T>(&self, written: io::Result<T>, all: T) -> io::Result<T> {
         match written {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe && !self.end_with_reader => Ok(all),
             written => written,
@@ -65,12 +65,12 @@ impl Stdout<'_> {
 impl Write for Stdout<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let written = self.to.write(bytes);
-        self.unless_gone(written, bytes.len())
+        self.ignore_broken_pipe(written, bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         let flushed = self.to.flush();
-        self.unless_gone(flushed, ())
+        self.ignore_broken_pipe(flushed, ())
     }
 }
 
@@ -107,7 +107,7 @@ impl Screen<'_> {
         if self.is_json() { self.json(body) } else { self.line(line) }
     }
 
-    /// Writes one of many JSON objects, each on a line of its own. `kind` says which it is.
+    /// Writes one JSON object of a stream, on its own line. `kind` names its type.
     pub(super) fn object<T: Serialize>(&mut self, kind: &'static str, body: &T) -> io::Result<()> {
         #[derive(Serialize)]
         struct Line<'l, T> {
@@ -129,14 +129,22 @@ impl Screen<'_> {
 
     /// Writes a text with its remedy after `head`, which is `indent` characters wide. The following lines are
     /// indented by that width. `-o wide` writes everything in one line.
-    pub(super) fn advice(&mut self, head: &str, indent: usize, what: &str, remedy: &str) -> io::Result<()> {
+    pub(super) fn print_advice(
+        &mut self,
+        head: &str,
+        indent: usize,
+        what: &str,
+        remedy: &str,
+    ) -> io::Result<()> {
         let whole = if remedy.is_empty() { what.to_owned() } else { format!("{what}; {remedy}") };
         let whole = printable(&whole);
-        let room = WIDTH.saturating_sub(indent);
-        if self.is_wide() || !self.folds || whole.chars().count() <= room {
+        let available = WIDTH.saturating_sub(indent);
+        if self.is_wide() || !self.folds || whole.chars().count() <= available {
             return writeln!(self.out, "{head}{whole}");
         }
-        let lines = folded(&printable(what), room).into_iter().chain(folded(&printable(remedy), room));
+        let lines = wrap_text(&printable(what), available)
+            .into_iter()
+            .chain(wrap_text(&printable(remedy), available));
         for (at, line) in lines.enumerate() {
             let before = if at == 0 { head.to_owned() } else { " ".repeat(indent) };
             writeln!(self.out, "{before}{line}")?;
@@ -155,7 +163,7 @@ impl Screen<'_> {
         }
     }
 
-    /// The word for a severity, as wide as the others.
+    /// The label of a severity, padded to a common width.
     pub(super) fn severity(&self, severity: Severity) -> String {
         let (word, colour) = match severity {
             Severity::Info => ("info   ", None),
@@ -194,7 +202,7 @@ impl Screen<'_> {
             let is_wide = self.is_wide();
             for (_, note) in table.notes.iter().filter(|(row, _)| row + 1 == at && !is_wide) {
                 let width = if self.folds { WIDTH - 2 } else { usize::MAX };
-                for line in folded(&printable(note), width) {
+                for line in wrap_text(&printable(note), width) {
                     writeln!(self.out, "  {line}")?;
                 }
             }
@@ -232,12 +240,12 @@ pub(super) fn printable_json(json: &str) -> String {
 /// Folds a text into lines of at most `width` characters, unless a single word is longer. A line that is at
 /// least half full ends after a clause if the next clause fits into one line, so that clauses can be read and
 /// searched as a whole.
-fn folded(text: &str, width: usize) -> Vec<String> {
+fn wrap_text(text: &str, width: usize) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     let length = |text: &str| text.chars().count();
-    for clause in clauses(text) {
-        let room = lines.last().map_or(0, |line| width.saturating_sub(length(line) + 1));
-        if length(&clause) > room && length(&clause) <= width && room <= width / 2 {
+    for clause in split_clauses(text) {
+        let available = lines.last().map_or(0, |line| width.saturating_sub(length(line) + 1));
+        if length(&clause) > available && length(&clause) <= width && available <= width / 2 {
             lines.push(clause);
             continue;
         }
@@ -255,7 +263,7 @@ fn folded(text: &str, width: usize) -> Vec<String> {
 }
 
 /// Splits a text after each comma, semicolon and colon.
-fn clauses(text: &str) -> Vec<String> {
+fn split_clauses(text: &str) -> Vec<String> {
     let mut clauses: Vec<String> = Vec::new();
     for word in text.split(' ').filter(|word| !word.is_empty()) {
         match clauses.last_mut() {
@@ -292,7 +300,7 @@ impl<T: ToString> From<T> for Cell {
     }
 }
 
-/// The title of a column, and what it shows of each item.
+/// The title of a column, and the function that returns its cell for an item.
 pub(super) type ColumnSpec<'s, T> = (&'static str, &'s dyn Fn(&T) -> Cell);
 
 pub(super) struct Table {
@@ -343,7 +351,7 @@ pub(super) fn all_or_dash<T: ToString>(values: impl IntoIterator<Item = T>) -> S
     if texts.is_empty() { "-".to_owned() } else { texts.join(" ") }
 }
 
-/// Addresses that must not be there.
+/// A cell with the rival holders of an address.
 pub(super) fn rivals(rivals: &[IpAddr]) -> Cell {
     if rivals.is_empty() { Cell::from("-") } else { Cell::coloured(all_or_dash(rivals), Colour::Bad) }
 }
@@ -372,7 +380,7 @@ pub(super) fn moment(unix_ms: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::folded;
+    use super::wrap_text;
 
     #[test]
     fn a_long_text_is_broken_between_its_clauses_and_a_long_clause_between_its_words() {
@@ -382,10 +390,10 @@ mod tests {
             "HTTP 503 instead of 200-399, for 12s,",
             "3 of 3 failed",
         ];
-        assert_eq!(folded(text, 40), lines);
-        assert_eq!(folded("one two three four", 9), ["one two", "three", "four"]);
-        assert_eq!(folded("note: one two three", 14), ["note: one two", "three"], "no line of one word");
-        assert_eq!(folded("/a/path/without/an/end", 5), ["/a/path/without/an/end"]);
-        assert!(folded("", 80).is_empty());
+        assert_eq!(wrap_text(text, 40), lines);
+        assert_eq!(wrap_text("one two three four", 9), ["one two", "three", "four"]);
+        assert_eq!(wrap_text("note: one two three", 14), ["note: one two", "three"], "no line of one word");
+        assert_eq!(wrap_text("/a/path/without/an/end", 5), ["/a/path/without/an/end"]);
+        assert!(wrap_text("", 80).is_empty());
     }
 }

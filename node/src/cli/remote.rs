@@ -21,7 +21,7 @@ use cygnet_daemon::api::types::{ApiError, ErrorCode};
 const IDENTITY_BYTES_MAX: usize = 64 * 1024;
 
 /// The remedy for an unusable identity file.
-const ANOTHER: &str = "`cygnet access create` on a node makes another one";
+const IDENTITY_REMEDY: &str = "`cygnet access create` on a node makes another one";
 
 /// A node on another machine, and the identity for it.
 #[derive(Clone, Debug)]
@@ -66,14 +66,15 @@ fn read(path: &Path) -> Result<Vec<u8>, ApiError> {
     let limit = IDENTITY_BYTES_MAX as u64;
     let read = File::open(path).and_then(|file| file.take(limit).read_to_end(&mut text));
     read.map(|_| text).map_err(|error| {
-        ApiError::new(ErrorCode::Error, format!("cannot read {}: {error}", path.display()), ANOTHER)
+        ApiError::new(ErrorCode::Error, format!("cannot read {}: {error}", path.display()), IDENTITY_REMEDY)
     })
 }
 
 impl Identity {
     fn parse(path: &Path, text: &[u8]) -> Result<Self, ApiError> {
-        let wrong =
-            |what: String| ApiError::new(ErrorCode::Error, format!("{}: {what}", path.display()), ANOTHER);
+        let wrong = |what: String| {
+            ApiError::new(ErrorCode::Error, format!("{}: {what}", path.display()), IDENTITY_REMEDY)
+        };
         let certificates = X509::stack_from_pem(text).unwrap_or_default();
         let key = PKey::private_key_from_pem_callback(text, |_| Err(ErrorStack::get()));
         let (Ok([certificate, authority]), Ok(key)) = (<[X509; 2]>::try_from(certificates), key) else {

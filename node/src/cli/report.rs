@@ -1,4 +1,4 @@
-//! `cygnet report`: what a bug report needs, in one file, without passwords and keys.
+//! `cygnet report`: collects the data for a bug report in one file, without passwords and keys.
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
@@ -50,7 +50,7 @@ struct Written {
     missing: Vec<String>,
 }
 
-/// The text, and what is missing in it.
+/// The text of a report, and the parts that could not be collected.
 struct Report {
     text: String,
     missing: Vec<String>,
@@ -93,7 +93,7 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
         ("ip", &["-details", "address"][..]),
         ("journalctl", &["--unit=cygnet", "--no-pager", "--output=short-iso", "--lines", JOURNAL_LINES]),
     ] {
-        report.add(&format!("{program} {}", arguments.join(" ")), output(program, arguments));
+        report.add(&format!("{program} {}", arguments.join(" ")), run_program(program, arguments));
     }
     let file = args
         .file
@@ -113,7 +113,7 @@ pub(super) fn run(args: &ReportArgs, session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// The objects of a configuration as `cygnet config diff` shows them, which hides secrets.
+/// The objects of a configuration as `cygnet config diff` shows them, without secrets.
 fn without_secrets(text: &str) -> String {
     match parse_cluster(text, CLUSTER_FILE) {
         Ok(config) => {
@@ -123,7 +123,7 @@ fn without_secrets(text: &str) -> String {
     }
 }
 
-fn output(program: &str, arguments: &[&str]) -> Result<String, String> {
+fn run_program(program: &str, arguments: &[&str]) -> Result<String, String> {
     let done = Command::new(program)
         .args(arguments)
         .env("LC_ALL", "C")

@@ -27,7 +27,7 @@ const SERVERS_SHOWN: usize = 16;
 /// Maximum number of lines below the table on a terminal.
 const CAUSES_SHOWN: usize = 8;
 /// The default of `--wait`.
-const WAIT: &str = "10m";
+const DEFAULT_WAIT: &str = "10m";
 
 /// `cygnet server`.
 #[derive(Debug, Args)]
@@ -87,13 +87,13 @@ struct DrainArgs {
     comment: String,
     /// Wait until no node and no old process has a connection there, at most 10m or this time; exits with 7 if some are
     /// left or cannot be counted
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = WAIT,
-          value_parser = timeout, conflicts_with = "dry_run")]
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = DEFAULT_WAIT,
+          value_parser = parse_timeout, conflicts_with = "dry_run")]
     wait: Option<Duration>,
 }
 
 /// A number alone means seconds, as for `config apply --wait`.
-fn timeout(text: &str) -> Result<Duration, humantime::DurationError> {
+fn parse_timeout(text: &str) -> Result<Duration, humantime::DurationError> {
     text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
@@ -116,7 +116,7 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     let mut response: ServerList = session.client.get(&path)?;
     let total = response.servers.len();
     if failed {
-        response.servers.retain(|server| trouble(server).is_some());
+        response.servers.retain(|server| describe_problem(server).is_some());
     }
     let counts =
         counts::get(&CountsQuery { service: service.map(str::to_owned), ..CountsQuery::default() }, session)?;
@@ -136,10 +136,10 @@ fn list(service: Option<&str>, failed: bool, session: &mut Session<'_>) -> Outco
     }
     let mut shown: Vec<&ServerView> = response.servers.iter().collect();
     if !failed && service.is_none() && screen.shortens() && total > SERVERS_MAX {
-        shown.sort_by_key(|server| Reverse((trouble(server).is_some(), server.connections)));
+        shown.sort_by_key(|server| Reverse((describe_problem(server).is_some(), server.connections)));
         shown.truncate(SERVERS_SHOWN);
     }
-    screen.table(&table(&shown))?;
+    screen.table(&server_table(&shown))?;
     if shown.len() < response.servers.len() {
         let usable = response.servers.iter().filter(|server| server.is_usable()).count();
         let more = response.servers.len() - shown.len();
@@ -158,9 +158,9 @@ fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> Outcome {
         screen.line("")?;
     }
     for (what, remedy) in &machines {
-        screen.advice("", 2, what, remedy)?;
+        screen.print_advice("", 2, what, remedy)?;
     }
-    let mut causes = causes(&response.servers);
+    let mut causes = describe_causes(&response.servers);
     let mut waited: Vec<_> = response.servers.iter().filter(|server| server.waiting > 0).collect();
     waited.dedup_by_key(|server| &server.service);
     let waits = |server: &&ServerView| {
@@ -172,7 +172,7 @@ fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> Outcome {
     }
     let shown = if screen.shortens() { CAUSES_SHOWN } else { causes.len() };
     for cause in causes.iter().take(shown) {
-        screen.advice("", 2, cause, "")?;
+        screen.print_advice("", 2, cause, "")?;
     }
     if let Some(more @ 1..) = causes.len().checked_sub(shown) {
         screen.line(&format!("and {more} more: -o wide"))?;
@@ -180,8 +180,8 @@ fn print_notes(response: &ServerList, screen: &mut Screen<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn table(servers: &[&ServerView]) -> Table {
-    fn check<T: ToString>(server: &ServerView, figure: impl Fn(&CheckView) -> T) -> Cell {
+fn server_table(servers: &[&ServerView]) -> Table {
+    fn check_cell<T: ToString>(server: &ServerView, figure: impl Fn(&CheckView) -> T) -> Cell {
         Cell::from(or_dash(server.check.as_ref().map(figure)))
     }
     let columns: [ColumnSpec<'_, &ServerView>; 15] = [
@@ -189,24 +189,24 @@ fn table(servers: &[&ServerView]) -> Table {
         ("SERVER", &|server| Cell::from(&server.name)),
         ("ADDRESS", &|server| Cell::from(&server.address)),
         ("+HOST NAME", &|server| Cell::from(or_dash(server.target.as_ref().or(server.host.as_ref())))),
-        ("STATE", &|server| state(server)),
+        ("STATE", &|server| state_cell(server)),
         ("+>WEIGHT", &|server| Cell::from(server.weight)),
         (">CONNECTIONS", &|server| Cell::from(server.connections)),
         ("+>MAX", &|server| Cell::from(or_dash((server.max > 0).then_some(server.max)))),
         (">TOTAL", &|server| Cell::from(server.total)),
         (">FAILED", &|server| Cell::from(server.failed)),
         ("+SOURCE", &|server| Cell::from(or_dash(server.source))),
-        ("+>CHECKED", &|server| check(server, |check| check.passed + check.failed)),
-        ("+>CHECKS FAILED", &|server| check(server, |check| check.failed)),
-        ("+>FLIPS", &|server| check(server, |check| check.flips)),
-        ("+>LAST CHECK", &|server| check(server, |check| or_dash(check.took()))),
+        ("+>CHECKED", &|server| check_cell(server, |check| check.passed + check.failed)),
+        ("+>CHECKS FAILED", &|server| check_cell(server, |check| check.failed)),
+        ("+>FLIPS", &|server| check_cell(server, |check| check.flips)),
+        ("+>LAST CHECK", &|server| check_cell(server, |check| or_dash(check.took()))),
     ];
     Table::of(servers, &columns)
 }
 
-/// The state in one word. The reason is below the table.
-fn state(server: &ServerView) -> Cell {
-    match (server.admin, trouble(server)) {
+/// The server's state as a keyword. The reason is printed below the table.
+fn state_cell(server: &ServerView) -> Cell {
+    match (server.admin, describe_problem(server)) {
         (Admin::Drain, _) => Cell::coloured("drain", Colour::Warning),
         (Admin::Ready, None) if server.health() == Health::OtherRole => Cell::from("other role"),
         (Admin::Ready, None) if server.backup => Cell::from("backup"),
@@ -237,7 +237,7 @@ fn state(server: &ServerView) -> Cell {
 
 /// The problem of a server: a short reason, which is the same for all servers that have it, and the full
 /// description. `None`: it has none, or the operator has drained it.
-fn trouble(server: &ServerView) -> Option<(String, String)> {
+fn describe_problem(server: &ServerView) -> Option<(String, String)> {
     if server.admin == Admin::Drain {
         return None;
     }
@@ -277,10 +277,10 @@ fn trouble(server: &ServerView) -> Option<(String, String)> {
 
 /// The reasons why servers are missing: one line for each machine and reason, however many services have a
 /// server there.
-fn causes(servers: &[ServerView]) -> Vec<String> {
+fn describe_causes(servers: &[ServerView]) -> Vec<String> {
     let mut causes: BTreeMap<(String, String), Vec<(&ServerView, String)>> = BTreeMap::new();
     for server in servers {
-        let Some((kind, description)) = trouble(server) else { continue };
+        let Some((kind, description)) = describe_problem(server) else { continue };
         let host = server
             .address
             .parse()

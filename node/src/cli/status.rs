@@ -47,7 +47,7 @@ pub(super) fn run(args: &StatusArgs, session: &mut Session<'_>) -> Outcome {
     Ok(if args.check && status.verdict != Verdict::Ok { Exit::Degraded } else { Exit::Ok })
 }
 
-fn colour(verdict: Verdict) -> Colour {
+fn verdict_colour(verdict: Verdict) -> Colour {
     match verdict {
         Verdict::Ok => Colour::Good,
         Verdict::Degraded => Colour::Warning,
@@ -57,16 +57,16 @@ fn colour(verdict: Verdict) -> Colour {
 
 /// Writes the verdict with its first reasons.
 pub(super) fn verdict(status: &Status, shown: usize, screen: &mut Screen<'_>) -> std::io::Result<()> {
-    let verdict = screen.paint(&status.verdict.to_string(), Some(colour(status.verdict)));
+    let verdict = screen.paint(&status.verdict.to_string(), Some(verdict_colour(status.verdict)));
     writeln!(screen.out, "{verdict}  {}", super::output::printable(&status.summary))?;
     for Reason { verdict, what, remedy } in status.reasons.iter().take(shown) {
         // Notes do not change the verdict. With the label "OK" they would be overlooked.
         let (word, colour) = match verdict {
             Verdict::Ok => ("NOTE".to_owned(), Colour::Warning),
-            worse => (worse.to_string(), colour(*worse)),
+            worse => (worse.to_string(), verdict_colour(*worse)),
         };
         let head = format!("  {}  ", screen.paint(&format!("{word:8}"), Some(colour)));
-        screen.advice(&head, 12, what, remedy)?;
+        screen.print_advice(&head, 12, what, remedy)?;
     }
     if let Some(more @ 1..) = status.reasons.len().checked_sub(shown) {
         screen.line(&format!("  and {more} more: cygnet status -o wide"))?;
@@ -80,7 +80,7 @@ fn print(status: &Status, services_shown: usize, screen: &mut Screen<'_>) -> std
     let shown = if is_whole { status.reasons.len() } else { REASONS_SHOWN };
     verdict(status, shown, screen)?;
     screen.line("")?;
-    screen.table(&members(status))?;
+    screen.table(&member_table(status))?;
     if !status.facts.vips.is_empty() {
         screen.line("")?;
         screen.table(&vip::table(&status.facts.vips))?;
@@ -137,7 +137,7 @@ fn describe_tickets(tickets: &TicketStatus) -> String {
     format!("session tickets: key {} of the cluster for {}{next}{opens}", key.number, age(key.age_ms))
 }
 
-fn members(status: &Status) -> Table {
+fn member_table(status: &Status) -> Table {
     let mut table =
         Table::new(&["NODE", "ROLE", "READY", "CONFIG", "CONNECTED", "HEARD", "+>ID", "+ADDRESS", "+REASON"]);
     for member in &status.facts.members {
@@ -146,7 +146,7 @@ fn members(status: &Status) -> Table {
         let heard = if member.here { "here".to_owned() } else { or_dash(member.heard_age_ms.map(age)) };
         table.row(vec![
             Cell::from(&member.name),
-            Cell::from(role(status, member)),
+            Cell::from(describe_role(status, member)),
             ready,
             Cell::from(config),
             connected,
@@ -159,8 +159,8 @@ fn members(status: &Status) -> Table {
     table
 }
 
-/// Whether a member is ready, the version that it runs, and the reason: for this node from its own facts, for
-/// others from their latest report.
+/// Whether a member is ready, the version that it runs, and the reason: for this node from its own state, for others
+/// from their latest report.
 fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
     let facts = &status.facts;
     let (ready, version, reason) = match &member.report {
@@ -178,7 +178,7 @@ fn readiness(status: &Status, member: &MemberFacts) -> (Cell, String, String) {
 }
 
 /// `witness`, `active`, `standby` or `active 2 of 3`; marked as past if the report is old.
-fn role(status: &Status, member: &MemberFacts) -> String {
+fn describe_role(status: &Status, member: &MemberFacts) -> String {
     if member.witness {
         return "witness".to_owned();
     }
@@ -198,7 +198,7 @@ fn role(status: &Status, member: &MemberFacts) -> String {
     if member.connected { word } else { format!("was {word}") }
 }
 
-fn ends(certificate: &CertificateFacts) -> String {
+fn describe_expiry(certificate: &CertificateFacts) -> String {
     moment(u64::try_from(certificate.not_after).unwrap_or(0).saturating_mul(1000))
 }
 
@@ -226,15 +226,17 @@ pub(super) fn services(status: &Status, wide: bool, (most, shown): (usize, usize
         }),
         (">TOTAL", &|service| Cell::from(service.total)),
         (">FAILED", &|service| Cell::from(service.failed)),
-        (">USABLE SERVERS", &|service| usable(service)),
+        (">USABLE SERVERS", &|service| usable_cell(service)),
         ("+>DRAINED", &|service| Cell::from(service.servers_drained)),
         ("+FAILED SERVERS", &|service| Cell::from(service.servers_failed.join(" "))),
-        ("+CERTIFICATE ENDS", &|service| Cell::from(or_dash(service.certificates.first().map(ends)))),
+        ("+CERTIFICATE ENDS", &|service| {
+            Cell::from(or_dash(service.certificates.first().map(describe_expiry)))
+        }),
     ];
     (Table::of(&services, &columns), status.facts.services.len() - services.len())
 }
 
-fn usable(service: &ServiceFacts) -> Cell {
+fn usable_cell(service: &ServiceFacts) -> Cell {
     let usable = format!("{}/{}", service.servers_usable, service.servers);
     match service.servers_usable {
         0 if service.servers > 0 => Cell::coloured(usable, Colour::Bad),

@@ -68,12 +68,12 @@ pub(super) fn run(args: &SwitchoverArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 /// The effect of a move on the connections of the address, or of a planned move.
-pub(super) fn fate(one: &Moved, node: &str, dry: bool) -> String {
-    if dry { outlook(one, node) } else { outcome(one, node) }
+pub(super) fn connection_effect(one: &Moved, node: &str, dry: bool) -> String {
+    if dry { describe_planned_effect(one, node) } else { describe_effect(one, node) }
 }
 
 /// The effect of a planned move on the connections.
-fn outlook(one: &Moved, node: &str) -> String {
+fn describe_planned_effect(one: &Moved, node: &str) -> String {
     match (&one.breaks, &one.uncounted) {
         (None, Some(why)) => format!(
             "stays, unless the kernel lists its connections by then: how many there are is not known: {why}"
@@ -93,7 +93,7 @@ fn outlook(one: &Moved, node: &str) -> String {
 }
 
 /// The effect of a move on the connections.
-fn outcome(one: &Moved, node: &str) -> String {
+fn describe_effect(one: &Moved, node: &str) -> String {
     match (&one.breaks, &one.uncounted) {
         (Some(breaks), Some(why)) => format!(
             "moved: its connections, which could not be counted ({why}), break when their clients send next: {breaks}"
@@ -118,7 +118,7 @@ fn print_result(
         return Ok(());
     }
     if response.moved.is_empty() && response.refused.is_empty() {
-        let holders = holders(session)?;
+        let holders = other_holders(session)?;
         let remedy = if holders.is_empty() {
             String::new()
         } else {
@@ -134,7 +134,7 @@ fn print_result(
             Cell::from(&response.node),
             Cell::from(&one.to),
             Cell::from(if dry { "-".to_owned() } else { age(one.took_ms) }),
-            Cell::from(fate(one, &response.node, dry)),
+            Cell::from(connection_effect(one, &response.node, dry)),
         ]);
     }
     for kept in &response.refused {
@@ -154,7 +154,7 @@ fn print_result(
 }
 
 /// The other nodes that hold a virtual address, according to their latest reports.
-fn holders(session: &Session<'_>) -> Result<Vec<String>, super::exit::Stop> {
+fn other_holders(session: &Session<'_>) -> Result<Vec<String>, super::exit::Stop> {
     let status: Status = session.client.get("/v1/status")?;
     let holds = |member: &MemberFacts| {
         let report = member.report.as_ref().filter(|_| member.connected && !member.here);

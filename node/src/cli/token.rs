@@ -43,12 +43,12 @@ pub(super) fn run(args: &TokenArgs, session: &mut Session<'_>) -> Outcome {
         ttl_s: ttl.as_secs(),
         author: session.author.to_owned(),
     };
-    let made: TokenCreated = session.client.post("/v1/cluster/tokens", &new)?;
-    session.screen.json_or_line(&made, &how_to_join(&made.address, &made.token))?;
+    let created: TokenCreated = session.client.post("/v1/cluster/tokens", &new)?;
+    session.screen.json_or_line(&created, &join_command(&created.address, &created.token))?;
     Ok(Exit::Ok)
 }
 
 /// The command to run on the other node.
-pub(super) fn how_to_join(address: &std::net::SocketAddr, token: &str) -> String {
+pub(super) fn join_command(address: &std::net::SocketAddr, token: &str) -> String {
     format!("cygnet cluster join {address} --token {token}")
 }

@@ -19,22 +19,22 @@ use cygnet_daemon::events::types::Events;
 use cygnet_daemon::status::Status;
 
 /// The size of a terminal that reports none.
-const SIZE: (usize, usize) = (80, 24);
+const DEFAULT_SIZE: (usize, usize) = (80, 24);
 /// How many reasons for the verdict, and events, are shown.
-const REASONS: usize = 2;
-const EVENTS: usize = 4;
-/// How many of the latest events are read to find them.
+const REASONS_SHOWN: usize = 2;
+const EVENTS_SHOWN: usize = 4;
+/// The number of recent events that are fetched to find those to show.
 const EVENTS_READ: u64 = 100;
 /// Minimum number of events, even if fewer services fit then.
 const EVENTS_MIN: usize = 2;
 /// The table of services normally gets the height of the screen divided by this.
-const SERVICES_PART: usize = 3;
+const SERVICES_HEIGHT_DIVISOR: usize = 3;
 /// Minimum number of rows before any event is shown.
 const ROWS_MIN: usize = 5;
-/// Lines around the rows: an empty one, their head, another empty one, and the last of the screen.
-const FRAME: usize = 4;
+/// The lines around the rows: an empty one, the header, another empty one, and the last line of the screen.
+const FRAME_LINES: usize = 4;
 /// The shortest interval. With many connections, each refresh costs the workers some time.
-const SHORTEST: Duration = Duration::from_millis(500);
+const INTERVAL_MIN: Duration = Duration::from_millis(500);
 
 /// `cygnet top`.
 #[derive(Debug, Args)]
@@ -47,24 +47,24 @@ pub(super) struct TopArgs {
     #[command(flatten)]
     view: ViewArgs,
     /// The refresh interval, over which rates are measured
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = every)]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_interval)]
     every: Duration,
     /// End after this time
     #[arg(long = "for", value_name = "TIME", value_parser = humantime::parse_duration)]
     time: Option<Duration>,
 }
 
-fn every(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let time = humantime::parse_duration(text).map_err(|error| error.to_string())?;
-    let is_fit = (SHORTEST..=Duration::from_secs(10)).contains(&time);
+    let is_fit = (INTERVAL_MIN..=Duration::from_secs(10)).contains(&time);
     if is_fit { Ok(time) } else { Err("write 500ms to 10s".to_owned()) }
 }
 
 /// Width and height; `None`: the output is no terminal.
-fn terminal() -> Option<(usize, usize)> {
+fn terminal_size() -> Option<(usize, usize)> {
     let size = tcgetwinsize(io::stdout()).ok()?;
     let or = |given: u16, otherwise| if given == 0 { otherwise } else { usize::from(given) };
-    Some((or(size.ws_col, SIZE.0), or(size.ws_row, SIZE.1)))
+    Some((or(size.ws_col, DEFAULT_SIZE.0), or(size.ws_row, DEFAULT_SIZE.1)))
 }
 
 pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
@@ -73,8 +73,8 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         return Err(ApiError::new(ErrorCode::Usage, "this view is for people", remedy).into());
     }
     let end = args.time.map(|time| Instant::now() + time);
-    let mut recent = Recent::default();
-    let keyboard = terminal().and_then(|_| Keyboard::open());
+    let mut recent = RecentEvents::default();
+    let keyboard = terminal_size().and_then(|_| Keyboard::open());
     let quit = || async {
         match &keyboard {
             Some(keyboard) => keyboard.quit().await,
@@ -82,8 +82,8 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         }
     };
     loop {
-        let size = terminal();
-        let (width, height) = size.unwrap_or(SIZE);
+        let size = terminal_size();
+        let (width, height) = size.unwrap_or(DEFAULT_SIZE);
         let get = |path: &str| session.client.get_unless::<Connections>(path, args.every, quit());
         let Some(response) = fetch(&args.view, By::Client, height, args.every, get)? else {
             writeln!(session.screen.out)?;
@@ -92,17 +92,17 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
         let mut status: Status = session.client.get("/v1/status")?;
         let reasons = status.reasons.len();
         counts::complete(&mut status, session)?;
-        // The lines below the rows say what is not counted.
+        // The lines below the rows name the nodes that were not counted.
         status.reasons.truncate(reasons);
         recent.refresh(session)?;
-        let lines = picture(&status, &response, &recent.events, height, session)?;
+        let lines = render_screen(&status, &response, &recent.events, height, session)?;
         let out = &mut session.screen.out;
         if size.is_some() {
-            // From the upper left corner on; what was there before is deleted line by line, so that nothing flickers.
+            // Draw from the top left, and clear the old content line by line to avoid flicker.
             write!(out, "\x1b[H")?;
             for (at, line) in lines.iter().take(height).enumerate() {
                 let end = if at == 0 { "" } else { "\n" };
-                write!(out, "{end}{}\x1b[K", cut(line, width))?;
+                write!(out, "{end}{}\x1b[K", truncate_line(line, width))?;
             }
             write!(out, "\x1b[J")?;
         } else {
@@ -120,13 +120,13 @@ pub(super) fn run(args: &TopArgs, session: &mut Session<'_>) -> Outcome {
 
 /// The latest events of the node, without the successful runs of hooks, which only repeat other events.
 #[derive(Default)]
-struct Recent {
+struct RecentEvents {
     events: Vec<Event>,
     /// The number of the last event that was read.
     last: u64,
 }
 
-impl Recent {
+impl RecentEvents {
     fn refresh(&mut self, session: &Session<'_>) -> Result<(), Stop> {
         let fetch = |after: u64| -> Result<Events, Stop> {
             let query = [("after", Some(after.to_string())), ("limit", None)];
@@ -136,14 +136,14 @@ impl Recent {
         if last != self.last {
             self.events = fetch(last.saturating_sub(EVENTS_READ))?.events;
             self.events.retain(|event| event.kind != "hook-ran");
-            self.events.drain(..self.events.len().saturating_sub(EVENTS));
+            self.events.drain(..self.events.len().saturating_sub(EVENTS_SHOWN));
             self.last = last;
         }
         Ok(())
     }
 }
 
-fn picture(
+fn render_screen(
     status: &Status,
     response: &Connections,
     events: &[Event],
@@ -154,13 +154,14 @@ fn picture(
     let format = if session.screen.is_wide() { Format::Wide } else { Format::Table };
     let colour = session.screen.colour;
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
-    status::verdict(status, REASONS, &mut screen)?;
+    status::verdict(status, REASONS_SHOWN, &mut screen)?;
     screen.line("")?;
     let heading = screen_lines(&text).len();
     // Services may also take the lines that nothing else needs.
-    let others = heading + FRAME + response.rows.len().max(ROWS_MIN) + response.silent.len() + events.len();
-    let needed = heading + FRAME + ROWS_MIN + response.silent.len() + events.len().min(EVENTS_MIN);
-    let share = (height / SERVICES_PART).min(height.saturating_sub(needed));
+    let others =
+        heading + FRAME_LINES + response.rows.len().max(ROWS_MIN) + response.silent.len() + events.len();
+    let needed = heading + FRAME_LINES + ROWS_MIN + response.silent.len() + events.len().min(EVENTS_MIN);
+    let share = (height / SERVICES_HEIGHT_DIVISOR).min(height.saturating_sub(needed));
     let most = share.max(height.saturating_sub(others)).saturating_sub(2).max(1);
     let mut screen = Screen { format, colour, folds: true, out: &mut text, err: &mut errors };
     let (services, left_out) = status::services(status, false, (most, most));
@@ -169,11 +170,11 @@ fn picture(
         screen.line(&format!("and {left_out} more: cygnet status -o wide"))?;
     }
     let above = screen_lines(&text);
-    let room = height.saturating_sub(above.len() + FRAME + response.silent.len());
+    let available = height.saturating_sub(above.len() + FRAME_LINES + response.silent.len());
     // The rows take precedence over the events.
     let events = &events
-        [events.len() - events.len().min(room.saturating_sub(response.rows.len().clamp(1, ROWS_MIN)))..];
-    let left = room.saturating_sub(events.len()).max(1);
+        [events.len() - events.len().min(available.saturating_sub(response.rows.len().clamp(1, ROWS_MIN)))..];
+    let left = available.saturating_sub(events.len()).max(1);
     let mut rows = Vec::new();
     let mut screen = Screen { format, colour, folds: true, out: &mut rows, err: &mut errors };
     screen.line("")?;
@@ -201,9 +202,9 @@ fn screen_lines(text: &[u8]) -> Vec<String> {
     String::from_utf8_lossy(text).lines().map(ToOwned::to_owned).collect()
 }
 
-/// The beginning of a line that fits into the width. Colours take no room, and end with it.
-fn cut(line: &str, width: usize) -> String {
-    let (mut room, mut is_colour, mut shown) = (width, false, String::new());
+/// Truncates a line to the width. Colour codes do not count, and are reset at the end.
+fn truncate_line(line: &str, width: usize) -> String {
+    let (mut available, mut is_colour, mut shown) = (width, false, String::new());
     for c in line.chars() {
         match c {
             '\x1b' => is_colour = true,
@@ -213,8 +214,8 @@ fn cut(line: &str, width: usize) -> String {
                 continue;
             }
             _ if is_colour => {}
-            _ if room == 0 => continue,
-            _ => room -= 1,
+            _ if available == 0 => continue,
+            _ => available -= 1,
         }
         shown.push(c);
     }
@@ -223,12 +224,12 @@ fn cut(line: &str, width: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::cut;
+    use super::truncate_line;
 
     #[test]
     fn a_line_is_cut_at_the_width_and_its_colours_end() {
-        assert_eq!(cut("abcdef", 4), "abcd");
-        assert_eq!(cut("ab\x1b[31mcdef\x1b[0m g", 4), "ab\x1b[31mcd\x1b[0m");
-        assert_eq!(cut("schön", 80), "schön");
+        assert_eq!(truncate_line("abcdef", 4), "abcd");
+        assert_eq!(truncate_line("ab\x1b[31mcdef\x1b[0m g", 4), "ab\x1b[31mcd\x1b[0m");
+        assert_eq!(truncate_line("schön", 80), "schön");
     }
 }

@@ -34,7 +34,7 @@ pub(super) struct UpgradeArgs {
 
 pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
     let request = Upgrade {
-        binary: args.binary.as_ref().map(absolute).transpose().map_err(wrong_path)?,
+        binary: args.binary.as_ref().map(absolute).transpose().map_err(explain_wrong_path)?,
         deadline_ms: args.deadline.map(milliseconds),
         dry_run: args.dry_run,
         author: session.author.to_owned(),
@@ -51,7 +51,7 @@ pub(super) fn run(args: &UpgradeArgs, session: &mut Session<'_>) -> Outcome {
     Ok(Exit::Ok)
 }
 
-fn wrong_path(error: std::io::Error) -> ApiError {
+fn explain_wrong_path(error: std::io::Error) -> ApiError {
     ApiError::new(ErrorCode::Usage, format!("invalid path of the program: {error}"), "")
 }
 

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_moment_is_read_as_people_write_it() {
+    fn common_time_formats_are_parsed() {
         let minute = 60_000;
         assert_eq!(at("30m"), NOW - 30 * minute);
         assert_eq!(at("07:00"), NOW - 30 * minute);

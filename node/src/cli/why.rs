@@ -42,14 +42,14 @@ pub(super) fn run(args: &WhyArgs, session: &mut Session<'_>) -> Outcome {
         }
         print_periods(history, &mut session.screen)?;
     }
-    let has_told = !response.stories.is_empty() || !response.services.is_empty();
-    if has_told && !response.machines.is_empty() {
+    let has_printed = !response.stories.is_empty() || !response.services.is_empty();
+    if has_printed && !response.machines.is_empty() {
         writeln!(session.screen.out)?;
     }
     for machine in &response.machines {
         session.screen.line(&machine.describe())?;
     }
-    if !has_told && response.machines.is_empty() {
+    if !has_printed && response.machines.is_empty() {
         session.screen.line("no virtual address is configured")?;
     }
     Ok(Exit::Ok)

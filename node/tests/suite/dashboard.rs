@@ -1,5 +1,5 @@
-//! The dashboard for Grafana asks for nothing that a node does not say. docs/metrics.md names what it says, and a test of the API
-//! compares the two.
+//! The Grafana dashboard queries only metrics that a node exports. docs/metrics.md lists them, and a test of the API checks that
+//! list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -7,9 +7,9 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 
-/// Prometheus adds them to each metric.
+/// The labels that Prometheus adds to each metric.
 const ADDED: [&str; 2] = ["instance", "job"];
-/// What a histogram consists of.
+/// The suffixes of a histogram's series.
 const PARTS: [&str; 3] = ["_bucket", "_sum", "_count"];
 
 fn read(path: &str) -> String {
@@ -33,7 +33,7 @@ fn documented() -> BTreeMap<String, Vec<String>> {
     metrics
 }
 
-/// All objects that ask for something: the expression, and the text with its labels.
+/// Collects all queries of the dashboard: the expression, and the legend with its labels.
 fn queries(of: &Value, found: &mut Vec<(String, String)>) {
     match of {
         Value::Object(fields) => {
@@ -53,7 +53,7 @@ fn is_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
-/// The metrics of an expression, each with the labels that are asked of it.
+/// The metrics of an expression, each with the labels that the expression uses.
 fn asked(expression: &str) -> Vec<(&str, Vec<&str>)> {
     let name_of = |text: &str| text.find(|c| !is_name(c)).unwrap_or(text.len());
     let one = |(at, _)| {
@@ -79,7 +79,7 @@ fn left<'e>(expression: &'e str, metrics: &'e BTreeMap<String, Vec<String>>) -> 
 }
 
 #[test]
-fn the_dashboard_asks_for_metrics_and_labels_that_a_node_has() {
+fn the_dashboard_queries_only_existing_metrics_and_labels() {
     let (metrics, dashboard) = (documented(), read("packaging/grafana/cygnet.dashboard.json"));
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     let mut found = Vec::new();

@@ -1,4 +1,4 @@
-//! Whole nodes, and the rules of the house.
+//! Tests of whole nodes, and of the project's rules.
 
 mod dashboard;
 mod node;

@@ -12,33 +12,33 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 
-/// A busy machine is no defect.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A generous timeout, because the machine may be busy.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Waits for a condition, not for luck.
+/// Polls until a condition holds.
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TEST_TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "never came: {what}");
         thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// What a command came to.
+/// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct CommandOutput {
     pub(crate) code: Option<i32>,
     pub(crate) out: String,
     pub(crate) err: String,
 }
 
-impl Answer {
+impl CommandOutput {
     pub(crate) fn ok(&self) -> bool {
         self.code == Some(0)
     }
 }
 
-/// Servers that tell their name to each client.
+/// Servers that send their name to each client.
 pub(crate) struct Servers(Vec<(&'static str, SocketAddr)>);
 
 impl Servers {
@@ -52,18 +52,18 @@ fn tell(name: &'static str) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     thread::spawn(move || {
         for stream in listener.incoming() {
-            // A client that has gone is nobody's fault.
+            // A client that has gone is not an error.
             let _ = stream.and_then(|mut stream| stream.write_all(name.as_bytes()));
         }
     });
     address
 }
 
-/// A member of a cluster. It ends with the value.
+/// A member of a cluster, which is stopped on drop.
 pub(crate) struct Node {
     directory: TempDir,
     name: &'static str,
-    /// Of the 127/8, so that tests side by side do not meet.
+    /// An address in 127/8, so that concurrent tests do not collide.
     address: String,
     /// The part of the node's file that is the same on all of them.
     members: String,
@@ -77,7 +77,8 @@ impl Node {
         node
     }
 
-    /// The members of a cluster, by name and lines of their files. Who is called `witness` is one. None runs yet.
+    /// The members of a cluster, by name and lines of their files. A member called `witness` is a witness. None runs
+    /// yet.
     pub(crate) fn cluster<const N: usize>(wanted: [(&'static str, &str); N]) -> [Self; N] {
         let mut members = String::new();
         let addressed = wanted.map(|(name, lines)| (name, lines, own_address()));
@@ -153,15 +154,15 @@ impl Node {
         self.child = Some(node.spawn().unwrap());
     }
 
-    /// Starts the node and waits until it can decide.
+    /// Starts the node, and waits until it has a quorum.
     pub(crate) fn start(&mut self) {
         self.spawn();
         self.decides();
     }
 
-    /// Waits until enough nodes agree.
+    /// Waits until the node has a quorum.
     pub(crate) fn decides(&self) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TEST_TIMEOUT;
         while !self.cygnet(&["-o", "json", "status"]).out.replace(' ', "").contains("\"reached\":true") {
             assert!(Instant::now() < deadline, "it does not start: {}", self.log());
             thread::sleep(Duration::from_millis(10));
@@ -169,25 +170,25 @@ impl Node {
     }
 
     /// Runs the program with the same file, and waits for its end.
-    pub(crate) fn second(&self) -> Answer {
+    pub(crate) fn second(&self) -> CommandOutput {
         let mut command = Self::program();
         command.args(["run", "--config"]).arg(self.path("node.toml"));
         answer(&mut command)
     }
 
-    /// Asks the node.
-    pub(crate) fn cygnet(&self, arguments: &[&str]) -> Answer {
+    /// Runs a `cygnet` command against the node.
+    pub(crate) fn cygnet(&self, arguments: &[&str]) -> CommandOutput {
         answer(&mut self.question(arguments))
     }
 
-    /// What [`Node::cygnet`] runs.
+    /// The command that [`Node::cygnet`] runs.
     pub(crate) fn question(&self, arguments: &[&str]) -> Command {
         let mut command = Self::program();
         command.arg("--api").arg(self.api()).args(arguments);
         command
     }
 
-    pub(crate) fn try_apply(&self, text: &str) -> Answer {
+    pub(crate) fn try_apply(&self, text: &str) -> CommandOutput {
         let file = self.path("cluster.toml");
         fs::write(&file, text).unwrap();
         self.cygnet(&["config", "apply", "--yes", file.to_str().unwrap()])
@@ -198,16 +199,16 @@ impl Node {
         assert!(applied.ok(), "{applied:?} {}", self.log());
     }
 
-    /// Who answers on a new connection.
+    /// The name of the server that responds on a new connection.
     pub(crate) fn ask(&self) -> io::Result<String> {
         let mut stream = TcpStream::connect(self.listen())?;
-        stream.set_read_timeout(Some(PATIENCE))?;
+        stream.set_read_timeout(Some(TEST_TIMEOUT))?;
         let mut name = String::new();
         stream.read_to_string(&mut name)?;
         Ok(name)
     }
 
-    /// Who answers on so many connections: the names, sorted, each once.
+    /// The names of the servers that respond on `count` connections, sorted and without duplicates.
     pub(crate) fn answers(&self, count: usize) -> Vec<String> {
         let mut names: Vec<String> = (0..count).map(|_| self.ask().unwrap()).collect();
         names.sort();
@@ -215,13 +216,13 @@ impl Node {
         names
     }
 
-    /// SIGTERM, and how the node ended.
+    /// Sends SIGTERM, and returns the exit status.
     pub(crate) fn terminate(&mut self) -> ExitStatus {
         signal("TERM", self.child.as_ref().expect("it runs").id());
         self.ended()
     }
 
-    /// All processes with this node's file: those before and after the one that was started, too.
+    /// All processes with this node's file, including predecessors and successors.
     pub(crate) fn processes(&self) -> Vec<u32> {
         let file = self.path("node.toml").into_os_string().into_encoded_bytes();
         let is_ours = |pid: &u32| {
@@ -232,7 +233,7 @@ impl Node {
         all.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).filter(is_ours).collect()
     }
 
-    /// Waits for the node's end, and how it ended.
+    /// Waits for the node to exit, and returns the exit status.
     pub(crate) fn ended(&mut self) -> ExitStatus {
         let mut child = self.child.take().expect("it runs");
         let mut ended = None;
@@ -251,7 +252,7 @@ impl Node {
         }
     }
 
-    /// What it has written.
+    /// The node's log output.
     pub(crate) fn log(&self) -> String {
         fs::read_to_string(self.path("log")).unwrap_or_default()
     }
@@ -266,7 +267,7 @@ impl Drop for Node {
     }
 }
 
-/// To a process that may have ended.
+/// Sends a signal to a process that may have ended.
 pub(crate) fn signal(name: &str, pid: u32) {
     Command::new("kill").args([&format!("-{name}"), &pid.to_string()]).output().unwrap();
 }
@@ -277,8 +278,8 @@ fn own_address() -> String {
     format!("127.{}.{low}.{}", 128 | (high & 0x3f), NEXT.fetch_add(1, Ordering::Relaxed))
 }
 
-fn answer(command: &mut Command) -> Answer {
+fn answer(command: &mut Command) -> CommandOutput {
     let output = command.output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-    Answer { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
+    CommandOutput { code: output.status.code(), out: text(output.stdout), err: text(output.stderr) }
 }

@@ -1,4 +1,4 @@
-//! Direct server return as Pen's options ask for it, by the built program.
+//! Tests direct server return with Pen's options, using the built program.
 
 #[path = "../../traffic/tests/suite/dsr/stage.rs"]
 mod stage;
@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 
 use stage::{CLIENTS, PIT, PORT, Peer, SERVICE, answers, in_namespace, run};
 
-/// Ends with the value.
+/// A pen process, which is killed on drop.
 struct Pen(Child);
 
 impl Drop for Pen {
@@ -18,8 +18,8 @@ impl Drop for Pen {
 }
 
 #[test]
-fn pen_passes_frames_on_with_dsr_if_and_answers_for_the_tarpit() {
-    if !in_namespace("pen_dsr::pen_passes_frames_on_with_dsr_if_and_answers_for_the_tarpit") {
+fn pen_forwards_frames_with_dsr_if_and_runs_the_tarpit() {
+    if !in_namespace("pen_dsr::pen_forwards_frames_with_dsr_if_and_runs_the_tarpit") {
         return;
     }
     run("ip", "link set lo up");

@@ -1,4 +1,4 @@
-//! A node as a service: how it ends, what the journal gets, and by which name it is found.
+//! A node as a systemd service: its exit status, its journal output, and its process name.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::process::Command;
 
 use crate::node::{Node, Servers, until};
 
-/// Has the node's log taken for the journal, as systemd does.
+/// Makes the node treat its log output as the journal, as under systemd.
 fn with_journal(node: &mut Node) {
     let log = node.path("log");
     node.spawn_with(|command: &mut Command| {
@@ -17,7 +17,7 @@ fn with_journal(node: &mut Node) {
 }
 
 #[test]
-fn a_mistake_in_the_nodes_file_is_an_error_in_the_journal_and_waits_for_a_person() {
+fn an_invalid_node_file_is_logged_to_the_journal_and_prevents_restarts() {
     let mut node = Node::new("colour = \"red\"");
     with_journal(&mut node);
     assert_eq!(node.ended().code(), Some(78), "{}", node.log());
@@ -33,7 +33,7 @@ fn a_mistake_in_the_nodes_file_is_an_error_in_the_journal_and_waits_for_a_person
 }
 
 #[test]
-fn after_an_upgrade_it_has_its_name_and_tells_of_a_cluster_file_that_nobody_has_applied() {
+fn an_upgraded_process_keeps_its_name_and_reports_an_unapplied_cluster_file() {
     let servers = Servers::start(["s1"]);
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();

@@ -1,4 +1,4 @@
-//! The house rules that no compiler checks. A rule that is not enforced is a wish.
+//! Project rules that the compiler does not check.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// How far above an `unsafe` block its reason may stand, lines.
 const SAFETY_COMMENT_REACH: usize = 6;
 
-/// Rooms whose code sees neither clock nor socket: they can be replayed, and run in a simulator.
+/// Modules that use neither a clock nor sockets, so that they can be replayed and simulated.
 const PURE: &[&str] = &[
     "ha/src/connections/",
     "ha/src/consensus/core",
@@ -144,7 +144,7 @@ fn is_test_file(path: &str) -> bool {
 }
 
 #[test]
-fn unsafe_lives_in_netlink_and_each_block_says_why_it_is_sound() {
+fn unsafe_is_only_in_netlink_and_each_block_has_a_safety_comment() {
     let keyword = ["unsafe", " "].concat();
     let mut broken = Vec::new();
     for (path, text) in files(".rs") {
@@ -244,7 +244,7 @@ fn only_the_composition_root_sees_the_whole_node() {
 }
 
 #[test]
-fn nothing_is_left_open_in_the_code() {
+fn the_code_has_no_todo_markers() {
     let banned = ["todo", "unimplemented", "dbg"].map(|word| format!("{word}!("));
     let marks = [["FIX", "ME"].concat(), ["X", "XX:"].concat(), ["TO", "DO"].concat()];
     let mut broken = Vec::new();
@@ -273,7 +273,7 @@ fn blocks_in_comments_are_text_and_examples_are_tests() {
 }
 
 #[test]
-fn links_in_the_documents_lead_somewhere() {
+fn links_in_the_documents_resolve() {
     let mut broken = Vec::new();
     for (path, text) in files(".md") {
         let folder = root().join(&path).parent().expect("a file has a folder").to_path_buf();

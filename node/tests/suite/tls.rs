@@ -1,4 +1,4 @@
-//! TLS of a whole node by others' word: sslscan and the `openssl` command.
+//! Tests the TLS of a running node with sslscan and the `openssl` command.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::io::{Read, Write};
@@ -10,10 +10,10 @@ use crate::node::{Node, Servers, until};
 use openssl::ssl::{SslConnector, SslMethod, SslStream, SslVerifyMode};
 use tempfile::TempDir;
 
-/// What the server says: with a hyphen, so that no certificate in base64 contains it by chance.
+/// The server's response. It has a hyphen, so that no base64 certificate contains it by chance.
 const SERVER: &str = "server-one";
 
-/// Runs a tool in the folder of the certificates; what it says, on both outputs.
+/// Runs a tool in the certificates' directory, and returns its success and both outputs.
 fn tool(folder: &Path, program: &str, arguments: &str) -> (bool, String) {
     let mut command = Command::new(program);
     let output =
@@ -100,7 +100,7 @@ fn sslscan_finds_nothing_weak_in_the_defaults() {
     ] {
         assert!(has(&[protocol, state]), "{protocol} {state}: {said}");
     }
-    // Debian's library cannot compress, so its sslscan cannot ask for it.
+    // Debian's library cannot compress, so its sslscan cannot test compression.
     assert!(!said.contains("Compression enabled"), "{said}");
     assert!(said.contains("renegotiation not supported"), "{said}");
     let ciphers: Vec<&str> =

@@ -1,4 +1,4 @@
-//! The unit files of `packaging/systemd`, by the word of `systemd-analyze verify` where that is installed.
+//! Checks the unit files in `packaging/systemd`, with `systemd-analyze verify` where that is installed.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs;
@@ -31,7 +31,7 @@ fn verified(unit: &Path) -> Vec<String> {
 }
 
 #[test]
-fn each_unit_file_has_lines_that_a_unit_file_may_have() {
+fn unit_files_have_only_valid_lines() {
     let folder = tempfile::tempdir().unwrap();
     let units = units(folder.path());
     assert!(units.len() >= 2, "{units:?}");
@@ -54,7 +54,7 @@ fn each_unit_file_has_lines_that_a_unit_file_may_have() {
 }
 
 #[test]
-fn everybody_may_enter_the_folder_of_the_api_whose_socket_decides() {
+fn the_directory_of_the_api_socket_is_accessible_to_all_users() {
     let unit = fs::read_to_string(Path::new(FOLDER).join("cygnet.service")).unwrap();
     let mode = unit.lines().find_map(|line| line.strip_prefix("RuntimeDirectoryMode=")).unwrap();
     let mode = u32::from_str_radix(mode, 8).unwrap();
@@ -63,7 +63,7 @@ fn everybody_may_enter_the_folder_of_the_api_whose_socket_decides() {
 }
 
 #[test]
-fn systemd_finds_nothing_wrong_with_them_and_would_find_it() {
+fn systemd_accepts_the_units_and_rejects_a_broken_one() {
     let folder = tempfile::tempdir().unwrap();
     for unit in units(folder.path()) {
         assert_eq!(verified(&unit), Vec::<String>::new());

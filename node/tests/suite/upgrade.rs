@@ -1,4 +1,4 @@
-//! Two processes of a node while one takes over from the other, and what is left when one of them ends in that moment.
+//! Upgrades in which one of the two processes ends during the take-over.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use std::fs::{self, File};
@@ -12,14 +12,14 @@ use std::time::Duration;
 use crate::node::{Node, signal, until};
 use cygnet_daemon::upgrade::message::{Decoder, Go, LEVEL, Message, State};
 
-/// A busy machine is no defect.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// A generous timeout, because the machine may be busy.
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_stop_while_a_new_program_takes_over_ends_that_one_too_and_the_node_can_be_started_again() {
+fn a_stop_during_an_upgrade_ends_both_processes_and_allows_a_restart() {
     let mut node = Node::new("");
     node.start();
-    // What a node reads as soon as it has opened its log: the new process hangs there.
+    // A node reads this file right after opening its log, so the new process hangs here.
     let file = node.path("state").join("drained");
     assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
     let asked = node.question(&["upgrade"]).stderr(Stdio::piped()).spawn().unwrap();
@@ -37,7 +37,7 @@ fn a_stop_while_a_new_program_takes_over_ends_that_one_too_and_the_node_can_be_s
 }
 
 #[test]
-fn a_mistake_in_the_nodes_file_is_named_in_one_line_and_the_node_goes_on() {
+fn an_invalid_node_file_fails_the_upgrade_and_the_node_continues() {
     let mut node = Node::new("");
     node.start();
     node.write("colour = \"red\"\n");
@@ -49,17 +49,17 @@ fn a_mistake_in_the_nodes_file_is_named_in_one_line_and_the_node_goes_on() {
     assert!(node.cygnet(&["status"]).ok());
 }
 
-/// The process before, played by a test.
+/// The old process of an upgrade, played by a test.
 struct Before {
     socket: UnixStream,
     heard: Decoder,
 }
 
 impl Before {
-    /// Starts the program as a new one, and says everything up to `go`.
+    /// Starts the program as a successor, and sends all messages up to `go`.
     fn hands_over(node: &mut Node, go: Go, change: impl FnOnce(&mut Command)) -> Self {
         let (socket, theirs) = UnixStream::pair().unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
         node.spawn_with(|command| {
             command.arg("--successor=second").stdin(Stdio::from(OwnedFd::from(theirs)));
             change(command);
@@ -82,7 +82,7 @@ impl Before {
         self.socket.write_all(&word.encode().unwrap()).unwrap();
     }
 
-    /// `None`: it has ended.
+    /// The next message; `None` if the process has ended.
     fn hear(&mut self) -> Option<Message> {
         loop {
             if let Some(word) = self.heard.message().unwrap() {
@@ -99,9 +99,9 @@ impl Before {
 }
 
 #[test]
-fn a_new_program_that_ends_before_it_has_taken_over_leaves_everything_where_it_is() {
+fn a_successor_that_exits_before_the_take_over_changes_nothing() {
     let mut node = Node::new("");
-    // There is no such address: it never says that it holds it.
+    // The address does not exist, so the successor never reports that it holds it.
     let go = Go { held: vec!["www".into()], ..Go::default() };
     let mut before = Before::hands_over(&mut node, go, |_| {});
     until("all its parts run", || node.log().contains("has started"));
@@ -111,7 +111,7 @@ fn a_new_program_that_ends_before_it_has_taken_over_leaves_everything_where_it_i
 }
 
 #[test]
-fn a_new_program_that_is_stopped_once_it_has_taken_over_waits_for_the_node_and_stops_it() {
+fn stopping_the_successor_after_the_take_over_stops_the_whole_node() {
     let mut node = Node::new("");
     let mut before = Before::hands_over(&mut node, Go::default(), |_| {});
     assert_eq!(before.hear(), Some(Message::Took));
@@ -122,7 +122,7 @@ fn a_new_program_that_is_stopped_once_it_has_taken_over_waits_for_the_node_and_s
 }
 
 #[test]
-fn a_new_program_whose_process_before_dies_goes_on_alone_but_for_a_service_manager_that_starts_the_node() {
+fn a_successor_survives_its_predecessors_death_unless_a_service_manager_restarts_the_node() {
     let mut node = Node::new("");
     drop(Before::hands_over(&mut node, Go::default(), |_| {}));
     node.decides();

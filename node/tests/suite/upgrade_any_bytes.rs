@@ -1,4 +1,4 @@
-//! What two processes of a node say in a hand-over, with any bytes and with damaged words. The body is that of the fuzz target.
+//! Decodes hand-over messages from arbitrary and from corrupted bytes, with the body of the fuzz target.
 
 #[path = "../../../fuzz/bodies/upgrade.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
@@ -33,12 +33,12 @@ fn words() -> [Message; 6] {
 
 proptest! {
     #[test]
-    fn any_bytes_do_no_harm(bytes in vec(any::<u8>(), 0..4096)) {
+    fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..4096)) {
         body::upgrade(&bytes);
     }
 
     #[test]
-    fn words_with_a_byte_changed_are_other_words_or_none(which in 0..6_usize, at in any::<Index>(), byte in any::<u8>()) {
+    fn a_corrupted_message_decodes_to_another_one_or_fails(which in 0..6_usize, at in any::<Index>(), byte in any::<u8>()) {
         let mut bytes = words()[which].encode().expect("it is short");
         let at = at.index(bytes.len());
         bytes[at] = byte;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::node::{Node, Servers, until};
 
 #[test]
-fn a_node_serves_drains_and_finds_everything_again_after_a_stop_and_after_a_kill() {
+fn a_node_serves_drains_and_restores_its_state_after_a_stop_and_a_kill() {
     let servers = Servers::start(["s1", "s2"]);
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
@@ -62,7 +62,7 @@ fn a_node_at_rest_without_kernel_services_needs_only_its_two_control_threads() {
 }
 
 #[test]
-fn a_stop_during_the_start_is_a_stop() {
+fn a_stop_during_startup_exits_cleanly() {
     let mut node = Node::new("");
     node.spawn();
     // As early as can be seen from outside: the socket is bound before the log is opened.
@@ -72,7 +72,7 @@ fn a_stop_during_the_start_is_a_stop() {
 }
 
 #[test]
-fn a_taken_port_is_told_and_is_used_when_it_is_free() {
+fn a_port_in_use_is_reported_and_bound_when_it_is_free() {
     let servers = Servers::start(["s1"]);
     let mut node = Node::new("source = \"127.0.0.1\"");
     node.start();
@@ -131,7 +131,7 @@ fn a_source_that_is_a_virtual_address_is_refused_when_applied_and_when_started()
 }
 
 #[test]
-fn a_witness_decides_with_the_others_carries_nothing_and_complains_of_nothing() {
+fn a_witness_votes_carries_no_traffic_and_reports_no_problems() {
     let servers = Servers::start(["s1"]);
     // The balancer may not reach the server either, for it has no such source; the witness does not care.
     let [mut balancer, mut witness] =
@@ -160,8 +160,8 @@ fn a_witness_decides_with_the_others_carries_nothing_and_complains_of_nothing() 
 }
 
 #[test]
-fn a_node_that_cannot_run_a_version_goes_on_with_its_old_one_after_a_restart_too_and_still_hears_of_drains() {
-    // It has no interface for the virtual address.
+fn a_node_keeps_its_old_version_across_a_restart_and_still_applies_drains() {
+    // A configuration that lb2 cannot run, because it has no interface for the virtual address.
     const BAD_FOR_LB2: &str = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"watch\"\n";
     let servers = Servers::start(["s1", "s2"]);
     let [mut one, mut two, mut witness] = Node::cluster([
@@ -177,7 +177,7 @@ fn a_node_that_cannot_run_a_version_goes_on_with_its_old_one_after_a_restart_too
     one.decides();
     one.apply(&good);
     until("both run it", || two.cygnet(&["events"]).out.contains("configuration v1 runs"));
-    // It does not hear of the next version, and cannot object.
+    // The stopped node does not see the next version, and cannot object.
     assert!(two.terminate().success(), "{}", two.log());
     let bad = format!("{good}{BAD_FOR_LB2}");
     until("the others agree without it", || one.try_apply(&bad).ok());
@@ -208,7 +208,7 @@ fn a_node_that_cannot_run_a_version_goes_on_with_its_old_one_after_a_restart_too
 }
 
 #[test]
-fn a_section_for_an_address_that_is_not_there_yet_is_told_once_a_configuration() {
+fn an_unused_vip_section_is_reported_once_per_configuration() {
     let servers = Servers::start(["s1"]);
     let mut node = Node::new("source = \"127.0.0.1\"\n[vip.mail]\ninterface = \"lo\"");
     node.start();
@@ -238,7 +238,7 @@ fn a_configuration_runs_as_soon_as_the_file_that_it_needs_is_repaired() {
     open_to(0o644);
     node.start();
     until("it says why", || node.cygnet(&["status"]).out.contains("`chmod o= FILE` helps"));
-    // Each of these makes the node look again.
+    // Each of these commands makes the node reconcile again.
     assert!(node.cygnet(&["node", "drain", "--yes", "--force"]).ok());
     assert!(node.cygnet(&["node", "ready"]).ok());
     open_to(0o600);
@@ -248,7 +248,8 @@ fn a_configuration_runs_as_soon_as_the_file_that_it_needs_is_repaired() {
     assert_eq!(events.matches("configuration v1 does not run here").count(), 1, "told once: {events}");
 }
 
-/// A country database in which every address is in Sweden: a tree of one node, what both its sides lead to, and what it says of itself.
+/// A country database in which every address is in Sweden: a tree of one node, the record that both branches lead to, and the
+/// metadata.
 const SWEDEN: &[u8] = b"\0\0\x11\0\0\x11\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
     \xe1\x47country\xe1\x48iso_code\x42SE\xab\xcd\xefMaxMind.com\
     \xe9\x5bbinary_format_major_version\xa1\x02\x5bbinary_format_minor_version\xa0\x4bbuild_epoch\x01\x02\x01\
@@ -256,7 +257,7 @@ const SWEDEN: &[u8] = b"\0\0\x11\0\0\x11\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\
     \x4brecord_size\xa1\x18";
 
 #[test]
-fn a_country_database_that_is_repaired_counts_within_seconds_and_its_fault_is_told_once() {
+fn a_repaired_country_database_is_loaded_within_seconds_and_its_fault_reported_once() {
     let servers = Servers::start(["s1"]);
     let mut node = Node::new("");
     let (file, new) = (node.path("countries.mmdb"), node.path("new.mmdb"));

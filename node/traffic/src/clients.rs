@@ -1,4 +1,4 @@
-//! Which client was served by which server: a table of fixed size that all workers share without waiting.
+//! The sticky table, which maps clients to servers. It has a bounded size, and all workers share it without blocking.
 //!
 //! The table is an array of buckets of 32 entries, each allocated with its first client. Before the table is
 //! half full it gets a second, larger array, once; entries of the first one stay there. A sequence number
@@ -30,12 +30,12 @@ pub use rates::Rates;
 
 /// The first capacity of a table that grows. 100,000 clients fill it so little that one bucket overflows by
 /// one client, in one table of two hundred. 9 MiB when all buckets are in use.
-const CLIENTS_FIRST: usize = 1 << 18;
-/// The most clients for which a grown table has room: as many as the nodes replicate.
+const INITIAL_CAPACITY: usize = 1 << 18;
+/// Maximum number of clients in a grown table: as many as the nodes replicate.
 pub const CLIENTS_MAX: usize = cygnet_ha::state::CLIENTS_MAX;
-/// The capacity of its second array. [`CLIENTS_MAX`] clients fill half of it: of a million, one or two are
-/// evicted by chance. 70 MiB when all buckets are in use.
-const CLIENTS_LATER: usize = 2 * CLIENTS_MAX;
+/// The capacity of the second array. [`CLIENTS_MAX`] clients fill half of it: of a million, one or two are evicted by
+/// chance. 70 MiB when all buckets are in use.
+const GROWN_CAPACITY: usize = 2 * CLIENTS_MAX;
 /// Changes that can be queued for the other nodes before the table is swept for them: 64 KiB.
 const CHANGES_QUEUED: usize = 1 << 12;
 /// The buckets that one call of [`ClientTable::changes`] sweeps, so that it does not delay its caller.
@@ -46,7 +46,7 @@ const SWEEP_BUCKETS: usize = 1024;
 pub struct ClientEntry {
     pub service: Arc<str>,
     pub client: IpAddr,
-    /// The server that it is bound to.
+    /// The server to which the client is bound.
     pub server: Arc<str>,
     /// When the client was last seen, in Unix time. An entry is refreshed only now and then, so the client
     /// may have been active up to `sticky / 16` later.
@@ -56,7 +56,7 @@ pub struct ClientEntry {
 /// The entry of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Remembered {
-    /// The server that it is bound to.
+    /// The server to which the client is bound.
     pub server: NameId,
     /// When the client was last seen, in Unix time.
     pub seen: u32,
@@ -70,12 +70,12 @@ impl Remembered {
     }
 }
 
-/// The table. See the module.
+/// The table of sticky clients, as described in the module documentation.
 pub struct ClientTable {
     buckets: Buckets,
     /// The second array; its buckets are numbered after those of the first.
     more: OnceLock<Buckets>,
-    /// At how many entries the second array is made, and its capacity.
+    /// The number of entries at which the second array is allocated, and its capacity.
     grows: Option<(u64, usize)>,
     hasher: RandomState,
     names: Names,
@@ -91,7 +91,7 @@ pub struct ClientTable {
 type Buckets = Box<[OnceLock<Box<Bucket>>]>;
 
 /// Allocates buckets for `capacity` entries, rounded up to a power of two.
-fn buckets(capacity: usize) -> Buckets {
+fn allocate_buckets(capacity: usize) -> Buckets {
     (0..capacity.div_ceil(SLOTS).max(1).next_power_of_two()).map(|_| OnceLock::new()).collect()
 }
 
@@ -110,7 +110,7 @@ impl std::fmt::Debug for ClientTable {
 impl Default for ClientTable {
     /// A table that grows to [`CLIENTS_MAX`].
     fn default() -> Self {
-        Self::growing(CLIENTS_FIRST, CLIENTS_LATER)
+        Self::growing(INITIAL_CAPACITY, GROWN_CAPACITY)
     }
 }
 
@@ -129,7 +129,7 @@ impl ClientTable {
     fn with_queue(capacity: usize, queue: usize) -> Self {
         let (sender, receiver) = sync_channel(queue);
         Self {
-            buckets: buckets(capacity),
+            buckets: allocate_buckets(capacity),
             more: OnceLock::new(),
             grows: None,
             hasher: RandomState::new(),
@@ -155,7 +155,7 @@ impl ClientTable {
     pub fn lookup(&self, service: NameId, client: IpAddr) -> Option<Remembered> {
         let packed = PackedKey::new(service, client);
         let hash = self.hash(packed);
-        let entry = self.homes(hash).find_map(|home| self.find(home, hash, packed))?;
+        let entry = self.candidate_buckets(hash).find_map(|home| self.find(home, hash, packed))?;
         Some(Remembered { server: entry.server(), seen: entry.seen })
     }
 
@@ -215,9 +215,9 @@ impl ClientTable {
                 continue;
             }
             let packed = PackedKey::new(service, client);
-            let (home, hash) = self.home(packed);
-            let Some(bucket) = self.make_bucket(home) else { continue };
-            // Entries of this node come back from the log, too, and change nothing.
+            let (home, hash) = self.home_bucket(packed);
+            let Some(bucket) = self.bucket_or_allocate(home) else { continue };
+            // This node's own entries also return from the log, and change nothing.
             let fact = |known: Option<Entry>| {
                 let is_news =
                     |known: Entry| (known.seen, known.server()) != (seen, server) && known.seen <= seen;
@@ -268,8 +268,8 @@ impl ClientTable {
         self.contended.load(Ordering::Relaxed)
     }
 
-    /// Takes up to about `most` entries that this node has made, changed or refreshed and not yet replicated.
-    /// Called every few milliseconds. An entry that changed several times is returned once.
+    /// Takes up to about `most` entries that this node has created, changed or refreshed and not yet replicated. Called
+    /// every few milliseconds. An entry that changed several times is returned once.
     #[must_use]
     pub fn changes(&self, most: usize) -> Vec<ClientEntry> {
         let mut drain = self.drain.lock().unwrap_or_else(PoisonError::into_inner);
@@ -298,7 +298,7 @@ impl ClientTable {
 
     fn take_change(&self, position: usize, slot: usize, changes: &mut Vec<ClientEntry>) {
         let Some(bucket) = self.bucket(position) else { return };
-        // Unmarked first, so that a change during the copy marks it again.
+        // Unmark first, so that a change during the copy marks the slot again.
         if !bucket.unmark(slot) {
             return;
         }
@@ -318,8 +318,8 @@ impl ClientTable {
         decide: impl Fn(Option<Entry>) -> Option<(NameId, u32)>,
     ) -> Option<Entry> {
         let packed = PackedKey::new(service, client);
-        let (home, hash) = self.home(packed);
-        let bucket = self.make_bucket(home)?;
+        let (home, hash) = self.home_bucket(packed);
+        let bucket = self.bucket_or_allocate(home)?;
         let decide = |known| decide(known).map(|(server, seen)| (server.number(), seen));
         let Some(written) = bucket.write(hash, packed, decide) else {
             self.contended.fetch_add(1, Ordering::Relaxed);
@@ -327,14 +327,14 @@ impl ClientTable {
         };
         self.count(&written);
         if written.changed && bucket.mark(written.slot) {
-            self.announce(home, written.slot);
+            self.queue_change(home, written.slot);
         }
         Some(written.entry)
     }
 
-    fn announce(&self, home: usize, slot: usize) {
-        let place = (u32::try_from(home), u8::try_from(slot));
-        let (Ok(bucket), Ok(slot)) = place else { return };
+    fn queue_change(&self, home: usize, slot: usize) {
+        let location = (u32::try_from(home), u8::try_from(slot));
+        let (Ok(bucket), Ok(slot)) = location else { return };
         if self.queue.try_send((bucket, slot)).is_err() {
             self.overflowed.store(true, Ordering::Release);
         }
@@ -345,25 +345,24 @@ impl ClientTable {
             self.evicted.fetch_add(1, Ordering::Relaxed);
         } else if written.added {
             let before = self.entries.fetch_add(1, Ordering::Relaxed);
-            // One thread allocates the second array. The others need not wait, because the first array still
-            // has room.
+            // One thread allocates the second array. The others need not wait, because the first array is not full yet.
             if let Some((_, later)) = self.grows.filter(|(when, _)| *when == before) {
-                let _ = self.more.set(buckets(later));
+                let _ = self.more.set(allocate_buckets(later));
             }
         }
     }
 
     /// The buckets in which a client's entry can be, by its hash, the most likely first.
-    fn homes(&self, hash: u64) -> impl Iterator<Item = usize> {
+    fn candidate_buckets(&self, hash: u64) -> impl Iterator<Item = usize> {
         let within = |buckets: &Buckets| hash as usize & (buckets.len() - 1);
         let later = self.more.get().map(|more| self.buckets.len() + within(more));
         later.into_iter().chain([within(&self.buckets)])
     }
 
     /// The bucket of a client's entry, present or new, and the client's hash.
-    fn home(&self, packed: PackedKey) -> (usize, u64) {
+    fn home_bucket(&self, packed: PackedKey) -> (usize, u64) {
         let hash = self.hash(packed);
-        let mut homes = self.homes(hash);
+        let mut homes = self.candidate_buckets(hash);
         let newest = homes.next().unwrap_or_default();
         let is_there = |home: &usize| {
             self.bucket(*home)
@@ -385,8 +384,8 @@ impl ClientTable {
         self.bucket_index_of(position)?.get().map(|bucket| &**bucket)
     }
 
-    fn make_bucket(&self, position: usize) -> Option<&Bucket> {
-        self.bucket_index_of(position).map(|place| &**place.get_or_init(Box::default))
+    fn bucket_or_allocate(&self, position: usize) -> Option<&Bucket> {
+        self.bucket_index_of(position).map(|location| &**location.get_or_init(Box::default))
     }
 
     fn bucket_count(&self) -> usize {
@@ -414,7 +413,7 @@ impl Entry {
     }
 }
 
-/// How often a bounded attempt is repeated, with a yield between, for entries from the log.
+/// How often a write of a replicated entry is retried, with a yield in between.
 const REMOTE_ATTEMPTS: usize = 64;
 
 impl PackedKey {

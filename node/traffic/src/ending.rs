@@ -7,7 +7,7 @@ pub enum By {
     Completion,
     Client,
     Server,
-    /// This program refused it.
+    /// The proxy refused the connection or request.
     Proxy,
     /// The proxy responded by itself, without a server.
     LocalResponse,
@@ -15,7 +15,7 @@ pub enum By {
     Exhausted,
     /// The server is down by its health checks.
     ServerDown,
-    /// An operator, or the end of this process.
+    /// An operator closed the connection, or this process has ended.
     Operator,
     /// The client was silent for too long.
     ClientTimeout,
@@ -26,7 +26,7 @@ pub enum By {
 /// The phase in which a connection or request ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// Nothing.
+    /// The connection or request was complete.
     Done,
     /// The handshake or the request was incomplete.
     Request,
@@ -57,7 +57,7 @@ impl End {
 }
 
 impl By {
-    /// In the order in which they are declared.
+    /// All variants, in declaration order.
     pub const ALL: [Self; 10] = [
         Self::Completion,
         Self::Client,

@@ -1,4 +1,4 @@
-//! What a front end can observe of the traffic.
+//! The interface through which a front end observes the traffic.
 
 use std::fmt::Debug;
 use std::io;
@@ -10,8 +10,8 @@ pub trait Observer: Send + Sync + Debug {
     /// A client was accepted.
     fn opened(&self, worker: usize, peer: SocketAddr);
 
-    /// Whether [`Observer::chunk`] is to be called. Asked each time before bytes are moved; bytes that are
-    /// not observed may be spliced past user space.
+    /// Whether [`Observer::chunk`] is to be called. Called each time before bytes are moved; bytes that are not
+    /// observed may be spliced past user space.
     fn wants_chunks(&self) -> bool;
 
     /// Bytes were read from the client (after decryption, and after headers were added), and are about to be

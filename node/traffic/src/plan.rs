@@ -1,11 +1,10 @@
 //! The data path's configuration: one immutable [`Plan`], swapped as a whole, and the counters that outlive
 //! plans.
 //!
-//! A plan is made from the cluster's configuration, the state that the operator has set for each server, and
-//! the source address towards each server. The last two are passed in, so that this module queries neither
-//! the kernel nor the replicated log. State that changes while traffic runs is in [`ServerState`] and
-//! [`ServiceState`]: atomics, which the next plan finds again by (service, server, address), or for Pen's
-//! slots by their numbers alone.
+//! A plan is built from the cluster's configuration, the state that the operator has set for each server, and the
+//! source address towards each server. The last two are passed in, so that this module queries neither the kernel nor
+//! the replicated log. State that changes while traffic runs is in [`ServerState`] and [`ServiceState`]: atomics, which
+//! the next plan finds again by (service, server, address), or for Pen's slots by their numbers alone.
 
 mod files;
 mod histogram;
@@ -59,7 +58,7 @@ pub enum Admin {
     /// Gets no new clients. Its connections continue, and clients with a sticky entry still get it, as with
     /// other balancers. New connections do not refresh the entry, so that a drain ends eventually.
     Drain,
-    /// Gets no clients at all. Who has it connected is to be sent elsewhere, by [`crate::proxy::Workers::close_server`].
+    /// Gets no clients at all. Its connected clients are moved elsewhere by [`crate::proxy::Workers::close_server`].
     Away,
 }
 
@@ -131,7 +130,7 @@ pub struct ServicePlan {
     pub sticky: Option<Sticky>,
     /// The clients that the service permits; others get the `abuse` server, or are refused.
     pub clients: Option<Arc<dyn Permits>>,
-    /// The balancers in front, which name their clients.
+    /// The balancers in front, which send a PROXY header.
     pub fronts: Option<Arc<dyn Permits>>,
     /// The health check of its servers. Not used by the workers.
     pub check: Option<Arc<Check>>,
@@ -161,7 +160,7 @@ pub struct ServicePlan {
     pub abuse: Option<usize>,
     /// The order of round robin over the regular servers.
     pub schedule: Schedule,
-    /// Whether there is a line in a log for each of its connections or requests.
+    /// Whether the service has an access log.
     pub is_logged: bool,
     /// The state that changes while traffic runs.
     pub state: Arc<ServiceState>,
@@ -204,10 +203,10 @@ pub struct ServerPlan {
     pub address: Endpoint,
     /// The clients that the server permits.
     pub acl: Option<Arc<dyn Permits>>,
-    /// The hash of its name, the same on all nodes.
+    /// The hash of the server's name, the same on all nodes.
     pub hash: u64,
     pub admin: Admin,
-    /// The source address of connections to it, or why there is none. Never a virtual address.
+    /// The source address of connections to the server, or why there is none. Never a virtual address.
     pub source: Result<SourceAddress, Arc<str>>,
     /// The source addresses that connections use in turn, if there are several.
     pub sources: Box<[IpAddr]>,
@@ -232,7 +231,7 @@ impl ServerPlan {
         self.admin != Admin::Ready || self.state.standing(now, blacklist_time).is_excluded()
     }
 
-    /// The most connections at once, 0: no limit. `own`: for a client that is remembered with this server.
+    /// Maximum number of connections at once, 0: no limit. `own`: for a client that is remembered with this server.
     #[must_use]
     pub fn limit(&self, own: bool) -> u32 {
         let Server { max, hard, .. } = self.settings;
@@ -247,8 +246,8 @@ impl Plan {
         self.listeners.get(address)
     }
 
-    /// Goes on listening where `old` does and the kernel is to forward from now on, for as long as it does not. Clients get the
-    /// old service. Returns these addresses.
+    /// Keeps the listeners of `old` open for addresses that switch to kernel forwarding, until the kernel forwards them. Their
+    /// clients get the old service. Returns these addresses.
     pub fn keep_listeners(&mut self, old: &Self, is_forwarded: impl Fn(&ListenAt) -> bool) -> Vec<ListenAt> {
         let forwards = |service: &&Arc<ServicePlan>| service.settings.data_path() == DataPath::Kernel;
         let all: BTreeSet<ListenAt> =
@@ -277,7 +276,7 @@ pub enum Role {
 }
 
 impl ServicePlan {
-    /// The addresses on which it listens, with its transport.
+    /// The addresses on which the service listens, with its transport.
     pub fn addresses(&self) -> impl Iterator<Item = ListenAt> {
         self.settings
             .listen
@@ -332,7 +331,7 @@ impl ServicePlan {
         }
     }
 
-    /// The standing of the server at this position, by its health checks and its past failures.
+    /// The availability of the server at this position, by its health checks and its past failures.
     #[must_use]
     pub fn standing(&self, position: usize, now: Time) -> Standing {
         let server = self.servers.get(position);
@@ -356,7 +355,8 @@ impl ServicePlan {
         }
     }
 
-    /// The part of its share of new connections that the server at this position gets, above 0 and up to 1.
+    /// The fraction of its normal share of new connections that the server at this position gets: above 0, and at most
+    /// 1.
     #[must_use]
     pub fn slow_start_fraction(&self, position: usize, now: Time) -> f64 {
         let Some(slow_start) = self.settings.slow_start else { return 1.0 };

@@ -6,7 +6,7 @@ use cygnet_lab::forwarding::Forwarding;
 use cygnet_lab::net::nft;
 use cygnet_lab::pair::BALANCERS;
 
-/// What docs/forward.md asks for.
+/// The firewall rules that docs/forward.md requires.
 const RULES: &str = "table inet host { chain forward {
     type filter hook forward priority filter; policy drop;
     ct state established,related accept
@@ -15,7 +15,7 @@ const RULES: &str = "table inet host { chain forward {
 }";
 
 #[test]
-fn connections_pass_a_firewall_that_accepts_translated_ones_also_after_a_crash() -> Result<()> {
+fn connections_pass_a_firewall_that_accepts_dnat_also_after_a_crash() -> Result<()> {
     enter::lab(|| {
         let mut pair = Forwarding::build(100, &[])?;
         for node in BALANCERS {

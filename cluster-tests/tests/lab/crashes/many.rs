@@ -1,4 +1,4 @@
-//! A node that joins has to learn what the holder has: soon, and without the address waiting for it.
+//! A joining node must sync the holder's connections quickly, without delaying a takeover.
 
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 use std::time::{Duration, Instant};
@@ -42,7 +42,7 @@ fn entries(node: &str) -> Result<u32> {
 }
 
 #[test]
-fn a_node_that_joins_knows_a_hundred_thousand_connections_soon_and_takes_over_as_quickly() -> Result<()> {
+fn a_joining_node_syncs_a_hundred_thousand_connections_and_takes_over_quickly() -> Result<()> {
     enter::lab(|| {
         let mut pair = Forwarding::start(100)?;
         pair.crash("lb2")?;
@@ -53,7 +53,7 @@ fn a_node_that_joins_knows_a_hundred_thousand_connections_soon_and_takes_over_as
             );
             command::run("nsenter", &[&format!("--net=/run/netns/{server}"), "--", "nft", &drop])?;
         }
-        // A node lists what its kernel has when it starts.
+        // A node lists its conntrack entries when it starts.
         pair.all.node_mut("lb1")?.kill()?;
         let fill =
             || anyhow::Ok(Table::open()?.insert(&connections().collect::<Vec<_>>(), &Timeouts::read())?);

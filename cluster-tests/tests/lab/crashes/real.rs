@@ -17,20 +17,20 @@ use cygnet_lab::wait::until;
 
 /// The node of all servers.
 const SERVER: &str = "db1";
-/// What is downloaded in some six seconds, during which a node dies.
+/// The size of a download that takes about six seconds, during which a node dies.
 const SIZE: usize = 12 << 20;
 const RATE: &str = "2M";
 
-/// A server, its client, and what they say to each other. `DIR` and `VIP` stand for what they are.
+/// A server, its client, and their dialogue. `DIR` and `VIP` are placeholders.
 struct Program {
     name: &'static str,
     port: u16,
-    /// Where Debian has the server, and what prepares it.
+    /// The path of the server on Debian, and the script that prepares it.
     server: &'static str,
     prepare: &'static str,
     serve: &'static str,
     client: &'static str,
-    /// Lines with a word of their answers: before the node dies, and after.
+    /// A request line and a word of its response, before and after the node dies.
     before: (&'static str, &'static str),
     after: (&'static str, &'static str),
 }
@@ -40,7 +40,7 @@ const PROGRAMS: [Program; 6] = [
         name: "psql",
         port: 5432,
         server: "/usr/lib/postgresql/15/bin/postgres",
-        // It does not run as root.
+        // PostgreSQL does not run as root.
         prepare: "chown postgres DIR && cd DIR && P='setpriv --reuid=postgres --regid=postgres --clear-groups' && \
                   $P /usr/lib/postgresql/15/bin/initdb -D DIR/data -A trust && \
                   echo 'host all all all trust' >> DIR/data/pg_hba.conf",
@@ -150,7 +150,7 @@ fn listens(node: &str, port: u16) -> Result<()> {
     })
 }
 
-/// A client that has said something, and has been answered.
+/// A client that has sent a request and got its response.
 struct Talk {
     program: &'static Program,
     process: Child,
@@ -178,7 +178,7 @@ impl Talk {
 }
 
 #[test]
-fn databases_shells_and_downloads_go_on_when_the_power_of_the_holder_fails() -> Result<()> {
+fn database_ssh_and_download_sessions_survive_a_power_failure() -> Result<()> {
     enter::lab(|| {
         for program in &PROGRAMS {
             ensure!(Path::new(program.server).exists(), "{} is missing: make deps", program.server);

@@ -308,7 +308,7 @@ printf '%s\n' '[databases]' "shop = host=$A dbname=postgres" '[pgbouncer]' "list
         let writer = Client::reconnecting("writer", PSQL, WRITE)?;
         writer.reaches(0)?;
 
-        // Its PgBouncer goes on accepting clients.
+        // The server's PgBouncer continues to accept clients.
         one.control(&["stop", "-m", "fast"])?;
         two.control(&["promote"])?;
         writer.reaches(1)?;
@@ -336,7 +336,7 @@ printf '%s\n' '[databases]' "shop = host=$A dbname=postgres" '[pgbouncer]' "list
 
 #[test]
 #[ignore = "make examples-check"]
-fn writers_stay_with_the_choice_of_sentinel_when_the_old_primary_returns() -> Result<()> {
+fn writers_stay_with_the_sentinel_primary_when_the_old_primary_returns() -> Result<()> {
     const SERVER: &str = "touch $A; exec redis-server $PWD/$A --bind $A --protected-mode no --save '' --repl-diskless-sync-delay 0";
     const SENTINEL: &str = "printf '%s\\n' \"bind $A\" 'protected-mode no' 'sentinel monitor main 10.1.0.11 6379 2' \
                             'sentinel down-after-milliseconds main 3000' 'sentinel failover-timeout main 10000' > conf
@@ -344,7 +344,7 @@ fn writers_stay_with_the_choice_of_sentinel_when_the_old_primary_returns() -> Re
     const CLI: &str = "redis-cli -h 192.0.2.100";
     /// Writes, and returns the address of the server.
     const WRITE: &str = "EVAL 'redis.call([[incr]], [[n]]) return redis.call([[info]]):match([[config_file:.-/(10[%d.]+)]])' 0";
-    /// `redis-cli` would reconnect without a word.
+    /// `redis-cli` would reconnect silently.
     const SOCKET: &str = "{ exec 3<>/dev/tcp/192.0.2.100/6379; \
                           while read -r line; do echo \"$line\" >&3; read -r _ <&3 && read -r line <&3 || { echo closed; exit; }; \
                           echo \"${line%?}\"; done; }";

@@ -1,4 +1,4 @@
-//! Deployments in which all servers serve: each is asked through the balancers, and loses one of its two servers.
+//! Deployments in which all servers serve: each is queried through the balancers, and loses one of its two servers.
 
 mod large;
 
@@ -16,7 +16,7 @@ struct Deployment {
     servers: &'static str,
     /// A script that makes the first machine unfit while its ports stay open; empty: the machine dies.
     retires: &'static str,
-    /// Each service, what a client runs, and what its answer begins with.
+    /// Each service, the client's command, and the expected start of its output.
     services: &'static [(&'static str, &'static str, &'static str)],
 }
 
@@ -63,7 +63,7 @@ impl Deployment {
 
     fn ask(&self) -> Result<()> {
         for (service, command, expected) in self.services {
-            // The first answer waits for the addresses.
+            // The first request waits until the addresses are up.
             let mut answer = String::new();
             until(LIMIT, &format!("an answer of {service}"), || {
                 answer = told(CLIENT, "timeout", &["2", "bash", "-c", command])?;
@@ -76,7 +76,7 @@ impl Deployment {
 }
 
 #[test]
-fn names_are_answered_by_the_other_server_when_one_dies() -> Result<()> {
+fn dns_fails_over_when_a_server_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../examples/dns/cluster.toml"),
         servers: r#"printf '$TTL 60\n@ SOA ns root 1 60 60 60 60\n@ NS ns\nns A 10.1.0.11\nwww A 10.9.9.9\n' > zone
@@ -108,7 +108,7 @@ fn an_api_server_that_shuts_down_gets_no_clients_while_its_port_is_still_open() 
 }
 
 #[test]
-fn phones_reach_the_other_server_when_one_dies() -> Result<()> {
+fn sip_fails_over_when_a_server_dies() -> Result<()> {
     const OPTIONS: &str = r"exec 3<>/dev/udp/192.0.2.100/5060
         env printf 'OPTIONS sip:x SIP/2.0\r\nVia: SIP/2.0/UDP 192.0.2.10;branch=z9hG4bK%s;rport\r\nFrom: <sip:a@x>;tag=1\r\nTo: <sip:x>\r\nCall-ID: 1\r\nCSeq: 1 OPTIONS\r\nContent-Length: 0\r\n\r\n' $RANDOM$RANDOM >&3
         head -n 1 <&3";
@@ -134,7 +134,7 @@ END
 }
 
 #[test]
-fn publishers_reach_the_other_broker_when_one_dies() -> Result<()> {
+fn mqtt_fails_over_when_a_broker_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../examples/mqtt/cluster.toml"),
         servers: r#"printf "user root\nallow_anonymous true\nlistener 1883 $A\nlistener 8883 $A\ncertfile $PWD/crt\nkeyfile $PWD/key\n" > conf
@@ -157,7 +157,7 @@ fn publishers_reach_the_other_broker_when_one_dies() -> Result<()> {
 }
 
 #[test]
-fn a_directory_is_read_from_the_other_server_when_one_dies() -> Result<()> {
+fn ldap_fails_over_when_a_server_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../examples/ldap/cluster.toml"),
         servers: r#"mkdir db
@@ -181,7 +181,7 @@ fn a_directory_is_read_from_the_other_server_when_one_dies() -> Result<()> {
 }
 
 #[test]
-fn mail_is_read_from_the_other_server_when_one_dies() -> Result<()> {
+fn imap_fails_over_when_a_server_dies() -> Result<()> {
     // Postfix would replace the mail server of the machine, so it has a test of its own (`large.rs`).
     let deployment = Deployment {
         example: include_str!("../../../../examples/mail/cluster.toml"),

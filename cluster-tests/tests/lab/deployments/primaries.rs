@@ -36,7 +36,7 @@ fn redis(at: usize, command: &[&str]) -> Result<String> {
     told(MACHINES[at], "redis-cli", &[&["-h", ADDRESSES[at]], command].concat())
 }
 
-/// Waits until a server has so many of the sessions that [`session`] opens.
+/// Waits until a server has `count` of the sessions that [`session`] opens.
 fn has_sessions(at: usize, count: usize) -> Result<()> {
     until(LIMIT, &format!("{} to have {count} sessions", MACHINES[at]), || {
         Ok(redis(at, &["info", "clients"])?.contains(&format!("blocked_clients:{count}\r")).then_some(()))
@@ -81,7 +81,7 @@ fn writers_stay_with_their_primary_until_it_leaves_the_file(forward: &str) -> Re
     let mut second = session(1)?;
     has_sessions(1, 2)?;
 
-    // Its successor is promoted only after an upgrade.
+    // The successor is promoted only after an upgrade.
     redis(0, &["replicaof", ADDRESSES[1], "6379"])?;
     all.agree("data", ["down", "up"])?;
     apply(&file("data", forward, &[("a", 0)]))?;

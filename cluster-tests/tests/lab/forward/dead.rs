@@ -1,4 +1,4 @@
-//! How soon the clients of a dead server know.
+//! Measures how soon the clients of a dead server are reset.
 
 use cygnet_lab::figures::figure;
 use cygnet_lab::probe::unix_ms;
@@ -18,7 +18,7 @@ fn the_clients_of_a_dead_server_are_reset_within_a_second_of_its_failed_check() 
         standing.connect(CLIENT, SocketAddr::new(VIP, PORT), FEW)?;
         standing.connect(CLIENT, SocketAddr::new(VIP6.parse()?, PORT), FEW)?;
         let clients = *standing.by_server().get("db2").context("db2 has clients")?;
-        // Its host is gone without a word.
+        // The server's host disappears silently.
         all.pair.lab.cut_port("db2", "eth0")?;
         until(LIMIT, &format!("{clients} clients of db2 to notice"), || {
             Ok((standing.unaware_of("db2") == 0).then_some(()))

@@ -1,9 +1,10 @@
-//! Servers that answer clients themselves. The nodes tell each other nothing: both lead each packet to the same server.
+//! Direct return: servers respond directly to clients. The nodes share no state, because both send each packet to the
+//! same server.
 
 use super::*;
 
 #[test]
-fn servers_answer_clients_themselves_and_no_connection_is_lost_when_the_holder_dies() -> Result<()> {
+fn direct_return_loses_no_connection_when_the_holder_dies() -> Result<()> {
     enter::lab(|| {
         let (mut all, _) = start()?;
         let addresses = [VIP, VIP6.parse()?];
@@ -15,7 +16,7 @@ fn servers_answer_clients_themselves_and_no_connection_is_lost_when_the_holder_d
             lab.ip(node, &format!("address add {VIP6}/128 dev lo nodad"))?;
         }
         for (node, number) in SERVERS {
-            // Health checks ask them at their own addresses.
+            // Health checks use the servers' own addresses.
             let own = [format!("192.0.2.{number}").parse()?, format!("fd00:2::{number}").parse()?];
             standing.serve_at(node, &[addresses, own].concat(), PORT)?;
         }

@@ -1,4 +1,4 @@
-//! The host is ours only as far as the manual says.
+//! Kernel forwarding changes the host only as documented.
 
 use cygnet_lab::peers::cygnet::{config_file, program};
 

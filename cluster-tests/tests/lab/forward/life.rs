@@ -1,5 +1,4 @@
-//! What happens to a node and its configuration while it lives: the program is replaced or started again, and a service changes
-//! between proxy and kernel. New clients come all the while, and none is refused.
+//! Upgrades, restarts, and services that switch between proxy and kernel. New clients connect throughout, and none is refused.
 
 use std::thread::{scope, sleep};
 
@@ -7,7 +6,7 @@ use super::*;
 
 /// New clients after a change: its last steps come two seconds later.
 const AFTER: Duration = Duration::from_secs(4);
-/// So many at a time, over each family.
+/// The number of concurrent connections for each address family.
 const FEW: u32 = 4;
 
 /// Connects new clients until `change` is over, and for a while after it. None is refused.
@@ -31,7 +30,7 @@ fn under_new_clients<T: Send>(
 }
 
 #[test]
-fn a_service_changes_between_proxy_and_kernel_and_nobody_is_refused() -> Result<()> {
+fn switching_between_proxy_and_kernel_refuses_no_client() -> Result<()> {
     enter::lab(|| {
         let (all, mut standing) = start()?;
         // Datagrams may come to another server, which their clients would notice.
@@ -89,7 +88,7 @@ fn connections_that_the_kernel_keeps_after_a_change_to_the_proxy_outlive_an_upgr
 }
 
 #[test]
-fn no_connection_is_lost_when_the_program_is_replaced_and_when_a_node_is_started_again() -> Result<()> {
+fn no_connection_is_lost_in_an_upgrade_or_a_restart() -> Result<()> {
     enter::lab(|| {
         let (mut all, mut standing) = start()?;
         // The kernel forgets a flow of datagrams that is silent for half a minute.
@@ -108,7 +107,7 @@ fn no_connection_is_lost_when_the_program_is_replaced_and_when_a_node_is_started
         under_new_clients(&mut standing, || both_on(&all, "lb1"))?;
         under_new_clients(&mut standing, || all.node("lb1")?.json(&["upgrade"]))?;
         told(&all, "lb1")?;
-        // The new process has told the other node everything.
+        // The new process has synced all connections to the other node.
         under_new_clients(&mut standing, || both_on(&all, "lb2"))?;
         standing.finish().map(drop)
     })

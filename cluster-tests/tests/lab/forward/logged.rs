@@ -11,7 +11,7 @@ use super::*;
 
 const LOGGED: u16 = 6000;
 
-/// Both nodes write to it.
+/// The log file that both nodes write to.
 fn file() -> PathBuf {
     Path::new(enter::FILES).join("kernel.log")
 }
@@ -66,7 +66,7 @@ fn number(all: &CygnetPair, node: &str, client: &TcpStream) -> Result<String> {
 }
 
 #[test]
-fn a_connection_has_one_line_and_one_number_however_and_wherever_it_ends() -> Result<()> {
+fn each_connection_is_logged_once_with_one_id_wherever_it_ends() -> Result<()> {
     enter::lab(|| {
         let (mut all, _standing) = start()?;
         let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
@@ -118,7 +118,7 @@ fn a_connection_has_one_line_and_one_number_however_and_wherever_it_ends() -> Re
 }
 
 #[test]
-fn a_connection_that_cannot_be_closed_or_whose_service_changes_gets_its_line_when_it_ends() -> Result<()> {
+fn a_connection_is_logged_at_its_end_after_a_failed_close_or_a_service_change() -> Result<()> {
     enter::lab(|| {
         let (all, _standing) = start()?;
         let listener = open_in("db1", || TcpListener::bind(("::", LOGGED)))?;
@@ -144,7 +144,7 @@ fn a_connection_that_cannot_be_closed_or_whose_service_changes_gets_its_line_whe
 }
 
 #[test]
-fn a_flow_of_datagrams_gets_its_line_when_the_kernel_forgets_it() -> Result<()> {
+fn a_udp_flow_is_logged_when_its_conntrack_entry_expires() -> Result<()> {
     enter::lab(|| {
         let (all, _standing) = start()?;
         all.pair.lab.sysctl("lb1", &["net.netfilter.nf_conntrack_udp_timeout=1"])?;
@@ -156,7 +156,7 @@ fn a_flow_of_datagrams_gets_its_line_when_the_kernel_forgets_it() -> Result<()> 
         client.send(&[0; 100])?;
         server.send_to(&[0; 10], server.recv_from(&mut [0; 100])?.1)?;
         let done = line("service", "logged")?;
-        // With the headers of IP and UDP.
+        // The byte counts include the IP and UDP headers.
         ensure!(done["bytes_in"] == 128 && done["bytes_out"] == 38 && done["server"] == "four", "{done}");
         Ok(())
     })

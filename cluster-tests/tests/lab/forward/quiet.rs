@@ -9,7 +9,7 @@ use cygnet_lab::inside;
 use super::*;
 
 #[test]
-fn idle_and_half_closed_connections_outlast_the_kernels_timeouts_and_a_dead_one_goes() -> Result<()> {
+fn idle_and_half_closed_connections_outlast_conntrack_timeouts_and_dead_ones_expire() -> Result<()> {
     enter::lab(|| {
         let (all, _standing) = start()?;
         for node in BALANCERS {

@@ -8,7 +8,7 @@ const DOCKER: &str =
     "add table ip filter; add chain ip filter FORWARD { type filter hook forward priority 0; policy drop; }";
 
 #[test]
-fn a_firewall_shows_on_the_standby_and_moves_the_address_from_the_holder() -> Result<()> {
+fn a_blocking_firewall_is_reported_on_the_standby_and_moves_the_address_from_the_holder() -> Result<()> {
     enter::lab(|| {
         let (all, mut standing) = start()?;
         connect(&mut standing)?;

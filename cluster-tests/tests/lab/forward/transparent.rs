@@ -1,4 +1,4 @@
-//! Servers that see the addresses of their clients, and answer through the balancers.
+//! Servers that see the addresses of their clients, and respond through the balancers.
 
 use std::collections::BTreeSet;
 

@@ -46,7 +46,7 @@ fn a_vhid_with_both_families_has_one_holder_and_moves_with_the_connections_of_bo
             probes.push(Probe::start_warm(CLIENT, &settings)?);
         }
         let since = probe::unix_ms();
-        // It has heard the holder over both: nothing was discarded.
+        // The standby has received advertisements over both families, and discarded none.
         let shown = wait::until(LIMIT, "the other node to stand by", || {
             let shown = all.node(second)?.json(&["vip"])?;
             let vip =

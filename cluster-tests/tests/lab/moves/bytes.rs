@@ -53,7 +53,7 @@ fn serve(servers: &Runtime, settings: &Settings, port: u16) -> Result<Arc<Server
     servers.block_on(servers.spawn(async move { Servers::start(&settings, &[at]).map(Arc::new) }))?
 }
 
-/// Starts the clients of a service; the handle has what came of it.
+/// Starts the clients of a service; the handle returns their outcome.
 fn play(
     clients: &Runtime,
     settings: &Settings,

@@ -16,15 +16,14 @@ fn chains(node: &str) -> Result<Vec<String>> {
 }
 
 #[test]
-fn an_old_holder_whose_firewall_is_loaded_anew_is_silent_again_at_once_and_keeps_its_connections()
--> Result<()> {
+fn an_old_holder_restores_its_rules_after_a_firewall_reload_and_keeps_its_connections() -> Result<()> {
     enter::lab(|| {
         let all = pair()?;
         let probe = Probe::start_warm(CLIENT, &probe::Settings::new(SERVICE))?;
         all.redundant()?;
         switch(&all, "lb1", "lb2")?;
         all.holder_is("lb2")?;
-        // Without it lb1 answers ARP for the address beside lb2.
+        // Without this chain, both lb1 and lb2 reply to ARP for the address.
         let quiet = format!("chain say_{VIP} ");
         let before = wait::until(LIMIT, "lb1 to be silent", || {
             Ok(Some(chains("lb1")?).filter(|all| all.iter().any(|chain| chain.contains(&quiet))))

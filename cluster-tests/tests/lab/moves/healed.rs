@@ -1,5 +1,4 @@
-//! Both nodes hold the address while the network between them is cut, and one gives way when it is whole again. What that one has accepted
-//! goes on.
+//! Both nodes hold the address during a split, and one yields when it heals. That node's connections continue.
 
 use std::process::Child;
 use std::time::Duration;
@@ -20,7 +19,7 @@ fn a_split_heals_without_a_failed_request_and_the_sessions_of_both_holders_go_on
     enter::lab(|| heals("a split heals, advertisements every 100 ms", |_| Ok(Vec::new())))
 }
 
-/// lb1 comes back to a network in which lb2 has taken its address; `before`: what happens on lb2 at that moment.
+/// lb1 returns to a network in which lb2 has taken its address. `before` runs on lb2 at that moment.
 pub(super) fn heals(title: &str, before: impl Fn(&str) -> Result<Vec<Child>>) -> Result<()> {
     let all = CygnetPair::start(&ClusterSettings { interval_ms: 100, ..ClusterSettings::default() })?;
     for _ in 0..runs() {

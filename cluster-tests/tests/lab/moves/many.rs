@@ -23,20 +23,20 @@ use tokio::task::JoinSet;
 
 use super::{drain, nothing_is_left, pair, switch};
 
-/// In the long run, also where no process may have so many files. This one needs a file for each; what is too many for it is held by a
-/// prober. A balancer needs two, hence each process of it takes a part, and an upgrade puts the next one in its place.
+/// The number of connections in the long run, even where no process may open so many files. Probers hold those that exceed this
+/// process's limit. A balancer needs two files for each, so upgrades spread them over several of its processes.
 const MANY: usize = 20_000;
 /// Files of this process that are none of these connections.
 const OTHER_FILES: usize = 500;
-/// In the short one.
+/// The number of connections in the short run.
 const SOME: usize = 1_000;
-/// Clients have so many addresses, from this one on: the ports of one would not do.
+/// The first client address, and the number of addresses. One address would not have enough ports.
 const ADDRESSES: (u32, u32) = (0x0a80_0001, 200);
-/// Connections that are made, or used, at once.
+/// The number of connections that are opened or used concurrently.
 const AT_ONCE: usize = 100;
-/// Within this each is made, and answered.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// From the command to the moved address. The list of 20,000 and its rules take a part of it.
+/// The timeout for each connect and each response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time limit for a move, including listing 20,000 connections and installing their rules.
 const MOVE_MAX: Duration = Duration::from_secs(2);
 /// ... and no more than this.
 const LIST_AND_LOAD_MAX: Duration = Duration::from_millis(300);
@@ -61,7 +61,7 @@ async fn open(number: usize) -> Result<Connection> {
     Ok(connection)
 }
 
-/// Does it to each, some at once; those that went well, and the first failure.
+/// Runs `work` on each input, several at a time. Returns the successful connections and the first error.
 async fn each<I, F>(inputs: Vec<I>, work: impl Fn(I) -> F) -> (Vec<Connection>, Option<String>)
 where
     F: Future<Output = Result<Connection>> + Send + 'static,
@@ -72,7 +72,7 @@ where
         let (places, work) = (Arc::clone(&places), work(input));
         tasks.spawn(async move {
             let _place = places.acquire_owned().await?;
-            tokio::time::timeout(PATIENCE, work).await?
+            tokio::time::timeout(RESPONSE_TIMEOUT, work).await?
         });
     }
     let (mut well, mut failure) = (Vec::new(), None);
@@ -85,7 +85,7 @@ where
     (well, failure)
 }
 
-/// So many connections through `lb1`.
+/// Opens `count` connections through `lb1`.
 fn open_all(all: &CygnetPair, clients: &Runtime, count: usize, files: usize) -> Result<Vec<Connection>> {
     let numbers: Vec<usize> = (0..count).collect();
     let mut connections = Vec::with_capacity(count);
@@ -101,12 +101,12 @@ fn open_all(all: &CygnetPair, clients: &Runtime, count: usize, files: usize) -> 
     Ok(connections)
 }
 
-/// So many sessions that say a word now and then, and one request.
+/// Settings for `count` sessions that send a line now and then, and for one request.
 fn sessions(count: usize) -> probe::Settings {
     probe::Settings {
         sessions: count,
         session_interval: Duration::from_millis(250),
-        interval: PATIENCE * 60,
+        interval: RESPONSE_TIMEOUT * 60,
         ..probe::Settings::new(SERVICE)
     }
 }
@@ -131,7 +131,7 @@ fn list_and_load(count: usize) -> Result<[Duration; 2]> {
 }
 
 #[test]
-fn connections_by_the_thousand_are_all_there_after_a_move() -> Result<()> {
+fn thousands_of_connections_survive_a_move() -> Result<()> {
     enter::lab(|| {
         limits::raise_open_files()?;
         let files = usize::try_from(limits::open_files()?.soft)?;

@@ -20,7 +20,7 @@ const IPERF: &str = "10.1.0.12:5201";
 /// The download takes four seconds, and the moves fall into it.
 const SIZE: usize = 8 << 20;
 const RATE: &str = "2M";
-/// Lines said through s_client, one after each move.
+/// The number of moves. One line is sent through s_client after each.
 const MOVES: usize = 4;
 
 fn service(name: &str, port: u16, server: &str) -> String {
@@ -30,7 +30,7 @@ fn service(name: &str, port: u16, server: &str) -> String {
     )
 }
 
-/// Starts a server, and waits until it says that it listens.
+/// Starts a server, and waits until it prints `word`.
 fn listening(name: &str, command: &mut Command, word: &str) -> Result<Process> {
     let process = Process::start(name, std::mem::replace(command, Command::new("true")))?;
     wait::until(LIMIT, &format!("{name} to listen"), || Ok(process.log().contains(word).then_some(())))?;
@@ -44,7 +44,7 @@ fn client(words: &[&str]) -> Command {
     command
 }
 
-/// A conversation over TLS: whatever is said comes back.
+/// An echo session over TLS.
 struct Talk {
     process: Child,
     mouth: ChildStdin,
@@ -71,7 +71,7 @@ impl Talk {
         })
     }
 
-    /// With `-quiet` it waits for the server to hang up, whoever has nothing more to say.
+    /// With `-quiet`, s_client waits for the server to close, even at the end of its input.
     fn end(mut self) -> Result<()> {
         self.process.kill()?;
         self.process.wait()?;
@@ -80,7 +80,7 @@ impl Talk {
 }
 
 #[test]
-fn curl_s_client_and_iperf3_notice_nothing_of_four_moves() -> Result<()> {
+fn curl_openssl_and_iperf3_survive_four_moves() -> Result<()> {
     enter::lab(|| {
         let pair = Pair::build()?;
         let directory = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! The same over IPv6.
+//! Planned moves over IPv6.
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::time::Duration;

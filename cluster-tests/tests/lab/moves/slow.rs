@@ -1,5 +1,5 @@
-//! Another program changes very many rules, and the kernel lets nobody else change any meanwhile: a move waits for it or does not happen,
-//! the elections go on, and nothing breaks. All labs have one kernel, so these tests run alone.
+//! Another program changes very many rules, and the kernel blocks all other rule changes meanwhile. A move waits or is refused,
+//! the elections continue, and no connection breaks. All labs share one kernel, so these tests run alone.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
@@ -16,18 +16,18 @@ use cygnet_lab::wait;
 use super::healed::heals;
 use super::{nothing_is_left, pair, said_of};
 
-/// So many ranges take a usual kernel less than the second for which a move waits, and more.
+/// Numbers of ranges that take a typical kernel less, and more, than the second for which a move waits.
 const RANGES: [u32; 2] = [80_000, 200_000];
 /// ... and a very quick one.
 const RANGES_MAX: u32 = 4_000_000;
-/// nft reads its file for some seconds before it asks the kernel.
+/// nft reads its file for some seconds before it calls the kernel.
 const LIMIT: Duration = Duration::from_secs(60);
 /// Longer than the second for which a node waits for its kernel, and shorter than resets are held back.
 const SLOW: Duration = Duration::from_millis(1500);
 /// A change of rules takes 20 ms, most of them for starting nft. One that is not over after this time waits for another.
 const HELD: Duration = Duration::from_millis(200);
 
-/// A file that makes a large set and deletes it again.
+/// Writes a file that creates a large set and deletes it again.
 fn many_ranges(count: u32) -> Result<PathBuf> {
     let range = |number: u32| format!("{}/31", std::net::Ipv4Addr::from(0x0a00_0000 + 4 * number));
     let ranges: Vec<String> = (0..count).map(range).collect();
@@ -45,7 +45,7 @@ fn nft(node: &str, words: &[&str]) -> Result<Child> {
     in_node(node, "nft").args(words).stdout(Stdio::null()).spawn().context("cannot start nft")
 }
 
-/// Loads so many ranges in the node, or more where the kernel is too quick, and returns when it is at it: a small change waits.
+/// Loads `ranges` ranges on the node, or more if the kernel is too fast, and returns once a small rule change blocks.
 fn keep_the_kernel_busy(node: &str, mut ranges: u32) -> Result<(u32, Vec<Child>)> {
     while ranges <= RANGES_MAX {
         if let Some(busy) = load(node, &many_ranges(ranges)?)? {
@@ -56,7 +56,7 @@ fn keep_the_kernel_busy(node: &str, mut ranges: u32) -> Result<(u32, Vec<Child>)
     bail!("{RANGES_MAX} ranges were loaded, and nothing had to wait for them")
 }
 
-/// The same for about so long.
+/// Keeps the kernel busy for about `time`.
 fn keep_the_kernel_busy_for(time: Duration, node: &str) -> Result<Vec<Child>> {
     let (ranges, busy) = keep_the_kernel_busy(node, RANGES[0])?;
     let began = Instant::now();
@@ -87,7 +87,7 @@ fn load(node: &str, file: &Path) -> Result<Option<Vec<Child>>> {
 }
 
 #[test]
-fn a_kernel_that_is_slow_to_change_rules_breaks_no_connection_and_silences_no_election() -> Result<()> {
+fn slow_rule_changes_break_no_connection_and_delay_no_advertisement() -> Result<()> {
     enter::alone(|| {
         let all = pair()?;
         let settings = probe::Settings { deadline: Duration::from_secs(5), ..probe::Settings::new(SERVICE) };
@@ -119,7 +119,7 @@ fn a_kernel_that_is_slow_to_change_rules_breaks_no_connection_and_silences_no_el
 }
 
 #[test]
-fn a_split_heals_and_breaks_nothing_where_the_nodes_have_to_wait_for_their_kernels() -> Result<()> {
+fn a_split_heals_without_loss_when_rule_changes_are_slow() -> Result<()> {
     enter::alone(|| {
         heals("a split heals, the kernel is slow to change rules", |node| {
             keep_the_kernel_busy_for(SLOW, node)

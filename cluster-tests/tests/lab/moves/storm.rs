@@ -17,7 +17,7 @@ use super::{in_node, nothing_is_left, pair, said_of};
 /// Seeds, and steps in a row for each: in the long run, and in the short one.
 const LONG: (usize, usize) = (30, 10);
 const SHORT: (usize, usize) = (1, 3);
-/// Advertisements, and what the nodes say to each other over the same link; a loop makes hundreds of thousands.
+/// Allows for advertisements and cluster traffic on the same link; a packet loop causes hundreds of thousands.
 const PACKETS_PER_SECOND_MAX: u64 = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,7 @@ impl Step {
 /// The addresses, and the settings that moves depend on.
 fn state(node: &str) -> Result<String> {
     let addresses = in_node(node, &["ip", "-o", "-4", "address", "show"])?;
-    // Who holds the address may have changed.
+    // The holder of the address may have changed.
     let held = addresses.lines().filter(|line| !line.contains(&VIP.to_string()));
     let settings = ["arp_ignore", "arp_announce", "arp_filter", "rp_filter", "accept_local"];
     let paths = settings.map(|name| format!("/proc/sys/net/ipv4/conf/{FRONT}/{name}"));
@@ -89,7 +89,7 @@ fn play(all: &mut CygnetPair, count: usize, random: &mut Random) -> Result<Vec<S
         all.redundant()?;
         let holder = all.pair.lab.one_holder(VIP, STEADY, Duration::from_secs(20))?;
         let other = if holder == BALANCERS[0] { BALANCERS[1] } else { BALANCERS[0] };
-        // Those that the holder accepts now go on through later steps.
+        // The sessions that the holder accepts now continue through later steps.
         let settings =
             probe::Settings { interval: Duration::from_millis(20), ..probe::Settings::new(SERVICE) };
         probes.push(Probe::start_warm(CLIENT, &settings)?);
@@ -107,7 +107,7 @@ fn play(all: &mut CygnetPair, count: usize, random: &mut Random) -> Result<Vec<S
 }
 
 #[test]
-fn a_storm_of_moves_stops_and_deaths_leaves_nothing_behind_and_no_packet_going_round() -> Result<()> {
+fn a_storm_of_moves_stops_and_crashes_leaves_no_rules_and_no_packet_loop() -> Result<()> {
     enter::lab(|| {
         let (seeds, count) = if runs() >= BARS_RUNS { LONG } else { SHORT };
         let mut random = Random::of_environment("a storm of moves");

@@ -19,10 +19,11 @@ use super::{drain, in_node, nothing_is_left};
 /// Between an address that has moved and the next move: the connections must have found their way.
 const QUIET: Duration = Duration::from_millis(500);
 
-/// With the keepalived of lb1.
+/// An action on the keepalived of lb1.
 type Act = fn(&mut Option<Keepalived>) -> Result<()>;
 
-/// What the operator of keepalived does, and who has the address then. It begins on lb2, with nothing on lb1.
+/// The operator's actions on keepalived, each with the resulting holder. At first lb2 holds the address, and lb1 runs
+/// nothing.
 const STEPS: [(&str, Act, &str); 4] = [
     ("lb1 preempts", |lb1| start("lb1", 150).map(|started| *lb1 = Some(started)), "lb1"),
     ("the priority of lb1 falls", |lb1| with(lb1)?.reconfigure(&Settings::new(50)), "lb2"),
@@ -52,7 +53,7 @@ fn sessions(count: usize) -> Result<Probe> {
     let settings = probe::Settings {
         sessions: count,
         secure: Some(SECURE),
-        // Room for a SYN that is sent again, twice.
+        // Long enough for two retransmissions of a SYN.
         deadline: Duration::from_secs(4),
         interval: Duration::from_millis(20),
         ..probe::Settings::new(SERVICE)
@@ -61,7 +62,7 @@ fn sessions(count: usize) -> Result<Probe> {
 }
 
 fn all_go_on(what: &str, probes: Vec<Probe>) -> Result<()> {
-    // Each waits for its last answers.
+    // Each probe waits for its last responses.
     let finished = probes.into_iter().map(|probe| std::thread::spawn(move || probe.finish()));
     for report in finished.collect::<Vec<_>>() {
         let report = report.join().map_err(|_| anyhow!("a prober's thread failed"))??;
@@ -74,7 +75,7 @@ fn all_go_on(what: &str, probes: Vec<Probe>) -> Result<()> {
     Ok(())
 }
 
-/// Of a node that may get the address, the rule that withholds resets stays; of one that has it, nothing.
+/// Checks the rules: a node that may get the address keeps the rule that withholds resets, and the holder has none.
 fn nothing_goes_on(node: &str, holds: bool) -> Result<()> {
     wait::until(LIMIT, &format!("{node} to have tidied up"), || {
         let rules = in_node(node, &["nft", "list", "ruleset"])?;

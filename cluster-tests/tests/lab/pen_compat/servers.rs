@@ -1,4 +1,4 @@
-//! Servers that say their name and what they got.
+//! Servers that respond with their name and the data that they received.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, UdpSocket};
@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// How often a server looks whether it is to end.
+/// How often a server checks whether it should stop.
 const TICK: Duration = Duration::from_millis(10);
 /// How long a client may be silent.
-const PATIENCE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The TCP servers.
 const TCP: [(&str, u16); 4] = [("a", 81), ("b", 82), ("c", 83), ("d", 84)];
 /// The UDP server.
@@ -38,7 +38,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         self.ending.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // A panic of a server shows in the answers.
+            // A server's panic shows in the responses.
             let _ = thread.join();
         }
     }
@@ -85,14 +85,14 @@ trait Blocking: Read + Write + Send + 'static {
 impl Blocking for std::net::TcpStream {
     fn block(&self) -> std::io::Result<()> {
         self.set_nonblocking(false)?;
-        self.set_read_timeout(Some(PATIENCE))
+        self.set_read_timeout(Some(IDLE_TIMEOUT))
     }
 }
 
 impl Blocking for std::os::unix::net::UnixStream {
     fn block(&self) -> std::io::Result<()> {
         self.set_nonblocking(false)?;
-        self.set_read_timeout(Some(PATIENCE))
+        self.set_read_timeout(Some(IDLE_TIMEOUT))
     }
 }
 
@@ -108,7 +108,7 @@ fn serve<S: Blocking>(ending: &AtomicBool, name: &str, accept: impl Fn() -> std:
     }
 }
 
-/// Says each chunk again, with our name before it.
+/// Echoes each chunk, prefixed with the server's name.
 fn answer<S: Blocking>(name: &str, mut stream: S) -> std::io::Result<()> {
     stream.block()?;
     let mut buffer = [0; 4096];
@@ -126,7 +126,7 @@ fn echo(ending: &AtomicBool, name: &str, socket: &UdpSocket) {
     while !ending.load(Ordering::Relaxed) {
         let Ok((length, peer)) = socket.recv_from(&mut buffer) else { continue };
         let answer = [format!("{name} ").as_bytes(), &buffer[..length]].concat();
-        // Whoever asked may have gone.
+        // The client may have gone.
         let _ = socket.send_to(&answer, peer);
     }
 }

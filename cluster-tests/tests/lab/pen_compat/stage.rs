@@ -1,4 +1,4 @@
-//! One balancer, and what is done with it.
+//! Runs one balancer, and the steps of a test case against it.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -23,17 +23,17 @@ const FILES: &str = "/run/lab";
 const SERVICE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 8000);
 /// How long anything may take.
 const LIMIT: Duration = Duration::from_secs(10);
-/// How long an answer may take; a balancer that closes is quicker.
+/// How long a response may take; a balancer that closes is quicker.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 /// Files and sockets that the servers keep between cases.
 const KEPT: [&str; 3] = ["s", "logs", "bin"];
 
-/// Which pen.
+/// The implementation of Pen under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
-    /// The one of Debian.
+    /// Debian's pen.
     Pen,
-    /// Ours.
+    /// Cygnet's pen.
     Ours,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Stage {
 impl Drop for Stage {
     fn drop(&mut self) {
         if let Some(child) = &mut self.running {
-            // It may have ended.
+            // The process may have ended.
             let _ = child.kill();
             let _ = child.wait();
         }
@@ -160,7 +160,8 @@ impl Stage {
         })
     }
 
-    /// Runs to the end; `briefly`: to see what it says, for it would not end.
+    /// Runs a command line to its end or, with `briefly`, just long enough to capture the output of one that keeps
+    /// running.
     fn run(&self, line: &str, briefly: bool) -> Result<String> {
         let mut command = Command::new("timeout");
         command.arg(if briefly { "1" } else { "10" }).arg(self.program.path("pen")?).args(words(line));
@@ -189,7 +190,7 @@ impl Stage {
             last = self.give(format!("{line}\n").as_bytes())?;
             Ok((line != "servers" || connections(&last) <= self.held.len()).then_some(()))
         });
-        // As it is then: the comparison will tell.
+        // Continue anyway: the comparison shows any difference.
         drop(settled);
         Ok(self.normal(&last))
     }
@@ -205,13 +206,13 @@ impl Stage {
         stream.set_read_timeout(Some(ANSWER_LIMIT))?;
         stream.write_all(bytes)?;
         let mut answer = Vec::new();
-        // A pen that crashes resets the connection: no answer.
+        // A crashing pen resets the connection without a response.
         let _ = stream.read_to_end(&mut answer);
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
-    /// What `recent` says of the only client, without its address. For a client of a Unix socket the real Pen prints
-    /// uninitialised memory there, which can be any bytes, line ends too.
+    /// The output of `recent` for the only client, without its address. For a client of a Unix socket the real Pen
+    /// prints uninitialised memory there, which can be any bytes, line ends too.
     fn counts(&self) -> Result<String> {
         let answer = self.give(b"recent\n")?;
         let (_, counts) =
@@ -219,14 +220,14 @@ impl Stage {
         Ok(format!("connects {counts}"))
     }
 
-    /// `COMMAND = ANSWER`: asks until it is so.
+    /// `COMMAND = RESPONSE`: repeats the command until it gets that response.
     fn until(&self, rest: &str) -> Result<String> {
         let (line, expected) = rest.split_once(" = ").context("until COMMAND = ANSWER")?;
         wait::until(LIMIT, rest, || Ok((self.answer(line)?.trim_end() == expected).then(String::new)))
     }
 
-    /// Sends `bytes` and reads what comes, which is in one piece: it is short. `from`: an address to come from, or the path
-    /// of a Unix listener. Whoever is closed without an answer, in whatever way, gets nothing.
+    /// Sends `bytes`, and reads the short response in one piece. `from` is a source address, or the path of a Unix
+    /// listener. The response is empty if the connection is closed without one.
     fn request(from: &str, bytes: &[u8]) -> (Vec<u8>, Option<Socket>) {
         let talk = || -> Result<(Vec<u8>, Socket)> {
             let mut stream = connect(from)?;
@@ -247,13 +248,13 @@ impl Stage {
         first_word(&got)
     }
 
-    /// Without what differs from run to run.
+    /// Removes the parts of a text that differ between runs.
     fn normal(&self, text: &str) -> String {
         let pid = self.running.as_ref().map(|child| child.id().to_string());
         let program = self.program.path("pen").map(|path| path.display().to_string()).unwrap_or_default();
         let lines = text.split_inclusive('\n').filter(|line| {
-            // Addresses in memory, the mechanism's complaint about a listener that was not opened, the resolver's words, and
-            // those of the library for countries where its files are not installed.
+            // Addresses in memory, epoll's error about an unopened listener, the resolver's messages, and those of the GeoIP
+            // library where its files are not installed.
             !["Before: ", "After: ", "epoll_ctl: ", "getaddrinfo: ", "Error Opening file /usr/share/GeoIP"]
                 .iter()
                 .any(|part| line.contains(part))
@@ -332,14 +333,14 @@ fn certificates() -> Result<()> {
     Ok(fs::write(format!("{FILES}/both.pem"), both)?)
 }
 
-/// A client's request over TLS, with openssl(1): the answer, or that there was none.
+/// Sends a request over TLS with openssl(1), and returns the response or a note that there was none.
 fn tls(arguments: &str) -> Result<String> {
     let mut client = Command::new("timeout");
     client.args(["5", "openssl", "s_client", "-quiet", "-connect", "127.0.0.1:8000"]).args(words(arguments));
     let mut client = client.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut input = client.stdin.take().context("no input")?;
     let mut output = client.stdout.take().context("no output")?;
-    // The client may be refused before it has said anything.
+    // The client may be refused before it has sent anything.
     let _ = input.write_all(b"ask\n");
     let mut buffer = [0; 256];
     let length = output.read(&mut buffer)?;
@@ -365,7 +366,7 @@ fn first_word(answer: &[u8]) -> String {
     format!("{}\n", text.split(' ').next().filter(|word| !word.is_empty()).unwrap_or("closed"))
 }
 
-/// An answer without an end of line is shown with a mark.
+/// Marks a response that has no final newline.
 fn shown(answer: &str) -> String {
     if answer.is_empty() || answer.ends_with('\n') { answer.to_owned() } else { format!("{answer}\\\n") }
 }

@@ -5,24 +5,24 @@ use anyhow::{Context, Result, bail};
 /// A case of `options.txt`.
 #[derive(Debug, Default)]
 pub(crate) struct Case {
-    /// What it is about.
+    /// The title of the case.
     pub(crate) name: String,
-    /// Its steps, in order.
+    /// The steps, in order.
     pub(crate) steps: Vec<String>,
-    /// What ours says, where it says something else on purpose.
+    /// Cygnet's output, where it differs on purpose.
     pub(crate) ours: Option<String>,
 }
 
 /// A balancer that is given commands.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// Its command line.
+    /// Pen's command line.
     pub(crate) options: String,
     /// The commands.
     pub(crate) rows: Vec<Row>,
 }
 
-/// A command and its answers.
+/// A command and its responses.
 #[derive(Debug, Default)]
 pub(crate) struct Row {
     pub(crate) command: String,
@@ -108,7 +108,7 @@ pub(crate) fn unescape(text: &str) -> Vec<u8> {
     bytes
 }
 
-/// The other way.
+/// The inverse of `unescape`.
 pub(crate) fn escape(bytes: &[u8]) -> String {
     let escaped = |byte: &u8| match byte {
         b'\r' => "\\r".to_owned(),

@@ -6,9 +6,9 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 /// list permits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acl {
-    /// Its name.
+    /// The name by which services and servers refer to the list.
     pub name: String,
-    /// Its entries.
+    /// The entries, in the order in which they are matched.
     pub entries: Vec<AclEntry>,
 }
 

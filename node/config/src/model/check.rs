@@ -137,7 +137,7 @@ pub enum ServerProtocol {
     MySql,
     /// PostgreSQL.
     PostgreSql,
-    /// Redis and its successors.
+    /// Redis and compatible servers, such as Valkey.
     Redis,
     /// LDAP.
     Ldap,
@@ -223,7 +223,7 @@ impl ServerProtocol {
 /// The replication role that a database server must have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Any.
+    /// Any role passes.
     #[default]
     Any,
     /// The server that accepts writes.
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_of_statuses_are_read_in_any_order_and_written_in_one() {
+    fn status_sets_parse_in_any_order_and_print_sorted() {
         assert_eq!(read("200"), Ok("200".into()));
         assert_eq!(read(" 304 , 200-299 "), Ok("200-299,304".into()));
         assert_eq!(read("200-250,240-299,300"), Ok("200-300".into()), "what touches is one");
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_status_is_refused_with_its_reason() {
+    fn an_invalid_status_is_refused_with_the_reason() {
         for text in
             ["", ",", "20", "2000", "+200", "200-", "-200", "199", "600", "200-299-300", "ok", "２００"]
         {

@@ -16,7 +16,7 @@ pub struct Http {
 /// Where the requests of a service are redirected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Redirect {
-    /// To the same host and path over HTTPS.
+    /// Redirect to the same host and path over HTTPS.
     Https,
 }
 

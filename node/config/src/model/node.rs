@@ -11,7 +11,7 @@ use cygnet_ha::consensus::LogLimits;
 pub struct NodeConfig {
     /// This node's name; one of the members.
     pub name: String,
-    /// Where the log, the snapshot and the last applied configuration live.
+    /// The directory for the log, its snapshots and the last applied configuration.
     pub state_dir: PathBuf,
     /// The API's Unix socket.
     pub api: PathBuf,
@@ -23,7 +23,7 @@ pub struct NodeConfig {
     pub interface: Option<String>,
     /// This node's priority in elections, unless `per_vip` says otherwise. Default 100.
     pub priority: u8,
-    /// Exceptions per virtual address, by its name.
+    /// Overrides for single virtual addresses, by name.
     pub per_vip: BTreeMap<String, NodeVip>,
     /// The cluster's name, the same on all nodes.
     pub cluster: String,
@@ -91,15 +91,15 @@ pub struct NodeVip {
 pub struct Member {
     /// The Raft ID, from 1; never reused for another machine.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The address on which it listens for the other nodes; never a virtual address.
+    /// The address on which the member listens for the other nodes; never a virtual address.
     pub address: SocketAddr,
-    /// Its addresses on further network links.
+    /// The member's addresses on further network links.
     pub more: Vec<SocketAddr>,
-    /// A third voter without traffic.
+    /// Whether the member is a witness: a voter that carries no traffic.
     pub witness: bool,
-    /// Whether it votes. A non-voter only receives the log.
+    /// Whether the member votes. A non-voter only receives the log.
     pub voter: bool,
 }
 

@@ -27,7 +27,7 @@ impl Endpoint {
         }
     }
 
-    /// Whether it is a Unix socket.
+    /// Whether the endpoint is a Unix socket.
     #[must_use]
     pub fn is_unix(&self) -> bool {
         matches!(self, Self::Unix(_))
@@ -62,13 +62,13 @@ impl fmt::Display for Endpoint {
 /// A server behind a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Server {
-    /// Its name.
+    /// The name, unique within the service.
     pub name: String,
-    /// Its address.
+    /// The address that Cygnet connects to.
     pub address: Endpoint,
-    /// The host name that the address belongs to, once it was found ([`resolved`](crate::resolved)).
+    /// The host name from which the address was resolved ([`resolved`](crate::resolved)).
     pub host: Option<HostName>,
-    /// The host name in its SRV record.
+    /// The target host of the server's SRV record.
     pub target: Option<String>,
     /// Whether `host` stands for several machines, so that another address is another machine.
     pub shares_host: bool,
@@ -90,7 +90,7 @@ pub struct Server {
     pub check_port: Option<u16>,
     /// Whether connections begin with a PROXY protocol header.
     pub proxy_protocol: bool,
-    /// Whether that header has version 1 (text) instead of version 2.
+    /// Whether the PROXY header has version 1 (text) instead of version 2.
     pub proxy_v1: bool,
     /// The settings for TLS to the server.
     pub tls: Option<TlsConnect>,

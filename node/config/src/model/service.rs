@@ -23,7 +23,7 @@ pub enum Transport {
 /// A balanced service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// Its name.
+    /// The name, unique among the services.
     pub name: String,
     /// TCP or UDP.
     pub transport: Transport,
@@ -99,7 +99,7 @@ pub struct Service {
     pub tls: Option<TlsListen>,
     /// TLS passthrough to other services, by server name. The first match wins; other clients stay with this service.
     pub routes: Vec<Route>,
-    /// Its servers; names are unique within the service.
+    /// The regular servers; their names are unique within the service.
     pub servers: Vec<Server>,
     /// Compatibility switches that no configuration key sets.
     pub quirks: Quirks,
@@ -169,7 +169,7 @@ impl Service {
 /// A load-balancing algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
-    /// In turn.
+    /// Each server in turn.
     RoundRobin,
     /// Fewest connections per weight.
     LeastConnections,
@@ -214,7 +214,7 @@ pub struct PenRules {
 /// The side whose end of stream closes both directions, once all pending data is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FastClose {
-    /// Neither: the end of stream is passed on, and the other direction stays open.
+    /// Neither side: a FIN is passed on, and the other direction stays open.
     #[default]
     Off,
     /// The server.
@@ -238,9 +238,9 @@ pub enum WhenNone {
 /// How many primaries a service may have.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Primaries {
-    /// Clients stay with one, and a second one is an alert.
+    /// Clients stay with one primary, and a second one raises an alert.
     #[default]
     One,
-    /// All of them get clients, as with circular replication.
+    /// All primaries get clients, as with circular replication.
     Many,
 }

@@ -46,7 +46,7 @@ pub struct TlsListen {
     pub ocsp: Option<PathBuf>,
     /// The CA certificates for verifying clients (PEM). If set, clients are asked for a certificate.
     pub client_authorities: Option<PathBuf>,
-    /// Such CA certificates as a directory of hashed names.
+    /// A directory of CA certificates for verifying clients, as prepared by `openssl rehash`.
     pub client_authorities_directory: Option<PathBuf>,
     /// Whether clients without a valid certificate are refused.
     pub client_required: bool,

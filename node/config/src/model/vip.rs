@@ -15,9 +15,9 @@ use super::{Check, Endpoint, Transport};
 /// A virtual router (VRRP) or virtual host (CARP): a virtual address, or several that move together.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vip {
-    /// Its name.
+    /// The name, unique among the virtual addresses.
     pub name: String,
-    /// The addresses, in the order in which they are advertised; at least one, and of one family but with CARP.
+    /// The addresses, in the order in which they are advertised; at least one, and all of one family except with CARP.
     pub addresses: Vec<IpAddr>,
     /// The election protocol.
     pub protocol: Protocol,
@@ -86,17 +86,17 @@ pub struct VipAuth {
 /// A signing key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VipKey {
-    /// Its identifier, 1..=255.
+    /// The key ID, 1 to 255.
     pub id: u8,
-    /// Its secret.
+    /// The location of the key's secret.
     pub source: KeySource,
 }
 
 /// The location of a key's secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
-    /// In a file of each node.
+    /// A file on each node.
     File(PathBuf),
-    /// In the cluster file, and so in the replicated log.
+    /// The secret is in the cluster file, and therefore in the replicated log.
     Inline(Key),
 }

@@ -4,7 +4,7 @@ use super::super::diff::diff;
 use super::super::model::{Acl, AclEntry, AclMatch, ClusterConfig};
 use super::*;
 
-/// Of a node without files.
+/// The file reader of a node that has no files.
 const NO_FILES: ReadFile<'_> = &|_| Err("no such file".to_owned());
 
 fn check(node: &str, cluster: &str) -> String {
@@ -12,7 +12,7 @@ fn check(node: &str, cluster: &str) -> String {
 }
 
 #[test]
-fn a_good_pair_has_no_problems() {
+fn matching_node_and_cluster_files_have_no_problems() {
     assert_eq!(check(NODE, CLUSTER), "");
 }
 
@@ -56,7 +56,7 @@ fn a_virtual_member_address_is_refused() {
 }
 
 #[test]
-fn neither_of_two_addresses_of_a_member_may_be_virtual_and_both_take_a_port() {
+fn both_addresses_of_a_member_are_checked_for_virtual_addresses_and_port_conflicts() {
     let two = |own: &str, other: &str| {
         let node = with(NODE, "\"10.0.0.1:7300\"", &format!("[\"10.0.0.1:7300\", \"{own}\"]"));
         with(&node, "\"10.0.0.2:7300\"", &format!("[\"10.0.0.2:7300\", \"{other}\"]"))
@@ -125,7 +125,7 @@ fn a_virtual_address_needs_an_interface_unless_the_node_is_a_witness() {
 }
 
 #[test]
-fn an_exception_for_an_unknown_virtual_address_is_refused() {
+fn an_override_for_an_unknown_virtual_address_is_refused() {
     let node = with(NODE, "[cluster]", "[vip.wwww]\npriority = 90\n[cluster]");
     assert_eq!(
         check(&node, CLUSTER),
@@ -154,7 +154,7 @@ fn a_service_on_the_port_of_the_node_connection_is_refused() {
 }
 
 #[test]
-fn the_address_from_which_a_service_connects_must_not_be_virtual_either() {
+fn a_virtual_source_of_a_service_is_refused() {
     let cluster = with(CLUSTER, "[[service.server]]", "source = \"192.0.2.100\"\n[[service.server]]");
     assert_eq!(
         check(NODE, &cluster),
@@ -169,7 +169,7 @@ fn the_address_from_which_a_service_connects_must_not_be_virtual_either() {
 }
 
 #[test]
-fn settings_that_are_seldom_made_show_when_they_are_made() {
+fn optional_settings_appear_in_the_diff_only_when_set() {
     let after = format!(
         "{}[[acl]]\nname = \"l\"\nentries = [\"deny 10.0.0.0 255.0.0.255\", \"permit fd00::/8\"]\n\
          [[service]]\nname = \"x\"\nlisten = \"/run/x\"\n[[service.server]]\nname = \"s1\"\naddress = \"/run/y\"\n",
@@ -196,7 +196,7 @@ fn settings_that_are_seldom_made_show_when_they_are_made() {
 }
 
 #[test]
-fn settings_take_the_exceptions_of_the_node() {
+fn vip_settings_apply_the_overrides_of_the_node() {
     let node = with(NODE, "[cluster]", "[vip.www]\ninterface = \"eth1\"\npriority = 90\n[cluster]");
     let cluster = parse_cluster(CLUSTER, "c").unwrap();
     let settings = vip_settings(&parse_node(&node, "n").unwrap(), &cluster, NO_FILES).unwrap();
@@ -208,7 +208,7 @@ fn settings_take_the_exceptions_of_the_node() {
 }
 
 #[test]
-fn a_preference_is_written_as_the_protocol_counts_it() {
+fn advskew_is_for_carp_and_converts_to_a_priority() {
     let node = |line: &str| with(NODE, "[cluster]", &format!("[vip.www]\n{line}\n[cluster]"));
     let carp = with(CLUSTER, "protocol = \"vrrp3\"", "protocol = \"carp\"\npassword = \"secret\"");
     let priority = |line: &str| {
@@ -291,7 +291,7 @@ fn a_password_is_compared_and_never_shown() {
     assert_eq!(difference(&two, &two), "");
 }
 
-/// `www`, signed as these lines say.
+/// The virtual address `www`, with these lines in `[vip.auth]`.
 fn signed(lines: &str) -> String {
     with(CLUSTER, "mode = \"hold\"", &format!("mode = \"hold\"\n[vip.auth]\n{lines}"))
 }
@@ -314,7 +314,7 @@ fn keys_are_compared_and_never_shown() {
 }
 
 #[test]
-fn keys_come_from_the_files_of_the_node_or_the_reason_why_not() {
+fn keys_are_read_from_files_or_the_error_is_reported() {
     let node = parse_node(NODE, "n").unwrap();
     let cluster = parse_cluster(&signed("send = 7\nkeys = [{ id = 7, file = \"/keys/7\" }]"), "c").unwrap();
     let problems = vip_settings(&node, &cluster, NO_FILES).unwrap_err();

@@ -51,7 +51,7 @@ address = "10.1.0.15:53"
 "#;
 
 #[test]
-fn a_default_holds_where_nothing_else_is_said_and_where_it_can() {
+fn a_default_applies_where_the_key_is_unset_and_supported() {
     let text = format!("{DEFAULTS}{CLUSTER}{OTHERS}");
     let cluster = parse_cluster(&text, "c").map_err(|problems| printed(&problems)).unwrap();
     let [web, own, dns, frames] = &cluster.services[..] else { panic!("{cluster:?}") };
@@ -96,7 +96,7 @@ fn a_changed_default_is_a_change_of_each_service_that_has_it() {
 }
 
 #[test]
-fn a_wrong_default_is_named_once_and_at_its_place() {
+fn an_invalid_default_is_reported_once_with_its_position() {
     // From the table, so that a new key does not have to be written here, too.
     let inheritable: Vec<&str> =
         crate::keys::SERVICE.iter().filter(|key| key.inheritable).map(|key| key.name).collect();

@@ -1,4 +1,4 @@
-//! `forward = "kernel"`: what it can have, and what is refused with the reason and the remedy.
+//! Tests which keys `forward = "kernel"` accepts, and the reason and remedy for the others.
 
 use super::super::model::{Algorithm, DataPath};
 use super::*;
@@ -11,7 +11,7 @@ fn forwarded(more: &str, server: &str) -> Result<model::ClusterConfig, Vec<Probl
 }
 
 #[test]
-fn a_service_of_the_kernel_chooses_servers_by_address_and_port_unless_it_says_otherwise() {
+fn kernel_forwarding_defaults_to_source_port_hash() {
     for (more, algorithm) in [
         ("", Algorithm::SourceHash { with_port: true }),
         ("algorithm = \"source-hash\"", Algorithm::SourceHash { with_port: false }),
@@ -25,7 +25,7 @@ fn a_service_of_the_kernel_chooses_servers_by_address_and_port_unless_it_says_ot
 }
 
 #[test]
-fn defaults_that_the_kernel_cannot_have_are_left_out() {
+fn kernel_forwarding_ignores_unsupported_defaults() {
     let defaults = "[defaults.service]\nsticky = \"30m\"\nalgorithm = \"round-robin\"\nkeepalive = true\n\
                     [defaults.server]\nmax = 5";
     let cluster = forwarded("", defaults).unwrap();
@@ -35,7 +35,7 @@ fn defaults_that_the_kernel_cannot_have_are_left_out() {
 }
 
 #[test]
-fn what_the_kernel_can_do_is_taken() {
+fn kernel_forwarding_accepts_supported_keys() {
     let more = "clients = \"office\"\nclient_rate = \"100/10s\"\nwhen_none = \"refuse\"\nmin_usable = 1\nblacklist = \"0s\"";
     let rest = "check_port = 81\n[service.check]\n[service.emergency]\naddress = \"10.1.0.9:80\"\n\
                 [[acl]]\nname = \"office\"\nentries = [\"permit 10.0.0.0/8\"]";
@@ -45,7 +45,7 @@ fn what_the_kernel_can_do_is_taken() {
 }
 
 #[test]
-fn what_the_kernel_cannot_do_is_refused_with_the_reason_and_the_remedy() {
+fn kernel_forwarding_refuses_unsupported_keys_with_reason_and_remedy() {
     let wrong = [
         (
             "algorithm = \"least-connections\"",
@@ -98,7 +98,7 @@ fn what_the_kernel_cannot_do_is_refused_with_the_reason_and_the_remedy() {
 }
 
 #[test]
-fn servers_that_answer_clients_themselves_get_their_packets_as_they_are() {
+fn direct_return_refuses_settings_that_rewrite_packets() {
     let direct = |more: &str, server: &str| {
         let service = KERNEL.replace(":80\"", ":8080\"");
         let lines = format!("{service}\ndirect_return = true\n{more}");
@@ -137,7 +137,7 @@ fn servers_that_answer_clients_themselves_get_their_packets_as_they_are() {
 }
 
 #[test]
-fn services_that_would_gain_are_those_that_the_kernel_could_forward_as_they_are() {
+fn only_services_that_need_no_changes_are_candidates_for_kernel_forwarding() {
     let gains = |text: &str| could_forward(&parse_cluster(text, "c").unwrap()).len();
     assert_eq!(gains(CLUSTER), 1);
     assert_eq!(gains(&with(CLUSTER, "[[service.server]]", "sticky = \"5m\"\n[[service.server]]")), 0);
@@ -146,7 +146,7 @@ fn services_that_would_gain_are_those_that_the_kernel_could_forward_as_they_are(
 }
 
 #[test]
-fn the_address_that_servers_see_is_virtual_and_moves_with_the_services() {
+fn the_kernel_source_address_must_be_virtual_and_move_with_the_service() {
     let inside =
         "[[vip]]\nname = \"in\"\naddress = \"10.1.0.100\"\nprotocol = \"vrrp3\"\nid = 52\nmode = \"hold\"";
     let told = |source: &str, more: &str| forwarded(&format!("source = \"{source}\""), more);

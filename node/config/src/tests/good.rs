@@ -25,7 +25,7 @@ fn a_short_node_file_gets_the_defaults() {
 }
 
 #[test]
-fn a_full_node_file_says_what_it_says() {
+fn every_key_of_a_full_node_file_is_parsed() {
     let text = r#"
 name = "lb1"
 state_dir = "/srv/cygnet"
@@ -57,7 +57,7 @@ member = [{ id = 1, name = "lb1", address = "[fd00::1]:7300" }, { id = 3, name =
 }
 
 #[test]
-fn the_api_for_other_machines_says_where_and_for_whom_and_needs_encrypted_links() {
+fn the_remote_api_needs_an_address_users_and_encrypted_links() {
     let encrypted = "name = \"lb1\"\n[cluster]\nname = \"demo\"\naddress = \"10.0.0.1:7300\"\n";
     let read = |before: &str, lines: &str| {
         parse_node(&format!("{before}\n[remote]\n{lines}"), "n").map_err(|problems| printed(&problems))
@@ -96,7 +96,7 @@ fn a_short_cluster_file_gets_the_defaults() {
 }
 
 #[test]
-fn a_full_cluster_file_says_what_it_says() {
+fn every_key_of_a_full_cluster_file_is_parsed() {
     let text = r#"
 [[vip]]
 name = "www"
@@ -139,7 +139,7 @@ max = 500
 }
 
 #[test]
-fn a_check_gets_the_defaults_of_its_type_and_says_what_it_says() {
+fn check_keys_are_parsed_over_the_defaults_of_their_type() {
     let check = |lines: &str| {
         let text = format!("{CLUSTER}check_port = 8081\n[service.check]\n{lines}");
         let cluster = parse_cluster(&text, "c").map_err(|problems| printed(&problems)).unwrap();

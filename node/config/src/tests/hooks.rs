@@ -9,14 +9,14 @@ fn hook(lines: &str) -> String {
 
 fn wrong(text: &str) -> String {
     let told = printed(&parse_cluster(text, "c").unwrap_err());
-    // Without the place.
+    // Strip the position.
     told.split_once("hook[chat]")
         .or(told.split_once("vip[www]"))
         .map_or(told.clone(), |(_, rest)| rest.to_owned())
 }
 
 #[test]
-fn a_hook_says_when_and_what() {
+fn a_hook_needs_events_and_an_action() {
     let events = "events = [\"active\"]\n";
     let cases = [
         ("command = [\"/bin/true\"]", ".events: missing; add `events = [\"active\"]`"),
@@ -71,7 +71,7 @@ fn a_hook_says_when_and_what() {
 }
 
 #[test]
-fn a_url_that_is_refused_is_not_shown_for_it_may_be_a_secret() {
+fn an_invalid_url_is_not_quoted_in_the_error() {
     for url in [
         "chat.test/s3cret",
         "ftp://chat.test/s3cret",
@@ -90,7 +90,7 @@ fn a_url_that_is_refused_is_not_shown_for_it_may_be_a_secret() {
 }
 
 #[test]
-fn a_hook_is_for_the_events_that_it_names_and_never_for_its_own() {
+fn a_hook_matches_its_listed_events_but_never_its_own() {
     let event = |severity, subject: &str, kind: &str| {
         let (subject, kind) = (subject.to_owned(), kind.to_owned());
         Event { sequence: 1, unix_ms: 0, severity, subject, kind, what: String::new(), why: String::new() }
@@ -119,7 +119,7 @@ fn a_hook_is_for_the_events_that_it_names_and_never_for_its_own() {
 }
 
 #[test]
-fn a_hook_that_gets_the_beginning_of_a_condition_gets_its_end() {
+fn a_condition_triggers_a_hook_when_it_begins_and_when_it_ends() {
     let wants = |word: &str, severity, subject: &str, kind: &str| {
         let text = hook(&format!("events = [\"{word}\"]\ncommand = [\"/bin/true\"]"));
         let hook =
@@ -142,7 +142,7 @@ fn a_hook_that_gets_the_beginning_of_a_condition_gets_its_end() {
 }
 
 #[test]
-fn the_check_of_an_address_asks_a_program_of_the_node_itself() {
+fn a_vip_check_must_target_a_local_program() {
     let check = |lines: &str| with(CLUSTER, "[[service]]\n", &format!("[vip.check]\n{lines}\n[[service]]\n"));
     let good = parse_cluster(&check("type = \"dns\"\ntransport = \"udp\"\naddress = \"127.0.0.1:53\""), "c")
         .unwrap();

@@ -5,7 +5,7 @@ use super::super::keys::{SERVICE, default_service};
 use super::*;
 
 #[test]
-fn each_switch_of_a_service_is_read_written_and_told() {
+fn each_service_option_is_parsed_printed_and_diffed() {
     let before = parse_cluster(CLUSTER, "c").unwrap();
     let mut switches = 0;
     for key in SERVICE {
@@ -13,7 +13,7 @@ fn each_switch_of_a_service_is_read_written_and_told() {
             continue;
         };
         if key.name == "direct_return" {
-            // It needs another key as well: tests/forward.rs.
+            // This key needs another one, and is tested in tests/forward.rs.
             continue;
         }
         let line = format!("{} = {}", key.name, !default);

@@ -19,7 +19,7 @@ use super::super::model::{
 };
 use super::*;
 
-/// None, a key in a file, or two of which one is here.
+/// No authentication, one key in a file, or two keys of which one is inline.
 fn an_auth(index: u8, centis: u64, more: u8) -> Option<VipAuth> {
     let mode = [AuthMode::Enforce, AuthMode::Permissive, AuthMode::ReceiveOnly][usize::from(index % 3)];
     let window_s = 1 + (centis % 300) as u16;
@@ -337,7 +337,7 @@ prop_compose! {
     }
 }
 
-/// Leaves what direct server return can have.
+/// Keeps only the settings that direct server return supports.
 fn as_frames(service: &mut Service, direct: Direct) {
     let transport = service.transport;
     let idle_timeout =
@@ -363,7 +363,7 @@ fn as_frames(service: &mut Service, direct: Direct) {
     };
 }
 
-/// Takes away what datagrams cannot have.
+/// Removes the settings that UDP does not support.
 fn as_datagrams(service: &mut Service) {
     let plain = Service::new("");
     service.transport = Transport::Udp;
@@ -499,14 +499,14 @@ proptest! {
     }
 
     #[test]
-    fn no_near_configuration_makes_the_parsers_panic(text in nearly_a_configuration()) {
+    fn no_mutated_configuration_makes_the_parsers_panic(text in nearly_a_configuration()) {
         for problems in [parse_node(&text, "n").err(), parse_cluster(&text, "c").err()].into_iter().flatten() {
             prop_assert!(!problems.is_empty() && problems.len() <= PROBLEMS_MAX);
         }
     }
 
     #[test]
-    fn any_key_is_looked_up_in_any_text(text in nearly_a_configuration(), key in "[a-z.\\[\\]ü]{0,30}") {
+    fn locating_any_key_in_any_text_never_panics(text in nearly_a_configuration(), key in "[a-z.\\[\\]ü]{0,30}") {
         let _ = file_kind(&text);
         let (file, what) = ("f".to_owned(), String::new());
         let mut problem = Problem { file, line: 0, column: 0, key, remedy: what.clone(), what };
@@ -528,7 +528,7 @@ proptest! {
 }
 
 #[test]
-fn a_text_that_nests_without_end_is_refused_and_not_a_crash() {
+fn deeply_nested_text_is_refused_without_a_crash() {
     let fill = |piece: &str, end: &str| piece.repeat((TEXT_BYTES_MAX - 16) / piece.len()) + end;
     let texts = [
         fill("a.", "a = 1"),

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Each: what is written instead of which line of the sample, and the whole message.
+/// Each case has a line of the sample, its replacement, and the expected message.
 const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"www\"",
@@ -243,7 +243,7 @@ fn followed_by(more: &str) -> String {
 }
 
 #[test]
-fn what_must_be_unique_is() {
+fn duplicates_of_unique_values_are_refused() {
     let vip = "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n";
     assert_eq!(
         followed_by(vip),
@@ -264,7 +264,7 @@ fn what_must_be_unique_is() {
 }
 
 #[test]
-fn what_does_not_go_into_one_list_of_addresses_is_named_at_its_place() {
+fn an_invalid_address_list_is_reported_with_its_position() {
     let one = "address = \"192.0.2.100\"";
     let wrong = |list: &str| printed(&parse_cluster(&with(CLUSTER, one, list), "c").unwrap_err());
     assert_eq!(
@@ -292,7 +292,7 @@ fn what_does_not_go_into_one_list_of_addresses_is_named_at_its_place() {
 }
 
 #[test]
-fn one_vhid_of_carp_has_both_families_and_then_it_is_taken_for_both() {
+fn a_dual_stack_vhid_is_reserved_in_both_families() {
     let both = "[[vip]]\nname = \"www\"\naddresses = [\"2001:db8::100\", \"192.0.2.100\"]\nprotocol = \"carp\"\nid = 51\n\
                 mode = \"hold\"\npassword = \"secret\"\n";
     let peers = format!("{both}peers = [\"192.0.2.1\", \"2001:db8::1\"]\n");
@@ -310,7 +310,7 @@ fn one_vhid_of_carp_has_both_families_and_then_it_is_taken_for_both() {
 }
 
 #[test]
-fn a_form_of_checksum_is_for_those_who_have_two() {
+fn checksum_applies_only_to_vrrp3_over_ipv4() {
     let id = "id = 51";
     let wrong = |lines: &str| printed(&parse_cluster(&with(CLUSTER, id, lines), "c").unwrap_err());
     assert_eq!(
@@ -326,7 +326,7 @@ fn a_form_of_checksum_is_for_those_who_have_two() {
 }
 
 #[test]
-fn peers_that_cannot_be_are_named_at_their_place() {
+fn invalid_peers_are_reported_with_their_position() {
     let wrong = |lines: &str| {
         printed(&parse_cluster(&with(CLUSTER, "id = 51", &format!("id = 51\n{lines}")), "c").unwrap_err())
     };
@@ -367,7 +367,7 @@ fn a_balancer_accepts_what_is_sent_to_its_address() {
 }
 
 #[test]
-fn who_does_not_preempt_has_no_delay() {
+fn preempt_delay_needs_preempt() {
     let lines = "id = 51\npreempt = false\npreempt_delay = \"10s\"";
     assert_eq!(
         printed(&parse_cluster(&with(CLUSTER, "id = 51", lines), "c").unwrap_err()),
@@ -375,7 +375,7 @@ fn who_does_not_preempt_has_no_delay() {
     );
 }
 
-/// `www` with these lines, and `six`, its fellow over IPv6, with those.
+/// The group of `www` and its IPv6 counterpart `six`, each with these extra lines.
 fn a_group(www: &str, six: &str) -> String {
     let text = with(CLUSTER, "id = 51", &format!("id = 51\n{www}"));
     format!(
@@ -384,7 +384,7 @@ fn a_group(www: &str, six: &str) -> String {
 }
 
 #[test]
-fn a_group_has_several_members_that_move_by_the_same_rules() {
+fn a_sync_group_needs_several_members_with_equal_preemption() {
     const EDGE: &str = "sync_group = \"edge\"";
     let hold = format!("mode = \"hold\"\n{EDGE}");
     let cluster = parse_cluster(&a_group(EDGE, &hold), "c").unwrap();
@@ -412,7 +412,7 @@ fn a_group_has_several_members_that_move_by_the_same_rules() {
 }
 
 #[test]
-fn what_happens_at_a_deadline_needs_a_deadline() {
+fn at_deadline_needs_drain_deadline() {
     let wrong = |lines: &str| printed(&parse_cluster(&with(CLUSTER, "id = 51", lines), "c").unwrap_err());
     assert_eq!(
         wrong("id = 51\nat_deadline = \"keep\""),
@@ -427,14 +427,14 @@ fn what_happens_at_a_deadline_needs_a_deadline() {
 }
 
 #[test]
-fn the_families_have_their_own_numbers() {
+fn router_ids_are_unique_per_address_family() {
     let six = "[[vip]]\nname = \"six\"\naddresses = [\"fe80::100\", \"2001:db8::100\"]\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n";
     let cluster = parse_cluster(&format!("{CLUSTER}{six}"), "c").unwrap();
     assert_eq!(cluster.vips[1].addresses.len(), 2);
 }
 
 #[test]
-fn a_wildcard_shares_its_port_with_nothing() {
+fn a_wildcard_listener_conflicts_with_all_others_on_its_port() {
     let service = "[[service]]\nname = \"all\"\nlisten = [\"0.0.0.0:80\"]\n\
                    [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:8080\"\n";
     assert_eq!(
@@ -475,7 +475,7 @@ fn all_problems_are_reported_at_once_and_in_order() {
 }
 
 #[test]
-fn limits_are_named() {
+fn exceeded_limits_are_reported() {
     let problems = parse_cluster(&" ".repeat(TEXT_BYTES_MAX + 1), "c").unwrap_err();
     assert_eq!(
         printed(&problems),
@@ -506,7 +506,7 @@ fn a_message_never_carries_control_characters() {
 }
 
 #[test]
-fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
+fn invalid_signing_keys_are_reported_by_position_and_not_quoted() {
     let auth =
         |lines: &str| with(CLUSTER, "mode = \"hold\"", &format!("mode = \"hold\"\n[vip.auth]\n{lines}"));
     let wrong = |lines: &str| printed(&parse_cluster(&auth(lines), "c").unwrap_err());
@@ -562,7 +562,7 @@ fn keys_that_cannot_be_are_named_at_their_place_and_not_shown() {
 }
 
 #[test]
-fn a_virtual_mac_is_of_an_address_that_cygnet_holds() {
+fn a_virtual_mac_needs_hold_mode() {
     let wrong = |lines: &str| {
         printed(&parse_cluster(&with(CLUSTER, "id = 51", &format!("id = 51\n{lines}")), "c").unwrap_err())
     };

@@ -1,6 +1,6 @@
 use super::*;
 
-/// Each: what is written instead of which line of the sample, and the whole message.
+/// Each case has a line of the sample, its replacement, and the expected message.
 const WRONG: &[(&str, &str, &str)] = &[
     (
         "name = \"lb1\"",

@@ -1,11 +1,11 @@
-//! What a service can be and cannot be, beside the plain one of the sample.
+//! Valid and invalid variants of the sample's service.
 
 use super::super::diff::diff;
 use super::super::model::{Algorithm, ClusterConfig};
 use super::*;
 
-/// Each: what stands between the sample's `listen` and its server (line 10 on), what follows the server's address (the
-/// lines after it), and the whole message.
+/// Each case has the lines between the sample's `listen` and its server (from line 10), the lines after the server's
+/// address, and the expected message.
 const WRONG: &[(&str, &str, &str)] = &[
     (
         "transport = \"sctp\"",
@@ -430,7 +430,7 @@ fn each_wrong_service_is_named_with_line_column_key_and_remedy() {
 }
 
 #[test]
-fn a_unix_socket_is_a_path_with_or_without_a_word_before_it_and_belongs_to_one_service() {
+fn a_unix_socket_has_an_optional_prefix_and_belongs_to_one_service() {
     let listen = |place: &str| with(CLUSTER, "\"192.0.2.100:80\"", place);
     let cluster = parse_cluster(&listen("\"unix:/run/a\", \"/run/b\""), "c").unwrap();
     let places: Vec<String> = cluster.services[0].listen.iter().map(ToString::to_string).collect();
@@ -449,7 +449,7 @@ fn a_unix_socket_is_a_path_with_or_without_a_word_before_it_and_belongs_to_one_s
 }
 
 #[test]
-fn connections_and_datagrams_share_a_port() {
+fn tcp_and_udp_services_can_share_a_port() {
     let dns = "[[service]]\nname = \"dns\"\ntransport = \"udp\"\nlisten = [\"192.0.2.100:80\"]\n\
                [[service.server]]\nname = \"s1\"\naddress = \"10.1.0.11:8080\"\n";
     let cluster = parse_cluster(&format!("{CLUSTER}{dns}"), "c").unwrap();
@@ -457,7 +457,7 @@ fn connections_and_datagrams_share_a_port() {
 }
 
 #[test]
-fn a_service_without_servers_or_listeners_is_one_that_needs_none() {
+fn servers_and_listeners_are_optional_only_where_not_needed() {
     let dummy = "[[service]]\nname = \"d\"\nlisten = [\"192.0.2.100:81\"]\ndummy = true\n";
     assert!(parse_cluster(dummy, "c").unwrap().services[0].dummy);
     let text = format!(
@@ -470,13 +470,13 @@ fn a_service_without_servers_or_listeners_is_one_that_needs_none() {
 }
 
 #[test]
-fn faults_elsewhere_make_no_names_unknown() {
+fn other_errors_do_not_cause_unknown_name_errors() {
     let text = sample("clients = \"l\"", "[[acl]]\nname = \"l\"\nentries = [\"x\"]");
     let problems = parse_cluster(&text, "c").unwrap_err();
     assert_eq!(problems.len(), 1, "{}", printed(&problems));
 }
 
-/// Each: what stands in the table `[service.dsr]` (line 4 on), what follows it, and the whole message.
+/// Each case has the contents of `[service.dsr]` (from line 4), the lines after it, and the expected message.
 const WRONG_DIRECT: &[(&str, &str, &str)] = &[
     (
         "address = \"192.0.2.80\"",

@@ -61,8 +61,8 @@ fn issue(
             "run the command on a node with traffic",
         );
     };
-    let made = sign(signer, &config.cluster, new);
-    let (certificate, authority) = made.map_err(|error| {
+    let signed = sign(signer, &config.cluster, new);
+    let (certificate, authority) = signed.map_err(|error| {
         ApiError::new(
             ErrorCode::Usage,
             format!("no certificate was made: {error}"),
@@ -70,7 +70,7 @@ fn issue(
         )
     })?;
     let remote = config.remote.as_ref();
-    let role = remote.and_then(|remote| role(&remote.roles, &new.name)).map(str::to_owned);
+    let role = remote.and_then(|remote| role_of_name(&remote.roles, &new.name)).map(str::to_owned);
     let in_hex = |hash: [u8; 32]| hash.map(|byte| format!("{byte:02x}")).concat();
     let fingerprint = fingerprint(&credentials.certificate).ok().map(in_hex);
     Ok(AccessGranted {
@@ -90,11 +90,11 @@ fn sign(signer: &Authority, cluster: &str, new: &NewAccess) -> Result<(String, S
 }
 
 /// The role that this node's file gives to a name.
-fn role(roles: &ApiRoles, name: &str) -> Option<&'static str> {
+fn role_of_name(roles: &ApiRoles, name: &str) -> Option<&'static str> {
     let among = |list: &[Grantee]| {
-        list.iter().any(|whom| match whom {
+        list.iter().any(|grantee| match grantee {
             Grantee::Certificate(known) => known == name,
-            whom => *whom == Grantee::Everybody,
+            grantee => *grantee == Grantee::Everybody,
         })
     };
     match () {

@@ -9,12 +9,13 @@ use super::roles::{Principal, Roles};
 /// Resolves the names. An unknown name grants nothing and is reported: the balancer must start even without its
 /// directory service.
 pub(crate) fn resolve(roles: &ApiRoles, events: &EventLog) -> Roles {
-    let list = |names: &[Grantee]| names.iter().filter_map(|whom| known(whom, events)).collect();
+    let list =
+        |names: &[Grantee]| names.iter().filter_map(|grantee| resolve_principal(grantee, events)).collect();
     Roles { operators: list(&roles.operators), readers: list(&roles.readers) }
 }
 
-fn known(whom: &Grantee, events: &EventLog) -> Option<Principal> {
-    let (what, found) = match whom {
+fn resolve_principal(grantee: &Grantee, events: &EventLog) -> Option<Principal> {
+    let (what, found) = match grantee {
         Grantee::Everybody => return Some(Principal::Everybody),
         Grantee::Certificate(name) => return Some(Principal::Certificate(name.clone())),
         Grantee::User(name) => {

@@ -38,7 +38,7 @@ pub struct AuditEntry<'c> {
 
 /// Attached to a response: the command line, its author and the reason.
 #[derive(Clone)]
-struct Recorded(String, String, String);
+struct AuditedCommand(String, String, String);
 
 /// Attached to a response: the reason why nothing was done.
 #[derive(Clone)]
@@ -55,7 +55,7 @@ pub async fn command<C: Command, T: Serialize>(
     };
     let AuditEntry { command_line, author, comment } = command.audit();
     let recorded =
-        command_line.map(|command_line| Recorded(command_line, author.to_owned(), comment.to_owned()));
+        command_line.map(|command_line| AuditedCommand(command_line, author.to_owned(), comment.to_owned()));
     let mut response = respond(async {
         command.validate()?;
         work(command).await
@@ -84,8 +84,8 @@ pub(crate) async fn record(State(events): State<EventLog>, request: Request, nex
     let caller = caller.and_then(|ConnectInfo(connected)| connected.caller.clone());
     let carried = tokio::spawn(async move {
         let response = next.run(request).await;
-        if let Some(recorded) = response.extensions().get::<Recorded>() {
-            write(&events, recorded, response.extensions().get(), caller.as_ref());
+        if let Some(recorded) = response.extensions().get::<AuditedCommand>() {
+            write_event(&events, recorded, response.extensions().get(), caller.as_ref());
         }
         response
     });
@@ -95,8 +95,13 @@ pub(crate) async fn record(State(events): State<EventLog>, request: Request, nex
     })
 }
 
-fn write(events: &EventLog, recorded: &Recorded, failed: Option<&NotDone>, caller: Option<&Caller>) {
-    let Recorded(command_line, author, comment) = recorded;
+fn write_event(
+    events: &EventLog,
+    recorded: &AuditedCommand,
+    failed: Option<&NotDone>,
+    caller: Option<&Caller>,
+) {
+    let AuditedCommand(command_line, author, comment) = recorded;
     let (severity, outcome) = match failed {
         None => (Severity::Info, "done".to_owned()),
         Some(NotDone(ErrorCode::TimedOut, error)) => (Severity::Warning, format!("undecided: {error}")),

@@ -25,7 +25,7 @@ pub(super) async fn refuse_changes(request: Request, next: Next) -> Response {
 pub(super) async fn refuse_foreign_host(request: Request, next: Next) -> Response {
     let headers = request.headers();
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if headers.contains_key(ACCEPT_LANGUAGE) && !is_own(host) {
+    if headers.contains_key(ACCEPT_LANGUAGE) && !is_local_host(host) {
         let remedy = "open http://localhost with the port that leads here";
         return error_response(ApiError::new(ErrorCode::Forbidden, "browsers may not use this name", remedy));
     }
@@ -33,7 +33,7 @@ pub(super) async fn refuse_foreign_host(request: Request, next: Next) -> Respons
 }
 
 /// Whether the host is `localhost` or an address, which no foreign DNS server can redirect.
-fn is_own(host: &str) -> bool {
+fn is_local_host(host: &str) -> bool {
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
@@ -44,15 +44,15 @@ fn is_own(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::is_own;
+    use super::is_local_host;
 
     #[test]
-    fn a_name_that_others_can_lead_here_is_not_ours() {
+    fn a_foreign_host_header_is_refused() {
         for host in ["localhost", "localhost:8080", "127.0.0.1:8080", "[::1]:8080", "10.0.0.1"] {
-            assert!(is_own(host), "{host}");
+            assert!(is_local_host(host), "{host}");
         }
         for host in ["", "example.org", "example.org:8080", "localhost.example.org", "node:80"] {
-            assert!(!is_own(host), "{host}");
+            assert!(!is_local_host(host), "{host}");
         }
     }
 }

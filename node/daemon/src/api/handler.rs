@@ -1,4 +1,4 @@
-//! The frame around every handler: request parsing, the timeout, and JSON responses and errors.
+//! The code that all handlers share: request parsing, the timeout, and JSON responses and errors.
 
 use std::future::Future;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use serde::Serialize;
 use super::audit::NotDone;
 use super::types::{ApiError, ErrorCode, Reply};
 
-/// Maximum length of a request, bytes: the longest configuration as JSON, with room for escapes.
+/// Maximum size of a request body in bytes: the largest configuration as JSON, including escapes.
 pub const BODY_BYTES_MAX: usize = 4 * TEXT_BYTES_MAX;
 /// Time limit for a request, including the checks on the peers and the commit.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(45);
@@ -120,7 +120,7 @@ pub(crate) fn check_name(name: &str) -> ApiResult<()> {
     }
 }
 
-/// Runs `work` as a task, so that it ends in order even if the request times out.
+/// Runs `work` as a task, so that it runs to completion even if the request times out.
 pub(crate) async fn detached<T: Send + 'static>(
     work: impl Future<Output = ApiResult<T>> + Send + 'static,
 ) -> ApiResult<T> {

@@ -15,7 +15,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of failed attempts before a warning. An upgrade frees the address sooner.
 const FAILURES_BEFORE_WARNING: u32 = 10;
 
-/// Listens for `what`. `key` is the key of the node file that has the address, for messages.
+/// Opens a TCP listener, and retries until that succeeds. `what` names its purpose and `key` its key in the node file,
+/// for messages.
 pub(crate) async fn listen(events: &EventLog, what: &str, address: SocketAddr, key: &str) -> TcpListener {
     let mut failed = 0;
     loop {

@@ -24,8 +24,8 @@ const HEAD_TIMEOUT: Duration = Duration::from_secs(5);
 const OPERATOR_GRACE: Duration = Duration::from_secs(1);
 /// Maximum number of connections without a role. They only get the reason for their refusal.
 const DENIED_MAX: usize = 8;
-/// How often a full pool is checked for room.
-const RECHECK_EVERY: Duration = Duration::from_millis(10);
+/// How often a full pool is checked for a free slot.
+const RECHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Since when a connection has been idle; `None` from the head of a request until its response.
 #[derive(Clone)]
@@ -48,15 +48,15 @@ impl Pool {
         Self { max, open: Vec::new() }
     }
 
-    /// Waits until there is room, or until a connection has been idle for `grace`.
+    /// Waits until a slot is free, or until a connection has been idle for `grace`.
     pub(crate) async fn admit<S>(&mut self, stream: S, grace: Duration) -> Bounded<S> {
-        while !self.make_room(grace) {
-            sleep(RECHECK_EVERY).await;
+        while !self.free_slot(grace) {
+            sleep(RECHECK_INTERVAL).await;
         }
         self.add(stream)
     }
 
-    fn make_room(&mut self, grace: Duration) -> bool {
+    fn free_slot(&mut self, grace: Duration) -> bool {
         self.open.retain(|(_, evict)| !evict.is_closed());
         if self.open.len() < self.max {
             return true;
@@ -85,19 +85,20 @@ pub(crate) struct Pools {
 }
 
 impl Pools {
-    /// `max` holds for operators, and again for readers.
+    /// `max` applies to operators and to readers separately.
     pub(crate) fn new(max: usize) -> Self {
         Self { operators: Pool::new(max), readers: Pool::new(max), denied: Pool::new(DENIED_MAX) }
     }
 
-    /// Admits a connection, or closes it. Only operators wait for room, because all who connect later wait behind them.
+    /// Admits a connection, or closes it. Only operators wait for a free slot, because waiting blocks all later
+    /// connections.
     pub(crate) async fn admit<S>(&mut self, stream: S, role: Role) -> Option<Bounded<S>> {
         let pool = match role {
             Role::Operator | Role::Host => return Some(self.operators.admit(stream, OPERATOR_GRACE).await),
             Role::Reader => &mut self.readers,
             Role::Denied => &mut self.denied,
         };
-        pool.make_room(Duration::ZERO).then(|| pool.add(stream))
+        pool.free_slot(Duration::ZERO).then(|| pool.add(stream))
     }
 }
 
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readers_take_no_room_from_operators_and_only_idle_connections_are_evicted() {
+    async fn readers_do_not_displace_operators_and_only_idle_connections_are_evicted() {
         let mut pools = Pools::new(2);
         let request = b"GET / HTTP/1.1\r\n\r\n";
         let mut busy = connect(&mut pools, Role::Reader, request).await.unwrap();

@@ -31,15 +31,15 @@ use super::socket::guarded;
 /// limit for commands on this machine.
 pub const REMOTE_CONNECTIONS_MAX: usize = 32;
 /// Maximum number of handshakes at once. A further client ends the oldest one, so that silent connections
-/// lock no operator out: with [`ACCEPT_EVERY`], each handshake has more than half a second.
+/// lock no operator out: with [`ACCEPT_INTERVAL`], each handshake has more than half a second.
 const HANDSHAKES_MAX: usize = 128;
 /// Time limit for a handshake: three round trips over a satellite.
-const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(3);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Pause between two accepted connections: 200 handshakes a second take about a twentieth of a CPU, no matter
 /// how many clients connect.
-const ACCEPT_EVERY: Duration = Duration::from_millis(5);
+const ACCEPT_INTERVAL: Duration = Duration::from_millis(5);
 /// Minimum interval between two events about refused clients.
-const REPORT_EVERY: Duration = Duration::from_secs(60);
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 type Client = (SslStream<TcpStream>, Caller);
 
@@ -55,7 +55,7 @@ pub(crate) struct Authenticated {
 /// certificates are renewed. Commands that change something are recorded in `events`.
 ///
 /// # Errors
-/// Those of the server. Errors of single connections do not end it.
+/// The HTTP server fails. Errors of single connections are not returned.
 pub async fn serve_remote(
     listener: TcpListener,
     credentials: impl Fn() -> Credentials + Send + 'static,
@@ -115,18 +115,18 @@ async fn accept_clients(
         {
             oldest.abort();
         }
-        let (context, queue, refusals) = (context(&credentials()), queue.clone(), Arc::clone(&refusals));
+        let (context, queue, refusals) = (tls_context(&credentials()), queue.clone(), Arc::clone(&refusals));
         handshakes.push_back(tokio::spawn(async move {
-            let result = timeout(HANDSHAKE_TIME_MAX, handshake(context, stream)).await;
+            let result = timeout(HANDSHAKE_TIMEOUT, handshake(context, stream)).await;
             match result.unwrap_or_else(|_| Err("the handshake took too long".to_owned())) {
                 // The receiver is gone when the node stops.
                 Ok((stream, name)) => {
                     drop(queue.send((stream, Caller::Remote { name, from: from.ip() })).await);
                 }
-                Err(why) => refusals.refused(from, &why),
+                Err(why) => refusals.record_refusal(from, &why),
             }
         }));
-        sleep(ACCEPT_EVERY).await;
+        sleep(ACCEPT_INTERVAL).await;
     }
 }
 
@@ -143,7 +143,7 @@ async fn handshake(
 }
 
 /// TLS 1.3, as between the nodes. There is no resumption, so that each connection authenticates again.
-fn context(credentials: &Credentials) -> Result<SslContext, ErrorStack> {
+fn tls_context(credentials: &Credentials) -> Result<SslContext, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls_server())?;
     builder.set_min_proto_version(Some(SslVersion::TLS1_3))?;
     builder.set_session_cache_mode(SslSessionCacheMode::OFF);
@@ -154,7 +154,7 @@ fn context(credentials: &Credentials) -> Result<SslContext, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
     store.add_cert(credentials.authority.clone())?;
     builder.set_cert_store(store.build());
-    // A browser then offers its user only the certificates that will do.
+    // A browser then offers its user only the certificates that this CA has signed.
     builder.add_client_ca(&credentials.authority)?;
     // The authority also signs node certificates, which are not valid here.
     builder.set_verify_callback(
@@ -174,10 +174,10 @@ struct Refusals {
 }
 
 impl Refusals {
-    fn refused(&self, from: SocketAddr, why: &str) {
+    fn record_refusal(&self, from: SocketAddr, why: &str) {
         tracing::debug!(%from, why, "refused by the API");
         let mut reported = self.reported.lock().unwrap_or_else(PoisonError::into_inner);
-        if reported.is_some_and(|reported| reported.elapsed() < REPORT_EVERY) {
+        if reported.is_some_and(|reported| reported.elapsed() < REPORT_INTERVAL) {
             return;
         }
         *reported = Some(Instant::now());

@@ -22,7 +22,7 @@ use super::types::{ApiError, ErrorCode};
 const READ_ONLY_POSTS: [&str; 2] = ["/v1/config/check", "/v1/config/diff"];
 
 /// The routes that give access to others. A machine that joins with a token gets the key of the authority.
-const GIVE_ACCESS: [&str; 2] = ["/v1/access", "/v1/cluster/tokens"];
+const ACCESS_GRANTING_ROUTES: [&str; 2] = ["/v1/access", "/v1/cluster/tokens"];
 
 /// The client of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,10 +38,10 @@ pub enum Caller {
     Remote {
         /// The name in the certificate.
         name: String,
-        /// The address that it connects from.
+        /// The user's IP address.
         from: IpAddr,
     },
-    /// A process of this node: a service or a check has the API's socket as its server, and speaks for unknown clients.
+    /// A process of this node: a service or a check uses the API socket as its server, on behalf of unknown clients.
     Node,
 }
 
@@ -69,7 +69,7 @@ impl Caller {
     }
 }
 
-/// A user, or several.
+/// A user, a group or a certificate that can be granted a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Principal {
     /// A user, by id.
@@ -108,7 +108,7 @@ pub(crate) enum Role {
     Denied,
     Reader,
     Operator,
-    /// An operator on this machine. Only there can others be given access, and programs be chosen.
+    /// An operator on this machine. Only this role may grant access to others, and choose programs to run.
     Host,
 }
 
@@ -129,18 +129,18 @@ impl Roles {
 }
 
 /// The role that a request needs.
-fn needed(method: &Method, path: &str) -> Role {
+fn required_role(method: &Method, path: &str) -> Role {
     let reads = [Method::GET, Method::HEAD].contains(method) || READ_ONLY_POSTS.contains(&path);
     match path {
         _ if reads => Role::Reader,
-        _ if GIVE_ACCESS.contains(&path) => Role::Host,
+        _ if ACCESS_GRANTING_ROUTES.contains(&path) => Role::Host,
         _ => Role::Operator,
     }
 }
 
 /// Whether a request changes something.
 pub(crate) fn changes_something(method: &Method, path: &str) -> bool {
-    needed(method, path) >= Role::Operator
+    required_role(method, path) >= Role::Operator
 }
 
 impl Connected<IncomingStream<'_, LocalListener>> for ConnectedCaller {
@@ -160,7 +160,7 @@ impl ConnectedCaller {
     /// An unidentified client.
     pub(crate) const UNKNOWN: Self = Self { caller: None, role: Role::Denied };
 
-    /// Without `roles`, the permissions of the socket have decided already.
+    /// Without `roles`, the file mode of the socket has already decided on access.
     pub(crate) fn new(caller: Option<Caller>, roles: Option<&Roles>) -> Self {
         let role = match (&caller, roles) {
             (Some(Caller::Node), _) | (None, Some(_)) => Role::Denied,
@@ -177,7 +177,7 @@ pub(crate) async fn check(
     request: Request,
     next: Next,
 ) -> Response {
-    if role >= needed(request.method(), request.uri().path()) {
+    if role >= required_role(request.method(), request.uri().path()) {
         return next.run(request).await;
     }
     if caller == Some(Caller::Node) {
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_change_readers_look_and_others_do_neither() {
+    fn operators_can_write_readers_can_read_and_others_are_denied() {
         let roles = Roles {
             operators: vec![Principal::User(1000), Principal::Group(50)],
             readers: vec![Principal::Group(60), Principal::User(1001)],
@@ -248,19 +248,21 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_no_user_and_gives_access_to_nobody() {
+    fn a_certificate_name_is_not_a_local_user_and_cannot_issue_certificates() {
         let anna = || vec![Principal::Certificate("anna".to_owned())];
         let roles = Roles { operators: anna(), readers: vec![Principal::User(0)] };
         let afar = |name: &str| Caller::Remote { name: name.to_owned(), from: IpAddr::from([10, 0, 0, 9]) };
         assert_eq!(roles.role(&afar("anna"), 0), Role::Operator);
         assert_eq!([roles.role(&afar("eve"), 0), roles.role(&afar("0"), 0)], [Role::Denied; 2]);
         assert_eq!(roles.role(&caller(7, &[]), 900), Role::Denied);
-        assert!(GIVE_ACCESS.iter().all(|path| needed(&Method::POST, path) > Role::Operator));
+        assert!(
+            ACCESS_GRANTING_ROUTES.iter().all(|path| required_role(&Method::POST, path) > Role::Operator)
+        );
         assert_eq!(afar("anna").to_string(), "certificate anna from 10.0.0.9");
     }
 
     #[test]
-    fn everybody_may_be_let_in_to_look() {
+    fn a_wildcard_grants_read_access_to_all() {
         let roles = Roles { operators: Vec::new(), readers: vec![Principal::Everybody] };
         assert_eq!(roles.role(&caller(7, &[]), 900), Role::Reader);
         for roles in [Some(&roles), None] {
@@ -273,15 +275,15 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changes_nothing_is_for_readers() {
-        assert_eq!(needed(&Method::GET, "/v1/status"), Role::Reader);
+    fn readers_can_use_only_read_only_routes() {
+        assert_eq!(required_role(&Method::GET, "/v1/status"), Role::Reader);
         for path in READ_ONLY_POSTS {
-            assert_eq!(needed(&Method::POST, path), Role::Reader);
+            assert_eq!(required_role(&Method::POST, path), Role::Reader);
         }
         for (method, path) in
             [(Method::POST, "/v1/config/apply"), (Method::POST, "/v1/switchover"), (Method::DELETE, "/")]
         {
-            assert_eq!(needed(&method, path), Role::Operator);
+            assert_eq!(required_role(&method, path), Role::Operator);
         }
     }
 }

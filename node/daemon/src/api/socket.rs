@@ -34,8 +34,8 @@ const DIRECTORY_MODE: u32 = 0o755;
 /// runtime.
 ///
 /// # Errors
-/// Those of the system, with the path; `AddrInUse` if a process listens there; `AlreadyExists` if a file that is not a
-/// socket has that name.
+/// An I/O error, with the path; `AddrInUse` if a process listens there; `AlreadyExists` if a file that is not a socket
+/// has that name.
 pub fn bind(path: &Path, roles: bool) -> io::Result<UnixListener> {
     let mode = Permissions::from_mode(if roles { MODE_WITH_ROLES } else { MODE });
     let explain = |what: &str, error: &io::Error| {
@@ -56,7 +56,7 @@ pub fn bind(path: &Path, roles: bool) -> io::Result<UnixListener> {
     closed.set_permissions(mode).map_err(|error| explain("protect", &error))?;
     let socket = Socket::from(OwnedFd::from(closed));
     socket.bind(&SockAddr::unix(path)?).map_err(|error| explain("bind", &error))?;
-    // At once, so that a command right after the start waits and is not refused.
+    // Listen at once, so that a command right after the start waits instead of being refused.
     socket.listen(BACKLOG).map_err(|error| explain("listen on", &error))?;
     admit(path, roles)?;
     socket.set_nonblocking(true)?;
@@ -66,7 +66,7 @@ pub fn bind(path: &Path, roles: bool) -> io::Result<UnixListener> {
 /// Sets the final mode of a socket that another process has bound.
 ///
 /// # Errors
-/// Those of the system, with the path.
+/// An I/O error, with the path.
 pub fn admit(path: &Path, roles: bool) -> io::Result<()> {
     let mode = Permissions::from_mode(if roles { MODE_WITH_ROLES } else { MODE });
     fs::set_permissions(path, mode).map_err(|error| {
@@ -106,7 +106,7 @@ fn remove_stale(path: &Path) -> io::Result<()> {
 /// connections are refused.
 ///
 /// # Errors
-/// Those of the server. Errors of single connections do not end it.
+/// The HTTP server fails. Errors of single connections are not returned.
 pub async fn serve(
     listener: UnixListener,
     router: Router,

@@ -12,7 +12,7 @@ fn runtime() -> tokio::runtime::Runtime {
 }
 
 #[test]
-fn the_socket_is_for_owner_and_group_and_its_directory_is_made() {
+fn the_socket_gets_owner_and_group_mode_and_its_directory_is_created() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("a/b/c.sock");
     let _runtime = runtime();
@@ -54,7 +54,7 @@ fn the_socket_of_a_living_process_is_left_alone() {
 }
 
 #[test]
-fn a_process_that_hangs_with_a_full_queue_counts_as_living() {
+fn a_hung_process_with_a_full_backlog_counts_as_alive() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("c.sock");
     let hung = socket2::Socket::new(socket2::Domain::UNIX, socket2::Type::STREAM, None).unwrap();
@@ -87,7 +87,7 @@ fn a_file_that_is_no_socket_is_left_alone() {
 }
 
 #[test]
-fn the_file_stays_when_serving_ends_for_another_process_may_listen_on_it() {
+fn the_socket_file_stays_when_serving_ends() {
     let mut served = Served::start();
     assert!(served.socket().exists());
     served.stop();
@@ -98,7 +98,7 @@ fn the_file_stays_when_serving_ends_for_another_process_may_listen_on_it() {
 fn raw(served: &Served, request: &[u8]) -> String {
     let mut stream = UnixStream::connect(served.socket()).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    // The server may answer and close before it has read all of an oversized request.
+    // The server may respond and close before it has read all of an oversized request.
     let _ = stream.write_all(request);
     let mut answer = Vec::new();
     let _ = stream.read_to_end(&mut answer);
@@ -112,7 +112,7 @@ fn head(method: &str, path: &str, length: usize) -> String {
 }
 
 #[test]
-fn wrong_requests_are_answered_in_json() {
+fn bad_requests_get_json_errors() {
     let served = Served::start();
     let cases = [
         (head("GET", "/v2/status", 0), "404", "no such resource", "not_found"),

@@ -49,7 +49,7 @@ pub enum ErrorCode {
     Refused,
     /// The caller lacks the permission.
     Forbidden,
-    /// There was no answer in time. The request may still take effect.
+    /// The request timed out, but may still take effect.
     TimedOut,
     /// The node's API cannot be reached.
     Unreachable,

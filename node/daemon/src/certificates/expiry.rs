@@ -30,7 +30,7 @@ struct ReloadErrors {
     counted: BTreeMap<String, String>,
 }
 
-/// A report that a certificate is nearer to its end.
+/// A warning that a certificate has reached the next stage of expiry.
 struct Warning {
     severity: Severity,
     service: String,
@@ -39,8 +39,7 @@ struct Warning {
 }
 
 impl ExpiryMonitor {
-    /// Records the current certificates, and reports those that are nearer to their end than at the last
-    /// report.
+    /// Records the current certificates, and warns of those that have reached a later stage of expiry.
     pub(crate) fn update(&self, events: &EventLog, found: Vec<(String, PathBuf, Lifetime)>) {
         for Warning { severity, service, file, how } in self.due_warnings(unix_s(), found) {
             let file = file.display().to_string();
@@ -49,7 +48,7 @@ impl ExpiryMonitor {
         }
     }
 
-    /// The reports that are due.
+    /// The warnings that are due.
     fn due_warnings(&self, now: i64, found: Vec<(String, PathBuf, Lifetime)>) -> Vec<Warning> {
         let mut known = self.known();
         let mut new = HashMap::with_capacity(found.len());
@@ -57,7 +56,7 @@ impl ExpiryMonitor {
         for (service, file, lifetime) in found {
             let stage = lifetime.stage(now);
             let key = (service, file);
-            // A renewed certificate starts again.
+            // A renewed certificate starts at the first stage again.
             let before = known
                 .get(&key)
                 .filter(|(same, _)| *same == lifetime)
@@ -159,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn those_that_end_first_are_shown_and_their_number_is_bounded() {
+    fn the_certificates_that_expire_first_are_shown_up_to_a_limit() {
         let certificates = ExpiryMonitor::default();
         let many = (0..40).map(|n| {
             let lifetime = Lifetime { begins: 0, ends: 40 - n };

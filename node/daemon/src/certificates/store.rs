@@ -65,7 +65,7 @@ impl CertificateStore {
                 format!("{name} is not of this kind: a certificate and a password do not replace each other");
             return Err(ApiError::new(ErrorCode::Refused, error, "choose another name, and `add` it"));
         }
-        // The library may take long over a long key.
+        // The TLS library can be slow with a large key.
         let checked = tokio::task::spawn_blocking(move || {
             if let Some(PemText { file, text }) = password {
                 let password = Password::of_file(text.as_bytes());

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PemText {
-    /// The name of its file, for messages.
+    /// The name of the source file, for messages.
     pub file: String,
     pub text: String,
 }
@@ -32,7 +32,7 @@ pub struct PutCertificate {
     /// A password for health checks, instead of a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<PemText>,
-    /// The key; `None`: it is in `certificate`.
+    /// The private key; `None` if `certificate` contains it.
     #[serde(default)]
     pub key: Option<PemText>,
     /// Further certificates of the chain.
@@ -68,14 +68,14 @@ pub struct StoredCertificate {
     pub name: String,
     /// The user who added it.
     pub author: String,
-    /// The time when it was added, by the clock of the node that got the request, ms since 1970.
+    /// When the certificate was added, in ms since 1970, by the clock of the node that got the request.
     pub unix_ms: u64,
     /// The services that use it.
     pub services: Vec<String>,
     /// The public contents; `None` for a password, and on a node that cannot decrypt the certificate, such as a
     /// witness.
     pub content: Option<CertificateContent>,
-    /// Whether it is a password for health checks.
+    /// Whether the entry is a password instead of a certificate.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub password: bool,
 }
@@ -87,7 +87,7 @@ pub struct CertificateContent {
     pub names: Vec<String>,
     /// The expiry of the certificate or of one of its issuers, whichever is earlier, seconds since 1970.
     pub not_after: i64,
-    /// Seconds until then; negative: it has expired.
+    /// Seconds until the expiry; negative if it has passed.
     pub left_s: i64,
     /// The urgency of a renewal.
     pub stage: Stage,

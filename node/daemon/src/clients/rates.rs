@@ -1,5 +1,4 @@
-//! Makes `client_rate` count the connections of a client on all nodes together, as precisely as a report every half
-//! second allows.
+//! Applies `client_rate` across all nodes, using the counts that they report every half second.
 //!
 //! The report also has the servers that the holder has blacklisted. Released versions act on that list. This one only
 //! shows it, because each node finds a dead server by its own health checks or connect tests.
@@ -18,7 +17,7 @@ use crate::context::{NodeContext, Traffic};
 /// The interval of the reports.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// This node's report. `holds`: it holds a virtual address.
+/// This node's traffic report. `holds`: whether the node holds a virtual address.
 pub(crate) fn report(traffic: &Traffic, holds: bool) -> TrafficReport {
     let (plan, now) = (traffic.workers.plan(), traffic.workers.now());
     let mut report = TrafficReport::default();
@@ -59,7 +58,7 @@ pub(crate) async fn count_remote_clients(node: Arc<NodeContext>, traffic: Arc<Tr
             if let Some((service, rate)) =
                 service.and_then(|service| Some((service, service.settings.client_rate?)))
             {
-                service.state.rates().tell(client, count, rate, now);
+                service.state.rates().record_remote(client, count, rate, now);
             }
         }
     }

@@ -10,7 +10,7 @@ pub const BLACKLISTED_REPORTED: usize = 32;
 /// Maximum number of clients in a report, the busiest first. They take some 3 KiB.
 pub const CLIENTS_REPORTED: usize = 64;
 
-/// The part of a node's report with this information.
+/// The traffic part of a node's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TrafficReport {
     /// Servers that are blacklisted because they did not accept a connection, by service, with the remaining
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_part_leaves_room_in_a_report() {
+    fn the_largest_traffic_report_fits_into_a_node_report() {
         let name = |n: usize| format!("{n:0>63}");
         let blacklisted = |n| (name(n), BTreeMap::from([(name(n), 86_400_000)]));
         let v6 = |n: usize| IpAddr::from([0xffff, 0xffff, 0xffff, n as u16, 0, 0, 0, 0]);

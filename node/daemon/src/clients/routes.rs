@@ -33,7 +33,7 @@ async fn list(State(clients): State<Option<Arc<ClientTable>>>, query: Params<Cli
     .await
 }
 
-/// The smallest `limit` clients after a mark, collected in one pass over the table in bounded memory.
+/// The smallest `limit` clients after the cursor, collected in one pass over the table in bounded memory.
 struct Page {
     limit: usize,
     after: Option<String>,

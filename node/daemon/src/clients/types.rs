@@ -36,6 +36,6 @@ pub struct ClientView {
     pub service: String,
     /// The server to which it is sent.
     pub server: String,
-    /// Time since it was last seen.
+    /// Time since the client was last seen.
     pub age_ms: u64,
 }

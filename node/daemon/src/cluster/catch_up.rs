@@ -20,9 +20,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How many advertisements an election misses before it takes an address.
 const SILENT_INTERVALS: u32 = 3;
 /// A router with this priority takes its address at once (RFC 9568 section 6.4.1).
-const OWNER: u8 = 255;
+const OWNER_PRIORITY: u8 = 255;
 
-/// The reason why the node is not ready meanwhile.
+/// The readiness reason of a node that is catching up.
 pub(crate) const CATCHING_UP: &str = "waits for what the nodes have agreed on meanwhile";
 
 /// Sets `caught_up` when the log is up to date, or is no longer waited for. Runs until it is dropped.
@@ -58,7 +58,7 @@ fn time_limit(node: &NodeContext) -> Duration {
 
 /// How long the elections listen before one of them takes an address.
 fn election_delay(config: &NodeConfig, running: &Running) -> Duration {
-    let owns = |name: &str| config.per_vip.get(name).is_some_and(|vip| vip.priority == Some(OWNER));
+    let owns = |name: &str| config.per_vip.get(name).is_some_and(|vip| vip.priority == Some(OWNER_PRIORITY));
     let vips = running.cluster.vips.iter();
     let each = vips.map(|vip| if owns(&vip.name) { Duration::ZERO } else { vip.interval * SILENT_INTERVALS });
     each.min().unwrap_or_default()
@@ -72,7 +72,7 @@ mod tests {
     use crate::tests::fake::NODE;
 
     #[test]
-    fn a_slow_election_is_wait_enough_and_a_fast_one_or_the_owners_is_not() {
+    fn the_election_delay_follows_the_interval_and_is_zero_for_an_owner() {
         let vip = |interval: &str| {
             format!(
                 "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n\

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn where_a_node_listens_its_own_file_says_and_of_the_others_what_the_cluster_knows() {
+    fn the_own_address_comes_from_the_node_file_and_the_others_from_the_cluster() {
         let (_directory, config) = member("address = [\"10.5.0.1:7300\", \"10.6.0.1:7300\"]");
         let members = complete(config).unwrap().members;
         let shown =

@@ -52,7 +52,7 @@ pub(crate) fn neighbours(status: &Status) -> Option<Cluster> {
     Some(Cluster { own: here.address, more, others })
 }
 
-/// Makes the change that the operator wants.
+/// Applies a membership change that the operator has requested.
 pub(crate) async fn change(
     log: &Handle,
     events: &EventLog,
@@ -89,7 +89,7 @@ pub(crate) async fn change(
             format!("{name} is a voter now")
         }
         MemberAction::Transfer | MemberAction::Recover | MemberAction::Rotate => {
-            transfer(log, member.id, member.voter, name).await?;
+            transfer_leadership(log, member.id, member.voter, name).await?;
             format!("{name} leads")
         }
     };
@@ -97,7 +97,7 @@ pub(crate) async fn change(
     Ok(MemberChanged { done })
 }
 
-async fn transfer(log: &Handle, id: u64, voter: bool, name: &str) -> Result<(), ApiError> {
+async fn transfer_leadership(log: &Handle, id: u64, voter: bool, name: &str) -> Result<(), ApiError> {
     if !voter {
         let error = format!("{name} does not vote, and cannot lead");
         return Err(ApiError::new(ErrorCode::Refused, error, "promote it first"));

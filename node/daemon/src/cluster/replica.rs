@@ -74,7 +74,9 @@ impl Replica {
 
     fn insert_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientFact>) {
         if let Some(table) = &self.clients {
-            table.insert_remote(facts.map(|fact| (&*fact.service, fact.client, &*fact.server, fact.seen)));
+            table.insert_remote(
+                facts.map(|entry| (&*entry.service, entry.client, &*entry.server, entry.seen)),
+            );
         }
     }
 }
@@ -108,8 +110,8 @@ impl Applied for Replica {
 
     fn restored(&mut self, state: &State) {
         self.publish(state);
-        for fact in state.clients().iter() {
-            self.insert_clients(std::iter::once(&fact));
+        for entry in state.clients().iter() {
+            self.insert_clients(std::iter::once(&entry));
         }
     }
 }

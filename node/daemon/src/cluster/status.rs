@@ -10,10 +10,10 @@ use crate::status::verdict::node;
 use crate::status::{Facts, MemberFacts, age};
 
 /// How long a node may take after its start to find the others, ms. They usually connect within a second.
-const CONNECTING_MS: u64 = 3_000;
+const CONNECT_GRACE_MS: u64 = 3_000;
 
 /// Smaller differences between clocks do not matter to readers of events from both nodes, ms.
-const CLOCKS_MS: u64 = 5_000;
+const CLOCK_SKEW_MAX_MS: u64 = 5_000;
 
 /// The subject of conditions, as in events.
 const CLUSTER: &str = "cluster";
@@ -30,7 +30,7 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
         let what = format!("{} takes no part in the cluster any more: {why}; traffic goes on", facts.node);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, "fix the cause, and restart the node"));
     } else if !quorum.reached {
-        let (what, remedy) = without_quorum(facts);
+        let (what, remedy) = explain_missing_quorum(facts);
         found.add(Kind::NoQuorum, CLUSTER, degraded(what, remedy));
     }
     if let Some(TicketStatus { current: Some(key), late: true, .. }) = &facts.tickets {
@@ -48,14 +48,14 @@ pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     for unusable in &facts.unusable {
         found.add(Kind::StateConflict, CLUSTER, degraded(unusable.what(), "cygnet events"));
     }
-    own_address(facts, found);
+    check_own_address(facts, found);
     for member in facts.members.iter().filter(|member| !member.here) {
-        member_reasons(facts, member, found);
+        check_member(facts, member, found);
     }
 }
 
-/// Adds a wrong address of this node itself, if it can be why another node is not connected.
-fn own_address(facts: &Facts, found: &mut Findings) {
+/// Reports a wrong cluster address of this node, if that may explain why another node is not connected.
+fn check_own_address(facts: &Facts, found: &mut Findings) {
     let Some(here) = facts.members.iter().find(|member| member.here) else { return };
     let own = here.report.as_ref().and_then(|report| report.addresses.as_ref());
     let address = here.address.ip();
@@ -73,16 +73,15 @@ fn own_address(facts: &Facts, found: &mut Findings) {
     }
 }
 
-/// Adds a difference between clocks. It only affects readers of events from several nodes, so it does not
-/// change the verdict.
-fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+/// Reports clock skew. Skew only confuses readers of events from several nodes, so it does not change the verdict.
+fn check_clock_skew(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let clock = |member: &MemberFacts| {
         let report = member.report.as_ref().filter(|report| report.unix_ms > 0)?;
         Some(report.unix_ms.saturating_add(member.report_age_ms.unwrap_or(0)))
     };
     let here = facts.members.iter().find(|member| member.here).and_then(clock);
     let Some((here, there)) = here.zip(clock(member)) else { return };
-    if here.abs_diff(there) >= CLOCKS_MS {
+    if here.abs_diff(there) >= CLOCK_SKEW_MAX_MS {
         let word = if there < here { "behind" } else { "ahead of" };
         let what = format!(
             "the clock of {} is {} {word} that of {}",
@@ -95,9 +94,9 @@ fn clock_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     }
 }
 
-fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+fn check_member(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     if member.connected {
-        clock_reasons(facts, member, found);
+        check_clock_skew(facts, member, found);
         if let Some(via) = member.via {
             let what = format!("{} is silent at {}, and reached at {via} only", member.name, member.address);
             found.add(
@@ -106,7 +105,7 @@ fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
                 degraded(what, "check that link between the nodes: with the next one they lose each other"),
             );
         }
-        if facts.contradictions.is_empty() && runs_another(facts, member) {
+        if facts.contradictions.is_empty() && runs_diverged_config(facts, member) {
             let what = format!("{} runs another v{} than {}", member.name, facts.config.running, facts.node);
             found.add(Kind::StateConflict, CLUSTER, degraded(what, "compare `cygnet config show` on both"));
         }
@@ -122,8 +121,8 @@ fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     }
     let heard = match member.heard_age_ms {
         Some(ms) => format!("last heard {} ago", age(ms)),
-        // It is too early to say whether the node is missing.
-        None if facts.uptime_ms < CONNECTING_MS => return,
+        // Too soon after the start to report the node as missing.
+        None if facts.uptime_ms < CONNECT_GRACE_MS => return,
         None => "never heard".to_owned(),
     };
     let what = format!("{} is not connected ({heard})", member.name);
@@ -137,7 +136,7 @@ fn member_reasons(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
 }
 
 /// Why nothing can be committed, and the remedy: it is not always a missing node.
-fn without_quorum(facts: &Facts) -> (String, &'static str) {
+fn explain_missing_quorum(facts: &Facts) -> (String, &'static str) {
     let quorum = &facts.quorum;
     if quorum.voters == 0 {
         let what = format!("{} has not heard from the cluster since it joined", facts.node);
@@ -150,7 +149,7 @@ fn without_quorum(facts: &Facts) -> (String, &'static str) {
     if quorum.connected >= quorum.needed {
         let remedy = "wait a second; if it stays so, see `cygnet events`";
         (format!("the voters have no leader yet: {voters}, changes wait"), remedy)
-    } else if facts.uptime_ms < CONNECTING_MS {
+    } else if facts.uptime_ms < CONNECT_GRACE_MS {
         let since = age(facts.uptime_ms);
         (format!("started {since} ago and not connected yet: {voters}, changes wait"), "wait a few seconds")
     } else {
@@ -159,7 +158,7 @@ fn without_quorum(facts: &Facts) -> (String, &'static str) {
 }
 
 /// Whether a member runs another configuration with the same version number.
-pub(crate) fn runs_another(facts: &Facts, member: &MemberFacts) -> bool {
+pub(crate) fn runs_diverged_config(facts: &Facts, member: &MemberFacts) -> bool {
     let here = facts.members.iter().find(|member| member.here).and_then(|member| member.report.as_ref());
     let Some((here, there)) = here.zip(member.report.as_ref()) else { return false };
     let reported = here.config_digest != 0 && there.config_digest != 0;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cygnet_ha::consensus::RecoveryOutlook;
 
-/// Maximum lifetime of a token, seconds: a week. A secret that exists for longer gets found.
+/// Maximum lifetime of a token in seconds: one week. The longer a secret is valid, the likelier it leaks.
 pub const TOKEN_SECONDS_MAX: u64 = 7 * 24 * 3600;
 
 /// `GET /v1/cluster/members`.
@@ -36,19 +36,19 @@ pub struct MemberView {
     /// The address through which this node is connected to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<SocketAddr>,
-    /// The member has no traffic.
+    /// Whether the member is a witness, which carries no traffic.
     pub witness: bool,
     /// Joining, learner or voter; `None` if the members are only listed in the node files.
     pub standing: Option<Standing>,
-    /// Whether it votes.
+    /// Whether the member votes.
     pub voter: bool,
-    /// Whether it leads.
+    /// Whether the member is the Raft leader.
     pub leader: bool,
     /// True for the node that responds.
     pub here: bool,
-    /// Whether this node is connected to it.
+    /// Whether this node is connected to the member.
     pub connected: bool,
-    /// Number of log entries that it is behind; only the leader knows.
+    /// The number of log entries by which the member lags; only the leader knows it.
     pub behind: Option<u64>,
 }
 
@@ -56,7 +56,7 @@ pub struct MemberView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum MemberAction {
-    /// The member leaves for good.
+    /// Remove the member permanently.
     Remove,
     /// The member becomes a voter.
     Promote,

@@ -27,11 +27,11 @@ impl Key {
 /// A node's relation to a condition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Mark {
-    /// The node observes it now.
+    /// The node currently observes the condition.
     pub(super) seen: bool,
-    /// The node will announce its end.
+    /// The node owns the condition, and will announce its end.
     pub(super) owned: bool,
-    /// The node has taken it over from one that was away, and may have announced its end since.
+    /// The node has taken the condition over from an absent owner, and may have announced its end since.
     pub(super) taken: bool,
 }
 

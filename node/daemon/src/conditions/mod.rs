@@ -29,7 +29,7 @@ use tracker::{Announcement, Description, Record, Sighting, Tracker, View};
 const FILE: &str = "conditions";
 /// The interval between evaluations while a condition is about to begin or to end.
 const BUSY_INTERVAL: Duration = Duration::from_millis(500);
-/// The interval otherwise. A change of a server's health or of the configuration shortens it.
+/// The interval while no condition is changing. A change of a server's health or of the configuration shortens it.
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 /// With thousands of servers the idle interval grows to this multiple of the time that an evaluation takes.
 const IDLE_FACTOR: u32 = 100;
@@ -37,11 +37,12 @@ const IDLE_FACTOR: u32 = 100;
 const INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// Maximum age of a report that counts as current, ms. Allows for an overloaded node.
 const REPORT_AGE_MAX_MS: u64 = 10_000;
-/// The grace of a lost node: enough for the restart of its process.
+/// The grace period for a lost node: long enough for its process to restart.
 const RESTART_GRACE: Duration = Duration::from_secs(2);
-/// The grace of a node that was not heard since this one started: the two may be booting together.
+/// The grace period for a node that has not connected since this one started: both may be booting.
 const BOOT_GRACE: Duration = Duration::from_secs(27);
-/// The grace of an address without a holder, in advertisement intervals: an election takes between three and four.
+/// The grace period for an address without a holder, in advertisement intervals: an election takes between three and
+/// four.
 const ELECTION_INTERVALS: u32 = 4;
 
 /// Announces conditions, and publishes their part of the node's report in `report`. `health` notifies of changes of
@@ -54,7 +55,7 @@ pub(crate) async fn announce(
 ) {
     let file = node.config.state_dir.join(FILE);
     let reading = file.clone();
-    let mut stored = spawn_blocking(move || read(&reading)).await.unwrap_or_default();
+    let mut stored = spawn_blocking(move || read_records(&reading)).await.unwrap_or_default();
     let now = || Time::ZERO + node.started.elapsed();
     let mut tracker = Tracker::new(node.log.status().id, stored.clone(), now());
     let mut running = node.running.clone();
@@ -91,19 +92,19 @@ pub(crate) async fn announce(
 }
 
 /// Without a readable file, conditions that still exist are announced again.
-fn read(file: &Path) -> Vec<(Key, Record)> {
+fn read_records(file: &Path) -> Vec<(Key, Record)> {
     std::fs::read(file).ok().and_then(|text| serde_json::from_slice(&text).ok()).unwrap_or_default()
 }
 
 fn step(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) -> ConditionsReport {
     let Status { conditions, facts, .. } = status;
     let sighting = |condition: Condition| {
-        let grace = grace(node, &facts, &condition);
+        let grace = grace_period(node, &facts, &condition);
         let description = describe(condition);
         description.severity().map(|_| Sighting { description, grace })
     };
     let balancers = facts.members.iter().filter(|member| !member.here && !member.witness);
-    let history = LazyCell::new(|| beginnings(&node.log.chronicle()));
+    let history = LazyCell::new(|| latest_beginnings(&node.log.chronicle()));
     let view = View {
         sightings: conditions.into_iter().filter_map(sighting).collect(),
         peers: &balancers.map(|member| (member.id, marks_of(member))).collect(),
@@ -117,18 +118,18 @@ fn step(node: &NodeContext, tracker: &mut Tracker, status: Status, now: Time) ->
 }
 
 fn describe(Condition { kind, subject, reason }: Condition) -> Description {
-    // An event shows its subject anyway.
+    // Events show their subject separately.
     let what = reason.what.strip_prefix(&format!("{subject}: ")).unwrap_or(&reason.what).to_owned();
     Description { kind, subject, what, remedy: reason.remedy }
 }
 
-/// How much longer than others a condition may last in normal operation.
-fn grace(node: &NodeContext, facts: &Facts, condition: &Condition) -> Duration {
+/// The grace period of a condition: the extra time for which it may exist in normal operation.
+fn grace_period(node: &NodeContext, facts: &Facts, condition: &Condition) -> Duration {
     let name = condition.subject.split_once(' ').map_or("", |(_, name)| name);
     match ConditionKind::from_word(&condition.kind) {
         Some(ConditionKind::NodeLost) => {
-            let was_heard = |member: &MemberFacts| member.name == name && member.heard_age_ms.is_some();
-            if facts.members.iter().any(was_heard) { RESTART_GRACE } else { BOOT_GRACE }
+            let was_connected = |member: &MemberFacts| member.name == name && member.heard_age_ms.is_some();
+            if facts.members.iter().any(was_connected) { RESTART_GRACE } else { BOOT_GRACE }
         }
         Some(ConditionKind::NoHolder) => {
             let running = node.running.borrow();
@@ -144,7 +145,7 @@ fn marks_of(member: &MemberFacts) -> Option<Marks> {
     marks::decode(&member.report.as_ref().filter(|_| is_current)?.conditions.as_ref()?.marks)
 }
 
-/// Whether the other nodes can have a quorum without this one, and clients do not come here. The view of such a node
+/// Whether the other nodes can have a quorum without this one, and this node gets no clients. The view of such a node
 /// says little about the cluster.
 fn is_isolated(facts: &Facts) -> bool {
     let is_passive = !facts.vips.is_empty() && facts.vips.iter().all(|vip| vip.role == Role::Standby);
@@ -152,7 +153,7 @@ fn is_isolated(facts: &Facts) -> bool {
 }
 
 /// The latest beginning of each condition in the shared history.
-fn beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
+fn latest_beginnings(chronicle: &Chronicle) -> BTreeMap<Key, Description> {
     let events = chronicle.after(0).map(|remembered| &remembered.event);
     let began = events.filter(|event| ConditionKind::from_word(&event.kind).is_some()).cloned();
     let described = began.map(|event| Description {

@@ -11,9 +11,9 @@
 //! | this node | a peer, or none | the peer reports that it has taken it over | |
 //!
 //! Of several nodes that see a condition, the one with the lowest id announces it, and owns it from then on. A node
-//! that takes a condition over says so until the former owner is back and has let go, so that the end is not
-//! announced twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that do not hear each
-//! other both announce: a duplicate is better than silence.
+//! that takes a condition over says so until the former owner is back and has let go, so that the end is not announced
+//! twice. None of this needs a quorum, because the survivor of a pair has none. Nodes that are not connected both
+//! announce: a duplicate is better than silence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,11 +28,11 @@ use super::marks::{self, Key, Mark, Marks};
 /// and than a mark needs to reach the other nodes. Short interruptions do not restart the count.
 const BEGIN_AFTER: Duration = Duration::from_secs(3);
 /// Extra delay while a node with a lower id is connected, because its mark may be late.
-const DEFER: Duration = Duration::from_secs(2);
+const LOWER_ID_DELAY: Duration = Duration::from_secs(2);
 /// A condition ends when no node has seen it this long.
 const END_AFTER: Duration = Duration::from_secs(3);
 /// A condition is flapping if it has begun this often within [`FLAP_WINDOW`].
-const FLAPS: usize = 4;
+const FLAP_THRESHOLD: usize = 4;
 /// The period in which the beginnings of a condition are counted.
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
 /// A flapping condition ends when no node has seen it this long.
@@ -40,9 +40,9 @@ const END_FLAPPING_AFTER: Duration = Duration::from_secs(60);
 /// The conditions of a node that is silent this long are taken over. An upgrade takes less.
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(5);
 /// After a start, conditions do not count for this time: the node is still connecting to the others.
-const STARTING: Duration = Duration::from_secs(2);
+const STARTUP_GRACE: Duration = Duration::from_secs(2);
 /// After a start, no condition ends for this time: the first health checks may not have failed yet.
-const WARMING_UP: Duration = Duration::from_secs(10);
+const WARM_UP_TIME: Duration = Duration::from_secs(10);
 /// Maximum number of announcements in one step. The rest follows later, so that the queues of hooks keep up.
 const ANNOUNCEMENTS_MAX: usize = 64;
 
@@ -70,7 +70,7 @@ impl Description {
 #[derive(Clone, Debug)]
 pub(super) struct Sighting {
     pub(super) description: Description,
-    /// How much longer than others it may last before it is announced.
+    /// The extra time for which the condition may last before it is announced.
     pub(super) grace: Duration,
 }
 
@@ -85,7 +85,7 @@ pub(super) struct View<'v> {
     pub(super) sightings: Vec<Sighting>,
     /// The other balancers by id, with their current marks; `None`: the node is silent.
     pub(super) peers: &'v BTreeMap<u64, Option<Marks>>,
-    /// This node is cut off from a majority that announces in its place.
+    /// Whether this node is cut off from a majority, which then does the announcing.
     pub(super) is_isolated: bool,
     /// Finds a condition that this node has never seen in the shared history.
     pub(super) history: &'v dyn Fn(Key) -> Option<Description>,
@@ -101,9 +101,9 @@ enum Owner {
 /// The part of a condition's state that outlives the process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
-    /// `None`: only the mark of its owner is known.
+    /// `None` if only the owner's mark is known.
     description: Option<Description>,
-    /// `None`: it has not begun, or has ended.
+    /// `None` if the condition has not begun, or has ended.
     owner: Option<Owner>,
     /// The former owner, until that node knows of the take-over.
     taken_from: Option<u64>,
@@ -112,11 +112,11 @@ pub(super) struct Record {
 #[derive(Debug, Default)]
 struct Entry {
     record: Record,
-    /// The grace of the current sighting; `None`: this node does not see it now.
+    /// The grace period of the current sighting; `None` if this node does not see the condition now.
     seen: Option<Duration>,
-    /// For how long this node has seen it without an owner.
+    /// How long this node has seen the condition without an owner.
     lasted: Duration,
-    /// When any node last saw it.
+    /// When any node last saw the condition.
     last_seen: Time,
     /// The times at which the condition began within [`FLAP_WINDOW`].
     beginnings: Vec<Time>,
@@ -145,23 +145,23 @@ impl Tracker {
     /// Takes in the current state, and returns the announcements that are due, alerts first.
     pub(super) fn step(&mut self, view: View<'_>, now: Time) -> Vec<Announcement> {
         let View { sightings, peers, is_isolated, history } = view;
-        let counts = !is_isolated && now.since(self.started) >= STARTING;
-        self.note_sightings(sightings, counts, now);
-        self.note_peers(peers, now);
+        let counts = !is_isolated && now.since(self.started) >= STARTUP_GRACE;
+        self.record_sightings(sightings, counts, now);
+        self.record_peers(peers, now);
         let mut due = Vec::new();
         for (key, entry) in &mut self.entries {
             let mark = |(id, marks): (&u64, &Option<Marks>)| {
                 Some((*id, marks.as_ref()?.get(key).copied().unwrap_or_default()))
             };
             let marks: BTreeMap<u64, Mark> = peers.iter().filter_map(mark).collect();
-            entry.follow(self.id, &marks, now);
+            entry.follow_peer_marks(self.id, &marks, now);
             entry.record.taken_from.take_if(|former| !peers.contains_key(former));
             if !counts {
                 continue;
             }
             match entry.record.owner {
                 None if entry.is_due(self.id, &marks) => due.push(*key),
-                Some(Owner::Here) if entry.is_over(now) && now.since(self.started) >= WARMING_UP => {
+                Some(Owner::Here) if entry.is_over(now) && now.since(self.started) >= WARM_UP_TIME => {
                     due.push(*key);
                 }
                 Some(Owner::Peer(id)) => {
@@ -181,7 +181,7 @@ impl Tracker {
     }
 
     /// Records the conditions that this node sees. Their duration only grows if `counts` is true.
-    fn note_sightings(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
+    fn record_sightings(&mut self, sightings: Vec<Sighting>, counts: bool, now: Time) {
         let elapsed = now.since(std::mem::replace(&mut self.last_step, now));
         let mut sightings: BTreeMap<Key, Sighting> =
             sightings.into_iter().map(|sighting| (sighting.description.key(), sighting)).collect();
@@ -198,7 +198,7 @@ impl Tracker {
             }
             let Some(Sighting { description, .. }) = sighting else { continue };
             entry.last_seen = now;
-            // The end repeats the text of the beginning.
+            // The event for the end repeats the text of the beginning.
             if entry.record.owner.is_none() || entry.record.description.is_none() {
                 entry.record.description = Some(description);
             }
@@ -206,7 +206,7 @@ impl Tracker {
     }
 
     /// Notes which peers report, and the conditions that they own.
-    fn note_peers(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
+    fn record_peers(&mut self, peers: &BTreeMap<u64, Option<Marks>>, now: Time) {
         self.last_report.retain(|id, _| peers.contains_key(id));
         for (id, marks) in peers.iter().filter_map(|(id, marks)| Some((id, marks.as_ref()?))) {
             self.last_report.insert(*id, now);
@@ -241,7 +241,7 @@ impl Entry {
     }
 
     /// Adjusts the ownership to the marks of the peers that report now.
-    fn follow(&mut self, here: u64, marks: &BTreeMap<u64, Mark>, now: Time) {
+    fn follow_peer_marks(&mut self, here: u64, marks: &BTreeMap<u64, Mark>, now: Time) {
         let own = self.mark();
         // Of two owners, one that has taken over stays, and otherwise the one with the lower id.
         let prevails = |(id, mark): (&u64, &Mark)| match mark.owned {
@@ -282,10 +282,10 @@ impl Entry {
         }
     }
 
-    /// Whether it has lasted long enough, and no other node is about to announce it.
+    /// Whether the condition has lasted long enough, and no other node is about to announce it.
     fn is_due(&self, here: u64, marks: &BTreeMap<u64, Mark>) -> bool {
         let defers = marks.iter().any(|(id, mark)| mark.taken || (mark.seen && *id < here));
-        let wait = if marks.keys().any(|id| *id < here) { BEGIN_AFTER + DEFER } else { BEGIN_AFTER };
+        let wait = if marks.keys().any(|id| *id < here) { BEGIN_AFTER + LOWER_ID_DELAY } else { BEGIN_AFTER };
         !defers && self.seen.is_some_and(|grace| self.lasted >= wait + grace)
     }
 
@@ -302,7 +302,7 @@ impl Entry {
         }
         self.record.owner = Some(Owner::Here);
         self.beginnings.push(now);
-        self.is_flapping = self.beginnings.len() >= FLAPS;
+        self.is_flapping = self.beginnings.len() >= FLAP_THRESHOLD;
         Some(Announcement::Began(description))
     }
 

@@ -18,7 +18,7 @@ use crate::context::NodeContext;
 const FILE: &str = "cluster.toml";
 /// The longest file that is read, bytes.
 const FILE_MAX: u64 = 1 << 20;
-/// How long after its start a node has caught up with the others, if it can reach them.
+/// The time that a node needs after its start to catch up with reachable peers.
 pub(crate) const CATCH_UP_TIME: Duration = Duration::from_secs(5);
 
 /// The file next to the node's own.
@@ -58,7 +58,7 @@ fn read(file: &Path) -> Option<String> {
     text_of(bytes).ok()
 }
 
-/// Whether the two have different meanings. Comments and the order of keys do not matter.
+/// Whether two cluster files differ in meaning. Comments and the order of keys do not matter.
 fn differs(own: &str, agreed: &str) -> bool {
     let parse = |text| parse_cluster(text, FILE).ok();
     match (parse(own), parse(agreed)) {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_means_something_else_differs() {
+    fn only_semantic_changes_count_as_a_difference() {
         let text = include_str!("../../../../examples/pair/cluster.toml");
         assert!(!differs(text, text));
         assert!(!differs(&format!("# mine\n{text}\n").replace('\n', "\r\n"), text));

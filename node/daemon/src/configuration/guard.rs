@@ -1,4 +1,4 @@
-//! Limits on what a configuration may make a node do.
+//! Limits the privileges that a configuration can obtain on a node.
 //!
 //! - No configuration may reach the node's own API or write into its state: [`own_files`], which each node checks before a
 //!   change. A stored configuration must still load, so `disarm` and the API's socket stop the harm where it would occur.
@@ -279,7 +279,7 @@ mod tests {
     const SERVER: &str = "10.0.0.9:80";
 
     #[test]
-    fn no_spelling_leads_to_the_api_or_into_the_state() {
+    fn no_spelling_of_a_path_reaches_the_api_socket_or_the_state_directory() {
         let directory = tempfile::tempdir().unwrap();
         let node = node(directory.path());
         let check = "[[vip]]\nname = 'v'\naddress = '192.0.2.1'\nprotocol = 'vrrp3'\nid = 1\nmode = 'hold'\n\
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_elsewhere_keeps_privileges_and_adds_none() {
+    fn a_remote_operator_can_keep_privileges_but_not_add_any() {
         let directory = tempfile::tempdir().unwrap();
         let node = node(directory.path());
         let hook = |keys: &str| format!("[[hook]]\nname = 'h'\nevents = ['alert']\n{keys}");

@@ -85,7 +85,7 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
-        // First, because an older node would reject host names with a misleading message.
+        // Checked first, because an older node would reject host names with a misleading message.
         let names = dns::objection(&self.names, text).await?;
         let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {

@@ -1,7 +1,7 @@
 //! Checks whether this node could run a configuration, with its own file, interfaces, addresses, certificates and
 //! keys. Every node does so before a configuration is committed.
 //!
-//! Only what is new is checked. A certificate or an interface that has disappeared stops what needs it and shows in
+//! Only new settings are checked. A certificate or an interface that has disappeared stops what needs it and shows in
 //! the status, but must not prevent other changes. A port that another program uses is no objection either: it may be
 //! free in a moment, and is tried again every second.
 
@@ -200,7 +200,7 @@ fn same<'c>(running: &'c ClusterConfig, service: &Service) -> Option<&'c Service
     running.services.iter().find(|old| old.name == service.name)
 }
 
-/// The parts of a configuration that make new demands on this node's network.
+/// The parts of a configuration that need something new from this node's network.
 struct NetworkNeeds<'c> {
     vips: Vec<&'c VipSettings>,
     sources: Vec<&'c Service>,
@@ -359,7 +359,7 @@ impl<'c> NetworkNeeds<'c> {
     }
 }
 
-/// Why this node could not forward a service: the key, what is wrong, and the remedy.
+/// Why this node could not run a DSR service: the key, the cause and the remedy.
 fn dsr_problem(direct: &Direct, snapshot: &Snapshot) -> Option<(&'static str, String, String)> {
     let address = direct.address;
     if let Some(own) = snapshot.addresses.iter().find(|own| own.address == address) {
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interface_and_a_source_that_a_node_lacks_are_objections() {
+    fn a_missing_interface_or_source_address_is_rejected() {
         let both = format!("{VIP}{SERVICE}");
         assert_eq!(told_of(&both, "", &machine("eth0", "10.0.0.9")), Vec::<String>::new());
         let problem_lines = told_of(&both, "", &machine("eth1", "10.0.0.8"));
@@ -449,7 +449,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_to_listen_on_that_no_node_has_is_an_objection_and_the_right_one_is_named() {
+    fn a_listen_address_that_no_node_has_is_rejected_with_a_suggestion() {
         let problem_lines = |listen: &str, elsewhere: Option<&str>| {
             let service = SERVICE.replace("10.0.0.1:80", listen);
             let (node, new) = (node(), cluster(&format!("{VIP}{service}")));
@@ -474,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_virtual_address_that_is_a_nodes_own_is_an_objection() {
+    fn a_virtual_address_equal_to_a_node_address_is_rejected() {
         let problem_lines = |own: &str, vip: &str| {
             let (node, new) = (node(), cluster(vip));
             let vips = vip_settings(&node, &new, &keys::read).unwrap();
@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_that_are_all_this_node_are_an_objection() {
+    fn peers_that_are_all_this_node_are_rejected() {
         let with_peers = |peers: &str| format!("{VIP}peers = [{peers}]\n");
         let problem_lines = |peers: &str| told_of(&with_peers(peers), VIP, &machine("eth0", "192.0.2.11"));
         assert_eq!(problem_lines("\"192.0.2.11\", \"192.0.2.12\""), Vec::<String>::new());
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn direct_server_return_wants_an_address_that_the_node_does_not_have_and_an_interface_that_it_has() {
+    fn dsr_needs_a_foreign_address_and_a_local_interface() {
         let problem_lines = |place: &str| {
             let text = format!(
                 "[[service]]\nname = \"dns\"\n[service.dsr]\naddress = \"10.0.0.80\"\n{place}\n\
@@ -528,14 +528,14 @@ mod tests {
     }
 
     #[test]
-    fn what_runs_already_is_no_reason_to_refuse_the_change_of_something_else() {
+    fn existing_problems_do_not_block_unrelated_changes() {
         let both = format!("{VIP}{SERVICE}");
         let more = format!("{both}[[service.server]]\nname = \"s1\"\naddress = \"10.1.0.1:80\"\n");
         assert_eq!(told_of(&more, &both, &machine("eth1", "10.0.0.8")), Vec::<String>::new());
     }
 
     #[test]
-    fn a_missing_certificate_is_an_objection_where_it_is_new() {
+    fn a_missing_certificate_is_rejected_only_if_it_is_new() {
         let with_tls = cluster(&format!("{SERVICE}{TLS}"));
         let files = |running: &ClusterConfig| {
             check_files(&with_new_files(&with_tls, running), None, &Arc::default()).len()
@@ -546,7 +546,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_machine_is_looked_at_from_a_thread_that_may_block() {
+    async fn preflight_runs_on_a_blocking_thread() {
         let object = tokio::task::spawn_blocking(move || {
             let wrong = NODE.replace("eth0", "no-such-if");
             preflight(&parse_node(&wrong, "node.toml").unwrap(), &ClusterConfig::default(), None, VIP)

@@ -41,8 +41,8 @@ pub trait ConfigApi: Send + Sync + 'static {
     /// [`ErrorCode::NotFound`].
     fn config(&self, version: Option<u64>) -> impl Future<Output = ApiResult<ConfigVersion>> + Send;
 
-    /// Waits, with a time limit, until this node has applied everything that was committed before the call. A
-    /// quorum confirms what that is.
+    /// Waits, with a time limit, until this node has applied everything that was committed before the call. A quorum
+    /// confirms the commit index.
     fn agreed(&self) -> impl Future<Output = ApiResult<()>> + Send;
 
     /// The kept versions, newest first.
@@ -90,7 +90,7 @@ pub fn routes<A: ConfigApi>(api: Arc<A>) -> Router {
 #[serde(deny_unknown_fields)]
 struct WhichVersion {
     version: Option<u64>,
-    /// First has a quorum confirm that nothing newer was committed before the request.
+    /// Have a quorum confirm first that no newer version was committed before the request.
     #[serde(default)]
     agreed: bool,
 }
@@ -413,7 +413,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn several_reasons_stand_in_one_line_and_only_once() {
+    fn objections_are_merged_into_one_line_without_duplicates() {
         let check =
             |node: &str| PeerCheck { node: node.into(), reached: true, objection: Some("a\nb".into()) };
         let expected = ["lb1 cannot run it: a; b", "lb2 cannot run it: the same as on lb1"];

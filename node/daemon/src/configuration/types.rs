@@ -20,11 +20,11 @@ pub struct ConfigVersion {
 /// One line of the configuration's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConfigEntry {
-    /// Counts from 1.
+    /// The version number, from 1.
     pub version: u64,
-    /// The user who applied it.
+    /// The user who applied the version.
     pub author: String,
-    /// The time when it was applied, by the clock of the node that got the request, ms since 1970.
+    /// When the version was applied, in ms since 1970, by the clock of the node that got the request.
     pub unix_ms: u64,
     /// The author's reason.
     pub comment: String,
@@ -110,7 +110,7 @@ pub struct ApplyConfig {
     /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
     #[serde(default)]
     pub confirm_within_ms: Option<u64>,
-    /// Even if it removes more than a change may ([`cygnet_config::removal`]), and without a trial of its checks.
+    /// Skip the limit on removals ([`cygnet_config::removal`]) and the trial of health checks.
     #[serde(default)]
     pub force: bool,
 }
@@ -125,7 +125,7 @@ pub struct RollBack {
     pub version: Option<u64>,
     /// The author of the change.
     pub author: String,
-    /// The reason; if empty, the comment says what was done.
+    /// The reason for the rollback; if empty, a description is generated.
     #[serde(default)]
     pub comment: String,
     /// Refuse the change unless this version is running.
@@ -160,7 +160,7 @@ pub struct ConfirmConfig {
     /// The version; `None`: the one that waits.
     #[serde(default)]
     pub version: Option<u64>,
-    /// The user who confirms it.
+    /// The user who confirms the version.
     pub author: String,
 }
 
@@ -196,11 +196,11 @@ pub struct Applied {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeApplied {
     pub node: String,
-    /// The version that it runs; `None`: not reported.
+    /// The version that the node runs; `None` if it has not reported one.
     pub version: Option<u64>,
-    /// The age of its report; `None` for this node.
+    /// The age of the node's report; `None` for this node.
     pub age_ms: Option<u64>,
-    /// Whether it is connected now.
+    /// Whether the node is connected.
     #[serde(default)]
     pub connected: bool,
 }

@@ -21,7 +21,7 @@ impl Upstream {
         Self { service: service.to_owned(), server: server.to_owned(), address: address.to_string() }
     }
 
-    /// The address of its machine; `None` for a Unix socket.
+    /// The IP address of the server; `None` for a Unix socket.
     #[must_use]
     pub fn machine(&self) -> Option<IpAddr> {
         self.address.parse().ok().map(|at: SocketAddr| at.ip().to_canonical())

@@ -76,14 +76,14 @@ pub(super) fn list(
     open.collect()
 }
 
-/// Resets them, and returns how many were reached. Blocks for up to 1.4 s.
+/// Resets the selected connections, and returns their number. Blocks for up to 1.4 s.
 pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &ConnectionFilter) -> io::Result<usize> {
     let selected = list(node, forward, which, EXAMINED_MAX);
     if selected.is_empty() {
         return Ok(0);
     }
     let connections: Vec<_> = selected.iter().map(|(counted, _)| counted.connection).collect();
-    // Before the kernel reports the end of the entries, so that the log names its cause.
+    // Record the cause before the kernel reports the end of the entries, so that the log can name it.
     let record = || forward.record_ended(selected.iter().map(|(counted, _)| (*counted, By::Operator)));
     Ok(selected.len() - reset(&connections, record)?.len())
 }

@@ -200,7 +200,7 @@ async fn end_everywhere<A: ConnectionsApi>(
     mut request: EndConnections,
 ) -> ApiResult<ConnectionsEnded> {
     let here = api.node_name();
-    // A number belongs to one node: this one, unless it names another.
+    // A connection ID refers to this node, unless it names another one.
     let mut only = (request.id.is_some() || !request.cluster).then(|| here.clone());
     if let Some((node, id)) = request.id.as_deref().and_then(|id| id.split_once('/')) {
         (only, request.id) = (Some(node.to_owned()), Some(id.to_owned()));
@@ -372,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_that_causes_the_load_comes_first_with_all_its_connections() {
+    fn the_busiest_client_is_listed_first_with_all_its_connections() {
         let before = vec![open(1, "192.0.2.1:5", "s1", 1000), open(2, "[::ffff:192.0.2.2]:6", "s1", 0)];
         let now = [
             open(1, "192.0.2.1:5", "s1", 1000),

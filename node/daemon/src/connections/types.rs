@@ -32,16 +32,16 @@ pub enum By {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Sort {
-    /// The most bytes a second.
+    /// Highest byte rate first.
     #[default]
     Rate,
-    /// The most bytes so far.
+    /// Most bytes first.
     Bytes,
-    /// The most connections.
+    /// Most connections first.
     Connections,
-    /// The oldest.
+    /// Oldest first.
     Age,
-    /// The longest idle time.
+    /// Longest idle time first.
     Idle,
 }
 
@@ -53,13 +53,13 @@ pub struct ConnectionsQuery {
     pub by: By,
     #[serde(default)]
     pub sort: Sort,
-    /// Only those of this client: an address, or a network.
+    /// Only connections of this client: an address or a network.
     pub client: Option<String>,
     pub service: Option<String>,
     pub server: Option<String>,
     /// Maximum number of rows, up to [`ROWS_MAX`].
     pub limit: Option<usize>,
-    /// For how long rates are measured, up to 10 s; 0 (the default): there are none.
+    /// The time over which rates are measured, up to 10 s; with 0 (the default) there are no rates.
     #[serde(default)]
     pub over_ms: u64,
     /// Include the connections through the other nodes.
@@ -143,8 +143,8 @@ pub struct Row {
     /// The node that carries the connections, if the query was for the whole cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
-    /// For a single connection, its `id` as in the log. In an old process, `@` and the process id follow. Datagrams
-    /// have none.
+    /// The ID of a single connection, as in the log. For an old process, `@` and the process ID follow. UDP flows have
+    /// no ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     /// The client, with its port if this is one connection.
@@ -165,7 +165,7 @@ pub struct Row {
     /// Bytes per second, from the client and to it.
     pub in_per_s: u64,
     pub out_per_s: u64,
-    /// The kernel forwards it (all of them): ages and bytes are 0 unless the kernel counts them.
+    /// Whether the kernel forwards all connections of the row. Ages and bytes are then 0 unless the kernel counts them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub kernel: bool,
 }

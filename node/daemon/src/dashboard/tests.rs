@@ -1,4 +1,4 @@
-//! The page for browsers, and what browsers may do.
+//! Tests of the dashboard page, and of the restrictions on browsers.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -15,7 +15,7 @@ fn ask(served: &Served, request: &str) -> (String, String) {
 }
 
 #[test]
-fn the_page_has_all_its_parts_and_may_load_nothing_from_elsewhere() {
+fn the_page_is_complete_and_may_load_no_external_resources() {
     let served = Served::start();
     let (head, page) = ask(&served, "GET / HTTP/1.1\r\nHost: localhost:8080\r\nAccept-Language: en");
     assert!(head.starts_with("http/1.1 200") && head.contains("default-src 'none'"), "{head}");
@@ -31,7 +31,7 @@ fn the_page_has_all_its_parts_and_may_load_nothing_from_elsewhere() {
 }
 
 #[test]
-fn a_browser_may_read_by_the_nodes_own_name_and_change_nothing() {
+fn a_browser_can_only_read_and_only_by_the_nodes_own_name() {
     let served = Served::start();
     let (own, _) = ask(&served, "GET /v1/status HTTP/1.1\r\nHost: 127.0.0.1:8080\r\nAccept-Language: en");
     assert!(own.starts_with("http/1.1 200"), "{own}");

@@ -11,7 +11,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(30);
 /// After this time without a move, the next move belongs to a new outage.
 const OUTAGE_ENDS_AFTER: Duration = Duration::from_secs(120);
 
-/// The moves of one name.
+/// The failover state of one host name.
 #[derive(Debug, Default)]
 pub(super) struct Failover {
     /// Number of moves in the current outage.
@@ -19,12 +19,12 @@ pub(super) struct Failover {
     last: Time,
 }
 
-/// A step to another address.
+/// A failover to another address.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Move {
-    /// The number of that address.
+    /// The index of the next address.
     pub(super) to: usize,
-    /// All addresses were tried before in this outage.
+    /// Whether all addresses have already been tried in this outage.
     pub(super) is_retry: bool,
 }
 
@@ -33,19 +33,19 @@ impl Failover {
     pub(super) fn next(
         &mut self,
         now: Time,
-        places: &ResolvedAddresses,
+        resolved: &ResolvedAddresses,
         is_drained: impl Fn(IpAddr) -> bool,
     ) -> Option<Move> {
         if now.since(self.last) >= OUTAGE_ENDS_AFTER {
             self.moves = 0;
         }
-        let is_retry = self.moves >= places.iter().count();
+        let is_retry = self.moves >= resolved.iter().count();
         if is_retry && now.since(self.last) < RETRY_AFTER {
             return None;
         }
         let others =
-            places.iter().filter(|(number, place)| *number != places.first && !is_drained(place.address));
-        let to = others.map(|(number, _)| number).min_by_key(|number| *number < places.first)?;
+            resolved.iter().filter(|(number, entry)| *number != resolved.first && !is_drained(entry.address));
+        let to = others.map(|(number, _)| number).min_by_key(|number| *number < resolved.first)?;
         (self.moves, self.last) = (self.moves.saturating_add(1), now);
         Some(Move { to, is_retry })
     }
@@ -57,7 +57,7 @@ mod tests {
 
     use super::*;
 
-    fn places(count: u8) -> ResolvedAddresses {
+    fn numbered_addresses(count: u8) -> ResolvedAddresses {
         let response: Vec<ResolvedAddress> =
             (0..count).map(|host| IpAddr::from([10, 0, 0, host]).into()).collect();
         ResolvedAddresses::default().renewed(&response, |_| false)
@@ -65,10 +65,10 @@ mod tests {
 
     #[test]
     fn all_addresses_are_tried_in_turn_and_then_more_slowly() {
-        let (mut failover, mut places) = (Failover::default(), places(3));
+        let (mut failover, mut resolved) = (Failover::default(), numbered_addresses(3));
         let moves = [0, 5, 10, 15, 40, 45, 200].map(|seconds| {
-            let step = failover.next(Time::ZERO + Duration::from_secs(seconds), &places, |_| false)?;
-            places.first = step.to;
+            let step = failover.next(Time::ZERO + Duration::from_secs(seconds), &resolved, |_| false)?;
+            resolved.first = step.to;
             Some((step.to, step.is_retry))
         });
         let (first, retry) = (|to| Some((to, false)), |to| Some((to, true)));
@@ -76,10 +76,11 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_machine_is_no_way_out() {
+    fn failover_skips_drained_machines() {
         let next = |count| {
-            Failover::default()
-                .next(Time::ZERO, &places(count), |address| address == IpAddr::from([10, 0, 0, 1]))
+            Failover::default().next(Time::ZERO, &numbered_addresses(count), |address| {
+                address == IpAddr::from([10, 0, 0, 1])
+            })
         };
         assert_eq!([next(1), next(2), next(3)], [None, None, Some(Move { to: 2, is_retry: false })]);
     }

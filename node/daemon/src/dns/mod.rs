@@ -58,15 +58,15 @@ const KERNEL_TIMEOUT: Duration = Duration::from_secs(2);
 /// Addresses that this node has found, and the log does not have yet.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
-    places: ResolvedAddresses,
-    /// The log's addresses when they were found.
+    resolved: ResolvedAddresses,
+    /// The addresses in the replicated log at the time of the lookup.
     base: Option<ResolvedAddresses>,
 }
 
 impl Pending {
     /// `None` once the log has changed: it may have given the same numbers to other machines, and drains with them.
     fn current(&self, agreed: Option<&ResolvedAddresses>) -> Option<&ResolvedAddresses> {
-        (self.base.as_ref() == agreed).then_some(&self.places)
+        (self.base.as_ref() == agreed).then_some(&self.resolved)
     }
 }
 
@@ -85,7 +85,7 @@ impl HostNames {
     }
 
     /// The addresses of a name. `agreed` has those in the replicated log.
-    pub(crate) fn places(&self, name: &str, agreed: &Names) -> Option<ResolvedAddresses> {
+    pub(crate) fn addresses_of(&self, name: &str, agreed: &Names) -> Option<ResolvedAddresses> {
         let agreed = agreed.get(name);
         self.own.borrow().get(name).and_then(|own| own.current(agreed)).or(agreed).cloned()
     }
@@ -131,12 +131,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 fn is_resolver(status: &Status) -> bool {
     let carries = status.members.iter().filter(|member| !member.witness && member.connected);
     let carries: Vec<u64> = carries.map(|member| member.id).collect();
-    !status.removed && is_first(status.id, status.leader.filter(|_| status.quorum), &carries)
+    !status.removed && is_designated_resolver(status.id, status.leader.filter(|_| status.quorum), &carries)
 }
 
 /// Whether `own` is the node that resolves. `leader`: `None` without a quorum. `carries`: the reachable nodes with
 /// traffic, including this one.
-fn is_first(own: u64, leader: Option<u64>, carries: &[u64]) -> bool {
+fn is_designated_resolver(own: u64, leader: Option<u64>, carries: &[u64]) -> bool {
     match leader {
         None => true,
         Some(leader) if carries.contains(&leader) => leader == own,
@@ -156,7 +156,7 @@ struct Driver {
     dns: Dns,
 }
 
-/// Resolves names until it is dropped.
+/// Resolves host names until this future is dropped.
 pub(crate) async fn watch(hosts: Arc<HostNames>, health: Arc<Monitor>) {
     let mut running = hosts.node.running.clone();
     let mut driver = Driver {
@@ -200,7 +200,7 @@ impl Driver {
         }
         let status = self.node.log.status();
         let is_first = is_resolver(&status);
-        // The first node may have lost its name servers alone.
+        // The first node may be the only one that has lost its name servers.
         let others = if is_first { Vec::new() } else { self.node.peer_reports() };
         let is_ours = |name: &str| {
             let lacks = |unresolved: &[String]| {
@@ -212,12 +212,12 @@ impl Driver {
             names.iter().filter(|(name, _)| is_ours(name)).map(|(name, uses)| (*name, uses)).collect();
         let is_resolver = !names.is_empty() || is_first;
         if !std::mem::replace(&mut self.is_resolver, is_resolver) || self.dns != configured.dns {
-            // All names are resolved again.
+            // The settings have changed, so all names are resolved again.
             self.dns.clone_from(&configured.dns);
             self.schedule = Schedule::default();
         }
         if status.quorum && !self.hosts.own.borrow().is_empty() {
-            self.agree(BTreeMap::new()).await;
+            self.propose_changes(BTreeMap::new()).await;
         }
         if !is_resolver {
             lock(&self.hosts.failing).clear();
@@ -227,10 +227,12 @@ impl Driver {
         self.failovers.retain(|name, _| names.contains_key(name.as_str()));
         lock(&self.hosts.failing).retain(|(name, ..)| names.contains_key(name.as_str()));
         for (name, uses) in names {
-            // A pool has replicas all the time.
+            // A pool always contains replicas, so another role is not a failure here.
             let is_down = |(service, server): (&str, String)| self.health.is_down(service, &server);
-            if uses.singles().any(|(service, server)| self.is_misplaced(service, server))
-                || uses.numbered(&self.places(name)).any(is_down)
+            if uses
+                .single_address_servers()
+                .any(|(service, server)| self.is_down_or_other_role(service, server))
+                || uses.numbered(&self.addresses_of(name)).any(is_down)
             {
                 self.schedule.expedite(name);
             }
@@ -239,9 +241,9 @@ impl Driver {
         if due.is_empty() {
             return;
         }
-        let resolver = Arc::new(resolver(&self.node, configured).await);
+        let resolver = Arc::new(build_resolver(&self.node, configured).await);
         for name in due {
-            let (resolver, before) = (Arc::clone(&resolver), self.places(&name));
+            let (resolver, before) = (Arc::clone(&resolver), self.addresses_of(&name));
             self.lookups.spawn(async move {
                 let found = resolver.resolve(&name, &before, LOOKUP_TIMEOUT).await;
                 (name, found)
@@ -249,13 +251,13 @@ impl Driver {
         }
     }
 
-    fn places(&self, name: &str) -> ResolvedAddresses {
+    fn addresses_of(&self, name: &str) -> ResolvedAddresses {
         let agreed = Arc::clone(&self.node.replicated.borrow().names);
-        self.hosts.places(name, &agreed).unwrap_or_default()
+        self.hosts.addresses_of(name, &agreed).unwrap_or_default()
     }
 
     /// Whether a server is down from this node, or has another role: the name of a primary follows a promotion.
-    fn is_misplaced(&self, service: &str, server: &str) -> bool {
+    fn is_down_or_other_role(&self, service: &str, server: &str) -> bool {
         matches!(self.health.decision(service, server).health, Health::Down | Health::OtherRole)
     }
 
@@ -266,36 +268,36 @@ impl Driver {
         names: &BTreeMap<&str, Uses<'_>>,
         configured: &ClusterConfig,
     ) {
-        let (known, now) = (known(&self.node, configured).await, self.hosts.now());
+        let (known, now) = (own_addresses(&self.node, configured).await, self.hosts.now());
         let (mut renewed, mut transitions) = (BTreeMap::new(), Vec::new());
         for (name, found) in ended {
             let Some(uses) = names.get(name.as_str()) else { continue };
-            let before = self.places(&name);
-            let mut places = before.clone();
+            let before = self.addresses_of(&name);
+            let mut resolved = before.clone();
             let ttl = found.map_err(Failure::reason).and_then(|found| {
-                places = accept(&self.node, &found, &before, uses, &known)?;
+                resolved = accept_lookup(&self.node, &found, &before, uses, &known)?;
                 Ok(found.ttl.min(configured.dns.max_ttl))
             });
-            self.report_change(&name, &before, &places);
+            self.report_change(&name, &before, &resolved);
             // Just after a change, a server may still be down by the results of its former address.
-            if places.first() == before.first() && !self.schedule.is_new(&name) {
-                self.fail_over(&name, uses, &mut places);
+            if resolved.first() == before.first() && !self.schedule.is_new(&name) {
+                self.fail_over(&name, uses, &mut resolved);
             }
-            if places != before {
-                renewed.insert(name.clone(), places);
+            if resolved != before {
+                renewed.insert(name.clone(), resolved);
             }
             transitions.extend(self.schedule.record(&name, now, ttl).map(|transitions| (name, transitions)));
         }
         self.record_transitions(&transitions);
         if !renewed.is_empty() {
-            self.agree(renewed).await;
+            self.propose_changes(renewed).await;
         }
     }
 
-    /// Moves the servers that are at one address of a name to the next one. They share it, so it must fail all of
-    /// them, and be up from no other node. A drained server does not count as down, so its drain never moves.
-    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, places: &mut ResolvedAddresses) {
-        let Some(dead) = places.first().map(|place| place.address) else { return };
+    /// Moves the servers that use one address of a name to its next address. The address must have failed for all of
+    /// them and on all nodes. A drained server does not count as down, so a drain never moves.
+    fn fail_over(&mut self, name: &str, uses: &Uses<'_>, resolved: &mut ResolvedAddresses) {
+        let Some(dead) = resolved.first().map(|entry| entry.address) else { return };
         let state = Arc::clone(&self.node.replicated.borrow());
         let is_drained = |address: IpAddr| state.machines.get(address).is_some();
         let is_up_elsewhere = |service: &str, server: &str| {
@@ -303,15 +305,15 @@ impl Driver {
             view.is_some_and(|view| view.elsewhere.iter().any(|other| other.up))
         };
         let is_lost = |(service, server): (&str, &str)| {
-            self.is_misplaced(service, server) && !is_up_elsewhere(service, server)
+            self.is_down_or_other_role(service, server) && !is_up_elsewhere(service, server)
         };
-        if uses.singles().next().is_none() || !uses.singles().all(is_lost) {
+        if uses.single_address_servers().next().is_none() || !uses.single_address_servers().all(is_lost) {
             return;
         }
         let failover = self.failovers.entry(name.to_owned()).or_default();
-        let Some(step) = failover.next(self.hosts.now(), places, is_drained) else { return };
-        places.first = step.to;
-        if let Some(next) = places.first().filter(|_| !step.is_retry) {
+        let Some(step) = failover.next(self.hosts.now(), resolved, is_drained) else { return };
+        resolved.first = step.to;
+        if let Some(next) = resolved.first().filter(|_| !step.is_retry) {
             let what = format!("{name} does not serve at {dead}; its servers move to {}", next.address);
             self.node.events.record(
                 Severity::Info,
@@ -324,7 +326,7 @@ impl Driver {
 
     /// Proposes new addresses, and those found without a quorum. Until they are committed, they apply to this node
     /// alone.
-    async fn agree(&self, renewed: BTreeMap<String, ResolvedAddresses>) {
+    async fn propose_changes(&self, renewed: BTreeMap<String, ResolvedAddresses>) {
         let (own, agreed) = (&self.hosts.own, Arc::clone(&self.node.replicated.borrow().names));
         let current =
             |(name, own): (&String, &Pending)| Some((name.clone(), own.current(agreed.get(name))?.clone()));
@@ -337,18 +339,18 @@ impl Driver {
         if result.is_ok() && self.node.log.status().quorum {
             all.clear();
         }
-        let pending = |(name, places): (String, ResolvedAddresses)| {
+        let pending = |(name, resolved): (String, ResolvedAddresses)| {
             let base = agreed.get(&name).cloned();
-            (name, Pending { places, base })
+            (name, Pending { resolved, base })
         };
         own.send_replace(Arc::new(all.into_iter().map(pending).collect()));
     }
 
-    /// Records an event if the name has other addresses than before. New weights alone are none: some registries
-    /// change them all the time.
+    /// Records an event if the addresses of a name have changed. A change of weights alone does not count, because some
+    /// registries change them constantly.
     fn report_change(&self, name: &str, before: &ResolvedAddresses, now: &ResolvedAddresses) {
-        let addresses = |places: &ResolvedAddresses| -> Vec<String> {
-            let sorted: BTreeSet<IpAddr> = places.iter().map(|(_, place)| place.address).collect();
+        let addresses = |resolved: &ResolvedAddresses| -> Vec<String> {
+            let sorted: BTreeSet<IpAddr> = resolved.iter().map(|(_, entry)| entry.address).collect();
             sorted.iter().map(ToString::to_string).collect()
         };
         let (before, now) = (addresses(before), addresses(now));
@@ -388,30 +390,30 @@ impl Driver {
     }
 }
 
-async fn network() -> NetworkView {
+async fn read_network() -> NetworkView {
     let read = async { Kernel::connect()?.interfaces().await };
     let read = timeout(KERNEL_TIMEOUT, read).await;
     read.ok().and_then(Result::ok).unwrap_or_else(Snapshot::default).into()
 }
 
-/// The addresses of a name after a response.
+/// Validates the result of a lookup, and returns the new addresses of the name.
 ///
 /// # Errors
 /// Why the response cannot be used.
-fn accept(
+fn accept_lookup(
     node: &NodeContext,
     found: &Found,
     before: &ResolvedAddresses,
     uses: &Uses<'_>,
     known: &OwnAddresses,
 ) -> Result<ResolvedAddresses, String> {
-    let count = found.places.len();
+    let count = found.resolved.len();
     if count > uses.capacity() {
         return Err(format!("it has {count} addresses, and {} is the limit", uses.capacity()));
     }
-    validate(&found.places, found.is_own, &uses.ports(), known)?;
-    let places = uses.renew(before, &found.places, &Arc::clone(&node.replicated.borrow()));
-    let count = places.numbered.len();
+    validate(&found.resolved, found.is_own, &uses.ports(), known)?;
+    let resolved = uses.renew(before, &found.resolved, &Arc::clone(&node.replicated.borrow()));
+    let count = resolved.numbered.len();
     if count > LARGE_POOL_MAX {
         return Err(format!(
             "it has {count} addresses with the drained ones, and {LARGE_POOL_MAX} is the limit"
@@ -421,7 +423,7 @@ fn accept(
         [older, ..] if count > ADDRESSES_PER_NAME_MAX => Err(format!(
             "it has {count} addresses, and {older} may be too old for more than {ADDRESSES_PER_NAME_MAX}"
         )),
-        _ => Ok(places),
+        _ => Ok(resolved),
     }
 }
 
@@ -431,8 +433,8 @@ async fn propose(
     names: &BTreeMap<String, ResolvedAddresses>,
 ) -> Result<(), cygnet_ha::consensus::ProposeError> {
     let all: Vec<(&str, &ResolvedAddresses)> =
-        names.iter().map(|(name, places)| (name.as_str(), places)).collect();
-    let largest = names.values().map(|places| places.numbered.len()).max().unwrap_or(0);
+        names.iter().map(|(name, resolved)| (name.as_str(), resolved)).collect();
+    let largest = names.values().map(|resolved| resolved.numbered.len()).max().unwrap_or(0);
     for some in all.chunks((LARGE_POOL_MAX / largest.max(1)).clamp(1, BATCH_NAMES_MAX)) {
         node.log.set_names(SetNames::new(some.iter().copied())).await?;
     }
@@ -440,18 +442,18 @@ async fn propose(
 }
 
 /// A resolver whose queries start from an address that stays on this node.
-async fn resolver(node: &NodeContext, cluster: &ClusterConfig) -> Resolver {
-    let network = network().await;
+async fn build_resolver(node: &NodeContext, cluster: &ClusterConfig) -> Resolver {
+    let network = read_network().await;
 
     let (known, setting) =
         (virtual_addresses(cluster, &node.known_virtual(), &network), node.config.source.clone());
     Resolver::new(&cluster.dns, Box::new(move |to| source_towards(to, &setting, &network, &known).ok()))
 }
 
-async fn known(node: &NodeContext, configured: &ClusterConfig) -> OwnAddresses {
+async fn own_addresses(node: &NodeContext, configured: &ClusterConfig) -> OwnAddresses {
     let listen = configured.services.iter().flat_map(|service| &service.listen);
     OwnAddresses {
-        virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*network().await),
+        virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*read_network().await),
         listeners: listen.filter_map(Endpoint::inet).collect(),
     }
 }
@@ -465,15 +467,18 @@ mod tests {
         let [old, own, new] = [1, 2, 3].map(|host| {
             ResolvedAddresses::default().renewed(&[IpAddr::from([10, 0, 0, host]).into()], |_| false)
         });
-        let pending = Pending { places: own.clone(), base: Some(old.clone()) };
+        let pending = Pending { resolved: own.clone(), base: Some(old.clone()) };
         assert_eq!((pending.current(Some(&old)), pending.current(Some(&new))), (Some(&own), None));
     }
 
     #[test]
-    fn one_node_asks_and_each_for_itself_when_nothing_can_be_agreed_on() {
-        assert!(is_first(1, Some(1), &[1, 2]) && !is_first(2, Some(1), &[1, 2]));
-        assert!(is_first(1, Some(3), &[1, 2]) && !is_first(2, Some(3), &[1, 2]), "a witness leads");
-        assert!(is_first(2, Some(3), &[2]), "and the first one is gone");
-        assert!(is_first(1, None, &[1]) && is_first(2, None, &[2]));
+    fn one_node_resolves_for_the_cluster_and_each_for_itself_without_a_quorum() {
+        assert!(is_designated_resolver(1, Some(1), &[1, 2]) && !is_designated_resolver(2, Some(1), &[1, 2]));
+        assert!(
+            is_designated_resolver(1, Some(3), &[1, 2]) && !is_designated_resolver(2, Some(3), &[1, 2]),
+            "a witness leads"
+        );
+        assert!(is_designated_resolver(2, Some(3), &[2]), "and the first one is gone");
+        assert!(is_designated_resolver(1, None, &[1]) && is_designated_resolver(2, None, &[2]));
     }
 }

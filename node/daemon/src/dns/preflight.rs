@@ -10,7 +10,7 @@ use cygnet_ha::state::ResolvedAddresses;
 use cygnet_ha::state::command::NAMES_LEVEL;
 use tokio::task::JoinSet;
 
-use super::{HostNames, accept, known, lock, propose, resolver, uses};
+use super::{HostNames, accept_lookup, build_resolver, lock, own_addresses, propose, uses};
 use crate::api::types::{ApiError, ErrorCode};
 use crate::reconciler::running::{FILE, problem_lines};
 
@@ -43,15 +43,16 @@ pub(crate) async fn objection(hosts: &HostNames, text: &str) -> Result<Option<St
     Ok((!problems.is_empty()).then(|| problem_lines(&problems)))
 }
 
-/// Returns the names that lead nowhere, and keeps the addresses of the others for [`commit_resolved`].
+/// Returns the names that do not resolve, and keeps the addresses of the others for [`commit_resolved`].
 async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<Problem> {
     let state = Arc::clone(&hosts.node.replicated.borrow());
     let mut new = uses::by_name(config);
-    new.retain(|name, _| hosts.places(name, &state.names).is_none());
+    new.retain(|name, _| hosts.addresses_of(name, &state.names).is_none());
     if new.is_empty() {
         return Vec::new();
     }
-    let (resolver, known) = (Arc::new(resolver(&hosts.node, config).await), known(&hosts.node, config).await);
+    let (resolver, known) =
+        (Arc::new(build_resolver(&hosts.node, config).await), own_addresses(&hosts.node, config).await);
     let timeout = resolver.failover_time().min(FAILOVER_TIME_MAX) + TIMEOUT;
     let mut lookups = JoinSet::new();
     for name in new.keys() {
@@ -63,13 +64,13 @@ async fn look_up(hosts: &HostNames, config: &ClusterConfig, text: &str) -> Vec<P
     let (mut all, mut problems) = (BTreeMap::new(), Vec::new());
     for (name, found) in BTreeMap::from_iter(lookups.join_all().await) {
         let uses = &new[name.as_str()];
-        let places = match found {
-            Ok(found) => accept(&hosts.node, &found, &ResolvedAddresses::default(), uses, &known),
+        let resolved = match found {
+            Ok(found) => accept_lookup(&hosts.node, &found, &ResolvedAddresses::default(), uses, &known),
             Err(failure) if failure.is_temporary() => continue,
             Err(failure) => Err(failure.reason()),
         };
-        match places {
-            Ok(places) => drop(all.insert(name, places)),
+        match resolved {
+            Ok(resolved) => drop(all.insert(name, resolved)),
             Err(reason) => {
                 let what = format!("{name} leads to no server: {reason}");
                 let remedy = "correct the name here, or in DNS first; or write the address";
@@ -92,6 +93,6 @@ pub(crate) async fn commit_resolved(hosts: &HostNames, config: &ClusterConfig) -
     let agreed = hosts.node.replicated.borrow().names.clone();
     let is_new = |name: &str| agreed.get(name).is_none();
     let wanted = host_names(config).into_iter().filter(|host| is_new(&host.name));
-    let places = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
-    propose(&hosts.node, &places.collect()).await.map_err(ApiError::from)
+    let resolved = wanted.filter_map(|host| Some((host.name.clone(), found.get(&host.name)?.clone())));
+    propose(&hosts.node, &resolved.collect()).await.map_err(ApiError::from)
 }

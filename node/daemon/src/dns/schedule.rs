@@ -29,7 +29,7 @@ struct Entry {
 pub(super) struct Failing {
     /// The time of the first failure.
     pub(super) since: Time,
-    /// Why, the last time.
+    /// The reason for the last failure.
     pub(super) reason: String,
     times: u32,
 }
@@ -44,7 +44,7 @@ pub(super) enum Transition {
 }
 
 impl Schedule {
-    /// These names are to be looked up from now on, new ones at once.
+    /// Sets the names to resolve. New ones are due at once.
     pub(super) fn want(&mut self, names: &BTreeSet<&str>) {
         self.names.retain(|name, _| names.contains(name.as_str()));
         for &name in names {
@@ -54,7 +54,8 @@ impl Schedule {
         }
     }
 
-    /// A server of this name is down, and may have moved: the next lookup comes as early as the rate limit allows.
+    /// Schedules the next lookup as early as the rate limit allows, because a server with this name is down and may
+    /// have moved.
     pub(super) fn expedite(&mut self, name: &str) {
         if let Some(entry) = self.names.get_mut(name) {
             entry.due = entry.due.min(entry.last + Dns::TTL_MIN);
@@ -132,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_to_live_counts_within_its_bounds() {
+    fn the_ttl_is_clamped_to_its_bounds() {
         for (ttl, next) in [(0, 5), (60, 60), (86_400, 300)] {
             let mut schedule = schedule(&["a"]);
             assert_eq!(schedule.due(at(0), 9), ["a"]);
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_name_is_asked_at_once_and_one_that_has_gone_no_more() {
+    fn a_new_name_is_resolved_at_once_and_a_removed_one_no_more() {
         let mut schedule = schedule(&["a", "b"]);
         schedule.due(at(0), 9);
         schedule.record("a", at(0), Ok(Dns::TTL_MAX));

@@ -1,4 +1,4 @@
-//! The entries of the cluster file that have a host name, and what follows from them for its addresses.
+//! Groups the servers of the cluster file by host name, and derives the constraints on each name's addresses.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use cygnet_ha::state::{Admin, ResolvedAddress, ResolvedAddresses, Slot};
 
 use crate::cluster::replica::Replicated;
 
-/// The entries with one host name.
+/// The configured servers that share one host name.
 #[derive(Default)]
 pub(super) struct Uses<'c>(Vec<(&'c Service, &'c Server)>);
 
-/// `configured` has host names in the place of addresses.
+/// Groups the servers of `configured`, whose host names are still unresolved, by host name.
 pub(super) fn by_name(configured: &ClusterConfig) -> BTreeMap<&str, Uses<'_>> {
     let mut all: BTreeMap<&str, Uses<'_>> = BTreeMap::new();
     for service in &configured.services {
@@ -40,41 +40,41 @@ impl Uses<'_> {
         self.0.iter().filter_map(|(_, server)| server.address.named()?.port).collect()
     }
 
-    /// How many addresses the services can take.
+    /// The number of addresses that the services can use.
     pub(super) fn capacity(&self) -> usize {
-        if self.pools().any(|(service, _)| service.data_path() == DataPath::Kernel) {
+        if self.pool_entries().any(|(service, _)| service.data_path() == DataPath::Kernel) {
             KERNEL_SERVERS_MAX
         } else {
             LARGE_POOL_MAX
         }
     }
 
-    /// The name's addresses after a response. The number of a drained machine goes to no other.
+    /// The addresses of the name after a lookup. The number of a drained machine is not reused.
     pub(super) fn renew(
         &self,
         before: &ResolvedAddresses,
         response: &[ResolvedAddress],
         state: &Replicated,
     ) -> ResolvedAddresses {
-        let mut places = before.renewed(response, |number| {
+        let mut resolved = before.renewed(response, |number| {
             let owner = before.numbered.get(number).and_then(Slot::owner);
             let is_machine_drained = owner.is_some_and(|owner| state.machines.get(owner.address).is_some());
-            self.pools().any(|(service, entry)| {
+            self.pool_entries().any(|(service, entry)| {
                 is_machine_drained
                     || state.servers.get(&service.name, &numbered_name(&entry.name, number)) == Admin::Drain
             })
         });
         // A server that must change its address anyway avoids drained machines.
-        let address = |places: &ResolvedAddresses| places.first().map(|place| place.address);
-        if address(&places) != address(before) {
-            let in_service = places.iter().find(|(_, place)| state.machines.get(place.address).is_none());
-            places.first = in_service.map_or(places.first, |(number, _)| number);
+        let address = |resolved: &ResolvedAddresses| resolved.first().map(|record| record.address);
+        if address(&resolved) != address(before) {
+            let in_service = resolved.iter().find(|(_, record)| state.machines.get(record.address).is_none());
+            resolved.first = in_service.map_or(resolved.first, |(number, _)| number);
         }
-        places
+        resolved
     }
 
-    /// The servers that are at one of the name's addresses alone: service and name.
-    pub(super) fn singles(&self) -> impl Iterator<Item = (&str, &str)> {
+    /// The servers that use just one of the name's addresses, as service and server name.
+    pub(super) fn single_address_servers(&self) -> impl Iterator<Item = (&str, &str)> {
         let singles = self.0.iter().filter(|(_, server)| !expands_to_many(server));
         singles.map(|(service, server)| (service.name.as_str(), server.name.as_str()))
     }
@@ -82,15 +82,17 @@ impl Uses<'_> {
     /// The servers of the entries that use all addresses: service and name.
     pub(super) fn numbered<'a>(
         &'a self,
-        places: &'a ResolvedAddresses,
+        resolved: &'a ResolvedAddresses,
     ) -> impl Iterator<Item = (&'a str, String)> {
-        self.pools().flat_map(move |(service, entry)| {
-            places.iter().map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
+        self.pool_entries().flat_map(move |(service, entry)| {
+            resolved
+                .iter()
+                .map(move |(number, _)| (service.name.as_str(), numbered_name(&entry.name, number)))
         })
     }
 
-    /// The entries that are a server at each address.
-    fn pools(&self) -> impl Iterator<Item = (&Service, &Server)> {
+    /// The configured servers that expand to one server for each address.
+    fn pool_entries(&self) -> impl Iterator<Item = (&Service, &Server)> {
         self.0.iter().copied().filter(|(_, server)| expands_to_many(server))
     }
 }

@@ -19,25 +19,25 @@ pub(super) struct OwnAddresses {
 /// servers.
 ///
 /// # Errors
-/// The reason why they cannot be used.
+/// The reason why the addresses cannot be used.
 pub(super) fn validate(
-    places: &[ResolvedAddress],
+    resolved: &[ResolvedAddress],
     is_own: bool,
     ports: &[u16],
     known: &OwnAddresses,
 ) -> Result<(), String> {
-    if places.is_empty() {
+    if resolved.is_empty() {
         return Err("it has no addresses".to_owned());
     }
-    for place in places {
-        let address = place.address.to_canonical();
-        if let Some(kind) = absurd(address, is_own) {
+    for entry in resolved {
+        let address = entry.address.to_canonical();
+        if let Some(kind) = unusable_kind(address, is_own) {
             return Err(format!("{address} is {kind}"));
         }
         if known.virtual_addresses.contains(&address) {
             return Err(format!("{address} is virtual: the balancer would connect to itself"));
         }
-        let ports = if place.port == 0 { ports } else { &[place.port] };
+        let ports = if entry.port == 0 { ports } else { &[entry.port] };
         if ports.is_empty() {
             return Err(format!("the SRV record for {address} says port 0"));
         }
@@ -50,7 +50,7 @@ pub(super) fn validate(
 }
 
 /// Names the kind of an address that no server can have.
-fn absurd(address: IpAddr, is_own: bool) -> Option<&'static str> {
+fn unusable_kind(address: IpAddr, is_own: bool) -> Option<&'static str> {
     // Debian gives the host's own name 127.0.1.1, which is another machine on each node.
     let is_common = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)].contains(&address);
     match address {
@@ -73,15 +73,15 @@ mod tests {
             virtual_addresses: ["10.0.0.100".parse().unwrap()].into(),
             listeners: ["10.0.0.1:80".parse().unwrap()].into(),
         };
-        let places: Vec<ResolvedAddress> = addresses
+        let resolved: Vec<ResolvedAddress> = addresses
             .iter()
             .map(|address| ResolvedAddress::from(address.parse::<IpAddr>().unwrap()))
             .collect();
-        validate(&places, is_own, &[80], &known)
+        validate(&resolved, is_own, &[80], &known)
     }
 
     #[test]
-    fn an_answer_with_an_absurd_address_is_not_used() {
+    fn a_response_with_an_implausible_address_is_rejected() {
         assert_eq!(judged(&["10.0.0.7", "fd00::7"], false), Ok(()));
         for address in [
             "0.0.0.0",
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn the_nodes_own_file_may_name_the_loopback_but_not_debians_name_of_the_host() {
+    fn the_hosts_file_may_map_to_loopback_except_debians_host_entry() {
         assert_eq!(judged(&["127.0.0.1"], true), Ok(()));
         assert!(judged(&["127.0.1.1"], true).is_err());
     }

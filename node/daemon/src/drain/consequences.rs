@@ -10,7 +10,7 @@ use crate::switchover::types::{SwitchOver, SwitchedOver};
 
 /// The remedy if no other node reports that it is ready. A node that is only unreachable over the nodes' own
 /// link may be well, and receive the advertisements.
-fn remedy(facts: &Facts) -> String {
+fn no_standby_remedy(facts: &Facts) -> String {
     let mut others = facts.members.iter().filter(|member| !member.here && !member.witness);
     match others.find(|member| !member.connected) {
         Some(silent) => format!(
@@ -41,7 +41,7 @@ pub(crate) fn consequences(facts: &Facts, change: &SetNode) -> Result<NodeSet, A
     let without_standby = names(&|vip| held(vip) && !others_stand_by(facts, vip));
     if !without_standby.is_empty() && !change.force {
         let error = format!("no other node is ready to hold {}", without_standby.join(", "));
-        return Err(ApiError::new(ErrorCode::Refused, error, remedy(facts)));
+        return Err(ApiError::new(ErrorCode::Refused, error, no_standby_remedy(facts)));
     }
     let gives_up = names(&held);
     let lost = if gives_up.is_empty() { Vec::new() } else { checks::lost(facts, None) };
@@ -76,7 +76,7 @@ pub(crate) fn hand_over(set: &NodeSet, change: &SetNode) -> Option<SwitchOver> {
 ///
 /// # Errors
 /// [`ErrorCode::Refused`]: connections would break, and `force` is not set.
-pub(crate) fn handed_over(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
+pub(crate) fn record_hand_over(set: &mut NodeSet, done: SwitchedOver, force: bool) -> Result<(), ApiError> {
     if !done.refused.is_empty() && !force {
         let stays = done.refused.iter().map(|kept| format!("{}: {}", kept.vip, kept.why));
         let stays: Vec<String> = stays.collect();
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_gives_up_what_is_held_where_somebody_stands_by() {
+    fn a_drain_hands_over_the_addresses_that_have_a_standby() {
         let set = consequences(&facts(), &request(Admin::Drain, false)).unwrap();
         assert_eq!((set.changed, set.gives_up, set.without_standby.len()), (true, vec!["www".to_owned()], 0));
         let set = consequences(&facts(), &request(Admin::Ready, false)).unwrap();
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_daemon_moves_is_named_and_left_alone() {
+    fn addresses_of_another_daemon_are_listed_and_left_alone() {
         let mut watched = facts();
         watched.vips[0].mode = Mode::Watch;
         let set = consequences(&watched, &request(Admin::Drain, false)).unwrap();

@@ -12,10 +12,10 @@ use crate::status::DRAINED;
 
 /// The file's name in the state directory.
 const FILE: &str = "drained";
-/// A longer file is not one of ours, bytes.
+/// Maximum size of the file in bytes; a larger one was not written by Cygnet.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// The request, as it is stored.
+/// The stored record of a drain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Drained {
     pub(crate) author: String,
@@ -31,27 +31,27 @@ impl Drained {
     }
 }
 
-/// The request, and its file.
+/// The drain state of this node, and the file that stores it.
 pub(crate) struct DrainFile {
     file: PathBuf,
     state: watch::Sender<Option<Drained>>,
 }
 
 impl DrainFile {
-    /// Reads the stored request. A file that cannot be read counts as one, because the operator who drained
-    /// the node did not want it to return by itself.
+    /// Reads the stored drain. An unreadable file counts as a drain, because a drained node must not return to service
+    /// by itself.
     pub(crate) fn open(state_dir: &Path) -> Self {
         let file = state_dir.join(FILE);
         let (state, _) = watch::channel(read(&file));
         Self { file, state }
     }
 
-    /// The current request, with a notification of changes.
+    /// Subscribes to the drain state.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Drained>> {
         self.state.subscribe()
     }
 
-    /// Stores the request, then applies it; true if it has changed. Blocks for a moment.
+    /// Stores the drain state, then applies it. Returns whether it has changed. Blocks briefly.
     ///
     /// # Errors
     /// The file cannot be written; nothing has changed.
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn the_request_outlives_the_process_until_it_is_taken_back() {
+    fn a_drain_survives_a_restart_until_it_is_lifted() {
         let folder = tempfile::tempdir().expect("a folder");
         let first = DrainFile::open(folder.path());
         assert_eq!(*first.subscribe().borrow(), None);
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_for_the_node_alone_as_all_in_its_directory() {
+    fn the_drain_file_is_private_to_the_node() {
         let folder = tempfile::tempdir().expect("a folder");
         DrainFile::open(folder.path()).set(Some(drained())).expect("written");
         let mode = fs::metadata(folder.path().join(FILE)).expect("a file").permissions().mode();
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_keeps_the_node_drained_and_says_which() {
+    fn an_unreadable_drain_file_keeps_the_node_drained_and_is_reported() {
         let folder = tempfile::tempdir().expect("a folder");
         fs::write(folder.path().join(FILE), "{").expect("written");
         let state = DrainFile::open(folder.path()).subscribe();

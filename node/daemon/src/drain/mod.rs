@@ -37,7 +37,7 @@ pub async fn prepare(switchover: &impl SwitchoverApi, change: &SetNode) -> ApiRe
     let mut outcome = consequences::consequences(&facts, change)?;
     if let Some(request) = consequences::hand_over(&outcome, change) {
         let moved = switchover.switch_over(checks::with_target(&facts, request)).await?;
-        consequences::handed_over(&mut outcome, moved, change.force)?;
+        consequences::record_hand_over(&mut outcome, moved, change.force)?;
     }
     Ok(outcome)
 }

@@ -1,5 +1,5 @@
-//! Lists the connections that still go through this node although their address has moved: the kernel's list,
-//! with what the data path knows of each.
+//! Lists the connections that still pass through this node after their address has moved. The kernel's list is
+//! annotated with the service and server from the data path.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -22,19 +22,19 @@ pub(crate) async fn drains(connections: &OpenConnections, vips: &VipHandle, limi
     // Connections that this list lacks are shown without service and server.
     let (open, _) = connections.connections(Selection::default()).await.unwrap_or_default();
     let known = tokio::task::spawn_blocking(move || {
-        let known = by_client(open);
-        left.into_iter().map(|one| drain(one, &known)).collect()
+        let known = index_by_client(open);
+        left.into_iter().map(|one| describe_drain(one, &known)).collect()
     });
     // The blocking task fails only when the program ends.
     known.await.unwrap_or_default()
 }
 
-type Known = HashMap<SocketAddr, Option<OpenConnection>>;
+type ConnectionsByClient = HashMap<SocketAddr, Option<OpenConnection>>;
 
 /// Connections by the client's address and port. A client with two of them from the same port, to two of our
 /// addresses, is left out.
-fn by_client(infos: Vec<OpenConnection>) -> Known {
-    let mut known = Known::with_capacity(infos.len());
+fn index_by_client(infos: Vec<OpenConnection>) -> ConnectionsByClient {
+    let mut known = ConnectionsByClient::with_capacity(infos.len());
     for info in infos.into_iter().filter(|info| info.id.is_some() && !info.by_kernel) {
         let peer = info.front.unwrap_or(info.client);
         let client = SocketAddr::new(peer.ip().to_canonical(), peer.port());
@@ -43,7 +43,7 @@ fn by_client(infos: Vec<OpenConnection>) -> Known {
     known
 }
 
-fn drain(left: Leftover, known: &Known) -> Drain {
+fn describe_drain(left: Leftover, known: &ConnectionsByClient) -> Drain {
     let Leftover { vip, view, flows: wanted } = left;
     let mut addresses: Vec<_> = wanted.iter().map(|flow| flow.service.ip()).collect();
     addresses.dedup();

@@ -24,7 +24,7 @@ pub struct SetNode {
     /// The author's reason.
     #[serde(default)]
     pub comment: String,
-    /// Even if no node takes an address over, or its connections would break.
+    /// Drain even if no node takes an address over, or if connections would break.
     #[serde(default)]
     pub force: bool,
     /// Change nothing, but report what would happen.
@@ -82,7 +82,7 @@ pub struct Drains {
 pub struct Drain {
     /// The name in the configuration.
     pub vip: String,
-    /// Their number, the node that forwards them, and the times when this began and ends.
+    /// The number of connections, the node that forwards them, and the start and deadline of the drain.
     #[serde(flatten)]
     pub left: LeftView,
     /// The connections, up to the requested number.

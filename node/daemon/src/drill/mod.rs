@@ -125,10 +125,10 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
             "wait for its end: half a minute at most",
         ));
     };
-    let mut run = plan(&drills, &order).await?;
+    let mut run = plan_drill(&drills, &order).await?;
     let mut report = run.report();
     if order.dry_run {
-        report.moves = run.all(Leg::There, &run.vips, None);
+        report.moves = run.records_for(Leg::There, &run.vips, None);
         return Ok(report);
     }
     let (vips, began) = (run.vips.join(", "), Instant::now());
@@ -137,7 +137,7 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     for leg in [Leg::There, Leg::Back] {
         let (moves, seen) = run.run(leg).await;
         // Addresses that have moved must return, whatever happened to the others, and whatever was reported.
-        let missing = run.missing();
+        let missing = run.missing_vips();
         let has_moved = |vip: &String| moves.iter().any(|one| one.vip == *vip && one.stays.is_none());
         run.vips.retain(|vip| has_moved(vip) || missing.contains(vip));
         report.moves.extend(moves);
@@ -158,8 +158,8 @@ async fn drill(drills: Arc<Drills>, order: Drill) -> Result<Drilled, ApiError> {
     Ok(report)
 }
 
-/// Determines what would move, and to which node. The elections decide whether anything prevents it.
-async fn plan(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> {
+/// Determines the addresses to move and the target node. The elections may still refuse the move.
+async fn plan_drill(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> {
     let node = &drills.node;
     let dry_run_to = |to: Option<String>| SwitchOver {
         to,
@@ -189,13 +189,13 @@ async fn plan(drills: &Arc<Drills>, order: &Drill) -> ApiResult<DrillRun> {
         return Err(refused(format!("{other} is not known"), ""));
     };
     let vips: Vec<String> = planned.moved.into_iter().map(|one| one.vip).collect();
-    let targets = listeners(node, &vips);
+    let targets = probe_targets(node, &vips);
     let (node, author) = (Arc::clone(node), order.author.clone());
     Ok(DrillRun { node, drills: Arc::clone(drills), vips, other: (id, other), author, targets })
 }
 
 /// The addresses on which TCP services listen, among those that move.
-fn listeners(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
+fn probe_targets(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
     let running = node.running.borrow();
     let services = running.cluster.services.iter();
     let services = services.filter(|service| service.transport == Transport::Tcp && service.dsr.is_none());
@@ -208,7 +208,7 @@ fn listeners(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
 }
 
 impl DrillRun {
-    /// A report before anything has happened.
+    /// The initial report, before any move.
     fn report(&self) -> Drilled {
         Drilled {
             node: self.node.config.name.clone(),
@@ -223,7 +223,7 @@ impl DrillRun {
         }
     }
 
-    /// Makes one move, with its probes.
+    /// Runs one move, and probes the listeners meanwhile.
     async fn run(&self, leg: Leg) -> (Vec<DrillMove>, Vec<ProbeResult>) {
         let drill = peer::random_id();
         let mut probes = JoinSet::new();
@@ -247,7 +247,7 @@ impl DrillRun {
             });
         }
         sleep(PROBE_BEFORE).await;
-        let moves = if leg == Leg::There { self.there().await } else { self.back().await };
+        let moves = if leg == Leg::There { self.move_away().await } else { self.move_back().await };
         sleep(PROBE_AFTER).await;
         self.stop_probes(drill).await;
         let mut seen = Vec::new();
@@ -274,36 +274,36 @@ impl DrillRun {
         .await;
     }
 
-    async fn there(&self) -> Vec<DrillMove> {
-        let order = self.order(&self.other.1, self.vips.clone());
+    async fn move_away(&self) -> Vec<DrillMove> {
+        let order = self.move_request(&self.other.1, self.vips.clone());
         match self.drills.switchover.switch_over(order).await {
-            Ok(done) => self.moved(Leg::There, done),
-            Err(error) => self.all(Leg::There, &self.vips, Some(&error.to_string())),
+            Ok(done) => self.record_moves(Leg::There, done),
+            Err(error) => self.records_for(Leg::There, &self.vips, Some(&error.to_string())),
         }
     }
 
     /// Requests the missing addresses until they are back. If the nodes preempt, a preferred node gets its
     /// addresses back without a request.
-    async fn back(&self) -> Vec<DrillMove> {
+    async fn move_back(&self) -> Vec<DrillMove> {
         let until = Instant::now() + RETURN_TIMEOUT;
         let mut moves: Vec<DrillMove> = Vec::new();
         let mut why = "it was not given back".to_owned();
         loop {
-            let missing = self.missing();
+            let missing = self.missing_vips();
             if missing.is_empty() || Instant::now() >= until {
                 let describe = |vip: &&String| !moves.iter().any(|one| one.vip == **vip);
                 let by_itself = self.vips.iter().filter(describe).filter(|vip| !missing.contains(vip));
                 let by_itself: Vec<String> = by_itself.cloned().collect();
                 moves.retain(|one| !missing.contains(&one.vip));
-                moves.extend(self.all(Leg::Back, &by_itself, None));
-                moves.extend(self.all(Leg::Back, &missing, Some(&why)));
+                moves.extend(self.records_for(Leg::Back, &by_itself, None));
+                moves.extend(self.records_for(Leg::Back, &missing, Some(&why)));
                 return moves;
             }
-            let request = PeerRequest::SwitchOver(self.order(&self.node.config.name, missing));
+            let request = PeerRequest::SwitchOver(self.move_request(&self.node.config.name, missing));
             match self.drills.peers.request(self.other.0, request, MOVE_TIMEOUT).await {
                 Ok(PeerResponse::SwitchedOver(done)) => {
                     why = done.refused.first().map_or(why, |kept| kept.why.clone());
-                    let moved = self.moved(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
+                    let moved = self.record_moves(Leg::Back, SwitchedOver { refused: Vec::new(), ..done });
                     moves.retain(|one| !moved.iter().any(|new| new.vip == one.vip));
                     moves.extend(moved);
                 }
@@ -315,33 +315,35 @@ impl DrillRun {
     }
 
     /// The addresses that this node does not hold.
-    fn missing(&self) -> Vec<String> {
+    fn missing_vips(&self) -> Vec<String> {
         let views = self.node.vip_views();
         let held = |name: &&String| views.iter().any(|vip| vip.name == **name && vip.role == Role::Active);
         self.vips.iter().filter(|name| !held(name)).cloned().collect()
     }
 
-    fn order(&self, to: &str, vips: Vec<String>) -> SwitchOver {
+    fn move_request(&self, to: &str, vips: Vec<String>) -> SwitchOver {
         let author = format!("{} (drill)", self.author);
         SwitchOver { to: Some(to.to_owned()), vips, force: false, dry_run: false, author }
     }
 
-    fn moved(&self, leg: Leg, done: SwitchedOver) -> Vec<DrillMove> {
+    fn record_moves(&self, leg: Leg, done: SwitchedOver) -> Vec<DrillMove> {
         let moved = done.moved.into_iter().map(|one| DrillMove {
             took_ms: Some(one.took_ms),
             connections: Some(one.connections).filter(|_| one.uncounted.is_none()),
             broken: one.breaks,
-            ..self.one(leg, &one.vip, None)
+            ..self.record_for(leg, &one.vip, None)
         });
-        moved.chain(done.refused.iter().map(|kept| self.one(leg, &kept.vip, Some(&kept.why)))).collect()
+        moved
+            .chain(done.refused.iter().map(|kept| self.record_for(leg, &kept.vip, Some(&kept.why))))
+            .collect()
     }
 
-    fn all(&self, leg: Leg, vips: &[String], stays: Option<&str>) -> Vec<DrillMove> {
-        vips.iter().map(|vip| self.one(leg, vip, stays)).collect()
+    fn records_for(&self, leg: Leg, vips: &[String], stays: Option<&str>) -> Vec<DrillMove> {
+        vips.iter().map(|vip| self.record_for(leg, vip, stays)).collect()
     }
 
-    /// The record of an address that has not moved, or of whose move nothing else is known.
-    fn one(&self, leg: Leg, vip: &str, stays: Option<&str>) -> DrillMove {
+    /// A record for an address that has not moved, or whose move has no further details.
+    fn record_for(&self, leg: Leg, vip: &str, stays: Option<&str>) -> DrillMove {
         let (own, other) = (self.node.config.name.clone(), self.other.1.clone());
         let (from, to) = if leg == Leg::There { (own, other) } else { (other, own) };
         let (vip, stays) = (vip.to_owned(), stays.map(str::to_owned));

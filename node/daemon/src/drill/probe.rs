@@ -1,8 +1,7 @@
 //! Connects to the listeners of an address again and again, while it moves.
 //!
-//! A probe only checks whether the kernel answers, and does not complete the connect: a complete connection
-//! would be passed to a server, and some databases lock a balancer out after a hundred connections without a
-//! login.
+//! A probe only checks whether the kernel replies to a SYN, and does not complete the connect: a complete connection
+//! would be passed to a server, and some databases lock a balancer out after a hundred connections without a login.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -74,9 +74,9 @@ impl DrillVerdict {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Leg {
-    /// To the other node.
+    /// The move to the other node.
     There,
-    /// Back to the first node.
+    /// The move back to the first node.
     Back,
 }
 
@@ -86,22 +86,22 @@ pub struct DrillMove {
     pub leg: Leg,
     /// The name of the virtual address.
     pub vip: String,
-    /// The node that held it.
+    /// The node that held the address.
     pub from: String,
-    /// The node that should hold it.
+    /// The node that should hold the address.
     pub to: String,
     /// Time from the request to the new holder's first advertisement, ms. `None`: it has not moved, or
     /// returned by itself (`preempt`).
     pub took_ms: Option<u64>,
-    /// Number of its connections at that moment; `None`: they were not counted.
+    /// The number of connections to the address at the time; `None` if they were not counted.
     pub connections: Option<usize>,
     /// Why the connections were broken; `None`: they continue until they end.
     pub broken: Option<String>,
-    /// Why the address has not moved; `None`: it has.
+    /// Why the address has not moved; `None` if it has.
     pub stays: Option<String>,
 }
 
-/// The position of a probe in the move.
+/// The node on which a probe runs, relative to the move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Vantage {

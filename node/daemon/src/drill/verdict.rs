@@ -20,7 +20,7 @@ pub(crate) struct Attempt {
     pub(crate) target: SocketAddr,
     /// Start of the attempt.
     pub(crate) began_ms: u64,
-    /// The time when it was accepted or failed.
+    /// When the connection was accepted, or failed.
     pub(crate) ended_ms: u64,
     pub(crate) end: End,
 }
@@ -91,7 +91,7 @@ fn is_ambiguous(attempts: &[Attempt], at: usize) -> bool {
         .is_some_and(|(last, next)| last.end != next.end && next.began_ms - attempt.began_ms <= AMBIGUOUS_MS)
 }
 
-/// Whether a node's probes count. Those of a bystander without a route to the address do not.
+/// Whether a node's probes count. They do not if the node is a bystander without a route to the address.
 fn is_conclusive(result: &ProbeResult) -> bool {
     result.vantage != Vantage::Outside || result.failed < result.attempts
 }
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_of_a_node_for_which_the_address_changed_its_place_meanwhile_is_no_failure_of_the_service() {
+    fn a_probe_failure_on_a_node_during_its_own_move_is_not_a_service_failure() {
         let ends = [(0, End::There), (20, refused()), (40, End::Here), (60, refused()), (80, End::Here)];
         let involved = summarize("lb2", Leg::There, Vantage::NewHolder, attempts(&ends));
         assert_eq!((involved.attempts, involved.over_network, involved.failed), (4, 1, 1));
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn it_has_passed_when_all_is_back_and_nothing_was_lost() {
+    fn a_drill_passes_when_all_addresses_are_back_and_nothing_was_lost() {
         let moves = [moved(Leg::There), moved(Leg::Back)];
         let well = seen(&[(0, End::There), (20, End::There)]);
         assert_eq!(evaluate("lb1", &moves, std::slice::from_ref(&well)), (DrillVerdict::Passed, Vec::new()));
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_lost_is_reported_with_its_number() {
+    fn losses_are_reported_with_their_count() {
         let lossy = seen(&[(0, End::There), (20, refused()), (40, End::There)]);
         let (verdict, reasons) = evaluate("lb1", &[moved(Leg::There), moved(Leg::Back)], &[lossy]);
         assert_eq!(verdict, DrillVerdict::WithLosses);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_is_not_where_it_was_is_named_with_its_place_and_the_way_back() {
+    fn an_address_that_did_not_return_is_reported_with_its_holder_and_the_remedy() {
         let stays = |leg| DrillMove { stays: Some("no answer".into()), took_ms: None, ..moved(leg) };
         let (verdict, reasons) = evaluate("lb1", &[stays(Leg::There)], &[]);
         assert_eq!((verdict, reasons), (DrillVerdict::NotMoved, vec!["www is on lb1: no answer".to_owned()]));

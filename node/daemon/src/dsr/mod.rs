@@ -1,8 +1,7 @@
 //! Direct server return on this node: which services are forwarded here, and their state.
 //!
-//! For a service with a virtual address only the holder forwards; the standby does not answer for it. No
-//! state has to be transferred when the address moves, because both nodes choose the same server for a client
-//! (`proxy::dsr`).
+//! For a service with a virtual address only the holder forwards; the standby does not reply to ARP for it. No state
+//! has to be transferred when the address moves, because both nodes choose the same server for a client (`proxy::dsr`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -101,13 +100,19 @@ fn reconcile(node: &NodeContext, traffic: &Traffic, state: &DsrState, views: &[V
     let direct = plan.services.iter().filter_map(|service| Some((service, service.direct.as_ref()?)));
     for (service, direct) in direct {
         let is_alone = || node.log.status().members.iter().filter(|member| !member.witness).count() <= 1;
-        let interface_wanted = place(&direct.settings.binding, views, is_alone);
+        let interface_wanted = serving_interface(&direct.settings.binding, views, is_alone);
         let before = entries.remove(&service.name);
-        let now =
-            next(before, interface_wanted, service, direct, &traffic.workers.clock(), &|severity, what| {
+        let now = next_state(
+            before,
+            interface_wanted,
+            service,
+            direct,
+            &traffic.workers.clock(),
+            &|severity, what| {
                 let subject = format!("service {}", service.name);
                 node.events.record(severity, &subject, what, "direct server return");
-            });
+            },
+        );
         entries.insert(Arc::clone(&service.name), now);
     }
 }
@@ -116,9 +121,13 @@ fn is_direct(plan: &Plan, name: &str) -> bool {
     plan.services.iter().any(|service| service.direct.is_some() && *service.name == *name)
 }
 
-/// The interface on which this node is to serve, or why it is not to.
-fn place(place: &DsrBinding, views: &[VipView], is_alone: impl Fn() -> bool) -> Result<String, Entry> {
-    match place {
+/// The interface on which this node should forward frames, or the reason why it should not.
+fn serving_interface(
+    binding: &DsrBinding,
+    views: &[VipView],
+    is_alone: impl Fn() -> bool,
+) -> Result<String, Entry> {
+    match binding {
         DsrBinding::Vip(name) => match views.iter().find(|view| view.name == *name) {
             Some(view) if view.role == Role::Active => Ok(view.interface.clone()),
             Some(_) => Err(Entry::Waits(format!("the holder of vip {name} serves, and this node is not it"))),
@@ -134,7 +143,7 @@ fn place(place: &DsrBinding, views: &[VipView], is_alone: impl Fn() -> bool) -> 
 }
 
 /// The next state of a service.
-fn next(
+fn next_state(
     before: Option<Entry>,
     interface_wanted: Result<String, Entry>,
     service: &Arc<ServicePlan>,
@@ -146,7 +155,7 @@ fn next(
         Some(Entry::Fails(problem)) => Some(problem.clone()),
         _ => None,
     };
-    let now = match interface_wanted.map(|interface| settings(interface, service, direct)) {
+    let now = match interface_wanted.map(|interface| dsr_settings(interface, service, direct)) {
         Ok(wanted) => match before {
             Some(Entry::Serves(settings, dsr)) if settings == wanted => {
                 dsr.serve(Arc::clone(service));
@@ -172,7 +181,7 @@ fn next(
     now
 }
 
-fn settings(interface: String, service: &ServicePlan, direct: &DirectPlan) -> Settings {
+fn dsr_settings(interface: String, service: &ServicePlan, direct: &DirectPlan) -> Settings {
     Settings {
         interface,
         address: direct.settings.address,

@@ -34,13 +34,13 @@ pub(crate) fn newest(
             *of_node += 1;
             *of_node <= count
         })
-        .map(|remembered| (name(status, remembered.node), remembered.event.clone()))
+        .map(|remembered| (node_name(status, remembered.node), remembered.event.clone()))
         .collect();
     events.reverse();
     events
 }
 
-fn name(status: &Status, id: u64) -> String {
+fn node_name(status: &Status, id: u64) -> String {
     let member = status.members.iter().find(|member| member.id == id);
     member.map_or_else(|| format!("node {id}"), |member| member.name.clone())
 }
@@ -59,7 +59,7 @@ fn shared(node: &NodeContext, after: u64, limit: usize) -> ClusterEvents {
     let (chronicle, status) = (node.log.chronicle(), node.log.status());
     let named = |remembered: &Arc<Remembered>| {
         let Remembered { number, node, event, .. } = remembered.as_ref();
-        ClusterEvent { number: *number, node: name(&status, *node), event: event.clone() }
+        ClusterEvent { number: *number, node: node_name(&status, *node), event: event.clone() }
     };
     let events = chronicle.after(after).take(limit).map(named).collect();
     ClusterEvents { events, last: chronicle.newest(), waiting: node.log.events_waiting() }

@@ -31,7 +31,7 @@ pub struct Events {
 /// An event of any node, from the history that all nodes share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterEvent {
-    /// Its number in the shared history, which counts from 1 in the order in which the events were committed.
+    /// The event's number in the shared history, counted from 1 in commit order.
     pub number: u64,
     /// The name of the node that reported it, or its id if it is no longer a member.
     pub node: String,

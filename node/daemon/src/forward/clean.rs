@@ -1,4 +1,4 @@
-//! Gives the host back: at a stop, and for good with `cygnet forward clean`.
+//! Restores the host's settings: at a stop, and permanently with `cygnet forward clean`.
 
 use std::os::unix::net::UnixStream;
 use std::path::Path;

@@ -33,7 +33,7 @@ const AFTER_TAKE_OVER: [Duration; 2] = [Duration::from_millis(500), Duration::fr
 /// The interval of announcements between the first and the last of those probes.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Runs until it is dropped.
+/// Probes and refreshes conntrack entries until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let mut keepalive = Keepalive { held: held(&handles.node), ..Keepalive::default() };
     let (mut problem, mut announced) = (None, Instant::now());

@@ -1,7 +1,7 @@
 //! Decides which connections of the kernel get a line in the log, and when: each gets one, on the node on which it ends. Pure.
 //!
-//! The kernel may report the same end three times (closed, reset, forgotten), and it also forgets the copies that a standby has. So only
-//! connections that are entered here get a line, and leave with it.
+//! The kernel may report the same end three times (closed, reset, forgotten), and it also forgets the copies that a standby has.
+//! So only connections in the ledger get a line, and each is removed when it is logged.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -46,14 +46,14 @@ pub(super) struct Line {
     pub(super) taken_over: bool,
 }
 
-/// The connections through this node that are still to get their line.
+/// The connections through this node that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     entries: HashMap<Key, Entry>,
 }
 
 impl Ledger {
-    /// Enters a connection. Returns false if the ledger is full.
+    /// Adds a connection. Returns false if the ledger is full.
     pub(super) fn begun(&mut self, now: Time, connection: &Connection, taken_over: bool) -> bool {
         let new = Entry { seen: now, taken_over, state: State::Open, missed: 0 };
         let is_full = self.entries.len() >= CONNECTIONS_MAX;
@@ -90,7 +90,7 @@ impl Ledger {
         Some(entry.line(counted, end))
     }
 
-    /// The same for an entry without a reply, which is normal for many UDP flows.
+    /// Handles the removal of an entry that has seen no reply, which is normal for many UDP flows.
     pub(super) fn unreplied(&self, counted: Counted) -> Option<Line> {
         let end = match counted.connection.transport {
             Transport::Udp => End::NORMAL,
@@ -108,7 +108,7 @@ impl Ledger {
         Some(entry.line(counted, End::new(by, Phase::Data)))
     }
 
-    /// Compares with all that the kernel has. Returns the service of each connection whose end was missed.
+    /// Compares the ledger with the kernel's full list. Returns the service of each connection whose end was missed.
     /// `is_here`: whether this node logs that service now. `is_gained`: whether it has just got its address from another node.
     pub(super) fn listed(
         &mut self,
@@ -121,14 +121,14 @@ impl Ledger {
         for connection in
             connections.iter().filter(|connection| is_here(connection.transport, connection.service))
         {
-            // One that this node is ending may still be listed.
+            // A connection that this node is resetting may still be listed.
             if self.entries.get(&key(connection)).is_none_or(|entry| entry.state != State::Cut) {
                 self.begun(now, connection, is_gained(connection.service));
             }
         }
         let mut lost = Vec::new();
         self.entries.retain(|(transport, _, service), entry| {
-            // After the first list without it, the event of its end may still wait to be read.
+            // When a connection is first missing from the list, the event for its end may still be unread.
             let (is_here, is_gone) = (is_here(*transport, *service), entry.missed > 1);
             lost.extend((is_here && is_gone && entry.state != State::Cut).then_some((*transport, *service)));
             is_here && !is_gone

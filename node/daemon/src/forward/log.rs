@@ -91,7 +91,7 @@ impl<'w> ConnectionLog<'w> {
         }
     }
 
-    /// Makes the next turn read the services again, because their addresses have changed.
+    /// Invalidates the cached services, because their addresses have changed.
     pub(super) fn forget_services(&mut self) {
         self.generation = 0;
     }

@@ -72,8 +72,8 @@ pub(crate) fn held(node: &NodeContext) -> BTreeSet<IpAddr> {
     held.flat_map(|view| &view.addresses).copied().collect()
 }
 
-/// Whether a connection is this node's own affair: its client is a program on a former holder, and its server sees the node's
-/// own address. No other node could continue it.
+/// Whether a connection is local to this node: its client is a program on a former holder, and its server sees the node's own
+/// address. No other node could continue it.
 fn is_private(node: &NodeContext, connection: &Connection) -> bool {
     let Connection { client, source, .. } = connection;
     source != client && !node.known_virtual().contains(&source.ip()) && is_local(source.ip())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The least number of clients without a response, and the least time. Health checks find a dead server sooner.
+/// The minimum number of clients, and the minimum time, without a response. Health checks find a dead server sooner.
 const ROW: u64 = 3;
 const LONG: Duration = Duration::from_secs(5);
 
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_service_that_answers_nobody_is_found_and_one_that_answers_again_is_not() {
+    fn an_unresponsive_service_is_detected_until_it_responds_again() {
         let (start, mut detector) = (Instant::now(), NoResponse::default());
         let mut look = |second, begun, established| {
             detector.update("db", begun, established, start + Duration::from_secs(second))

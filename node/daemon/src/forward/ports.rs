@@ -18,13 +18,13 @@ use super::status::ScarcePorts;
 /// Eviction keeps the use of ports at this share, %. The kernel tries only a few ports for each connection, and begins to
 /// fail at about 80 %.
 const TARGET: usize = 60;
-/// From this share on, ports are reported as scarce, %.
+/// The port usage, in percent, from which ports are reported as scarce.
 const SCARCE: usize = 75;
 /// The source ports of TCP connections.
 const TCP_PORTS: RangeInclusive<u16> = 1024..=u16::MAX;
-/// The least time that an entry stays after a UDP reply or a TCP close, for packets that are still on their way.
+/// The minimum time that an entry stays after a UDP reply or a TCP close, for packets that are still on their way.
 const AFTER_FINISH: Duration = Duration::from_millis(200);
-/// The least time that a UDP flow may wait for its first reply. A stub resolver has given up by then.
+/// The minimum time that a UDP flow may wait for its first reply. A stub resolver has given up by then.
 const FOR_REPLY: Duration = Duration::from_secs(5);
 
 /// The connections that compete for ports: those with the same transport, source address and server.
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_answered_flows_go_when_ports_run_low_and_streams_never() {
+    fn the_oldest_replied_flows_are_evicted_when_ports_run_low_but_never_streams() {
         let mut ports = Ports::new(2000..=2009);
         ports.on_event(ms(0), &Event::Stream(flow(1, 2000)));
         ports.on_event(ms(0), &Event::New(flow(1, 2001)));

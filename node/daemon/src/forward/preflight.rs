@@ -16,7 +16,7 @@ use super::PERMIT;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(400);
 
-/// A configuration, and what this node knows beside it.
+/// A configuration, with the state of this node that is needed to check it.
 pub(crate) struct Preflight<'p> {
     pub(crate) vips: &'p [VipSettings],
     pub(crate) new: &'p ClusterConfig,
@@ -85,7 +85,7 @@ impl Preflight<'_> {
                     for listen in sources.filter(|_| !is_local(address.ip())) {
                         let source =
                             service.source.filter(|it| it.is_ipv4() == listen.is_ipv4()).unwrap_or(listen);
-                        // One server stands for all on the same path.
+                        // Servers on the same path are checked only once.
                         paths
                             .entry((source, route.interface, route.gateway))
                             .or_insert((service, server, address));

@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// Reading a large ruleset is slow, so the pause after a check is at least this many times its duration.
 const PAUSE_FACTOR: u32 = 20;
 
-/// Runs until it is dropped.
+/// Checks for obstacles to forwarding until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let mut checks = Checks::default();
     loop {
@@ -59,7 +59,7 @@ impl Checks {
         let chain = |address: &IpAddr| Some((*address, firewall.obstacle(*address)?));
         let chains: BTreeMap<IpAddr, String> = routing.addresses.iter().filter_map(chain).collect();
         if routing.lacks_route {
-            // The health checks report that.
+            // The health checks report the missing route.
             self.drops.forget();
         }
         let usage = Usage::read().ok();
@@ -118,7 +118,7 @@ struct Drops {
 }
 
 impl Drops {
-    /// A few connections are always between the two counters, so a shorter row may be chance.
+    /// A few connections are always between the two counters, so a shorter streak may be chance.
     const ROW: u32 = 5;
     /// A node that has given its address up gets no new evidence, so the old one expires.
     const MEMORY: Duration = Duration::from_secs(600);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The least time between two events of one service.
+/// The minimum time between two events of one service.
 const QUIET: Duration = Duration::from_secs(60);
 
 /// The time and the count of each service's last event.
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_told_at_once_and_then_once_a_minute() {
+    fn refusals_are_reported_at_once_and_then_once_a_minute() {
         let (start, mut refusals) = (Instant::now(), Refusals::default());
         let mut look = |refused, after| refusals.update("db", refused, start + Duration::from_secs(after));
         assert_eq!(

@@ -31,11 +31,11 @@ use crate::reconciler::running::Running;
 const POLL: Duration = Duration::from_millis(200);
 /// The interval for routes and counters, and for retries after an error.
 const SLOW_POLL: Duration = Duration::from_secs(1);
-/// Servers that fail together are handled together: as long as further changes come within the first time, up to the
-/// second. Resets do not wait for that, and new clients retransmit after a second.
+/// Batches health changes: the update waits while further changes arrive within the first duration, at most for the
+/// second. Resets are not delayed, and new clients retransmit after a second.
 const HEALTH_DELAY: (Duration, Duration) = (Duration::from_millis(150), Duration::from_millis(600));
 
-/// Runs until it is dropped.
+/// Maintains the nftables rules until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let (mut running, mut health) = (handles.node.running.clone(), handles.health.changes());
     let mut tick = interval(POLL);
@@ -158,7 +158,7 @@ impl Ruleset {
         self.publish(handles, listen);
     }
 
-    /// Takes over the former services that other nodes report.
+    /// Adopts the former kernel services that other nodes report.
     fn adopt_former_services(&mut self, Handles { node, state, .. }: &Handles) {
         let reported = node.peer_reports().into_iter().flat_map(|peer| peer.report.former_services);
         let transport = |is_udp| rules::transport(if is_udp { Transport::Udp } else { Transport::Tcp });
@@ -176,7 +176,7 @@ impl Ruleset {
     /// and delete the rest.
     fn publish(&mut self, Handles { node, state, .. }: &Handles, listen: Listen) {
         if !(listen.is_empty() && self.inherited.is_empty()) && state.services.borrow().is_empty() {
-            // Before the node becomes ready. The synchronization lifts it.
+            // Defer preemption before the node becomes ready. The connection sync enables it again.
             node.vips.iter().for_each(|vips| vips.defer_preemption(true));
         }
         state.services.send_if_modified(|services| {
@@ -209,7 +209,7 @@ impl Ruleset {
         let ((ports, mut forward), Paths { interfaces, local, .. }) = (self.open(node)?, &self.paths);
         update_addresses(&mut forward, handles);
         forward.exempt(rules::proxied(plan, &running.cluster));
-        // First, so that the host forwards as soon as the rules translate anything.
+        // Enable forwarding first, so that the host forwards as soon as the rules translate anything.
         let mut changes = forward.enable_forwarding(&Vec::from_iter(interfaces.iter().cloned()))?;
         forward.install(&rules::rules(plan, &running.cluster, serving, interfaces, local))?;
         changes.extend(forward.take_changes());

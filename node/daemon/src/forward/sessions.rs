@@ -25,7 +25,7 @@ const POLL: Duration = Duration::from_millis(200);
 /// rejector resets only their clients.
 const REPEAT_AFTER: Duration = Duration::from_secs(1);
 
-/// Runs until it is dropped.
+/// Resets the connections of dead servers until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let (mut health, mut sessions, mut problem) = (handles.health.changes(), Sessions::default(), None);
     loop {
@@ -52,7 +52,7 @@ struct Sessions {
     done: Vec<Dead>,
     /// When the connections of those servers are reset once more.
     repeat_at: Option<Instant>,
-    /// Their connections that were closed before the first reset, and so not by the rejector.
+    /// The connections of those servers that were closed before the first reset, and so not by the rejector.
     closed_before: HashSet<Connection>,
     held: BTreeSet<IpAddr>,
 }

@@ -40,14 +40,15 @@ pub(crate) struct ForwardState {
 /// The names of services, by their addresses.
 pub(crate) type Listen = BTreeMap<(Transport, SocketAddr), String>;
 
-/// The services whose connections are ours.
+/// The services whose conntrack entries belong to Cygnet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Services {
     /// The rules were installed, or the attempt has failed: no address has to wait for them.
     pub(super) attempted: bool,
-    /// The kernel forwards new clients of these.
+    /// The addresses at which the kernel forwards new clients.
     pub(super) listen: Listen,
-    /// It did so before, and may still have their connections. These are synchronized, listed and logged like the others.
+    /// The addresses that the kernel forwarded earlier. Their remaining connections are synchronized, listed and logged
+    /// like the others.
     pub(super) former: Listen,
 }
 
@@ -57,9 +58,9 @@ pub(crate) struct Services {
 pub struct FormerService {
     /// The service's name.
     pub name: String,
-    /// Its virtual address and port.
+    /// The virtual address and port of the service.
     pub address: SocketAddr,
-    /// The service is of UDP, not of TCP.
+    /// Whether the service uses UDP instead of TCP.
     pub is_udp: bool,
 }
 
@@ -262,7 +263,8 @@ impl ForwardState {
         self.services.subscribe()
     }
 
-    /// Whether the kernel has forwarded new clients of this address for so long that no handshake with a listener is left.
+    /// Whether the kernel has forwarded new clients of this address long enough for all handshakes with a listener to have
+    /// ended.
     pub(crate) fn has_taken_over(&self, at: &ListenAt) -> bool {
         let Some(address) = at.endpoint.inet() else { return false };
         let since = self.shared().forwarded_since.get(&(rules::transport(at.transport), address)).copied();
@@ -291,7 +293,7 @@ impl ForwardState {
         }
     }
 
-    /// For the status; `None`: the kernel forwards no service.
+    /// The status of kernel forwarding; `None` if the kernel forwards no service.
     pub(crate) fn facts(&self) -> Option<ForwardFacts> {
         if self.services.borrow().is_empty() {
             return None;

@@ -11,7 +11,7 @@ use crate::status::{Facts, age, services, verdict};
 
 /// How long another node may lag, for example while it joins, before that is a problem, ms.
 const BEHIND_MS: u64 = 3000;
-/// From this share on, the host's table of connections is nearly full, %.
+/// The usage of the conntrack table, in percent, from which it counts as nearly full.
 const NEARLY_FULL: u64 = 80;
 
 const BLOCKED: &str = "another firewall on this host drops connections that the kernel should forward";
@@ -26,18 +26,18 @@ pub(super) const RETURN_PATH: &str = "servers respond to the virtual address, an
 pub struct ScarcePorts {
     /// The server's address and port.
     pub server: SocketAddr,
-    /// The ports are those of UDP, not of TCP.
+    /// Whether these are UDP ports instead of TCP ports.
     pub is_udp: bool,
     /// The ports in use.
     pub used: usize,
-    /// All ports that this node has for the server.
+    /// The number of source ports that this node has for the server.
     pub available: usize,
 }
 
-/// The services that the kernel forwards, as a whole.
+/// The overall status of kernel forwarding.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForwardFacts {
-    /// Why the kernel does not forward them.
+    /// Why the kernel cannot forward the services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The remedy, if another firewall on the node drops connections.
@@ -52,14 +52,14 @@ pub struct ForwardFacts {
     /// The progress of copying connections between the nodes.
     #[serde(default)]
     pub connections: Figures,
-    /// Entries in the host's table of connections, which is for all programs.
+    /// The number of entries in the host's conntrack table, which all programs share.
     pub table_entries: u64,
     /// Maximum number of entries. New connections are dropped when it is reached; 0: unknown.
     pub table_max: u64,
 }
 
 impl ForwardFacts {
-    /// Describes it in one line.
+    /// Describes the state of kernel forwarding in one line.
     #[must_use]
     pub fn describe(&self, name: impl Fn(u64) -> String) -> String {
         let Figures { own, nodes, .. } = &self.connections;
@@ -87,7 +87,7 @@ impl ForwardFacts {
     }
 }
 
-/// Adds the problems.
+/// Adds the problems of kernel forwarding to the status.
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     let Some(forward) = &facts.forward else { return };
     if let Some(remedy) = &forward.blocked {
@@ -184,7 +184,7 @@ mod tests {
     use crate::tests::fake::facts;
 
     #[test]
-    fn a_firewall_that_is_in_the_way_is_a_problem_with_a_remedy() {
+    fn a_blocking_firewall_is_reported_with_a_remedy() {
         let forward = ForwardFacts { blocked: Some("open it".into()), ..ForwardFacts::default() };
         let reasons = |forward| Status::of(Facts { forward: Some(forward), ..facts() }).reasons;
         assert_eq!(reasons(ForwardFacts::default()).len(), 0);

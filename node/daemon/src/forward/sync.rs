@@ -41,7 +41,7 @@ const RETRY: Duration = Duration::from_secs(1);
 
 type Frames = mpsc::Receiver<(u64, Vec<u8>)>;
 
-/// Runs until it is dropped.
+/// Synchronizes conntrack entries with the other nodes until this future is dropped.
 pub(crate) async fn run(handles: Handles) {
     let Handles { node, traffic, state, .. } = &handles;
     let (Some(mut frames), Some(mut log)) =
@@ -54,7 +54,7 @@ pub(crate) async fn run(handles: Handles) {
         while services.borrow_and_update().is_empty() {
             tokio::select! {
                 _ = services.changed() => {}
-                // Frames are of no use without a service.
+                // Frames are discarded while there is no kernel service.
                 frame = frames.recv() => if frame.is_none() { return std::future::pending().await },
             }
         }
@@ -79,7 +79,7 @@ async fn synchronize(
     log: &mut ConnectionLog<'_>,
 ) -> io::Result<()> {
     let mut driver = Driver::new(handles)?;
-    // Before the first list, so that nothing is missed between the two.
+    // Subscribe before the first list, so that no change is missed in between.
     let (mut events, mut batch) = (Events::open(&driver.table)?, Vec::new());
     loop {
         let changed =
@@ -96,7 +96,7 @@ async fn synchronize(
             _ = services.changed() => {}
             () = sleep(wait) => is_busy = false,
         }
-        // First, as the kernel reports a reset by this node like any other end.
+        // Take these first, because the kernel reports a reset by this node like any other end.
         driver.take_ended(log);
         batch.drain(..).for_each(|event| log.take(&event, driver.on_event(&event)));
         while let Ok((from, bytes)) = frames.try_recv() {
@@ -114,7 +114,7 @@ struct Driver<'h> {
     machine: Connections,
     ports: Ports,
     table: Table,
-    /// Evictions go through a socket of their own, so that they come back as events.
+    /// Evictions use a separate socket, so that the kernel reports them as events.
     evictor: Table,
     timeouts: Timeouts,
     table_limit: usize,
@@ -125,7 +125,7 @@ struct Driver<'h> {
     /// The number of other nodes that carry traffic.
     peers: usize,
     is_in_sync: bool,
-    /// `None`: now.
+    /// When to list the table next; `None` means now.
     next_list: Option<Instant>,
     /// The node has gained or lost addresses since the last list.
     has_moved: bool,

@@ -96,7 +96,7 @@ fn clients_leave_a_machine_also_in_services_that_the_kernel_has_forwarded_before
 }
 
 #[test]
-fn each_node_asks_udp_servers_from_ports_of_its_own() {
+fn each_node_uses_its_own_source_ports_towards_udp_servers() {
     assert_eq!((udp_ports(0, 2), udp_ports(1, 2)), (1024..=33279, 33280..=65535));
     assert_eq!(udp_ports(0, 1), 1024..=65535);
     for nodes in 1..8 {
@@ -107,7 +107,7 @@ fn each_node_asks_udp_servers_from_ports_of_its_own() {
 
 /// Clients of a service whose rules are still on their way would be refused there.
 #[test]
-fn the_kernel_has_followed_when_every_service_that_it_forwards_is_in_its_rules() {
+fn the_kernel_is_in_sync_when_its_rules_have_every_forwarded_service() {
     let (cluster, plan) = plan("");
     let state = ForwardState::new(false);
     assert!(!state.has_rules(&cluster));
@@ -133,7 +133,7 @@ fn an_address_that_leaves_the_rules_stays_ours_until_its_last_connection_has_end
     assert_eq!(state.services().of(&open).map(String::as_str), Some("db"));
     state.forget_unused(&listen, &[]);
     assert!(state.services().is_empty());
-    // A list that is older than its return takes nothing from it.
+    // A list from before the address returned does not remove it.
     follow(&listen);
     state.forget_unused(&listen, &[]);
     assert!(state.has_rules(&cluster));
@@ -153,7 +153,7 @@ fn only_the_traffic_of_the_proxy_is_kept_out_of_the_connection_table() {
 
 /// Otherwise clients of the last moments are unknown to the next holder.
 #[tokio::test]
-async fn a_node_ends_only_when_the_others_know_of_its_last_connections() {
+async fn a_node_stops_only_after_its_last_connections_are_synced() {
     let state = ForwardState::new(false);
     tokio::time::timeout(Duration::from_millis(50), state.flush()).await.expect("no service needs it");
     state.services.send_modify(|services| {
@@ -171,7 +171,7 @@ async fn a_node_ends_only_when_the_others_know_of_its_last_connections() {
 }
 
 #[tokio::test]
-async fn a_planned_move_waits_until_the_others_know_of_all_connections_but_not_for_ever() {
+async fn a_planned_move_waits_for_the_connection_sync_up_to_a_timeout() {
     let state = ForwardState::new(false);
     let took = async || {
         let began = Instant::now();

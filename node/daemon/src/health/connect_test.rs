@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_millis(900);
 /// Maximum number of concurrent tests.
 const CONCURRENT_MAX: usize = 64;
 
-/// A server within its service.
+/// The names of a service and of one of its servers.
 type Key = (String, String);
 
 /// The reason if the server's host is alive, but nothing listens.
@@ -32,7 +32,7 @@ pub(crate) const REFUSED: &str = "it refuses connections";
 /// route to it.
 fn targets(running: &Running) -> Vec<(Key, Option<(SocketAddr, IpAddr)>)> {
     let unchecked = |service: &&Service| {
-        // With direct server return, they may listen at the service's address alone, which they have on themselves.
+        // With direct server return, servers may listen only on the service address, so they cannot be tested.
         let asks_servers = service.dsr.is_none() && !service.direct_return && !service.dummy;
         service.transport == Transport::Tcp && service.check.is_none() && asks_servers
     };

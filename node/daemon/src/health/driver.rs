@@ -1,4 +1,4 @@
-//! The task of the health checks: makes the checks that are due, and acts on new decisions.
+//! The health check task: runs the checks that are due, and applies the resulting decisions.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ struct Driver {
     passwords: Arc<Passwords>,
     event_limit: EventLimit,
     history: History,
-    /// Flips whose events wait until the decisions are in force.
+    /// The state changes whose events are recorded once the decisions are in force.
     flips: Vec<(Key, Flip)>,
     /// The services whose state must be decided again, unless `all_due` is set.
     due: HashSet<Arc<str>>,

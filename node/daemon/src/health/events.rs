@@ -7,7 +7,7 @@ use cygnet_traffic::health::{EventLimit, Flip, Health, State};
 use super::servers::Servers;
 use super::{Key, local};
 
-/// Records a change of a check's verdict, unless it is no news.
+/// Records a change of a check's verdict, unless it is already known.
 pub(super) fn flipped(
     events: &EventLog,
     limit: &mut EventLimit,

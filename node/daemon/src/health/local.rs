@@ -17,14 +17,14 @@ use crate::status::ability::VIP;
 /// The name of the program among the servers.
 const PROGRAM: &str = "program";
 
-/// Why the program of a virtual address fails its check here; `None`: it passes, or there is none.
+/// Why the local check of a virtual address fails; `None` if it passes, or is not configured.
 pub(crate) fn problem(health: &Monitor, vip: &Vip) -> Option<String> {
     let check = vip.check.as_ref()?;
     let view = health.view(&format!("{VIP}{}", vip.name), PROGRAM).filter(CheckView::is_down)?;
     Some(format!("{} fails its health check: {}", check.address, view.reason.unwrap_or_default()))
 }
 
-/// The TLS of these checks, made when their settings change.
+/// The TLS contexts of these checks, created when their settings change.
 #[derive(Default)]
 pub(super) struct Contexts(HashMap<TlsConnect, Ready<ClientContext>>);
 

@@ -40,7 +40,7 @@ use types::{CheckState, CheckView, Elsewhere, HealthReport};
 
 pub(crate) use driver::watch;
 
-/// A server within its service.
+/// The names of a service and of one of its servers.
 type Key = (Arc<str>, Arc<str>);
 
 /// The servers that were not up for the process before an upgrade. `None` as state: down, or in another role.
@@ -59,8 +59,8 @@ pub(crate) struct Monitor {
 impl Monitor {
     /// `inherited`: `None` unless this process succeeds another one. `was_active`: that one held a virtual address.
     pub(crate) fn new(config: &NodeConfig, inherited: Option<Inherited>, was_active: bool) -> Self {
-        // The seed depends on the node and on the time of the start, so that no two nodes check in step, even
-        // if they start together.
+        // The seed depends on the node and on the time of the start, so that no two nodes check in lockstep, even if
+        // they start together.
         let mut hasher = DefaultHasher::new();
         (&config.name, utc()).hash(&mut hasher);
         let (checks, is_upgrade) = (Checks::new(hasher.finish()), inherited.is_some());

@@ -14,7 +14,7 @@ use crate::status::NodeReport;
 const SILENT_MS: u64 = 1000;
 /// A standby does not leave its checks to a node whose report is this old. Nodes send two a second.
 const STALE_MS: u64 = 1500;
-/// A report of this age does not come from a living node.
+/// A report of this age is from a dead node.
 const DEAD_MS: u64 = 3000;
 /// How long after its start a node waits for the reports of the others.
 const CONNECT_TIME: Duration = Duration::from_secs(3);
@@ -45,7 +45,7 @@ struct Peer {
 }
 
 impl Reports {
-    /// After an upgrade the node continues what it did, and waits for no other.
+    /// After an upgrade, the node keeps its previous role and does not wait for the other nodes.
     pub(super) fn at_start(is_upgrade: bool, was_active: bool) -> Self {
         Self {
             link: if is_upgrade { Link::Lost } else { Link::Awaited },

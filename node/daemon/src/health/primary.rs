@@ -29,8 +29,8 @@ fn role(service: &Service) -> Option<Role> {
     }
 }
 
-/// Returns the text and the reason of the event. `None`: a verdict is still to come, and a primary that is about to be
-/// found dead must not be taken for a second one.
+/// Returns the text and the reason of the event. `None` while a verdict is pending, so that a dying primary is not
+/// reported as a second one.
 fn describe(role: Role, servers: &[(&str, CheckStats)]) -> Option<(String, String)> {
     let is_open = |figures: &CheckStats| match figures.state {
         State::Unknown => true,
@@ -56,7 +56,7 @@ fn describe(role: Role, servers: &[(&str, CheckStats)]) -> Option<(String, Strin
 }
 
 impl History {
-    /// The node that has the clients records it: its view is the one that counts.
+    /// Only the node that has the clients records the primary, because its view is the one that counts.
     pub(super) fn record(&mut self, events: &EventLog, servers: &Servers, now: Time) {
         let mut before = std::mem::take(&mut self.recorded);
         self.limit.close(now);
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_primary_that_is_about_to_be_found_dead_is_no_second_one() {
+    fn a_dying_primary_is_not_reported_as_a_second_primary() {
         let beside_pg2 = |state, failed_row| {
             let reason = (failed_row > 0).then(|| "connection refused".to_owned());
             let pg1 = CheckStats { state, failed_row, reason, ..CheckStats::default() };

@@ -1,4 +1,4 @@
-//! Gathers all that this node knows of each server, has [`Pool`] decide, and publishes the admissions to the workers.
+//! Collects this node's inputs for each server, passes them to [`Pool`], and publishes the admissions to the workers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -205,8 +205,8 @@ impl Servers {
         }
     }
 
-    /// Passes what the active node finds to the scheduler, so that a standby checks less often. Returns the servers
-    /// that are down because of it. `has_old_sessions`: a process from before an upgrade has sessions to this server.
+    /// Passes the active node's results to the scheduler, so that a standby checks less often. Returns the servers that
+    /// are down because of it. `has_old_sessions`: a process from before an upgrade has sessions to this server.
     pub(super) fn follow(
         &mut self,
         now: Time,
@@ -234,7 +234,7 @@ impl Servers {
             let claim = service.pool.claim().cloned();
             let decisions = service.decide(worker_time, &self.checks, &self.reports, self.digest);
             self.has_changed |= service.pool.claim() != claim.as_ref();
-            // Closing first: there must never be two writers.
+            // Close servers before opening others, so that there are never two writers.
             for opens in [false, true] {
                 let all = service.plan.servers.iter().zip(&decisions);
                 for (server, decision) in all.filter(|(_, decision)| {
@@ -375,7 +375,7 @@ impl Service {
                 true => Some(Suspicion::Suspect),
                 false => self.plan.blacklisted_until(position, worker_time).map(|_| Suspicion::Blacklisted),
             };
-            if self.plan.check.is_some() && checks.weigh(now, &key(&self.plan, server), doubt) {
+            if self.plan.check.is_some() && checks.update_suspicion(now, &key(&self.plan, server), doubt) {
                 server.state.clear_suspicion();
                 server.state.clear_blacklisting();
             }

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_on_a_port_of_its_own_begins_without_a_header() {
+    fn a_check_on_its_own_port_sends_no_proxy_header() {
         for (check_port, expected) in
             [(None, (at(25), true)), (Some(25), (at(25), true)), (Some(26), (at(26), false))]
         {

@@ -11,10 +11,10 @@ use crate::status::age;
 /// Maximum number of servers in a node's report. With names of 63 bytes they take some 8 KiB, half of the
 /// maximum length of a report. The other nodes know nothing about servers beyond that.
 pub const SERVERS_REPORTED: usize = 64;
-/// Maximum number of servers in it that are about to go up or down.
+/// Maximum number of reported servers that are about to go up or down.
 pub const WAVERING_REPORTED: usize = 8;
 
-/// Maximum number of services whose primary is in it. With the longest names they take some 5 KiB.
+/// Maximum number of services whose primary is reported. With the longest names they take some 5 KiB.
 pub const CLAIMS_REPORTED: usize = 32;
 /// Maximum number of servers in [`Passing`], which then takes 4 KiB.
 const PASSING_MAX: usize = 16_384;
@@ -51,13 +51,13 @@ impl Passing {
     }
 }
 
-/// The health check results that a node reports to the others. Every checked server that is not listed is up
-/// from there.
+/// The health check results that a node reports to the others. Every checked server that is not listed is up on the
+/// reporting node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealthReport {
-    /// Servers that are down from there, by service.
+    /// Servers that are down on the reporting node, by service.
     pub down: BTreeMap<String, Vec<String>>,
-    /// Servers whose state is not known there yet.
+    /// Servers whose state the reporting node does not know yet.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unknown: BTreeMap<String, Vec<String>>,
     /// There are more than [`SERVERS_REPORTED`], so nothing is known about servers that are not listed.
@@ -89,7 +89,7 @@ impl HealthReport {
         report
     }
 
-    /// Whether a checked server is up from there. `None`: unknown.
+    /// Whether a checked server is up on the reporting node; `None` if that is unknown.
     #[must_use]
     pub fn is_up(&self, service: &str, server: &str) -> Option<bool> {
         let has = |list: &BTreeMap<String, Vec<String>>| {
@@ -102,7 +102,7 @@ impl HealthReport {
         }
     }
 
-    /// The state of a checked server from there, if the report also says whether the last check agrees with it.
+    /// The state of a checked server on the reporting node, including whether its last check agrees with that state.
     pub(crate) fn heard(&self, service: &str, server: &str) -> ActiveReport {
         let is_it = |(of, name): &(String, String)| of == service && name == server;
         match (self.is_up(service, server), self.wavering.as_ref().map(|all| all.iter().any(is_it))) {
@@ -130,7 +130,7 @@ pub enum CheckState {
 /// The health checks of a server, as this node and the others see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CheckView {
-    /// The state from this node.
+    /// The state as seen from this node.
     pub state: CheckState,
     /// Time since the last change of state.
     pub state_age_ms: u64,
@@ -154,7 +154,7 @@ pub struct CheckView {
     pub flips: u64,
     /// Duration of the last check that passed, microseconds.
     pub took_us: Option<u64>,
-    /// The state from other nodes.
+    /// The state as seen from the other nodes.
     pub elsewhere: Vec<Elsewhere>,
 }
 
@@ -162,7 +162,7 @@ pub struct CheckView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elsewhere {
     pub node: String,
-    /// Up from there; false means down.
+    /// Whether the server is up on that node.
     pub up: bool,
     /// The age of this information.
     pub age_ms: u64,
@@ -281,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_says_of_each_server_what_is_known() {
+    fn a_report_has_the_known_state_of_each_server() {
         let not_up = [("web", "s1", true), ("web", "s2", false), ("dns", "s1", true)];
         let report = HealthReport::of(not_up.into_iter());
         assert_eq!(report.is_up("web", "s1"), Some(false));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_report_its_doubts_is_not_relied_on() {
+    fn a_node_that_does_not_report_pending_results_is_not_relied_on() {
         let all = |text| {
             let report: HealthReport = serde_json::from_str(text).unwrap();
             ["s1", "s2", "s3"].map(|server| report.heard("web", server))
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_is_bounded_and_says_nothing_of_what_it_leaves_out() {
+    fn a_report_is_bounded_and_omitted_servers_are_unknown() {
         let names: Vec<String> = (0..1000).map(|n| format!("{n:0>63}")).collect();
         // The last ones are down, and must take precedence all the same.
         let not_up = names.iter().enumerate().map(|(n, name)| (name.as_str(), name.as_str(), n >= 990));

@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use super::Delivery;
 use super::message::Message;
 
-/// The last bytes that are kept of what a command writes.
+/// The number of bytes that are kept from the end of a command's output.
 const OUTPUT_BYTES: usize = 2048;
-/// How long a killed command may take to end, and what has left its group to give the output free.
+/// How long to wait for a killed command to exit, and for processes outside its group to close the output.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long to wait for the end of the output after a success. A process that the command has left running keeps it open.
@@ -22,17 +22,18 @@ const OUTPUT_DELAY: Duration = Duration::from_millis(200);
 
 /// Runs a command, and kills it after `limit` or when this future is dropped.
 pub(super) async fn run(command: &[String], message: &Message, limit: Duration) -> Delivery {
-    let mut child = match start(command, message) {
+    let mut child = match spawn_supervisor(command, message) {
         Ok(child) => child,
         Err(error) => return Delivery::failed(format!("cannot be started: {error}")),
     };
-    // The command lives until this is dropped.
+    // The command is killed when this pipe is dropped.
     let mut input = child.stdin.take();
     let (out, err) = (child.stdout.take(), child.stderr.take());
     let ((out_tail, out_read), (err_tail, err_read)) =
         (watch::channel(Vec::new()), watch::channel(Vec::new()));
     // The task outlives this call if the command leaves a process running, which a closed pipe would kill.
-    let reading = tokio::spawn(async move { tokio::join!(drain(out, out_tail), drain(err, err_tail)) });
+    let reading =
+        tokio::spawn(async move { tokio::join!(read_tail(out, out_tail), read_tail(err, err_tail)) });
     let event = [message.json().as_slice(), b"\n"].concat();
     let work = async {
         if let Some(input) = &mut input {
@@ -52,14 +53,14 @@ pub(super) async fn run(command: &[String], message: &Message, limit: Duration) 
     let last_output = last_line(&err).or(last_line(&out));
     let failed = match ended {
         Ok(Ok(status)) if status.success() => None,
-        Ok(Ok(status)) => Some(with(describe_exit(status), last_output)),
+        Ok(Ok(status)) => Some(with_last_output(describe_exit(status), last_output)),
         Ok(Err(error)) => Some(format!("cannot be waited for: {error}")),
-        Err(_) => Some(with(format!("was killed after {limit:?}"), last_output)),
+        Err(_) => Some(with_last_output(format!("was killed after {limit:?}"), last_output)),
     };
     Delivery { failed: failed.map(Into::into), output: (out + &err).trim_end().to_owned() }
 }
 
-fn start(command: &[String], message: &Message) -> io::Result<Child> {
+fn spawn_supervisor(command: &[String], message: &Message) -> io::Result<Child> {
     Command::new("/proc/self/exe")
         .args(["supervise", "--"])
         .args(command)
@@ -79,7 +80,7 @@ fn describe_exit(status: ExitStatus) -> String {
     status.code().map_or_else(|| status.to_string(), |code| format!("exit status {code}"))
 }
 
-fn with(what: String, last_output: Option<&str>) -> String {
+fn with_last_output(what: String, last_output: Option<&str>) -> String {
     last_output.map_or_else(|| what.clone(), |line| format!("{what}: {line}"))
 }
 
@@ -88,7 +89,7 @@ fn last_line(text: &str) -> Option<&str> {
 }
 
 /// Reads to the end, so that the command does not block, and keeps the last bytes.
-async fn drain(stream: Option<impl AsyncRead + Unpin>, tail: watch::Sender<Vec<u8>>) {
+async fn read_tail(stream: Option<impl AsyncRead + Unpin>, tail: watch::Sender<Vec<u8>>) {
     let Some(mut stream) = stream else { return };
     let mut buffer = [0; OUTPUT_BYTES];
     while let Ok(read @ 1..) = stream.read(&mut buffer).await {

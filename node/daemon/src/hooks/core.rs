@@ -10,9 +10,9 @@
 //! |---|---|
 //! | are connected | its local events, each after all that were committed before it |
 //! | are partitioned, or one is dead | its local events at once, committed or not; after [`SETTLE`] also those of the silent node |
-//! | are connected, and this one stops | its local events, after [`ORDER_WITHIN`] ahead of all others |
+//! | are connected, and this one stops | its local events, after [`STOP_ORDER_TIMEOUT`] ahead of all others |
 //!
-//! So an event is handled at least once and in order, and by only one node as long as the nodes are connected.
+//! An event is therefore handled at least once and in order, and by only one node as long as the nodes are connected.
 //!
 //! Two kinds of hooks differ. A local hook queues only this node's events. A hook that follows the holder of an
 //! address takes its `active` events out of the queue ([`followers`]).
@@ -43,11 +43,11 @@ pub(super) use retry::Failure;
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
 
 /// How long a local event waits for its commit while the nodes are connected. That usually takes 0.1 s.
-const AGREE_WITHIN: Duration = Duration::from_millis(500);
+const COMMIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A node that stops keeps the agreed order for this long. After that its local events do not wait for those of
 /// others.
-const ORDER_WITHIN: Duration = Duration::from_secs(1);
+const STOP_ORDER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An action for the driver.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,16 +66,16 @@ pub(super) struct Run {
     pub(super) node: u64,
     life: u64,
     pub(super) event: Event,
-    /// Counts from 1.
+    /// The number of the attempt, from 1.
     pub(super) attempt: u32,
-    /// The run is a follower's, not that of a queue.
+    /// Whether the run belongs to a follower instead of a queue.
     follows: bool,
     /// Set if a follower runs without a new event. It distinguishes such runs for receivers that drop duplicates.
     pub(super) repetition: Option<u64>,
 }
 
 impl Run {
-    /// The identity of its event.
+    /// The ID of the event.
     pub(super) fn id(&self) -> Id {
         (self.node, self.life, self.event.sequence)
     }
@@ -85,7 +85,7 @@ impl Run {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Peer {
     pub(super) connected: bool,
-    /// Whether it ran the same configuration as this node at its last report.
+    /// Whether the peer ran the same configuration as this node at its last report.
     pub(super) in_sync: bool,
     /// The peer's last report, however old.
     pub(super) report: Option<HooksReport>,
@@ -109,7 +109,7 @@ pub(super) struct View<'v> {
     pub(super) unix_ms: u64,
 }
 
-/// An orderly end of a process.
+/// The way in which a process shuts down cleanly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum End {
@@ -124,7 +124,7 @@ pub(super) struct Stored {
     /// The number of the last committed event that was processed.
     number: u64,
     hooks: BTreeMap<String, StoredQueue>,
-    /// Written at an orderly end alone: until then the file may lag behind the runs.
+    /// Written only at a clean shutdown: until then the file may lag behind the runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     end: Option<(End, StoredFollowers)>,
 }
@@ -134,7 +134,7 @@ pub(super) struct Stored {
 pub(super) struct HookState<'c> {
     pub(super) waiting: usize,
     pub(super) running_for: Option<Duration>,
-    /// For how long runs have been failing, and the last reason.
+    /// How long runs have been failing, and the last reason.
     pub(super) failing: Option<(Duration, &'c str)>,
     /// Time until a failed run is retried.
     pub(super) again: Option<Duration>,
@@ -234,16 +234,16 @@ impl Core {
     /// Processes new events and reports.
     pub(super) fn update(&mut self, view: &View<'_>, now: Time) {
         if view.epoch != self.epoch {
-            // The numbers of another log mean other events.
+            // Event numbers from another epoch of the log refer to other events.
             (self.epoch, self.number) = (view.epoch, view.chronicle.newest());
             self.queues.values_mut().for_each(|queue| queue.reset_numbers(self.number));
             self.changes += 1;
         }
         for event in view.own.iter().filter(|event| event.sequence > self.seen) {
             for queue in self.queues.values_mut() {
-                self.changes += u64::from(queue.happened_here(self.own, event, now));
+                self.changes += u64::from(queue.on_local_event(self.own, event, now));
             }
-            self.changes += u64::from(self.followers.happened(event, now));
+            self.changes += u64::from(self.followers.on_local_event(event, now));
         }
         self.seen = view.own.last().map_or(self.seen, |last| last.sequence.max(self.seen));
         for remembered in view.chronicle.after(self.number) {
@@ -255,8 +255,9 @@ impl Core {
     }
 
     fn read_reports(&mut self, view: &View<'_>, now: Time) {
-        // The last report of a node that has gone counts too: it says what that node finished before it stopped.
-        for (id, _, report) in reports(view) {
+        // The last report of a node that has gone counts too: it lists the events that the node finished before it
+        // stopped.
+        for (id, _, report) in current_reports(view) {
             for (name, queue) in self.queues.iter_mut().filter(|(_, queue)| !queue.hook().local) {
                 let Some(progress) = report.hooks.get(name) else { continue };
                 self.changes += u64::from(queue.drop_done((id, report.life), progress));
@@ -266,7 +267,7 @@ impl Core {
                 }
             }
         }
-        let connected = reports(view).filter(|(_, connected, _)| *connected);
+        let connected = current_reports(view).filter(|(_, connected, _)| *connected);
         let connected_reports: BTreeMap<_, _> =
             connected.map(|(id, _, report)| (id, report.clone())).collect();
         let who = |connected_reports: &BTreeMap<u64, HooksReport>| -> Vec<(u64, u64)> {
@@ -287,7 +288,7 @@ impl Core {
             let covers = |report: &HooksReport| {
                 report.hooks.get(name).is_some_and(|done| done.covers(remembered.number))
             };
-            let is_done = is_duplicate || reports(view).any(|(.., report)| covers(report));
+            let is_done = is_duplicate || current_reports(view).any(|(.., report)| covers(report));
             self.changes += u64::from(queue.agreed(self.own, (remembered, age), is_done, now));
             if counts_no_runs && remembered.event.subject == subject_of_hook(name) {
                 self.followers.ran_elsewhere(name, now);
@@ -302,7 +303,7 @@ impl Core {
         for queue in queues.values_mut() {
             self.advance(queue, &mut actions, now);
         }
-        // The roles of one node for one address reach a hook one after the other.
+        // Role changes of one node for one address must reach a hook in order.
         let must_wait = |hook: &str, subject: &str| {
             queues.get(hook).is_some_and(|queue| queue.runs_for_role(self.own.0, subject))
         };
@@ -312,16 +313,16 @@ impl Core {
         actions
     }
 
-    /// Passes over the outdated events of a queue, and begins the next run if it is this node's.
+    /// Skips the outdated events of a queue, and begins the next run if it is this node's.
     fn advance(&mut self, queue: &mut Queue, actions: &mut Vec<Action>, now: Time) {
-        let is_hurried = self.stopping_since.is_some_and(|since| now.since(since) >= ORDER_WITHIN);
+        let is_hurried = self.stopping_since.is_some_and(|since| now.since(since) >= STOP_ORDER_TIMEOUT);
         if is_hurried {
-            queue.prefer(self.own);
+            queue.prioritize(self.own);
         }
         let mut peer_runs = false;
         while let Some(first) = queue.first() {
             let name = &queue.hook().name;
-            let runner = self.runner(name, queue, first, now);
+            let runner = self.choose_runner(name, queue, first, now);
             peer_runs = runner == Runner::Peer;
             if !peer_runs && queue.is_outdated() {
                 queue.skip();
@@ -341,18 +342,18 @@ impl Core {
     }
 
     /// Decides which node runs the hook for an event.
-    fn runner(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Runner {
+    fn choose_runner(&self, name: &str, queue: &Queue, waiting: &Waiting, now: Time) -> Runner {
         if queue.hook().local {
             return Runner::Local;
         }
-        // A node that stops takes over nothing.
+        // A stopping node takes over no events.
         let is_settled = now.since(self.same_since) >= SETTLE && self.stopping_since.is_none();
         let later = |is_ours| if is_ours { Runner::Local } else { Runner::Undecided };
         let of_this_life = waiting.is_of(self.own);
         let Some(number) = waiting.number else {
             let is_alone = self.connected_reports.is_empty() || !self.quorum;
             return later(if of_this_life {
-                is_alone || queue.waits(waiting, now) >= AGREE_WITHIN
+                is_alone || queue.time_queued(waiting, now) >= COMMIT_TIMEOUT
             } else {
                 is_settled
             });
@@ -391,7 +392,7 @@ impl Core {
         self.followers.ended(run, result, now)
     }
 
-    /// An operator has run a hook on this node as a test.
+    /// Records the result of an operator's test run on this node.
     pub(super) fn tested(&mut self, hook: &str, passed: bool, now: Time) {
         self.changes += 1;
         self.followers.tested(hook, now);
@@ -400,7 +401,7 @@ impl Core {
         }
     }
 
-    /// The node is being stopped, and has given up its addresses. Failed runs get one more attempt.
+    /// Records that the node is stopping and has released its addresses. Failed runs get one more attempt.
     pub(super) fn stop(&mut self, now: Time) {
         self.stopping_since = Some(now);
         self.queues.values_mut().for_each(|queue| queue.retry.expedite());
@@ -417,14 +418,14 @@ impl Core {
         !self.followers.is_busy() && self.queues.values().all(has_finished)
     }
 
-    /// The process ends in order, and begins no further run. `standby`: the addresses for which this node stands by.
-    /// The next process reports that role as new, also to hooks that are younger than the role.
+    /// Prepares a clean shutdown: no further run begins. `standby` has the addresses for which this node is a standby.
+    /// The next process reports that role as new, also to hooks that were added later.
     pub(super) fn close(&mut self, end: End, standby: &[String]) {
-        self.queues.values_mut().for_each(|queue| queue.assume(Role::Standby, standby));
+        self.queues.values_mut().for_each(|queue| queue.assume_role(Role::Standby, standby));
         self.end = Some(end);
     }
 
-    /// Whether any run is in progress or still to come.
+    /// Whether any run is in progress or pending.
     pub(super) fn is_busy(&self) -> bool {
         self.followers.is_busy() || self.queues.values().any(|queue| queue.waiting().len() > 0)
     }
@@ -475,7 +476,7 @@ impl<'c> HookState<'c> {
     }
 }
 
-/// The role that a node has got by this event.
+/// The role that a node has taken according to this event.
 pub(super) fn role_of(event: &Event) -> Option<Role> {
     [Role::Active, Role::Standby, Role::Down].into_iter().find(|role| role.word() == event.kind)
 }
@@ -490,8 +491,8 @@ pub(super) fn subject_of_hook(hook: &str) -> String {
     format!("{HOOK} {hook}")
 }
 
-/// The last reports that count the same events as this node, each with its node and whether that is connected.
-fn reports<'v>(view: &View<'v>) -> impl Iterator<Item = (u64, bool, &'v HooksReport)> + use<'v> {
+/// The last reports from the same log epoch, each with its node and whether that node is connected.
+fn current_reports<'v>(view: &View<'v>) -> impl Iterator<Item = (u64, bool, &'v HooksReport)> + use<'v> {
     let epoch = view.epoch;
     view.peers.iter().filter_map(move |(id, peer)| {
         let report = peer.report.as_ref().filter(|report| peer.in_sync && report.epoch == epoch)?;

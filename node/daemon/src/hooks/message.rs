@@ -1,6 +1,6 @@
 //! The input of a hook: JSON for its standard input or its URL, and the same as environment variables.
 //!
-//! The texts are data, however they came into the event: no shell reads them, and they are no arguments.
+//! The texts are treated as data: they never pass through a shell, and are never arguments.
 
 use std::net::IpAddr;
 
@@ -16,9 +16,9 @@ pub(super) struct Message {
     text: String,
     hook: String,
     cluster: String,
-    /// The same at each attempt, on whichever node.
+    /// The ID of the delivery, which is the same for each attempt and on every node.
     id: String,
-    /// The node on which it happened.
+    /// The node on which the event happened.
     node: String,
     attempt: u32,
     unix_ms: u64,
@@ -27,14 +27,14 @@ pub(super) struct Message {
     subject: String,
     what: String,
     why: String,
-    /// The virtual address that it is about, if it is.
+    /// The virtual address that the event is about, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     vip: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     addresses: Vec<IpAddr>,
 }
 
-/// Whose event it is, and which attempt.
+/// The node that recorded an event, and the number of the attempt.
 pub(super) struct Origin {
     pub(super) hook: String,
     pub(super) cluster: String,
@@ -97,13 +97,12 @@ impl Message {
             ("CYGNET_EVENT_VIP", self.vip.clone().unwrap_or_default()),
             ("CYGNET_EVENT_ADDRESSES", addresses.join(" ")),
         ];
-        // A zero would end the text, and no process can be started with one.
+        // An environment variable cannot contain a NUL byte.
         all.into_iter().map(|(name, value)| (name, value.replace('\0', " "))).collect()
     }
 }
 
-/// Escapes what chat servers read as a mention or a link. Events quote servers and clients, who must not notify a
-/// whole channel.
+/// Escapes chat mentions and links. Events quote servers and clients, which must not be able to notify a whole channel.
 fn without_markup(text: &str) -> String {
     const ZERO_WIDTH_SPACE: char = '\u{200b}';
     let mut plain = String::with_capacity(text.len());
@@ -130,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_event_comes_as_data_with_the_addresses_that_it_is_about() {
+    fn the_message_has_the_event_and_its_addresses_as_data() {
         let config = "[[vip]]\nname = \"www\"\naddresses = [\"192.0.2.100\", \"192.0.2.101\"]\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n";
         let config = parse_cluster(config, "c").unwrap();
         let text = |text: &str| text.to_owned();

@@ -1,6 +1,6 @@
-//! `cygnet supervise`: stands between the node and the command of a hook. When the command fails or times out, or the
-//! node dies, it is killed with all that it has started: on another node it may be running again, and what it does
-//! late would undo what is done there.
+//! `cygnet supervise`: runs the command of a hook on behalf of the node. If the command fails or times out, or the node
+//! dies, the command's whole process group is killed. Another node may be running the hook by then, and a late effect
+//! would undo that run.
 
 use std::ffi::OsString;
 use std::io::{self, BufRead, BufReader, Write};
@@ -21,12 +21,12 @@ pub struct SuperviseArgs {
 }
 
 /// The exit status of shells for a command that cannot be run.
-const NOT_RUN: u8 = 126;
+const EXIT_CANNOT_RUN: u8 = 126;
 /// Shells add this to the number of the signal that has ended a command.
-const BY_SIGNAL: i32 = 128;
+const EXIT_SIGNAL_BASE: i32 = 128;
 
-/// Runs the command with the first line of standard input as its own input, until it ends or standard input does.
-/// Returns its exit status as a shell has it.
+/// Runs the command with the first line of standard input as its input, until the command exits or standard input is
+/// closed. Returns the exit status in the shell's encoding.
 ///
 /// # Errors
 /// Standard input cannot be read, or the command cannot be waited for.
@@ -43,7 +43,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
         Ok(child) => child,
         Err(error) => {
             eprintln!("{} cannot be run: {error}", program.display());
-            return Ok(NOT_RUN);
+            return Ok(EXIT_CANNOT_RUN);
         }
     };
     let group = Arc::new(Mutex::new(Some(child.id())));
@@ -51,7 +51,7 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
     std::thread::spawn(move || {
         // The node sends nothing more. The input ends when the node gives up on the command, or dies.
         let _ = io::copy(&mut input, &mut io::sink());
-        end(&running);
+        kill_once(&running);
     });
     if let Some(mut stdin) = child.stdin.take() {
         // The event fits into the pipe, and not every command reads it.
@@ -62,15 +62,15 @@ pub fn supervise(args: &SuperviseArgs) -> io::Result<u8> {
     let status = child.wait()?;
     // After a success, the command's children live on: it may have started a program on purpose.
     if let Some(leader) = leader.filter(|_| !status.success()) {
-        // The group keeps its number while it has members, and without members there is nothing to kill.
+        // A process group ID is not reused while the group has members, and an empty group needs no kill.
         let _ = kill_group(leader);
     }
-    let code = status.code().or_else(|| Some(BY_SIGNAL + status.signal()?)).unwrap_or_default();
+    let code = status.code().or_else(|| Some(EXIT_SIGNAL_BASE + status.signal()?)).unwrap_or_default();
     Ok(u8::try_from(code).unwrap_or(u8::MAX))
 }
 
-/// Kills what is left of the command, once: afterwards its number may be another's.
-fn end(group: &Mutex<Option<u32>>) {
+/// Kills the command's process group, only once: afterwards its ID may be reused.
+fn kill_once(group: &Mutex<Option<u32>>) {
     if let Some(leader) = group.lock().unwrap_or_else(PoisonError::into_inner).take() {
         // Fails if all processes of the group have ended already.
         let _ = kill_group(leader);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
-/// How far a node is with its hooks. Part of its report.
+/// The progress of a node's hooks, as part of its report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HooksReport {
     /// The incarnation of the node's process, as in its events.
@@ -22,7 +22,8 @@ pub struct HooksReport {
     pub stopping: bool,
 }
 
-/// A node's runs of hooks that follow an address. The holder compares them with what it knew before its own last run.
+/// A node's runs of hooks that follow an address. The holder compares them with those that it knew of before its own
+/// last run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
     /// Identifies the process that started the counters. A crash may lose counts, so they restart after one.
@@ -41,14 +42,14 @@ pub struct Claim {
     pub open: bool,
 }
 
-/// How far a node knows a hook to be done, by the numbers of the committed events.
+/// The range of committed events for which a node knows that a hook is done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The node knows nothing of events up to this one.
     pub from: u64,
     /// The hook is done for all events after `from`, up to this one.
     pub through: u64,
-    /// The hook is running there now.
+    /// Whether the hook is running on that node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub running: bool,
     /// The hook is done for the node's local events up to this sequence, whether they are agreed on yet or not.
@@ -91,20 +92,20 @@ pub struct HookView {
     pub name: String,
     /// The hook's key `events`.
     pub events: Vec<String>,
-    /// The program that it runs, or the server that it calls.
+    /// The program that the hook runs, or the server that it calls.
     pub runs: String,
-    /// Each node runs it for its local events alone.
+    /// Whether each node runs the hook only for its own events.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub local: bool,
-    /// Events for which it is still to run, on whichever node.
+    /// The number of pending events, on any node.
     pub waiting: usize,
-    /// For how long it has been running on this node; `None`: it is not.
+    /// How long the hook has been running on this node; `None` if it is not running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub running_ms: Option<u64>,
     /// Why the last attempt on this node has failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
-    /// Time until it is repeated; `None`: it is not.
+    /// The time until the next retry; `None` if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub again_ms: Option<u64>,
     /// The newest event about the hook, and the node that recorded it.
@@ -120,7 +121,7 @@ pub struct HookEvent {
     pub event: Event,
 }
 
-/// `POST /v1/hooks/test`: runs a hook on this node for an event that says that it is a test.
+/// `POST /v1/hooks/test`: runs a hook on this node with a test event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TestHook {
@@ -132,11 +133,11 @@ pub struct TestHook {
 /// The response to [`TestHook`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HookTested {
-    /// The node on which it has run.
+    /// The node on which the hook has run.
     pub node: String,
     pub hook: String,
     pub took_ms: u64,
-    /// Why it has failed; `None`: it has not.
+    /// The reason for the failure; `None` on success.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<String>,
     /// The end of the command's output, or the server's response.

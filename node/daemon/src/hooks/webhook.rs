@@ -46,8 +46,11 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
     let is_secure = url.scheme_str() == Some("https");
     let port = url.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
     let stream = connect(&host, port).await?;
-    let stream: Box<dyn Stream> =
-        if is_secure { Box::new(secure(stream, hook.tls.clone(), &host).await?) } else { Box::new(stream) };
+    let stream: Box<dyn Stream> = if is_secure {
+        Box::new(start_tls(stream, hook.tls.clone(), &host).await?)
+    } else {
+        Box::new(stream)
+    };
     let broken = |error: hyper::Error| format!("the connection to {host} broke: {error}");
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
     let target = url.path_and_query().map_or("/", |target| target.as_str());
@@ -71,7 +74,7 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
         let response = sender.send_request(request).await.map_err(broken)?;
         let status = response.status();
         let retry_after =
-            response.headers().get(RETRY_AFTER).and_then(|value| delay(value, SystemTime::now()));
+            response.headers().get(RETRY_AFTER).and_then(|value| parse_retry_after(value, SystemTime::now()));
         // A body that is too long is ignored; the status still counts.
         let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await;
         let body = body.map(Collected::to_bytes).unwrap_or_default();
@@ -85,7 +88,7 @@ async fn exchange(hook: &Hook, secret: Option<Password>, message: &Message) -> R
 }
 
 /// Reads `Retry-After`: a number of seconds, or a date (RFC 9110 section 10.2.3).
-fn delay(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
+fn parse_retry_after(value: &HeaderValue, now: SystemTime) -> Option<Duration> {
     let text = value.to_str().ok()?.trim();
     let until = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
     text.parse().ok().map(Duration::from_secs).or_else(until)
@@ -106,12 +109,12 @@ async fn connect(host: &str, port: u16) -> Result<TcpStream, String> {
     Err(failed)
 }
 
-async fn secure(
+async fn start_tls(
     stream: TcpStream,
     tls: Option<TlsConnect>,
     host: &str,
 ) -> Result<SslStream<TcpStream>, String> {
-    // The authorities are in a file.
+    // Loading the CA certificates blocks on a file.
     let context = tokio::task::spawn_blocking(move || ClientContext::new(&tls.unwrap_or_default())).await;
     let context = context.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
     let ssl = context.ssl(Some(host), None).map_err(|error| error.to_string())?;
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_event_goes_out_with_its_secret_and_the_status_decides() {
+    async fn the_webhook_sends_the_secret_and_the_status_decides_success() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         let secret = Password::of_file(b"Bearer s3cret\n").unwrap();
@@ -215,8 +218,12 @@ mod tests {
         };
         let (_, delivery) = tokio::join!(server, send(&hook, None, &message));
         assert_eq!(delivery.failed.unwrap().retry_after, Some(Duration::from_secs(60)));
-        let read =
-            |text| delay(&HeaderValue::from_static(text), SystemTime::UNIX_EPOCH + Duration::from_secs(10));
+        let read = |text| {
+            parse_retry_after(
+                &HeaderValue::from_static(text),
+                SystemTime::UNIX_EPOCH + Duration::from_secs(10),
+            )
+        };
         assert_eq!(read("Thu, 01 Jan 1970 00:01:00 GMT"), Some(Duration::from_secs(50)));
         assert_eq!(["Thu, 01 Jan 1970 00:00:01 GMT", "-1", "soon"].map(read), [None; 3]);
     }
@@ -227,34 +234,34 @@ mod tests {
         let mut name = X509NameBuilder::new().unwrap();
         name.append_entry_by_nid(Nid::COMMONNAME, "chat").unwrap();
         let name = name.build();
-        let mut made = X509::builder().unwrap();
-        made.set_version(2).unwrap();
-        made.set_subject_name(&name).unwrap();
-        made.set_issuer_name(&name).unwrap();
-        made.set_pubkey(&key).unwrap();
-        made.set_not_before(&Asn1Time::days_from_now(0).unwrap()).unwrap();
-        made.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
+        let mut builder = X509::builder().unwrap();
+        builder.set_version(2).unwrap();
+        builder.set_subject_name(&name).unwrap();
+        builder.set_issuer_name(&name).unwrap();
+        builder.set_pubkey(&key).unwrap();
+        builder.set_not_before(&Asn1Time::days_from_now(0).unwrap()).unwrap();
+        builder.set_not_after(&Asn1Time::days_from_now(1).unwrap()).unwrap();
         let names =
-            SubjectAlternativeName::new().ip("127.0.0.1").build(&made.x509v3_context(None, None)).unwrap();
-        made.append_extension(names).unwrap();
-        made.sign(&key, MessageDigest::sha256()).unwrap();
-        let made = made.build();
-        std::fs::write(file, made.to_pem().unwrap()).unwrap();
+            SubjectAlternativeName::new().ip("127.0.0.1").build(&builder.x509v3_context(None, None)).unwrap();
+        builder.append_extension(names).unwrap();
+        builder.sign(&key, MessageDigest::sha256()).unwrap();
+        let signed = builder.build();
+        std::fs::write(file, signed.to_pem().unwrap()).unwrap();
         let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls()).unwrap();
-        acceptor.set_certificate(&made).unwrap();
+        acceptor.set_certificate(&signed).unwrap();
         acceptor.set_private_key(&key).unwrap();
         acceptor.build()
     }
 
     #[tokio::test]
-    async fn a_server_whose_certificate_nobody_vouches_for_is_reported_nothing() {
+    async fn nothing_is_sent_to_a_server_with_an_untrusted_certificate() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("chat.crt");
         let acceptor = certificate(&file);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let at = listener.local_addr().unwrap();
         let known = TlsConnect { authorities: Some(file), ..TlsConnect::default() };
-        for (tls, is_told) in [(None, false), (Some(known), true)] {
+        for (tls, is_notified) in [(None, false), (Some(known), true)] {
             let hook = Hook { tls, ..hook(format!("https://{at}/")) };
             let message = message();
             let server = async {
@@ -268,7 +275,7 @@ mod tests {
             let (connected_reports, delivery) = tokio::join!(server, send(&hook, None, &message));
             assert_eq!(
                 (delivery.failed.is_none(), connected_reports.contains("active")),
-                (is_told, is_told),
+                (is_notified, is_notified),
                 "{:?}",
                 delivery.failed
             );

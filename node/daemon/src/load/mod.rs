@@ -28,7 +28,7 @@ impl LoadHistory {
     pub(crate) async fn record(self: Arc<Self>) {
         let mut tick = interval(STEP);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first tick comes at once, when there is nothing to record.
+        // The first tick fires at once, when there is nothing to record.
         tick.tick().await;
         loop {
             tick.tick().await;
@@ -38,11 +38,15 @@ impl LoadHistory {
 
     /// Calls `work` with the current counters; `None` on a witness.
     fn with_sample<T>(&self, work: impl FnOnce(&mut Recorder, &Sample<'_>) -> T) -> Option<T> {
-        let (stats, courses) = (self.servers.stats()?, self.traffic.as_ref()?.workers.timings());
+        let (stats, all_timings) = (self.servers.stats()?, self.traffic.as_ref()?.workers.timings());
         // A poisoned lock spoils one point at most.
         let mut recorder = self.recorder.lock().unwrap_or_else(PoisonError::into_inner);
-        let sample =
-            Sample { at: self.node.started.elapsed(), unix_ms: unix_ms(), stats: &stats, courses: &courses };
+        let sample = Sample {
+            at: self.node.started.elapsed(),
+            unix_ms: unix_ms(),
+            stats: &stats,
+            all_timings: &all_timings,
+        };
         Some(work(&mut recorder, &sample))
     }
 

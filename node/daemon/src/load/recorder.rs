@@ -15,9 +15,9 @@ pub(super) const POINTS_MAX: usize = 360;
 /// A point that is still growing is shown from this age on.
 const PARTIAL_POINT_AFTER: Duration = Duration::from_secs(3);
 /// The end reasons, as the log names them, that count as a failure of a server or of this node.
-const FAILURES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
+const FAILURE_CAUSES: [&str; 4] = ["server", "server-timeout", "server-down", "exhausted"];
 
-/// The figures of a service: since the start of the node, or since a point.
+/// The counters of a service, since the start of the node or since a point.
 #[derive(Clone, Debug, Default)]
 struct Sums {
     connections: u64,
@@ -31,7 +31,7 @@ struct Sums {
 /// The points of all services.
 #[derive(Debug, Default)]
 pub(crate) struct Recorder {
-    /// The age of the process at the last point.
+    /// The uptime of the process at the last point.
     at: Duration,
     services: BTreeMap<String, (Sums, Ring)>,
     all: Ring,
@@ -47,30 +47,30 @@ pub(super) struct Sample<'m> {
     pub(super) at: Duration,
     pub(super) unix_ms: u64,
     pub(super) stats: &'m Stats,
-    pub(super) courses: &'m [ServiceTimings],
+    pub(super) all_timings: &'m [ServiceTimings],
 }
 
 impl Recorder {
-    /// Makes a point for each service.
+    /// Records a point for each service.
     pub(super) fn record(&mut self, sample: &Sample<'_>) {
         let (over, unix_ms) = (sample.at.saturating_sub(self.at), sample.unix_ms);
         let now = sample.sums();
-        // The ring of a service that was removed goes with it.
+        // Drop the history of services that were removed.
         self.services.retain(|name, _| now.contains_key(name.as_str()));
         let mut all = Sums::default();
         for (name, sums) in now {
             let (before, ring) = self.services.entry(name.to_owned()).or_default();
             let new = sums.since(before);
-            ring.push(new.point(over, unix_ms));
+            ring.push(new.to_point(over, unix_ms));
             all.add(&new);
             *before = sums;
         }
-        self.all.push(all.point(over, unix_ms));
+        self.all.push(all.to_point(over, unix_ms));
         self.at = sample.at;
     }
 
-    /// The points of a service, or of all together, with one of what has happened since. `None`: there is no such
-    /// service.
+    /// The points of one service or of all services together, followed by a partial point for the current interval.
+    /// `None` if there is no such service.
     #[must_use]
     pub(super) fn show(&self, service: Option<&str>, sample: &Sample<'_>) -> Option<Vec<Point>> {
         let mut now = sample.sums();
@@ -90,7 +90,7 @@ impl Recorder {
                 let before = self.services.get(*name);
                 new.add(&before.map_or_else(|| sums.clone(), |(before, _)| sums.since(before)));
             }
-            points.push(new.point(over, sample.unix_ms));
+            points.push(new.to_point(over, sample.unix_ms));
         }
         Some(points)
     }
@@ -118,12 +118,12 @@ impl Sample<'_> {
                 to_clients: bytes(|server| server.to_client),
                 ..Sums::default()
             };
-            if let Some(course) = self.courses.iter().find(|course| course.service == service.name) {
-                let failures = course.ends.iter().filter(|(end, _)| FAILURES.contains(end));
-                // A client that was routed on by its name has ended in one service, and was accepted in two.
-                sums.connections = course.duration.counts.iter().sum();
+            if let Some(timing) = self.all_timings.iter().find(|timing| timing.service == service.name) {
+                let failures = timing.ends.iter().filter(|(end, _)| FAILURE_CAUSES.contains(end));
+                // A connection that is routed by SNI is accepted by two services, but ends in only one.
+                sums.connections = timing.duration.counts.iter().sum();
                 sums.failed = failures.map(|(_, count)| count).sum();
-                (sums.connect, sums.first_byte) = (course.connect.clone(), course.first_byte.clone());
+                (sums.connect, sums.first_byte) = (timing.connect.clone(), timing.first_byte.clone());
             }
             (service.name.as_str(), sums)
         });
@@ -152,7 +152,7 @@ impl Sums {
         self.first_byte.add(&other.first_byte);
     }
 
-    fn point(&self, over: Duration, unix_ms: u64) -> Point {
+    fn to_point(&self, over: Duration, unix_ms: u64) -> Point {
         let count = |count: u64| u32::try_from(count).unwrap_or(u32::MAX);
         let rate = |bytes: u64| (bytes as f64 / over.as_secs_f64().max(0.001)) as f32;
         let quantile = |of: &Distribution, part| Some((of.quantile(part)?.as_secs_f64() * 1000.0) as f32);
@@ -173,35 +173,35 @@ impl Sums {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tests::fake::course;
+    use crate::tests::fake::timing;
     use crate::tests::stats::service_stats;
 
-    fn sample<'m>(minute: u64, stats: &'m Stats, courses: &'m [ServiceTimings]) -> Sample<'m> {
-        Sample { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, courses }
+    fn sample<'m>(minute: u64, stats: &'m Stats, all_timings: &'m [ServiceTimings]) -> Sample<'m> {
+        Sample { at: STEP * minute as u32, unix_ms: 60_000 * minute, stats, all_timings }
     }
 
     #[test]
-    fn a_point_shows_its_own_time_and_the_ring_keeps_its_size() {
+    fn each_point_covers_its_own_interval_and_the_ring_is_bounded() {
         let mut stats = Stats { generation: 1, services: vec![service_stats("web")], workers: Vec::new() };
         let mut recorder = Recorder::default();
-        let mut courses = [course()];
-        recorder.record(&sample(1, &stats, &courses));
+        let mut all_timings = [timing()];
+        recorder.record(&sample(1, &stats, &all_timings));
         stats.services[0].servers[0].to_client += 6_000;
-        courses[0].duration.counts[2] += 30;
-        courses[0].ends[1].1 += 3;
-        courses[0].first_byte.counts[2] += 30;
+        all_timings[0].duration.counts[2] += 30;
+        all_timings[0].ends[1].1 += 3;
+        all_timings[0].first_byte.counts[2] += 30;
         // Half a minute later, it is seen already.
-        let half = Sample { at: STEP + STEP / 2, ..sample(1, &stats, &courses) };
+        let half = Sample { at: STEP + STEP / 2, ..sample(1, &stats, &all_timings) };
         let points = recorder.show(Some("web"), &half).unwrap();
         assert_eq!(points.iter().map(|point| point.connections).collect::<Vec<_>>(), [102, 30]);
-        recorder.record(&sample(2, &stats, &courses));
-        let last = *recorder.show(None, &sample(2, &stats, &courses)).unwrap().last().unwrap();
+        recorder.record(&sample(2, &stats, &all_timings));
+        let last = *recorder.show(None, &sample(2, &stats, &all_timings)).unwrap().last().unwrap();
         assert_eq!((last.unix_ms, last.connections, last.failed, last.out_per_s), (120_000, 30, 3, 100.0));
         assert_eq!((last.first_byte_ms, last.connect_99_ms), (Some(1.75), None));
         for minute in 3..1000 {
-            recorder.record(&sample(minute, &stats, &courses));
+            recorder.record(&sample(minute, &stats, &all_timings));
         }
-        let points = recorder.show(Some("web"), &sample(999, &stats, &courses)).unwrap();
+        let points = recorder.show(Some("web"), &sample(999, &stats, &all_timings)).unwrap();
         assert_eq!((points.len(), points[0].unix_ms), (POINTS_MAX, 60_000 * (1000 - POINTS_MAX as u64)));
         let (_, ring) = &recorder.services["web"];
         assert!(ring.0.capacity() * size_of::<Point>() <= 20 * 1024);

@@ -14,7 +14,7 @@ pub struct LoadQuery {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Load {
     pub node: String,
-    /// The services of which there are figures.
+    /// The services that have data.
     pub services: Vec<String>,
     /// Oldest first.
     pub points: Vec<Point>,
@@ -23,9 +23,9 @@ pub struct Load {
 /// The traffic of one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Point {
-    /// The end of that time, since 1970.
+    /// The end of the interval, in ms since 1970.
     pub unix_ms: u64,
-    /// How long it was.
+    /// The length of the interval.
     pub over_ms: u32,
     /// Connections that have ended; those that the kernel forwards count when they begin.
     pub connections: u32,
@@ -37,6 +37,6 @@ pub struct Point {
     /// Median and 99th percentile of the time to the server's first byte; `None`: no server has responded.
     pub first_byte_ms: Option<f32>,
     pub first_byte_99_ms: Option<f32>,
-    /// 99 of 100 connects to servers took no longer.
+    /// The 99th percentile of the connect time to servers.
     pub connect_99_ms: Option<f32>,
 }

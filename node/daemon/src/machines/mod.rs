@@ -25,7 +25,7 @@ use crate::context::{NodeContext, Traffic};
 use crate::reconciler::running::Running;
 use types::{MachineDrain, MachineFacts, SetMachine};
 
-/// Why connections end.
+/// The reason that is reported for connections that `--move` closes.
 pub(crate) const MOVED: &str = "its machine is drained, and its clients are to go elsewhere (--move)";
 
 /// How often to repeat the closing: a connect may have been in progress when the machine was drained.
@@ -49,7 +49,7 @@ pub(crate) fn drained_servers<'a>(
     let left: Vec<&DrainedMachine> =
         machines.iter().filter(|(address, _)| !has_any(*address)).map(|(_, drain)| drain).collect();
     let drain = servers.iter().filter_map(|(service, server)| {
-        // A machine with a host name of its own may come back at another address, and is drained still.
+        // A machine with its own host name stays drained when it returns at another address.
         let is_it = |drain: &&&DrainedMachine| {
             let own_host = server.host.as_ref().filter(|_| !server.shares_host);
             own_host.is_some_and(|host| [&host.name, &server.name].contains(&&drain.name))

@@ -24,7 +24,7 @@ pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
 async fn set_machine<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetMachine>) -> Response {
     command(request, async |request: SetMachine| {
         let drained = api.drained_machines();
-        let set = consequences(&api.servers()?, &drained, &request)?;
+        let set = predict_effect(&api.servers()?, &drained, &request)?;
         if set.changed && !request.dry_run {
             api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..request }).await?;
         }
@@ -46,12 +46,12 @@ impl Command for SetMachine {
 }
 
 /// Predicts the effect of a change. `drained` has the machines that are drained now.
-fn consequences(
+fn predict_effect(
     servers: &[ServerView],
     drained: &[MachineFacts],
     request: &SetMachine,
 ) -> ApiResult<MachineSet> {
-    let address = find(servers, drained, request)?;
+    let address = find_machine(servers, drained, request)?;
     let known = drained.iter().find(|machine| machine.address == address);
     let there = || servers.iter().filter(|server| machine_of(server) == Some(address));
     let changed = match (request.admin, known) {
@@ -92,7 +92,7 @@ fn machine_server(server: &ServerView) -> MachineServer {
     MachineServer { service: service.clone(), server: name.clone(), connections: *connections }
 }
 
-/// The name that its servers share, or else its address.
+/// The name that all servers of the machine share, or else its address.
 fn shared_name<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAddr) -> String {
     let names: BTreeSet<&str> = servers.map(|server| server.name.as_str()).collect();
     match (names.len(), names.first()) {
@@ -102,7 +102,7 @@ fn shared_name<'s>(servers: impl Iterator<Item = &'s ServerView>, address: IpAdd
 }
 
 /// The address of the machine that an operator means.
-fn find(servers: &[ServerView], drained: &[MachineFacts], request: &SetMachine) -> ApiResult<IpAddr> {
+fn find_machine(servers: &[ServerView], drained: &[MachineFacts], request: &SetMachine) -> ApiResult<IpAddr> {
     let name = request.machine.as_str();
     let mut found: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
     let wanted: Option<IpAddr> = name.parse().ok().map(|address: IpAddr| address.to_canonical());
@@ -113,7 +113,7 @@ fn find(servers: &[ServerView], drained: &[MachineFacts], request: &SetMachine) 
             found.entry(address).or_default().push(&server.service);
         }
     }
-    // A machine that is in no service any more can still be made ready.
+    // A machine that no service uses any more can still be set to ready.
     for machine in drained.iter().filter(|machine| machine.has_name(name)) {
         found.entry(machine.address).or_default();
     }
@@ -194,9 +194,9 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_is_found_by_the_names_and_the_address_of_its_servers_with_all_of_them() {
+    fn a_machine_is_found_by_the_name_or_address_of_any_of_its_servers() {
         for name in ["db3", "db3.example.org", "10.1.0.13", "::ffff:10.1.0.13"] {
-            let set = consequences(&servers(), &[], &request(name)).unwrap();
+            let set = predict_effect(&servers(), &[], &request(name)).unwrap();
             let there: Vec<_> =
                 set.servers.iter().map(|one| (one.service.as_str(), one.server.as_str())).collect();
             assert_eq!(there, [("db", "db3"), ("mail", "s2"), ("ldap", "db3")], "{name}");
@@ -205,17 +205,17 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_whose_host_name_leads_elsewhere_by_now_is_made_ready_by_its_name() {
+    fn a_drained_machine_is_found_by_name_after_its_address_has_changed() {
         let ready = SetMachine { admin: Admin::Ready, ..request("db3") };
-        let set = consequences(&servers(), &[drained("db3", 14)], &ready).unwrap();
+        let set = predict_effect(&servers(), &[drained("db3", 14)], &ready).unwrap();
         assert_eq!((set.address, set.changed), (IpAddr::from([10, 1, 0, 14]), true));
     }
 
     #[test]
-    fn a_name_that_says_no_machine_or_several_is_refused_with_what_there_is() {
+    fn an_unknown_or_ambiguous_name_is_refused_with_the_known_machines() {
         let mut all = servers();
         all[0].name = "s2".into();
-        let refused = |name: &str| consequences(&all, &[], &request(name)).unwrap_err().to_string();
+        let refused = |name: &str| predict_effect(&all, &[], &request(name)).unwrap_err().to_string();
         let several = refused("s2");
         assert!(
             several.contains("10.1.0.11 (service db)") && several.contains("10.1.0.13 (service mail)"),
@@ -229,12 +229,12 @@ mod tests {
     fn a_drained_machine_is_known_by_its_name_when_no_service_has_it_any_more() {
         let gone = [drained("old", 99), drained("db3", 13)];
         let ready = |name: &str| SetMachine { admin: Admin::Ready, ..request(name) };
-        let set = consequences(&servers(), &gone, &ready("old")).unwrap();
+        let set = predict_effect(&servers(), &gone, &ready("old")).unwrap();
         assert_eq!((set.changed, set.servers.len(), set.machine.as_str()), (true, 0, "old"));
-        assert!(!consequences(&servers(), &gone, &ready("db1")).unwrap().changed);
-        assert!(!consequences(&servers(), &gone, &request("db3")).unwrap().changed, "the same wish again");
+        assert!(!predict_effect(&servers(), &gone, &ready("db1")).unwrap().changed);
+        assert!(!predict_effect(&servers(), &gone, &request("db3")).unwrap().changed, "the same wish again");
         let more = SetMachine { moves: true, ..request("db3") };
-        assert!(consequences(&servers(), &gone, &more).unwrap().changed, "its clients are to go, too");
+        assert!(predict_effect(&servers(), &gone, &more).unwrap().changed, "its clients are to go, too");
         let reported = gone[1].describe();
         assert_eq!(
             reported,

@@ -14,7 +14,7 @@ use crate::status::age;
 pub struct MachineDrain {
     /// The name of the machine.
     pub machine: String,
-    /// The operator who has drained it.
+    /// The operator who drained the machine.
     pub author: String,
     /// The reason; may be empty.
     pub comment: String,
@@ -41,7 +41,7 @@ pub struct MachineFacts {
     pub address: IpAddr,
     #[serde(flatten)]
     pub drain: MachineDrain,
-    /// The services that have a server there.
+    /// The services that have a server on the machine.
     pub services: Vec<String>,
     /// Number of connections to the machine through all nodes.
     pub connections: u64,
@@ -51,7 +51,7 @@ pub struct MachineFacts {
 }
 
 impl MachineFacts {
-    /// Whether the operator means this one by `name`: what it is called, or its address.
+    /// Whether `name` is the name or the address of this machine.
     #[must_use]
     pub fn has_name(&self, name: &str) -> bool {
         self.drain.machine == name
@@ -82,14 +82,14 @@ impl MachineFacts {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SetMachine {
-    /// The name of its servers, their host name, or their address.
+    /// The machine, by the name of its servers, its host name, or its address.
     pub machine: String,
     /// The new setting.
     pub admin: Admin,
     /// Send connected and remembered clients to other servers, too.
     #[serde(default, rename = "move")]
     pub moves: bool,
-    /// The reason, for others.
+    /// The operator's reason.
     #[serde(default)]
     pub comment: String,
     /// Only show the effect.

@@ -1,4 +1,4 @@
-//! Metrics for Prometheus and compatible collectors: the facts of `cygnet status` as numbers (docs/metrics.md), over
+//! Metrics for Prometheus and compatible collectors: the data of `cygnet status` as numbers (docs/metrics.md), over
 //! plain HTTP. Any client that reaches the listener can read them, but not change anything.
 
 mod snapshot;
@@ -35,8 +35,8 @@ use snapshot::Snapshot;
 
 /// Maximum number of connections; further ones wait. A collector keeps one or two open.
 const CONNECTIONS_MAX: usize = 32;
-/// A connection that has been idle this long gives way to one that waits.
-const GRACE: Duration = Duration::from_millis(100);
+/// A connection that has been idle for this long is closed if another one is waiting.
+const IDLE_GRACE: Duration = Duration::from_millis(100);
 
 /// The features that have metrics.
 pub(crate) struct Metrics {
@@ -52,7 +52,7 @@ impl Metrics {
         routes(move || Snapshot {
             status: Status::of(self.status.facts()),
             servers: self.servers.list().unwrap_or_default(),
-            courses: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
+            all_timings: self.traffic.as_ref().map(|traffic| traffic.workers.timings()).unwrap_or_default(),
             hooks: self.hooks.list().hooks,
         })
     }
@@ -87,22 +87,22 @@ pub(crate) async fn serve(node: Arc<NodeContext>, routes: Router) {
 
 async fn serve_on(listener: TcpListener, routes: Router) -> io::Result<()> {
     let routes = routes.fallback(async || (StatusCode::NOT_FOUND, "the metrics are at /metrics\n"));
-    axum::serve(Collectors { listener, pool: Pool::new(CONNECTIONS_MAX) }, routes).await
+    axum::serve(MetricsListener { listener, pool: Pool::new(CONNECTIONS_MAX) }, routes).await
 }
 
 /// A listener that accepts at most [`CONNECTIONS_MAX`] connections.
-struct Collectors {
+struct MetricsListener {
     listener: TcpListener,
     pool: Pool,
 }
 
-impl Listener for Collectors {
+impl Listener for MetricsListener {
     type Io = Bounded<TcpStream>;
     type Addr = SocketAddr;
 
     async fn accept(&mut self) -> (Bounded<TcpStream>, SocketAddr) {
         let (stream, from) = Listener::accept(&mut self.listener).await;
-        (self.pool.admit(stream, GRACE).await, from)
+        (self.pool.admit(stream, IDLE_GRACE).await, from)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {

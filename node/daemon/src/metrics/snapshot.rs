@@ -24,28 +24,28 @@ use crate::status::{Condition, Facts, ServiceFacts, SoftFacts, Status, Verdict};
 pub(super) struct Snapshot {
     pub(super) status: Status,
     pub(super) servers: Vec<ServerView>,
-    pub(super) courses: Vec<ServiceTimings>,
+    pub(super) all_timings: Vec<ServiceTimings>,
     pub(super) hooks: Vec<HookView>,
 }
 
 impl Collector for Snapshot {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let (out, facts) = (&mut Out(encoder), &self.status.facts);
-        node(out, &self.status)?;
-        conditions(out, &self.status.conditions)?;
-        agreement(out, facts)?;
-        vips(out, &facts.vips)?;
-        services(out, &facts.services)?;
-        courses(out, &self.courses)?;
-        servers(out, &self.servers)?;
-        names(out, facts)?;
-        hooks(out, &self.hooks, facts)?;
-        clients(out, &facts.soft)?;
-        facts.forward.as_ref().map_or(Ok(()), |facts| forwarded(out, facts, &self.status.facts))
+        let (out, facts) = (&mut MetricWriter(encoder), &self.status.facts);
+        write_node(out, &self.status)?;
+        write_conditions(out, &self.status.conditions)?;
+        write_consensus(out, facts)?;
+        write_vips(out, &facts.vips)?;
+        write_services(out, &facts.services)?;
+        write_timings(out, &self.all_timings)?;
+        write_servers(out, &self.servers)?;
+        write_host_names(out, facts)?;
+        write_hooks(out, &self.hooks, facts)?;
+        write_clients(out, &facts.soft)?;
+        facts.forward.as_ref().map_or(Ok(()), |facts| write_forwarding(out, facts, &self.status.facts))
     }
 }
 
-fn node(out: &mut Out<'_>, status: &Status) -> fmt::Result {
+fn write_node(out: &mut MetricWriter<'_>, status: &Status) -> fmt::Result {
     let facts = &status.facts;
     let verdict: u64 = match status.verdict {
         Verdict::Ok => 0,
@@ -59,7 +59,7 @@ fn node(out: &mut Out<'_>, status: &Status) -> fmt::Result {
     out.gauge("ready", "1: this node may hold virtual addresses", u64::from(facts.ready))
 }
 
-fn conditions(out: &mut Out<'_>, conditions: &[Condition]) -> fmt::Result {
+fn write_conditions(out: &mut MetricWriter<'_>, conditions: &[Condition]) -> fmt::Result {
     out.gauges("condition", "1: this is wrong now; absent otherwise", conditions, |condition| {
         let severity = match ConditionKind::from_word(&condition.kind).and_then(ConditionKind::severity) {
             Some(Severity::Alert) => "alert",
@@ -70,7 +70,7 @@ fn conditions(out: &mut Out<'_>, conditions: &[Condition]) -> fmt::Result {
     })
 }
 
-fn agreement(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
+fn write_consensus(out: &mut MetricWriter<'_>, facts: &Facts) -> fmt::Result {
     let (config, quorum) = (&facts.config, &facts.quorum);
     out.gauge("config_running_version", "The configuration with which traffic runs here", config.running)?;
     out.gauge("config_committed_version", "The newest configuration that is agreed on", config.committed)?;
@@ -83,8 +83,8 @@ fn agreement(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
     })
 }
 
-fn vips(out: &mut Out<'_>, vips: &[VipView]) -> fmt::Result {
-    let each = &mut Each { out, items: vips, labels: |vip| [("vip", &vip.name)] };
+fn write_vips(out: &mut MetricWriter<'_>, vips: &[VipView]) -> fmt::Result {
+    let each = &mut ItemWriter { out, items: vips, labels: |vip| [("vip", &vip.name)] };
     each.gauge("vip_active", "1: this node holds the virtual address", |vip| {
         u64::from(vip.role == Role::Active)
     })?;
@@ -114,8 +114,8 @@ fn vips(out: &mut Out<'_>, vips: &[VipView]) -> fmt::Result {
     })
 }
 
-fn services(out: &mut Out<'_>, services: &[ServiceFacts]) -> fmt::Result {
-    let each = &mut Each { out, items: services, labels: |service| [("service", &service.name)] };
+fn write_services(out: &mut MetricWriter<'_>, services: &[ServiceFacts]) -> fmt::Result {
+    let each = &mut ItemWriter { out, items: services, labels: |service| [("service", &service.name)] };
     each.gauge("service_connections", "Connections of clients now", |service| service.connections)?;
     each.counter("service_accepted", "Connections of clients since the start", |service| service.total)?;
     each.gauge("service_waiting", "Clients that wait for a place at a server", |service| service.waiting)?;
@@ -148,28 +148,28 @@ fn services(out: &mut Out<'_>, services: &[ServiceFacts]) -> fmt::Result {
     )
 }
 
-fn courses(out: &mut Out<'_>, courses: &[ServiceTimings]) -> fmt::Result {
-    let ends = courses.iter().flat_map(|course| course.ends.iter().map(move |end| (course, end)));
+fn write_timings(out: &mut MetricWriter<'_>, all_timings: &[ServiceTimings]) -> fmt::Result {
+    let ends = all_timings.iter().flat_map(|timing| timing.ends.iter().map(move |end| (timing, end)));
     out.counters(
         "service_ended",
         "Connections that have ended, by whom, in the words of the log",
         ends,
-        |(course, (word, count))| ([("service", &*course.service), ("end", *word)], *count),
+        |(timing, (word, count))| ([("service", &*timing.service), ("end", *word)], *count),
     )?;
     let mut histogram = |name: &str, help: &str, of: fn(&ServiceTimings) -> &Distribution| {
-        out.histograms(name, help, courses, |course| ([("service", &*course.service)], of(course)))
+        out.histograms(name, help, all_timings, |timing| ([("service", &*timing.service)], of(timing)))
     };
-    histogram("service_connect_seconds", "Time to connect to a server", |course| &course.connect)?;
+    histogram("service_connect_seconds", "Time to connect to a server", |timing| &timing.connect)?;
     histogram(
         "service_first_byte_seconds",
         "Time from the connect, or from each HTTP request, to the server's first byte",
-        |course| &course.first_byte,
+        |timing| &timing.first_byte,
     )?;
-    histogram("service_duration_seconds", "How long connections lasted", |course| &course.duration)
+    histogram("service_duration_seconds", "How long connections lasted", |timing| &timing.duration)
 }
 
-fn servers(out: &mut Out<'_>, servers: &[ServerView]) -> fmt::Result {
-    let each = &mut Each {
+fn write_servers(out: &mut MetricWriter<'_>, servers: &[ServerView]) -> fmt::Result {
+    let each = &mut ItemWriter {
         out,
         items: servers,
         labels: |server| [("service", &server.service), ("server", &server.name)],
@@ -196,22 +196,22 @@ fn servers(out: &mut Out<'_>, servers: &[ServerView]) -> fmt::Result {
     )
 }
 
-fn names(out: &mut Out<'_>, facts: &Facts) -> fmt::Result {
+fn write_host_names(out: &mut MetricWriter<'_>, facts: &Facts) -> fmt::Result {
     out.gauge("names_failing", "Host names of servers that do not resolve", facts.names.len() as u64)?;
     out.gauges("name_failing_seconds", "For how long a host name has not resolved", &facts.names, |failing| {
         ([("name", &*failing.name)], failing.for_ms / 1000)
     })
 }
 
-fn hooks(out: &mut Out<'_>, hooks: &[HookView], facts: &Facts) -> fmt::Result {
-    let each = &mut Each { out, items: hooks, labels: |hook| [("hook", &hook.name)] };
+fn write_hooks(out: &mut MetricWriter<'_>, hooks: &[HookView], facts: &Facts) -> fmt::Result {
+    let each = &mut ItemWriter { out, items: hooks, labels: |hook| [("hook", &hook.name)] };
     each.gauge("hook_waiting", "Events for which the hook has yet to run", |hook| hook.waiting as u64)?;
     each.gauge("hook_failing", "1: its last run on this node has failed", |hook| {
         u64::from(facts.failing_hooks.iter().any(|failing| failing.name == hook.name))
     })
 }
 
-fn clients(out: &mut Out<'_>, soft: &SoftFacts) -> fmt::Result {
+fn write_clients(out: &mut MetricWriter<'_>, soft: &SoftFacts) -> fmt::Result {
     out.gauge("clients_remembered", "Clients whose server is remembered", soft.clients)?;
     out.gauge("clients_remembered_max", "Room for them", soft.clients_max)?;
     out.counters("clients_evicted", "Forgotten before their time, for want of room", [soft], |soft| {
@@ -223,13 +223,13 @@ fn clients(out: &mut Out<'_>, soft: &SoftFacts) -> fmt::Result {
 }
 
 /// Writes metric families with a value for each of the same items.
-struct Each<'o, 'e, 'i, T, const N: usize> {
-    out: &'o mut Out<'e>,
+struct ItemWriter<'o, 'e, 'i, T, const N: usize> {
+    out: &'o mut MetricWriter<'e>,
     items: &'i [T],
     labels: fn(&'i T) -> [(&'static str, &'i str); N],
 }
 
-impl<'i, T, const N: usize> Each<'_, '_, 'i, T, N> {
+impl<'i, T, const N: usize> ItemWriter<'_, '_, 'i, T, N> {
     fn gauge<V: EncodeGaugeValue>(&mut self, name: &str, help: &str, of: impl Fn(&T) -> V) -> fmt::Result {
         self.out.gauges(name, help, self.items, |item: &'i T| ((self.labels)(item), of(item)))
     }
@@ -245,7 +245,7 @@ impl<'i, T, const N: usize> Each<'_, '_, 'i, T, N> {
 }
 
 /// The metrics of services that the kernel forwards.
-fn forwarded(out: &mut Out<'_>, forward: &ForwardFacts, facts: &Facts) -> fmt::Result {
+fn write_forwarding(out: &mut MetricWriter<'_>, forward: &ForwardFacts, facts: &Facts) -> fmt::Result {
     let connections = &forward.connections;
     out.gauge("kernel_connections", "Connections that this node's kernel forwards now", connections.own)?;
     out.gauge(
@@ -282,11 +282,11 @@ fn forwarded(out: &mut Out<'_>, forward: &ForwardFacts, facts: &Facts) -> fmt::R
 }
 
 /// Writes metric families.
-struct Out<'e>(DescriptorEncoder<'e>);
+struct MetricWriter<'e>(DescriptorEncoder<'e>);
 
 type Labelled<'l, const N: usize, V> = ([(&'static str, &'l str); N], V);
 
-impl Out<'_> {
+impl MetricWriter<'_> {
     fn gauge(&mut self, name: &str, help: &str, value: impl EncodeGaugeValue + Copy) -> fmt::Result {
         self.gauges(name, help, [()], |()| ([], value))
     }

@@ -13,7 +13,7 @@ use super::{routes, serve_on};
 use crate::forward::status::ForwardFacts;
 use crate::hooks::types::HookView;
 use crate::status::{CertificateFacts, NameFacts, Status};
-use crate::tests::fake::{course, facts, server};
+use crate::tests::fake::{facts, server, timing};
 
 /// Data for every metric.
 fn snapshot() -> Snapshot {
@@ -42,7 +42,7 @@ fn snapshot() -> Snapshot {
     Snapshot {
         status: Status::of(facts),
         servers: vec![server("s1", 11), server("s2", 12)],
-        courses: vec![course()],
+        all_timings: vec![timing()],
         hooks: vec![HookView { name: "chat".into(), waiting: 3, ..HookView::default() }],
     }
 }
@@ -88,7 +88,7 @@ fn rows(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_collector_is_reported_what_the_documentation_names_and_nothing_else() {
+fn the_metrics_are_exactly_the_documented_ones() {
     let address = listener();
     let (head, text) = ask(address, "GET /metrics");
     assert!(head.starts_with("HTTP/1.1 200 ") && head.contains("text/plain; version=0.0.4"), "{head}");
@@ -118,7 +118,7 @@ fn a_collector_is_reported_what_the_documentation_names_and_nothing_else() {
 
 /// Prometheus' own judgement of names, units and types. Debian has `promtool` in the package `prometheus`.
 #[test]
-fn the_names_keep_the_rules_of_prometheus() {
+fn metric_names_follow_the_prometheus_conventions() {
     let mut promtool = Command::new("promtool");
     let piped = promtool.args(["check", "metrics"]).stdin(Stdio::piped()).stderr(Stdio::piped());
     let mut check = piped.spawn().expect("promtool is missing: make deps");
@@ -133,7 +133,7 @@ fn the_names_keep_the_rules_of_prometheus() {
 }
 
 #[test]
-fn a_client_that_reaches_the_metrics_reaches_nothing_else_of_the_api() {
+fn the_metrics_listener_serves_no_other_api_route() {
     let address = listener();
     assert!(ask(address, "GET /v1/status").0.starts_with("HTTP/1.1 404 "));
     assert!(ask(address, "POST /v1/switchover").0.starts_with("HTTP/1.1 404 "));

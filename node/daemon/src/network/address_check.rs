@@ -1,5 +1,4 @@
-//! Checks whether the addresses of a configuration exist where clients look for them, by the kernel's state
-//! on this node. Without I/O.
+//! Checks the addresses of a configuration against the interfaces and networks of this node. Without I/O.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +11,7 @@ use crate::status::FarVip;
 
 /// A node with more addresses than this reports none to the others: with a part of them, the rest would seem
 /// to be missing.
-const OWN_MAX: usize = 32;
+const OWN_ADDRESSES_MAX: usize = 32;
 
 /// The result of the check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -43,23 +42,26 @@ impl AddressCheck {
         });
         let far = cluster.vips.iter().filter_map(|vip| {
             let interface = interface(vip)?;
-            let address = *vip.addresses.iter().find(|address| is_far(**address, &interface, snapshot))?;
+            let address =
+                *vip.addresses.iter().find(|address| is_outside_networks(**address, &interface, snapshot))?;
             let right = right_interface(address, &interface, snapshot).map(str::to_owned);
             Some(FarVip { vip: vip.name.clone(), address, interface, right })
         });
-        let own =
-            snapshot.addresses.iter().filter(|own| is_own(own) && !known_virtual.contains(&own.address));
+        let own = snapshot
+            .addresses
+            .iter()
+            .filter(|own| is_reachable_address(own) && !known_virtual.contains(&own.address));
         let own: BTreeSet<IpAddr> = own.map(|own| own.address).collect();
         Self {
             missing: missing.collect(),
             far: far.collect(),
-            own: (own.len() <= OWN_MAX).then(|| own.into_iter().collect()),
+            own: (own.len() <= OWN_ADDRESSES_MAX).then(|| own.into_iter().collect()),
         }
     }
 }
 
 /// Whether other machines can reach this one by the address.
-fn is_own(own: &Address) -> bool {
+fn is_reachable_address(own: &Address) -> bool {
     let local = match own.address {
         IpAddr::V4(address) => address.is_loopback() || address.is_link_local(),
         IpAddr::V6(address) => address.is_loopback() || address.is_unicast_link_local(),
@@ -81,17 +83,16 @@ pub(crate) fn missing(cluster: &ClusterConfig, service: &Service, snapshot: &Sna
         .collect()
 }
 
-/// Whether an interface has networks, and the address is in none of them. It may still be reachable by a
-/// route.
-fn is_far(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
+/// Whether an address is outside all networks of its interface. It may still be reachable by a route.
+fn is_outside_networks(address: IpAddr, interface: &str, snapshot: &Snapshot) -> bool {
     let Some(link) = snapshot.link(interface) else { return false };
     let mut networks = snapshot
         .addresses
         .iter()
         .filter(|own| own.interface == link.index && own.address.is_ipv4() == address.is_ipv4())
-        .filter(|own| own.address != address && is_own(own))
+        .filter(|own| own.address != address && is_reachable_address(own))
         .peekable();
-    networks.peek().is_some() && !networks.any(|own| is_in(address, own.address, own.prefix))
+    networks.peek().is_some() && !networks.any(|own| is_in_network(address, own.address, own.prefix))
 }
 
 /// The interface to whose network an address belongs, if it is in none of `interface`.
@@ -101,13 +102,13 @@ pub(crate) fn right_interface<'s>(
     snapshot: &'s Snapshot,
 ) -> Option<&'s str> {
     let is_host = |own: &&Address| own.prefix >= if own.address.is_ipv4() { 32 } else { 128 };
-    let own = snapshot.addresses.iter().filter(|own| is_own(own) && !is_host(own));
-    let near = own.filter(|own| is_in(address, own.address, own.prefix) && own.address != address);
+    let own = snapshot.addresses.iter().filter(|own| is_reachable_address(own) && !is_host(own));
+    let near = own.filter(|own| is_in_network(address, own.address, own.prefix) && own.address != address);
     let link = near.filter_map(|own| snapshot.link_at(own.interface)).next()?;
-    is_far(address, interface, snapshot).then_some(link.name.as_str())
+    is_outside_networks(address, interface, snapshot).then_some(link.name.as_str())
 }
 
-fn is_in(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
+fn is_in_network(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
     let differs = match (address, network) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
         (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
@@ -116,15 +117,15 @@ fn is_in(address: IpAddr, network: IpAddr, prefix: u8) -> bool {
     differs >= u32::from(prefix)
 }
 
-/// The interface on which an address is this node's own. A virtual address that another program has left
-/// there is not: the node's own is the only one of its family on the interface.
+/// The interface that has this address as a real address. A virtual address that another program has left behind does
+/// not count: a real one is the only address of its family on the interface.
 pub(crate) fn own_interface(address: IpAddr, snapshot: &Snapshot) -> Option<&str> {
     let own = snapshot.addresses.iter().find(|own| own.address == address && !own.ours)?;
     let mut others = snapshot.addresses.iter().filter(|other| {
         other.interface == own.interface
             && other.address != address
             && other.address.is_ipv4() == address.is_ipv4()
-            && is_own(other)
+            && is_reachable_address(other)
     });
     let link = snapshot.link_at(own.interface).filter(|_| others.next().is_none())?;
     Some(&link.name)
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_of_the_pen_is_understood() {
+    fn a_mistyped_address_gets_a_suggestion() {
         let candidates = || ["192.0.2.100", "192.0.2.1", "10.0.0.1"].map(ip).into_iter();
         assert_eq!(meant(ip("192.0.2.10"), candidates()), Some(ip("192.0.2.1")));
         assert_eq!(meant(ip("192.0.2.110"), [ip("192.0.2.100")].into_iter()), Some(ip("192.0.2.100")));

@@ -15,7 +15,7 @@ use sources::NetworkView;
 
 /// The shortest time between two reads of the kernel's state. A routing daemon may change thousands of routes
 /// a second, and after each read the route to every server is looked up.
-const READ_GAP: Duration = Duration::from_millis(100);
+const READ_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// How often to read if there are no notifications, or after a failed read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// After this time a read has failed. It is short, because changes from the log wait for it.
@@ -52,7 +52,7 @@ impl NetworkState {
         })
     }
 
-    /// The last read.
+    /// The links and addresses as last read.
     pub(crate) fn snapshot(&self) -> &NetworkView {
         &self.network
     }
@@ -60,16 +60,16 @@ impl NetworkState {
     /// Waits until it is time to [`NetworkState::refresh`] again. Cancel-safe.
     pub(crate) async fn stale(&mut self) {
         if let Some(changes) = self.changes.as_mut().filter(|_| !self.read_failed) {
-            sleep_until(self.last_read + READ_GAP).await;
+            sleep_until(self.last_read + READ_INTERVAL_MIN).await;
             match changes.changed().await {
                 Ok(()) => return self.notifications_lost = false,
-                Err(error) => self.lose_notifications(&error),
+                Err(error) => self.on_notifications_lost(&error),
             }
         }
         sleep_until(self.last_read + POLL_INTERVAL).await;
     }
 
-    fn lose_notifications(&mut self, error: &io::Error) {
+    fn on_notifications_lost(&mut self, error: &io::Error) {
         self.changes = None;
         if !std::mem::replace(&mut self.notifications_lost, true) {
             let what = "the kernel does not tell of changes; addresses and routes are read every second";
@@ -77,7 +77,7 @@ impl NetworkState {
         }
     }
 
-    /// Reads everything. If that fails, the last read stays valid.
+    /// Reads all links and addresses. If that fails, the previous state stays in use.
     pub(crate) async fn refresh(&mut self) {
         // Subscribe before the read, so that no change is missed in between.
         if self.changes.is_none() {
@@ -92,11 +92,11 @@ impl NetworkState {
                     self.events.record(Severity::Info, "node", "addresses and routes can be read again", "");
                 }
             }
-            Err(error) => self.fail_read(&error),
+            Err(error) => self.on_read_failed(&error),
         }
     }
 
-    fn fail_read(&mut self, error: &io::Error) {
+    fn on_read_failed(&mut self, error: &io::Error) {
         if !std::mem::replace(&mut self.read_failed, true) {
             let what = "addresses and routes cannot be read; the last known ones are used";
             self.events.record(Severity::Warning, "node", what, error.to_string());
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     /// Waits for the next read; it must not be due within a second.
-    async fn is_patient(network_state: &mut NetworkState) -> bool {
+    async fn delays_next_read(network_state: &mut NetworkState) -> bool {
         let last_read = network_state.last_read;
         network_state.stale().await;
         last_read.elapsed() >= POLL_INTERVAL
@@ -133,9 +133,9 @@ mod tests {
         let mut network_state = NetworkState::open(events.clone()).unwrap();
         network_state.refresh().await;
         for _ in 0..2 {
-            network_state.lose_notifications(&io::ErrorKind::BrokenPipe.into());
+            network_state.on_notifications_lost(&io::ErrorKind::BrokenPipe.into());
         }
-        assert!(is_patient(&mut network_state).await);
+        assert!(delays_next_read(&mut network_state).await);
         assert_eq!(events.after(0).len(), 1);
         network_state.refresh().await;
         assert!(network_state.changes.is_some(), "they are had again");
@@ -147,9 +147,9 @@ mod tests {
         let mut network_state = NetworkState::open(events.clone()).unwrap();
         network_state.refresh().await;
         for _ in 0..2 {
-            network_state.fail_read(&io::ErrorKind::BrokenPipe.into());
+            network_state.on_read_failed(&io::ErrorKind::BrokenPipe.into());
         }
-        assert!(is_patient(&mut network_state).await);
+        assert!(delays_next_read(&mut network_state).await);
         network_state.refresh().await;
         let reported: Vec<String> = events.after(0).into_iter().map(|event| event.what).collect();
         assert!(

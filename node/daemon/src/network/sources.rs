@@ -11,9 +11,9 @@ use cygnet_config::model::{ClusterConfig, Source};
 use cygnet_netlink::kernel::Snapshot;
 use cygnet_netlink::source::{self, ResolvedRoute, RouteError};
 
-/// How long the kernel's route to a server is cached without news of changes. The kernel drops notifications
-/// if there are too many.
-const CACHED: Duration = Duration::from_secs(5);
+/// How long the kernel's route to a server is cached without a notification. The kernel drops notifications if there
+/// are too many.
+const ROUTE_CACHE_TIME: Duration = Duration::from_secs(5);
 
 /// Links and addresses as they were last read, with a cache of the routes to servers.
 pub(crate) struct NetworkView {
@@ -26,7 +26,7 @@ type Routes = HashMap<IpAddr, Result<ResolvedRoute, RouteError>>;
 
 impl From<Snapshot> for NetworkView {
     fn from(snapshot: Snapshot) -> Self {
-        Self { snapshot, routes: Mutex::new((Instant::now() + CACHED, Routes::new())) }
+        Self { snapshot, routes: Mutex::new((Instant::now() + ROUTE_CACHE_TIME, Routes::new())) }
     }
 }
 
@@ -44,28 +44,28 @@ impl NetworkView {
         let (until, routes) = &mut *self.routes.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
         if now >= *until {
-            (*until, *routes) = (now + CACHED, Routes::new());
+            (*until, *routes) = (now + ROUTE_CACHE_TIME, Routes::new());
         }
         routes.entry(target).or_insert_with(|| source::resolve_route(target)).clone()
     }
 }
 
-/// All addresses that are known to be virtual: configured, heard on the wire, or added by Cygnet itself. The
-/// last also covers addresses of a configuration, or of a process, that has just ended.
+/// All addresses that are known to be virtual: configured, seen in advertisements, or added by Cygnet itself. The last
+/// also covers addresses of a configuration, or of a process, that has just ended.
 pub(crate) fn virtual_addresses(
     cluster: &ClusterConfig,
-    heard: &BTreeSet<IpAddr>,
+    advertised: &BTreeSet<IpAddr>,
     snapshot: &Snapshot,
 ) -> BTreeSet<IpAddr> {
     let configured = cluster.vips.iter().flat_map(|vip| &vip.addresses).copied();
     let ours = snapshot.addresses.iter().filter(|own| own.ours).map(|own| own.address);
-    configured.chain(heard.iter().copied()).chain(ours).collect()
+    configured.chain(advertised.iter().copied()).chain(ours).collect()
 }
 
 /// The address from which this node connects to `target`; never a virtual one (invariant 2).
 ///
 /// # Errors
-/// No own address can be used; the text says why, and what to set.
+/// No address of this node can be used; the message has the cause and the remedy.
 pub(crate) fn source_towards(
     target: IpAddr,
     setting: &Source,
@@ -138,9 +138,9 @@ mod tests {
     #[test]
     fn an_address_that_we_hold_is_virtual_also_when_no_configuration_names_it() {
         let mut snapshot = own("10.0.0.1");
-        let heard = BTreeSet::from(["10.0.0.7".parse().unwrap()]);
-        let known = |snapshot: &Snapshot| virtual_addresses(&ClusterConfig::default(), &heard, snapshot);
-        assert_eq!(known(&snapshot), heard);
+        let advertised = BTreeSet::from(["10.0.0.7".parse().unwrap()]);
+        let known = |snapshot: &Snapshot| virtual_addresses(&ClusterConfig::default(), &advertised, snapshot);
+        assert_eq!(known(&snapshot), advertised);
         snapshot.addresses[0].ours = true;
         assert!(known(&snapshot).contains(&"10.0.0.1".parse().unwrap()));
         assert_eq!(known(&snapshot).len(), 2);
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fixed_source_must_be_here_must_stay_and_must_fit_the_family() {
+    fn a_fixed_source_must_be_local_not_virtual_and_of_the_right_family() {
         let target = "10.0.0.9".parse().unwrap();
         let snapshot = NetworkView::from(own("10.0.0.1"));
         let none = BTreeSet::new();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_sources_those_count_that_are_here_and_stay() {
+    fn only_local_non_virtual_sources_of_a_list_are_used() {
         let target = "10.0.0.9".parse().unwrap();
         let mut here = own("10.0.0.1");
         here.addresses.extend(own("10.0.0.2").addresses);

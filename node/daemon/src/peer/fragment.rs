@@ -3,11 +3,11 @@
 //! A fragment is [`MAGIC`], its number, the number of the last one, and payload. A sender queues the fragments of a
 //! message together, so a receiver has at most one incomplete message of each node. A lost fragment loses its message.
 
-/// The brace keeps a fragment from the elections. The whole is no JSON, so older versions drop it.
+/// The brace keeps the elections from parsing a fragment. The prefix is not valid JSON, so older versions drop it.
 const MAGIC: &[u8] = b"{{";
 /// A frame has at most 32 KiB.
 pub(super) const PAYLOAD_MAX: usize = 31 * 1024;
-/// Fewer than the frames that may wait at the receiver.
+/// Must be less than the number of frames that the receiver can queue.
 const FRAGMENTS_MAX: u8 = 32;
 pub(super) const MESSAGE_MAX: usize = FRAGMENTS_MAX as usize * PAYLOAD_MAX;
 

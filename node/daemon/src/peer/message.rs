@@ -10,7 +10,7 @@ use crate::connections::types::{Connections, ConnectionsEnded, ConnectionsQuery,
 use crate::drill::types::{Leg, ProbeResult, Vantage};
 use crate::switchover::types::{SwitchOver, SwitchedOver};
 
-/// The requests that this version knows; see [`PeerRequest::level`].
+/// The level of requests that this version supports; see [`PeerRequest::level`].
 pub(crate) const LEVEL: u64 = 1;
 
 /// A request to another node.

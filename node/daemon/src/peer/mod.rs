@@ -1,8 +1,8 @@
 //! Requests between nodes: probes and moves of a drill, listing, counting and ending connections, and
 //! the trial of health checks.
 //!
-//! They are JSON, and share a connection with the messages of the elections, which are protobuf: none of those begins
-//! with a brace. A version that does not know a request ignores it, so each node reports its [`LEVEL`].
+//! Requests are JSON. They share a connection with the protobuf messages of the elections, which never begin with a
+//! brace. A version that does not know a request ignores it, so each node reports its [`LEVEL`].
 
 mod fragment;
 pub(crate) mod message;
@@ -209,7 +209,7 @@ mod tests {
     ];
 
     #[test]
-    fn messages_keep_their_bytes_and_the_elections_ignore_them() {
+    fn the_wire_format_is_stable_and_elections_ignore_these_messages() {
         for text in RELEASED {
             let envelope: Envelope = serde_json::from_str(text).unwrap();
             assert_eq!(serde_json::to_string(&envelope).unwrap(), text);

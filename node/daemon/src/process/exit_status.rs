@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_person_has_to_correct_ends_with_a_status_of_its_own() {
+    fn an_operator_error_has_its_own_exit_status() {
         let ends = |error| exit(&mark(error));
         let of_kind = |kind: ErrorKind| Err::<(), _>(io::Error::from(kind)).context("node.toml").unwrap_err();
         assert_eq!(ends(anyhow!("no such key")), Exit::Misconfigured);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn the_service_unit_waits_for_a_person_then() {
+    fn systemd_does_not_restart_after_an_operator_error() {
         let unit = include_str!("../../../../packaging/systemd/cygnet.service");
         let status = format!("\nRestartPreventExitStatus={}\n", Exit::Misconfigured as u8);
         assert!(unit.contains(&status), "{status}");

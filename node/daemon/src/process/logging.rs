@@ -32,7 +32,8 @@ pub(crate) fn start() -> io::Result<()> {
         panic::set_hook(Box::new(|panic| {
             journal::log(Priority::Error, &describe_panic(panic, &Backtrace::capture()));
         }));
-        log.event_format(Prioritised(format().without_time().with_target(false).with_ansi(false))).try_init()
+        log.event_format(JournalFormat(format().without_time().with_target(false).with_ansi(false)))
+            .try_init()
     } else {
         log.try_init()
     };
@@ -54,9 +55,9 @@ fn describe_panic(panic: &PanicHookInfo<'_>, trace: &Backtrace) -> String {
 }
 
 /// Formats lines for the journal (sd-daemon(3)).
-struct Prioritised(Format<Full, ()>);
+struct JournalFormat(Format<Full, ()>);
 
-impl<S, N> FormatEvent<S, N> for Prioritised
+impl<S, N> FormatEvent<S, N> for JournalFormat
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
@@ -89,7 +90,7 @@ mod tests {
     #[test]
     fn each_line_for_the_journal_has_its_priority_and_no_time() {
         let mut file = tempfile::tempfile().unwrap();
-        let lines = Prioritised(format().without_time().with_target(false).with_ansi(false));
+        let lines = JournalFormat(format().without_time().with_target(false).with_ansi(false));
         let log = tracing_subscriber::fmt()
             .with_max_level(Level::TRACE)
             .with_writer(Mutex::new(file.try_clone().unwrap()))

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_places_are_a_warning_with_a_remedy_and_many_are_not() {
+    fn a_low_descriptor_limit_is_a_warning_with_a_remedy() {
         let before = Ok(OpenFiles { soft: 1024, hard: 1_048_576 });
         let (severity, what, why) = describe(&before, 1_048_576);
         assert_eq!((severity, &*what), (Severity::Info, "524160 connections fit"));

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_manager_is_reported_at_a_file_and_at_an_abstract_name() {
+    fn systemd_is_notified_on_a_path_or_an_abstract_socket() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("notify");
         let abstract_name = format!("cygnet-test-{}", std::process::id());

@@ -1,8 +1,8 @@
 //! Remembers, in a file of this node, which version of the configuration runs here. If the newest one does
 //! not run here, a restarted node continues with the version from before, as if it had never ended.
 //!
-//! It tries no other version of the history: that might have old keys, or ids of virtual routers that are
-//! used otherwise now.
+//! No other version from the history is tried, because it might have old keys, or router IDs that are now used
+//! otherwise.
 
 use std::io;
 use std::path::Path;
@@ -26,7 +26,8 @@ pub(crate) async fn record(node: Arc<NodeContext>) {
         let now = running.borrow_and_update().version;
         let node_copy = Arc::clone(&node);
         // The disk may be slow, and nothing waits for this.
-        let written = tokio::task::spawn_blocking(move || set(&node_copy.config.state_dir, now)).await;
+        let written =
+            tokio::task::spawn_blocking(move || write_version(&node_copy.config.state_dir, now)).await;
         if let Ok(Err(error)) = written {
             tracing::warn!(%error, "which configuration runs here could not be written down");
         }
@@ -37,7 +38,7 @@ pub(crate) async fn record(node: Arc<NodeContext>) {
     }
 }
 
-fn set(state_dir: &Path, now: u64) -> io::Result<()> {
+fn write_version(state_dir: &Path, now: u64) -> io::Result<()> {
     if now == 0 || version(state_dir) == Some(now) {
         return Ok(());
     }

@@ -1,10 +1,9 @@
 //! The reconciler: turns the replicated configuration and the state of the network into a plan for the
 //! workers, settings for the elections, and readiness.
 //!
-//! It runs when the log has something new, when addresses, links or routes change, and once a second for
-//! conditions without a notification (a virtual address heard on the wire, a listener that could not be
-//! opened, a worker that hangs). Traffic never waits for it: the workers run the last plan, forever if need
-//! be (invariant 1).
+//! The reconciler runs when the log has new entries, when addresses, links or routes change, and once a second for
+//! conditions without a notification (a virtual address heard on the wire, a listener that could not be opened, a
+//! worker that hangs). Traffic never waits for it: the workers run the last plan, forever if need be (invariant 1).
 
 pub(crate) mod last_run;
 pub(crate) mod running;
@@ -39,7 +38,8 @@ use crate::network::sources::{all_sources, source_towards, virtual_addresses};
 use crate::status::NO_ADDRESS;
 use crate::{certificates, countries, machines};
 use running::{
-    Checked, ListenProblem, Running, Sources, Verdict, Watchdog, added, check, evaluate, held_back, lost,
+    Checked, ListenProblem, Running, Sources, Verdict, Watchdog, added, check, evaluate, lost,
+    withheld_listeners,
 };
 
 /// How often conditions without a notification are checked.
@@ -66,7 +66,7 @@ pub(crate) struct Reconciler {
     replicated: watch::Receiver<Arc<Replicated>>,
     drained: watch::Receiver<Option<Drained>>,
     caught_up: watch::Receiver<bool>,
-    /// Whether the log has ended, so that nothing new will come from it.
+    /// Whether the log has stopped, and will deliver no more entries.
     log_ended: bool,
     publish: watch::Sender<Arc<Running>>,
     running: Running,
@@ -75,7 +75,7 @@ pub(crate) struct Reconciler {
     /// All addresses from which connections may start, if the node's file names them.
     all_sources: Vec<IpAddr>,
     watchdog: Watchdog,
-    /// The addresses of host names that this node had found itself.
+    /// The addresses of host names that this node has resolved itself.
     found: Arc<BTreeMap<String, crate::dns::Pending>>,
     /// The nodes that were last passed to the elections.
     neighbours: Option<Cluster>,
@@ -112,7 +112,7 @@ impl Reconciler {
         }
     }
 
-    /// Runs until it is dropped.
+    /// Reconciles on every change until this future is dropped.
     pub(crate) async fn run(mut self) {
         let mut tick = interval(POLL_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -148,7 +148,7 @@ impl Reconciler {
         self.record(Severity::Alert, "cluster", what, "restart the node when convenient");
     }
 
-    /// One round. Without relevant changes nothing happens.
+    /// Runs one round, which does nothing unless an input has changed.
     fn reconcile(&mut self) {
         // Read before the state, so that the state includes everything up to that moment.
         let caught_up = *self.caught_up.borrow_and_update();
@@ -168,11 +168,11 @@ impl Reconciler {
         let handed_over = self.lingering.iter().any(|at| self.forward.has_taken_over(at));
         let planned = traffic && (self.update_sources() || new || named || open_again || handed_over);
         if planned {
-            self.make_plan();
+            self.build_plan();
         }
         let readied = traffic && self.update_readiness(caught_up);
         self.update_members();
-        // After the listeners, because a new address must not be active before its listeners are open.
+        // Done after the listeners, because a new address must not become active before its listeners are open.
         if let (Some(settings), Some(handle)) = (vips, &self.node.vips) {
             handle.configure(settings);
         }
@@ -199,7 +199,7 @@ impl Reconciler {
                 Some(self.apply_version(version, checked))
             }
             Verdict::Refused(problem) => {
-                let vips = if self.running.version == 0 { self.resume() } else { None };
+                let vips = if self.running.version == 0 { self.resume_last_version() } else { None };
                 let known = before.version() == version && self.running.problem.as_ref() == Some(&problem);
                 if !known || vips.is_some() {
                     let so = match self.running.version {
@@ -215,7 +215,7 @@ impl Reconciler {
         }
     }
 
-    /// Makes a version the running one, and returns its virtual addresses.
+    /// Activates a version, and returns its virtual addresses.
     fn apply_version(&mut self, version: u64, mut checked: Checked) -> Vec<VipSettings> {
         for problem in guard::own_files(&self.node.config, &checked.cluster) {
             self.record(
@@ -244,14 +244,14 @@ impl Reconciler {
         checked.vips
     }
 
-    /// Puts the addresses of host names into the configuration; true if it is another one then.
+    /// Substitutes the resolved addresses of host names into the configuration. Returns whether that has changed it.
     fn apply_names(&mut self) -> bool {
         let configured = &self.running.configured;
         let cluster = if host_names(configured).is_empty() {
             Arc::clone(configured)
         } else {
             let agreed = &self.running.made_from.names;
-            Arc::new(resolved(configured, &|name| self.names.places(name, agreed)))
+            Arc::new(resolved(configured, &|name| self.names.addresses_of(name, agreed)))
         };
         let changed = cluster != self.running.cluster;
         if changed {
@@ -261,7 +261,7 @@ impl Reconciler {
     }
 
     /// After a restart, continues with the version that ran before, if it is still valid.
-    fn resume(&mut self) -> Option<Vec<VipSettings>> {
+    fn resume_last_version(&mut self) -> Option<Vec<VipSettings>> {
         let version = last_run::version(&self.node.config.state_dir)?;
         let old = self.running.made_from.configuration.get(version)?;
         let checked = check(&self.node.config, &old.text).ok()?;
@@ -293,8 +293,7 @@ impl Reconciler {
         true
     }
 
-    /// Checks whether the configured addresses exist where clients look for them; true if the result has
-    /// changed.
+    /// Checks the configured addresses against this node's interfaces. Returns whether the result has changed.
     fn check_addresses(&mut self) -> bool {
         let (cluster, snapshot) = (&self.running.cluster, self.network_state.snapshot());
         let known = self.known_virtual();
@@ -323,7 +322,8 @@ impl Reconciler {
             all.map(move |server| (service, server))
         });
         let sourced = servers.filter_map(|(service, server)| {
-            // With the kernel it is the virtual address that servers see, and only health checks start here.
+            // With kernel forwarding, `source` is the virtual address that servers see, and health checks must not use
+            // it.
             let own = service.source.filter(|_| service.data_path() != DataPath::Kernel);
             let own = own.map(|address| Source::Fixed(vec![address]));
             let setting = own.as_ref().unwrap_or(setting);
@@ -332,7 +332,7 @@ impl Reconciler {
                     source_towards(address.ip(), setting, snapshot, &known).map(SourceAddress::Fixed)
                 }
                 Endpoint::Unix(_) => Ok(SourceAddress::Kernel),
-                // The status reports it as an unresolved name.
+                // The status reports the server as an unresolved name.
                 Endpoint::Named(_) => return None,
             };
             Some(((service.name.clone(), server.name.clone()), source))
@@ -340,7 +340,7 @@ impl Reconciler {
         sourced.collect()
     }
 
-    fn make_plan(&mut self) {
+    fn build_plan(&mut self) {
         let Some(Traffic { registry, clients, workers }) = self.traffic.as_deref() else { return };
         self.load_countries(registry);
         registry.use_sources(&self.all_sources);
@@ -367,7 +367,7 @@ impl Reconciler {
         let plan = Arc::new(plan);
         let failed = workers.apply(&plan).err().unwrap_or_default();
         let before = &self.running.listen_problems;
-        let mut problems = held_back(&plan);
+        let mut problems = withheld_listeners(&plan);
         problems.extend(failed.into_iter().map(|failed| ListenProblem::new(failed, before)));
         for fault in added(&self.running.faults, &plan.faults) {
             certificates::reload::record(&self.node.events, fault);
@@ -431,7 +431,7 @@ impl Reconciler {
         };
         let (ready, reason) =
             if ready && !caught_up { (false, CATCHING_UP.to_owned()) } else { (ready, reason) };
-        // The kernel would answer clients of a forwarded service itself, and reset them.
+        // Until the rules are installed, the kernel would reset the clients of a forwarded service.
         let (ready, reason) = match self.forward.is_starting() {
             true if ready => (false, "waits for the rules in the kernel".to_owned()),
             _ => (ready, reason),

@@ -25,7 +25,7 @@ const HUNG_CHECKS: u32 = 3;
 /// The configuration in effect on this node, and its problems.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Running {
-    /// The replicated state that it was made from.
+    /// The replicated state from which this was derived.
     pub(crate) made_from: Arc<Replicated>,
     /// The digest of the committed configuration, cached because every report has it.
     pub(crate) digest: u64,
@@ -33,7 +33,7 @@ pub(crate) struct Running {
     pub(crate) version: u64,
     /// The checked model of that version, with the addresses of host names.
     pub(crate) cluster: Arc<ClusterConfig>,
-    /// The same model with host names instead of their addresses.
+    /// The model with unresolved host names.
     pub(crate) configured: Arc<ClusterConfig>,
     /// Why the committed version does not run here.
     pub(crate) problem: Option<String>,
@@ -49,9 +49,9 @@ pub(crate) struct Running {
     pub(crate) hangs: Option<usize>,
     /// Whether this node may hold addresses.
     pub(crate) ready: bool,
-    /// Why, in one line.
+    /// The reason for `ready`, in one line.
     pub(crate) ready_reason: String,
-    /// Whether it is not ready because the operator has drained it.
+    /// Whether the operator has drained the node.
     pub(crate) drained: bool,
 }
 
@@ -94,7 +94,7 @@ pub(crate) enum Verdict {
     Refused(String),
 }
 
-/// Decides what to do with the replicated configuration. `running` is the current state.
+/// Decides whether to run the replicated configuration. `running` is the current state.
 pub(crate) fn evaluate(node: &NodeConfig, replicated: &Replicated, running: &Running) -> Verdict {
     let current = replicated.configuration.current();
     // Comparing the version number is not enough: after a recovery another text may have the same one. The
@@ -150,7 +150,7 @@ impl Running {
 }
 
 /// The addresses that are not listened on because the service lacks a file.
-pub(crate) fn held_back(plan: &Plan) -> Vec<ListenProblem> {
+pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
     let mut problems = Vec::new();
     for service in plan.services.iter().filter(|service| !service.may_listen) {
         let lacks = |fault: &&Fault| fault.service == service.name && fault.server.is_none() && !fault.kept;

@@ -1,9 +1,8 @@
 //! `cygnet run`: starts and stops the parts of a node, in the right order.
 //!
-//! The start: first the log (which knows the last configuration), then the data path, the elections, and the
-//! API. A node only contends for an address when its listeners are open. The stop is the reverse: the
-//! addresses first, so that the standby takes over while connections still run here; then the hooks for that,
-//! the data path, and the log.
+//! A node starts the log first (which knows the last configuration), then the data path, the elections, and the API. A
+//! node only contends for an address when its listeners are open. The stop is the reverse: the addresses first, so that
+//! the standby takes over while connections still run here; then the hooks for that, the data path, and the log.
 
 mod args;
 mod node;
@@ -66,7 +65,7 @@ const ORPHANED: &str = "the old process has died, and the service manager restar
 /// # Errors
 /// The node file is wrong, or something essential is not available; the text names cause and remedy.
 pub fn run(args: &RunArgs) -> anyhow::Result<()> {
-    // Before any descriptor is opened. Without this, the addresses stay a little longer after a kill -9.
+    // Must precede any other descriptor. Otherwise the addresses stay a little longer after a kill -9.
     let reserved = cygnet_netlink::descriptors::reserve();
     logging::start().context("cannot write the log to standard error")?;
     if let Err(error) = reserved {
@@ -104,8 +103,7 @@ pub fn ended(error: &anyhow::Error) -> Exit {
     exit_status::exit(error)
 }
 
-/// Reads and checks the node's own file.
-/// Reads and parses a node file.
+/// Reads and validates a node file.
 ///
 /// # Errors
 /// The file cannot be read, or is invalid.
@@ -113,7 +111,7 @@ pub fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
     let text = fs::read(file)
         .and_then(|bytes| text_of(bytes).map_err(|reason| io::Error::new(ErrorKind::InvalidData, reason)));
     let text = text.map_err(|error| {
-        let remedy = unreadable(file, error.kind());
+        let remedy = unreadable_file_remedy(file, error.kind());
         anyhow::Error::new(error).context(format!("cannot read {}; {remedy}", file.display()))
     })?;
     parse_node(&text, &file.display().to_string()).map_err(|problems| {
@@ -123,7 +121,7 @@ pub fn read_node(file: &Path) -> anyhow::Result<NodeConfig> {
 }
 
 /// The remedy for a node file that cannot be read. The packages install an example next to it.
-fn unreadable(file: &Path, why: ErrorKind) -> String {
+fn unreadable_file_remedy(file: &Path, why: ErrorKind) -> String {
     let example = file.with_extension("toml.example");
     match why {
         ErrorKind::NotFound if example.exists() => format!("copy {} there, and edit it", example.display()),
@@ -138,7 +136,7 @@ async fn run_node(
     succession: Option<Succession>,
     cluster_file: PathBuf,
 ) -> anyhow::Result<()> {
-    // First of all, so that a signal during the start is not lost.
+    // Install the handlers first, so that a signal during the start is not lost.
     let mut signals = Signals::listen()?;
     let events = EventLog::default();
     let network_state = NetworkState::open(events.clone())?;
@@ -177,7 +175,7 @@ async fn run_node(
     };
     let tasks = node.spawn_tasks(network_state, running);
     let serving = serve_api(&node, listener);
-    let settling = tokio::spawn(settled(Arc::clone(&node), succession, cluster_file));
+    let settling = tokio::spawn(complete_start(Arc::clone(&node), succession, cluster_file));
     run_until_stopped(&node, tasks, serving, settling, retirement, signals).await
 }
 
@@ -185,7 +183,7 @@ async fn run_node(
 async fn run_until_stopped(
     node: &Arc<Node>,
     mut tasks: JoinSet<()>,
-    Serving { end, open, mut task }: Serving,
+    ApiTask { end, open, mut task }: ApiTask,
     mut settling: JoinHandle<Settled>,
     mut retirement: mpsc::Receiver<Retirement>,
     mut signals: Signals,
@@ -194,7 +192,7 @@ async fn run_until_stopped(
     let (why, fault) = loop {
         tokio::select! {
             why = signals.end() => break (why.to_owned(), false),
-            fault = tasks.join_next() => break (fault_of(fault), true),
+            fault = tasks.join_next() => break (describe_fault(fault), true),
             Some(handover) = retirement.recv() => {
                 retire(node, tasks, end, task, handover, &mut signals).await;
                 return Ok(());
@@ -211,10 +209,9 @@ async fn run_until_stopped(
             }
         }
     };
-    // First of all, because a new process that is taking over would continue alone.
+    // Cancel an upgrade first, because a new process that is taking over would continue alone.
     node.upgrader.state.cancel(CANCEL_TIMEOUT).await;
-    // After that, the outcome is known at once or with the other process's next message: whether the node
-    // belongs to this process.
+    // The outcome of the upgrade is now known, or follows with the other process's next message.
     if settled.is_none()
         && let Ok(outcome) = timeout(CANCEL_TIMEOUT, settling).await
     {
@@ -230,8 +227,8 @@ async fn run_until_stopped(
     if fault { bail!(why) } else { Ok(()) }
 }
 
-/// The API's task, with the ends of its start and its stop.
-struct Serving {
+/// The API task, with the channels that start and stop it.
+struct ApiTask {
     /// Sending stops the API from accepting further commands.
     end: oneshot::Sender<()>,
     /// The API accepts no commands until this is dropped: until then the process before this one serves them.
@@ -239,7 +236,7 @@ struct Serving {
     task: JoinHandle<io::Result<()>>,
 }
 
-fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
+fn serve_api(node: &Arc<Node>, listener: UnixListener) -> ApiTask {
     let (end, ended) = oneshot::channel::<()>();
     let (open, opened) = oneshot::channel::<()>();
     let api = node.router();
@@ -252,11 +249,11 @@ fn serve_api(node: &Arc<Node>, listener: UnixListener) -> Serving {
         let is_node = move |pid| upgrade.is_own_process(pid);
         api::serve(listener, api, roles, is_node, events, async move { drop(ended.await) }).await
     });
-    Serving { end, open, task }
+    ApiTask { end, open, task }
 }
 
 /// Completes the start: the node is up, or another process of this node has handed over to this one.
-async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: PathBuf) -> Settled {
+async fn complete_start(node: Arc<Node>, succession: Option<Succession>, cluster_file: PathBuf) -> Settled {
     let what = format!("{} {} has started", node.context.config.name, env!("CARGO_PKG_VERSION"));
     node.context.events.record(Severity::Info, "node", what, "");
     let (settled, known_after) = match succession {
@@ -272,7 +269,7 @@ async fn settled(node: Arc<Node>, succession: Option<Succession>, cluster_file: 
     settled
 }
 
-/// Ends this process, and leaves everything to the one before it.
+/// Ends this process after a failed upgrade, and leaves everything to the old process.
 async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle<io::Result<()>>) {
     if let Some(vips) = &node.context.vips {
         let _ = timeout(RESIGN_TIMEOUT, vips.cede()).await;
@@ -285,7 +282,7 @@ async fn withdraw(node: &Arc<Node>, mut tasks: JoinSet<()>, serving: &JoinHandle
 
 /// Describes the failure of a part that has ended by itself. The node then stops and lets the other one take
 /// over, rather than run with a part missing.
-fn fault_of(fault: Option<Result<(), JoinError>>) -> String {
+fn describe_fault(fault: Option<Result<(), JoinError>>) -> String {
     let how = match fault {
         Some(Err(error)) => error.to_string(),
         Some(Ok(())) | None => "it ended".to_owned(),
@@ -343,7 +340,7 @@ async fn retire(
         tracing::error!("the elections did not end; they end with this process");
     }
     node.dsr.end();
-    node.upgrader.state.let_go();
+    node.upgrader.state.release_to_successor();
     // The API accepts no further request, but still responds to the upgrade.
     let _ = end.send(());
     tokio::task::yield_now().await;
@@ -353,7 +350,7 @@ async fn retire(
     }
     // The log is closed already, so its thread is not needed.
     node.context.log.stop().await;
-    retirement.outlive(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
+    retirement.wait_for_connections(node.traffic.as_ref(), signals, STOP_TIMEOUT).await;
 }
 
 #[cfg(test)]
@@ -377,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nodes_file_is_read_as_an_editor_saves_it() {
+    fn a_node_file_is_read_however_it_was_saved() {
         let folder = tempfile::tempdir().unwrap();
         let (file, text) =
             (folder.path().join("node.toml"), include_str!("../../../../examples/pair/lb1/node.toml"));

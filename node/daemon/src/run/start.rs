@@ -40,7 +40,7 @@ pub(super) struct Parts {
     pub(super) security: Option<Arc<consensus::Security>>,
     pub(super) kept: Arc<KeptCertificates>,
     pub(super) health: Monitor,
-    /// This process takes over from another one.
+    /// Whether this process takes over from an old one.
     pub(super) is_upgrade: bool,
 }
 
@@ -65,8 +65,7 @@ pub(super) async fn open(
     let security = identity::security(config)?;
     let parts = (replica, peer_handler(config, running.clone(), &kept), security.clone());
     let log = open_log(config, own, &events, parts, (peers, level))?;
-    // If it takes longer, or the log's thread has failed, the log has passed nothing on yet; the reconciler
-    // checks again.
+    // After a timeout or a failure of the log's thread, no state has been delivered yet; the reconciler checks again.
     let _ = timeout(RESTORE_TIMEOUT, replicated.changed()).await;
     let checked = refuse_a_virtual_source(config, &replicated.borrow());
     let parts = checked.and_then(|()| {
@@ -109,7 +108,7 @@ fn open_log(
     let settings = consensus::Settings {
         cluster: config.cluster.clone(),
         id: own.id,
-        members: config.members.iter().map(member).collect(),
+        members: config.members.iter().map(to_consensus_member).collect(),
         learners: config.members.iter().filter(|member| !member.voter).map(|member| member.id).collect(),
         begin: identity::start_mode(config)?,
         security,
@@ -125,7 +124,7 @@ fn open_log(
     Ok(log)
 }
 
-fn member(member: &Member) -> consensus::Member {
+fn to_consensus_member(member: &Member) -> consensus::Member {
     consensus::Member {
         id: member.id,
         name: member.name.clone(),

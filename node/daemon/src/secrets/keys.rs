@@ -8,13 +8,13 @@ use std::path::Path;
 use cygnet_config::KEY_FILE_BYTES_MAX;
 
 /// The permission bits that let other users read or write a file.
-const OTHERS: u32 = 0o006;
+const OTHERS_MODE_BITS: u32 = 0o006;
 
 /// Reads a key file.
 ///
 /// # Errors
-/// Why it cannot be used, without its path: it cannot be read, is no regular file, can be read by other users, or is
-/// too long.
+/// The reason, without the path: the file cannot be read, is no regular file, can be read by other users, or is too
+/// long.
 pub fn read(path: &Path) -> Result<String, String> {
     let text = String::from_utf8(read_up_to(path, KEY_FILE_BYTES_MAX)?);
     text.map_err(|_| "it is not text (bytes are written as `hex:` and their digits)".to_owned())
@@ -27,7 +27,7 @@ pub(crate) fn read_up_to(path: &Path, most: usize) -> Result<Vec<u8>, String> {
     if !found.is_file() {
         return Err("it is not a regular file".to_owned());
     }
-    if found.mode() & OTHERS != 0 {
+    if found.mode() & OTHERS_MODE_BITS != 0 {
         return Err("everybody may read or write it (`chmod o= FILE` helps)".to_owned());
     }
     let mut text = Vec::new();
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_read_from_a_file_that_is_not_everybodys() {
+    fn a_key_is_read_from_a_file_that_is_not_world_readable() {
         let (_directory, path) = file(b"hex:00\n", 0o640);
         assert_eq!(read(&path), Ok("hex:00\n".to_owned()));
         for mode in [0o644, 0o602] {
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_a_key_file_is_refused_with_its_reason() {
+    fn an_invalid_key_file_is_refused_with_the_reason() {
         let (directory, path) = file(&[0xff; 40], 0o600);
         assert!(read(&path).unwrap_err().contains("hex:"));
         assert!(read(directory.path()).unwrap_err().contains("regular file"));

@@ -15,9 +15,9 @@ use cygnet_traffic::tls::KeptCertificates;
 use super::keys;
 
 /// Reads a password. Blocks on its file.
-pub(crate) fn read(place: &SecretSource, kept: &CertificateSet) -> Result<Password, String> {
-    match place {
-        SecretSource::File(path) => of_file(path).map_err(|why| format!("{}: {why}", path.display())),
+pub(crate) fn read(source: &SecretSource, kept: &CertificateSet) -> Result<Password, String> {
+    match source {
+        SecretSource::File(path) => read_file(path).map_err(|why| format!("{}: {why}", path.display())),
         SecretSource::Cluster(name) => match kept.get(name) {
             None => Err(format!("the nodes keep no password {name}: add it with `cygnet certificate add`")),
             Some(None) => Err(format!("this node cannot open {name}, which the nodes keep")),
@@ -28,7 +28,7 @@ pub(crate) fn read(place: &SecretSource, kept: &CertificateSet) -> Result<Passwo
     }
 }
 
-fn of_file(path: &Path) -> Result<Password, String> {
+fn read_file(path: &Path) -> Result<Password, String> {
     // Two more bytes for the line ending.
     Password::of_file(&keys::read_up_to(path, PASSWORD_BYTES_MAX + 2)?)
 }
@@ -37,8 +37,8 @@ fn of_file(path: &Path) -> Result<Password, String> {
 pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<Problem> {
     let kept = kept.watch().borrow().clone();
     let of_services = cluster.services.iter().filter_map(|service| {
-        let place = service.check.as_ref()?.password.as_ref()?;
-        Some((format!("service[{}].check.password", service.name), place))
+        let source = service.check.as_ref()?.password.as_ref()?;
+        Some((format!("service[{}].check.password", service.name), source))
     });
     let of_vips = cluster.vips.iter().filter_map(|vip| {
         Some((format!("vip[{}].check.password", vip.name), vip.check.as_ref()?.check.password.as_ref()?))
@@ -47,8 +47,8 @@ pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<P
         .hooks
         .iter()
         .filter_map(|hook| Some((format!("hook[{}].secret", hook.name), hook.secret.as_ref()?)));
-    let problem = |(key, place)| {
-        let what = read(place, &kept).err()?;
+    let problem = |(key, source)| {
+        let what = read(source, &kept).err()?;
         Some(Problem::new(CLUSTER_FILE, key, what, ""))
     };
     of_services.chain(of_vips).chain(of_hooks).filter_map(problem).collect()
@@ -56,12 +56,12 @@ pub(crate) fn missing(cluster: &ClusterConfig, kept: &KeptCertificates) -> Vec<P
 
 /// The passwords that were read last: they stay in use while their files cannot be read.
 #[derive(Debug, Default)]
-pub(crate) struct Passwords(Mutex<HashMap<SecretSource, Known>>);
+pub(crate) struct Passwords(Mutex<HashMap<SecretSource, CachedPassword>>);
 
 #[derive(Clone, Debug, Default)]
-struct Known {
+struct CachedPassword {
     password: Option<Password>,
-    /// Why it could not be read the last time.
+    /// The reason for the last failed read.
     problem: Option<String>,
 }
 
@@ -69,28 +69,28 @@ impl Passwords {
     /// Reads a password again, so that a new one is in use at once.
     ///
     /// # Errors
-    /// It cannot be read, and never could.
+    /// The password has never been readable.
     pub(crate) async fn get(
         self: Arc<Self>,
-        place: SecretSource,
+        source: SecretSource,
         kept: Arc<CertificateSet>,
         events: EventLog,
     ) -> Result<Password, String> {
-        let reload = move || self.reload(&place, &kept, &events);
+        let reload = move || self.reload(&source, &kept, &events);
         tokio::task::spawn_blocking(reload).await.map_err(|error| error.to_string())?
     }
 
     fn reload(
         &self,
-        place: &SecretSource,
+        source: &SecretSource,
         kept: &CertificateSet,
         events: &EventLog,
     ) -> Result<Password, String> {
-        let found = read(place, kept);
+        let found = read(source, kept);
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = all.entry(place.clone()).or_default();
+        let known = all.entry(source.clone()).or_default();
         match found {
-            Ok(password) => *known = Known { password: Some(password), problem: None },
+            Ok(password) => *known = CachedPassword { password: Some(password), problem: None },
             Err(problem) if known.problem.as_ref() == Some(&problem) => {}
             Err(problem) => {
                 let so = match known.password {
@@ -105,9 +105,9 @@ impl Passwords {
         known.password.clone().ok_or_else(|| known.problem.clone().unwrap_or_default())
     }
 
-    /// Forgets all that no check needs any more.
+    /// Drops the passwords that no check needs any more.
     pub(crate) fn keep_only(&self, needed: &[SecretSource]) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|place, _| needed.contains(place));
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|source, _| needed.contains(source));
     }
 }
 
@@ -119,12 +119,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_that_cannot_be_read_any_more_goes_on_and_is_reported_once() {
+    fn an_unreadable_password_keeps_its_last_value_and_is_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
-        let (place, events) = (SecretSource::File(path.clone()), EventLog::default());
+        let (source, events) = (SecretSource::File(path.clone()), EventLog::default());
         let passwords = Passwords::default();
-        let reload = || passwords.reload(&place, &CertificateSet::new(), &events);
+        let reload = || passwords.reload(&source, &CertificateSet::new(), &events);
         assert!(reload().unwrap_err().contains("No such file"));
         write(&path, "old\n").unwrap();
         set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_kept_password_is_found_and_a_certificate_is_none() {
+    fn a_stored_password_is_found_and_a_certificate_is_not_taken_for_one() {
         let password = Password::of_file(b"s3cret").unwrap();
         let kept = CertificateSet::from([
             ("db".to_owned(), Some(password.to_kept())),

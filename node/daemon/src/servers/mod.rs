@@ -40,7 +40,7 @@ const TEST_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay after a change of health, so that servers that go down together are handled together.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
 
-/// Everything that knows something about a server.
+/// The sources of information about servers.
 pub(crate) struct Servers {
     pub(crate) node: Arc<NodeContext>,
     pub(crate) traffic: Option<Arc<Traffic>>,

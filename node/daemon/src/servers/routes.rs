@@ -40,16 +40,16 @@ pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct WhichService {
+struct ServiceFilter {
     service: Option<String>,
 }
 
-async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<WhichService>) -> Response {
+async fn servers<A: ServersApi>(State(api): State<Arc<A>>, which: Params<ServiceFilter>) -> Response {
     respond(async {
         let which = params(which)?.service;
         let mut servers = api.servers()?;
         if let Some(service) = which {
-            known_service(&servers, &service)?;
+            check_service(&servers, &service)?;
             servers.retain(|server| server.service == service);
         }
         Ok(ServerList { servers })
@@ -79,8 +79,8 @@ async fn set_server<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetS
     .await
 }
 
-/// Returns an error with the known services if this is none of them.
-fn known_service(servers: &[ServerView], service: &str) -> ApiResult<()> {
+/// Returns an error that lists the known services if `service` is not one of them.
+fn check_service(servers: &[ServerView], service: &str) -> ApiResult<()> {
     if servers.iter().any(|server| server.service == service) {
         return Ok(());
     }
@@ -93,9 +93,9 @@ fn known_service(servers: &[ServerView], service: &str) -> ApiResult<()> {
 
 /// Finds a server, or returns an error with the known ones.
 pub fn known_server<'s>(servers: &'s [ServerView], service: &str, name: &str) -> ApiResult<&'s ServerView> {
-    known_service(servers, service)?;
+    check_service(servers, service)?;
     let of_service = || servers.iter().filter(|server| server.service == service);
-    // The target of an SRV record will do, unless several records have it.
+    // The target of an SRV record also identifies a server, unless several records have it.
     let targeted: Vec<_> = of_service().filter(|server| server.is_target(name)).collect();
     let by_target = || targeted.first().copied().filter(|_| targeted.len() == 1);
     of_service().find(|server| server.name == name).or_else(by_target).ok_or_else(|| {

@@ -1,4 +1,4 @@
-//! Collects the facts about services and their servers for `cygnet status`.
+//! Collects the state of services and their servers for `cygnet status`.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ pub(crate) fn services(servers: &Servers, running: &Running) -> Vec<ServiceFacts
             let decision = servers.health.decision(&service.name, &server.name);
             let check = servers.health.cluster_view(&peers, &service.name, &server.name);
             if service.troubles.len() < TROUBLES_SHOWN {
-                service.troubles.extend(trouble(
+                service.troubles.extend(server_problem(
                     servers,
                     (&service.name, has_role),
                     server,
@@ -119,7 +119,7 @@ fn service_facts(servers: &Servers, service: &ServiceStats, running: &Running) -
 }
 
 /// The problem of a server; `None` if it has none, or is drained. A second primary is a problem of its service.
-fn trouble(
+fn server_problem(
     servers: &Servers,
     (service, has_role): (&str, bool),
     server: &ServerStats,
@@ -162,7 +162,7 @@ fn trouble(
     let failed = decision.health == Health::Full || (has_role && decision.health.is_trouble());
     Some(Trouble {
         server: server.name.clone(),
-        host: host(server),
+        host: host_of(server),
         what,
         remedy,
         here,
@@ -188,13 +188,13 @@ fn mark_whole_hosts(services: &mut [ServiceFacts], stats: &Stats) {
     });
     let good =
         servers.filter(|(service, server)| !lost.contains(&(service.name.clone(), server.name.clone())));
-    let good: HashSet<String> = good.map(|(_, server)| host(server)).collect();
+    let good: HashSet<String> = good.map(|(_, server)| host_of(server)).collect();
     for trouble in services.iter_mut().flat_map(|service| &mut service.troubles) {
         trouble.whole_host = !good.contains(&trouble.host);
     }
 }
 
 /// The host of a server: the address without the port.
-fn host(server: &ServerStats) -> String {
+fn host_of(server: &ServerStats) -> String {
     server.address.parse().map_or_else(|_| server.address.clone(), |at: SocketAddr| at.ip().to_string())
 }

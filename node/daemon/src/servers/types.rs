@@ -20,14 +20,14 @@ pub struct ServerList {
 /// A server from the view of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerView {
-    /// The name of its service.
+    /// The name of the server's service.
     pub service: String,
     pub name: String,
     pub address: String,
     /// The host name that the address belongs to.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// The host name in its SRV record.
+    /// The target host of the server's SRV record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
     /// The server's share of connections, relative to the other servers.
@@ -39,12 +39,12 @@ pub struct ServerView {
     /// Number of clients in the queue of the server's service.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub waiting: u64,
-    /// While it returns slowly (`slow_start`): the part of its share of new connections that it gets, in percent.
+    /// During `slow_start`: the percentage of its normal share of new connections that the server gets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub starting: Option<u8>,
     /// Remaining time for which the server is blacklisted because it failed. `None`: it is not.
     pub blacklisted_ms: Option<u64>,
-    /// The source address of connections to it.
+    /// The source address of connections to the server.
     pub source: Option<IpAddr>,
     /// Why there is no source address, if there is none.
     pub source_problem: Option<String>,
@@ -60,7 +60,7 @@ pub struct ServerView {
     /// Bytes sent from the server to clients since start.
     #[serde(default)]
     pub to_client: u64,
-    /// The results of its health checks; `None`: it has none.
+    /// The server's health check results; `None` if it has no check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub check: Option<CheckView>,
     /// The server's overall state on this node. `None`: the node's version does not report it.
@@ -72,7 +72,7 @@ pub struct ServerView {
     /// Set if the server has no health checks, and accepts no connection from here.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silence: Option<Silence>,
-    /// Set if its machine is drained in all services.
+    /// Set if the server's machine is drained in all services.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<MachineDrain>,
 }
@@ -91,7 +91,7 @@ impl ServerView {
         })
     }
 
-    /// Whether its SRV record has this host name, however it is spelt.
+    /// Whether `name` is the target of the server's SRV record, in any spelling.
     #[must_use]
     pub fn is_target(&self, name: &str) -> bool {
         self.target.as_ref().is_some_and(|target| target.eq_ignore_ascii_case(name.trim_end_matches('.')))

@@ -1,5 +1,5 @@
-//! Whether a node can serve a service, and what belongs to a virtual address on the node itself. The verdict, the
-//! elections, `switchover`, `node drain` and the reports between the nodes all use this one judgement. Pure.
+//! Determines whether a node can serve each service, and whether the local checks of its virtual addresses pass. The
+//! verdict, the elections, `switchover`, `node drain` and the node reports all use this result. Pure.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 pub const UNABLE_REPORTED: usize = 16;
 
 /// Maximum length of a reason in a report, characters. The node itself shows the whole text.
-const WHY_REPORTED: usize = 120;
+const REASON_CHARS_MAX: usize = 120;
 
 /// The reason if a service listens, but has no server that can get clients.
 pub(crate) const NO_SERVER: &str = "no usable server";
@@ -36,7 +36,7 @@ pub(crate) const VIP: &str = "vip ";
 /// [`VIP`].
 pub(crate) type Inabilities = BTreeMap<String, Inability>;
 
-/// The inputs of the judgement: functions that return what the node knows at this moment.
+/// Functions that return the current state of the node.
 pub(crate) struct Inputs<'s> {
     /// Why a service has no certificate to present, if it needs one.
     pub(crate) certificate_problem: &'s dyn Fn(&Service) -> Option<String>,
@@ -105,7 +105,7 @@ pub(crate) fn fitness(inabilities: &Inabilities) -> Fitness {
 pub struct Unable {
     /// The reasons, by service; at most [`UNABLE_REPORTED`].
     pub services: BTreeMap<String, String>,
-    /// Number of further services that it cannot serve.
+    /// The number of further services that the node cannot serve.
     #[serde(default)]
     pub more: usize,
 }
@@ -114,13 +114,13 @@ impl Unable {
     /// Limits the number of services and the length of the reasons.
     pub(crate) fn of(inabilities: &Inabilities) -> Self {
         let reported = |(service, inability): (&String, &Inability)| {
-            (service.clone(), inability.why.chars().take(WHY_REPORTED).collect())
+            (service.clone(), inability.why.chars().take(REASON_CHARS_MAX).collect())
         };
         let services = inabilities.iter().take(UNABLE_REPORTED).map(reported).collect();
         Self { services, more: inabilities.len().saturating_sub(UNABLE_REPORTED) }
     }
 
-    /// Number of services that it cannot serve.
+    /// The number of services that the node cannot serve.
     #[must_use]
     pub fn count(&self) -> usize {
         self.services.len() + self.more
@@ -131,13 +131,13 @@ impl Unable {
 /// it. Empty if clients reach it through a node's own addresses, or not at all.
 pub(crate) fn vips_of(cluster: &ClusterConfig, service: &Service) -> Vec<String> {
     let routes_here = |other: &&Service| other.routes.iter().any(|route| route.service == service.name);
-    let doors = std::iter::once(service).chain(cluster.services.iter().filter(routes_here));
-    let doors: Vec<&Service> = doors.collect();
-    let leads = |vip: &&Vip| doors.iter().any(|door| is_on(door, vip));
+    let entry_services = std::iter::once(service).chain(cluster.services.iter().filter(routes_here));
+    let entry_services: Vec<&Service> = entry_services.collect();
+    let leads = |vip: &&Vip| entry_services.iter().any(|entry_service| listens_on(entry_service, vip));
     cluster.vips.iter().filter(leads).map(|vip| vip.name.clone()).collect()
 }
 
-fn is_on(service: &Service, vip: &Vip) -> bool {
+fn listens_on(service: &Service, vip: &Vip) -> bool {
     let listens = service.listen.iter().filter_map(Endpoint::inet).any(|at| {
         let same_family = |address: &std::net::IpAddr| at.is_ipv6() || address.is_ipv4();
         match at.ip().is_unspecified() {
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_well_serves_everything() {
+    fn a_healthy_node_can_serve_everything() {
         assert_eq!(services(&well()), Inabilities::new());
     }
 
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_is_lost_when_it_can_listen_nowhere_and_not_before() {
+    fn a_service_is_lost_only_when_all_its_listeners_fail() {
         let listen_problems = |count: usize| move |_: &Service| vec!["cannot listen".to_owned(); count];
         assert_eq!(lost(&services(&Inputs { listen_problems: &listen_problems(1), ..well() })), ["front"]);
         assert_eq!(
@@ -226,14 +226,14 @@ mod tests {
     }
 
     #[test]
-    fn a_node_without_the_program_of_an_address_should_not_hold_it() {
+    fn a_node_with_a_failing_vip_check_should_not_hold_the_address() {
         let program_problem = |vip: &Vip| (vip.name == "www").then(|| "refused".to_owned());
         let found = services(&Inputs { program_problem: &program_problem, ..well() });
         assert_eq!((lost(&found), found["vip www"].why.as_str()), (vec!["vip www".to_owned()], "refused"));
     }
 
     #[test]
-    fn without_a_usable_server_nobody_is_served_and_only_what_is_broken_here_moves_an_address() {
+    fn no_usable_server_stops_a_service_and_only_local_faults_move_an_address() {
         let all = |state| services(&Inputs { state: &move |_, _| state, ..well() });
         for (state, moves) in [(DOWN, 2), (DRAINED, 0), (BLACKLISTED, 0)] {
             let found = all(state);
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_come_by_the_addresses_of_those_that_route() {
+    fn a_routed_service_depends_on_the_addresses_of_the_routing_service() {
         let cluster = cluster();
         let by = |name: &str| {
             let service = cluster.services.iter().find(|service| service.name == name).unwrap();

@@ -1,4 +1,4 @@
-//! Collects the facts that `cygnet status` shows, and sends this node's report to the others.
+//! Collects the data that `cygnet status` shows, and sends this node's report to the other nodes.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -40,11 +40,11 @@ use crate::{countries, events, machines, peer};
 const CERTIFICATES_REPORTED: usize = 32;
 
 /// How often this node sends its report to the others.
-const REPORT_EVERY: Duration = Duration::from_millis(500);
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long to wait after a server has changed its state, so that servers that go down together are in one
 /// report.
-const REPORT_GAP: Duration = Duration::from_millis(50);
+const REPORT_DELAY: Duration = Duration::from_millis(50);
 
 /// Reads the state of every feature that has a part in the status.
 pub(crate) struct StatusCollector {
@@ -63,7 +63,7 @@ pub(crate) struct StatusCollector {
 }
 
 impl StatusCollector {
-    /// Everything that this node knows at this moment.
+    /// The current status data of this node.
     pub(crate) fn facts(&self) -> Facts {
         let running = self.node.running.borrow().clone();
         let status = self.node.log.status();
@@ -81,7 +81,7 @@ impl StatusCollector {
                 problem: running.problem.clone(),
                 confirmation: status.confirmation,
             },
-            quorum: quorum(&status),
+            quorum: quorum_facts(&status),
             insecure: !status.secure,
             tickets: self.traffic.as_ref().map(|_| status.tickets.clone()),
             contradictions: status.contradictions.clone(),
@@ -95,7 +95,7 @@ impl StatusCollector {
             failing_hooks: self.hooks.failing(),
             machines: machines::facts(&running),
             remembered: events::newest(&self.node, &status, MOVES_REPORTED, is_move),
-            soft: self.soft(&status),
+            soft: self.client_table_facts(&status),
             forward: self.forward.facts(),
             before: self.old.views(),
             faults: self.traffic_faults(),
@@ -184,7 +184,7 @@ impl StatusCollector {
         status.members.iter().map(member).collect()
     }
 
-    fn soft(&self, status: &consensus::Status) -> SoftFacts {
+    fn client_table_facts(&self, status: &consensus::Status) -> SoftFacts {
         let of = |figure: fn(&ClientTable) -> u64| {
             self.traffic.as_ref().map_or(0, |traffic| figure(&traffic.clients))
         };
@@ -221,7 +221,7 @@ impl StatusCollector {
         countries::problem(&countries).map(|(what, _)| what)
     }
 
-    /// The facts, with the connections to drained machines. Counting them queries the other nodes.
+    /// The status data, including the connections to drained machines. Counting them queries the other nodes.
     pub(crate) async fn facts_with_counts(&self) -> Facts {
         let mut facts = self.facts();
         if !facts.machines.is_empty() {
@@ -244,10 +244,10 @@ impl StatusCollector {
             self.node.log.publish_report(report.encode());
             tokio::select! {
                 Ok(()) = running.changed() => {}
-                Ok(()) = health.changed() => sleep(REPORT_GAP).await,
+                Ok(()) = health.changed() => sleep(REPORT_DELAY).await,
                 // Another node may wait for this progress before it runs the hook for the next event.
                 Ok(()) = hooks.changed() => {}
-                () = sleep(REPORT_EVERY) => {}
+                () = sleep(REPORT_INTERVAL) => {}
             }
         }
     }
@@ -258,7 +258,7 @@ fn is_move(event: &Event) -> bool {
     !event.kind.is_empty() && event.subject.starts_with("vip ")
 }
 
-fn quorum(status: &consensus::Status) -> QuorumFacts {
+fn quorum_facts(status: &consensus::Status) -> QuorumFacts {
     let leader = status.leader.and_then(|id| status.members.iter().find(|member| member.id == id));
     let voters = status.members.iter().filter(|member| member.voter).count();
     QuorumFacts {

@@ -1,6 +1,7 @@
-//! Conditions: what is wrong now. The verdict, the metrics and the alerts derive from them.
+//! Conditions: the problems that exist now. The verdict, the metrics and the alerts derive from them.
 //!
-//! To add one, give it a [`ConditionKind`], put its cause into [`super::Facts`], and add it to the [`Findings`].
+//! To add a condition, give it a [`ConditionKind`], put its cause into [`super::Facts`], and add it to the
+//! [`Findings`].
 
 use cygnet_ha::events::ConditionKind;
 use serde::{Deserialize, Serialize};
@@ -12,7 +13,7 @@ use super::{Reason, Verdict};
 pub struct Condition {
     /// The name of a [`ConditionKind`]. A newer node may report kinds that this version does not know.
     pub kind: String,
-    /// As in events: `service web`, `vip www`, `node lb2`, `cluster`.
+    /// The subject, as in events: `service web`, `vip www`, `node lb2` or `cluster`.
     pub subject: String,
     /// The verdict, the description and the remedy.
     #[serde(flatten)]

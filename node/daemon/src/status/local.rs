@@ -13,8 +13,8 @@ use super::{Facts, services};
 /// A refused client counts as a fault for this time.
 pub const REFUSALS_SHOWN_FOR: Duration = Duration::from_secs(10);
 /// Maximum number of such conditions in a report, and the maximum length of their texts in characters.
-const REPORTED: usize = 4;
-const TEXT_REPORTED: usize = 200;
+const CONDITIONS_REPORTED_MAX: usize = 4;
+const TEXT_CHARS_MAX: usize = 200;
 
 /// The faults of a node's data path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,11 +47,11 @@ pub struct ConditionsReport {
 impl ConditionsReport {
     pub(crate) fn new(facts: &Facts, marks: String) -> Self {
         let mut found = Findings::default();
-        own(facts, &mut found);
+        local_conditions(facts, &mut found);
         let (mut local, _) = found.finish();
-        local.truncate(REPORTED);
+        local.truncate(CONDITIONS_REPORTED_MAX);
         for Condition { reason, .. } in &mut local {
-            reason.what = reason.what.chars().take(TEXT_REPORTED).collect();
+            reason.what = reason.what.chars().take(TEXT_CHARS_MAX).collect();
         }
         Self { marks, local }
     }
@@ -59,7 +59,7 @@ impl ConditionsReport {
 
 /// Adds the conditions of this node, and those that the others report.
 pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
-    own(facts, found);
+    local_conditions(facts, found);
     let others = facts.members.iter().filter(|member| !member.here && member.connected);
     let reports = others.filter_map(|member| member.report.as_ref()?.conditions.as_ref());
     for Condition { kind, subject, reason } in reports.flat_map(|report| &report.local) {
@@ -69,7 +69,7 @@ pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     }
 }
 
-fn own(facts: &Facts, found: &mut Findings) {
+fn local_conditions(facts: &Facts, found: &mut Findings) {
     let (node, TrafficFaults { full, cannot_connect, logs }) = (&facts.node, &facts.faults);
     let mut refusals = |kind: Kind, names: &[String], why: &str, remedy: &str| {
         let reason = |names: &[String]| {

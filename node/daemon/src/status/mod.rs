@@ -2,7 +2,7 @@
 //!
 //! 1. `collect` gathers the [`Facts`] from the features, and sends a [`NodeReport`] to the other nodes twice a second.
 //!    Reports bypass the replicated log, so they need no quorum.
-//! 2. `verdict` derives the conditions from the facts. A feature adds its own in its `status.rs`. This step is pure.
+//! 2. `verdict` derives the conditions from that data. A feature adds its own in its `status.rs`. This step is pure.
 //! 3. The worst condition is the [`Verdict`]. Metrics and alerts use the same conditions.
 
 pub mod ability;
@@ -69,7 +69,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// One reason why the verdict is not better.
+/// A problem that contributes to the verdict.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reason {
     /// The verdict that this reason alone would cause.
@@ -92,13 +92,13 @@ pub struct Status {
     /// The reasons for programs: one entry for each kind and subject, where a reason may group many.
     #[serde(default)]
     pub conditions: Vec<Condition>,
-    /// The facts on which the verdict is based.
+    /// The data on which the verdict is based.
     #[serde(flatten)]
     pub facts: Facts,
 }
 
 impl Status {
-    /// Computes the verdict from the facts.
+    /// Computes the verdict from the status data.
     #[must_use]
     pub fn of(facts: Facts) -> Self {
         let (conditions, reasons) = verdict::findings(&facts).finish();
@@ -113,7 +113,7 @@ impl Status {
     }
 }
 
-/// Everything that a node knows about itself and the others.
+/// The status data: everything that a node knows about itself and the other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Facts {
     pub node: String,
@@ -126,7 +126,7 @@ pub struct Facts {
     pub ready: bool,
     /// The reason for `ready`, in one line.
     pub ready_reason: String,
-    /// Whether it is not ready because the operator has drained it.
+    /// Whether the operator has drained the node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
     pub config: ConfigFacts,
@@ -236,9 +236,9 @@ pub struct MemberFacts {
     pub witness: bool,
     /// True for the node that responds.
     pub here: bool,
-    /// Whether it is connected; true for this node.
+    /// Whether the member is connected; true for this node.
     pub connected: bool,
-    /// Another of its addresses, which is in use because the first one does not work.
+    /// The member's alternative address that is in use because its first one does not work.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub via: Option<SocketAddr>,
     /// Time since the member's last message; `None`: there was none, or it is this node.
@@ -255,14 +255,14 @@ pub struct MemberFacts {
 /// The regular report of a node to the others.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// Whether it may hold virtual addresses.
+    /// Whether the node may hold virtual addresses.
     pub ready: bool,
     /// The reason for `ready`, in one line.
     pub ready_reason: String,
-    /// Whether it is not ready because the operator has drained it.
+    /// Whether the operator has drained the node.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
-    /// The configuration version that it runs.
+    /// The configuration version that the node runs.
     pub config_version: u64,
     /// A digest that distinguishes configurations with the same version; 0: not reported.
     #[serde(default, skip_serializing_if = "is_zero")]
@@ -272,7 +272,7 @@ pub struct NodeReport {
     /// Number of client connections at the time of the report.
     #[serde(default)]
     pub connections: u64,
-    /// Number of servers to which it can send new clients.
+    /// The number of servers to which the node can send new clients.
     #[serde(default)]
     pub servers_usable: u64,
     /// The node's clock at the time of the report, ms since 1970. The ages of the following fields refer to it.
@@ -281,13 +281,13 @@ pub struct NodeReport {
     /// The node's health check results; `None`: not reported, or no checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthReport>,
-    /// How far it is with its hooks; `None`: there are none.
+    /// The progress of the node's hooks; `None` if there are none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hooks: Option<HooksReport>,
-    /// Hooks that are failing there.
+    /// The hooks that are failing on the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failing_hooks: Vec<FailingHook>,
-    /// The services that it cannot serve; `None`: not reported.
+    /// The services that the node cannot serve; `None` if it does not report them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unable: Option<Unable>,
     /// The node's real addresses, without virtual ones; `None`: not reported.
@@ -296,23 +296,23 @@ pub struct NodeReport {
     /// The expiry of each service's certificate, seconds since 1970.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub certificates: BTreeMap<String, i64>,
-    /// Host names that it fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
+    /// Host names that the node fails to resolve, so that the other nodes try; at most [`UNRESOLVED_REPORTED`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unresolved: Vec<String>,
     /// Blacklisted servers, and clients near their rate limit.
     #[serde(rename = "learnt", default, skip_serializing_if = "TrafficReport::is_empty")]
     pub traffic: TrafficReport,
-    /// The former kernel services whose connections it still forwards.
+    /// The former kernel services whose connections the node still forwards.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_services: Vec<FormerService>,
-    /// The node's part in announcing conditions; `None`: it takes none.
+    /// The node's conditions; `None` if it does not announce any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conditions: Option<ConditionsReport>,
-    /// The newest events about its virtual addresses, oldest first, so that the other nodes know them if it
+    /// The newest events about the node's virtual addresses, oldest first, so that the other nodes know them if it
     /// fails.
     #[serde(default)]
     pub moves: Vec<Event>,
-    /// The level of the requests between nodes that it knows.
+    /// The level of peer requests that the node supports.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub request_level: u64,
 }
@@ -375,9 +375,9 @@ impl NodeReport {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceFacts {
     pub name: String,
-    /// The addresses on which it listens.
+    /// The addresses on which the service listens.
     pub listen: Vec<String>,
-    /// Addresses on which it should listen but cannot, with the reason.
+    /// The addresses on which the service should listen but cannot, with the reason.
     pub listen_problems: Vec<String>,
     /// Current connections.
     pub connections: u64,
@@ -388,7 +388,7 @@ pub struct ServiceFacts {
     pub waiting: u64,
     /// Connections since start that no server accepted.
     pub failed: u64,
-    /// Lines of its log since start that are lost, because they came faster than they could be written.
+    /// The number of access log lines that were dropped since the start, because the writer could not keep up.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub unlogged: u64,
     /// Number of servers.
@@ -421,10 +421,10 @@ pub struct ServiceFacts {
     /// primaries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub primaries: Vec<String>,
-    /// Problems of its servers; at most [`TROUBLES_SHOWN`].
+    /// The problems of the service's servers; at most [`TROUBLES_SHOWN`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub troubles: Vec<Trouble>,
-    /// The certificates that it presents to clients and servers, earliest expiry first; at most
+    /// The certificates that the service presents to clients and servers, earliest expiry first; at most
     /// [`CERTIFICATES_SHOWN`].
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certificates: Vec<CertificateFacts>,
@@ -440,13 +440,13 @@ pub const TROUBLES_SHOWN: usize = 64;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub server: String,
-    /// The machine on which it runs: an address, or the path of a socket.
+    /// The server's machine: an IP address, or the path of a socket.
     pub host: String,
-    /// The problem, as text after "is".
+    /// The problem, worded to follow "is".
     pub what: String,
     /// The remedy.
     pub remedy: String,
-    /// Down from this node; false: only from another one.
+    /// Whether the server is down from this node, rather than only from another one.
     pub here: bool,
     /// The server is a spare: it is used only if no other server is available, or for clients that the
     /// service refuses.
@@ -455,7 +455,7 @@ pub struct Trouble {
     /// The problem counts although the service has enough usable servers: a dead replica, or a full server.
     #[serde(default)]
     pub failed: bool,
-    /// All servers on that machine have this problem.
+    /// Whether all servers on that machine have this problem.
     #[serde(default)]
     pub whole_host: bool,
 }
@@ -467,7 +467,7 @@ pub struct FarVip {
     pub vip: String,
     pub address: IpAddr,
     pub interface: String,
-    /// The interface to whose network it belongs.
+    /// The interface whose network contains the address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub right: Option<String>,
 }
@@ -492,10 +492,10 @@ pub const CERTIFICATES_SHOWN: usize = 8;
 pub struct DirectFacts {
     /// This node forwards frames.
     pub serving: bool,
-    /// Why this node does not forward them, if that is intended.
+    /// Why this node intentionally does not forward frames.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
-    /// Why it should forward frames but cannot.
+    /// Why this node cannot forward frames although it should.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
     /// The interface.
@@ -504,9 +504,9 @@ pub struct DirectFacts {
     pub received: u64,
     /// Frames sent to servers, and ARP replies.
     pub sent: u64,
-    /// Frames that were too long, or for which the interface had no room.
+    /// Frames that were dropped because they were too long, or the interface's queue was full.
     pub lost: u64,
-    /// Servers that have answered ARP and can get clients.
+    /// The number of servers that have replied to ARP and can get clients.
     pub reachable: usize,
 }
 

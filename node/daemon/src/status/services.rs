@@ -14,21 +14,21 @@ use super::verdict::{node, renewal};
 use super::{CertificateFacts, Facts, MemberFacts, NodeReport, Reason, ServiceFacts, Trouble, Verdict, age};
 
 /// Two certificates whose expiry differs by no more than this are considered the same one, seconds.
-const SAME_END_S: u64 = 60;
+const SAME_EXPIRY_S: u64 = 60;
 
 /// Adds all problems of the services.
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
-    not_served(facts, found);
+    check_unserved(facts, found);
     for service in &facts.services {
-        primaries(service, found);
-        unknown_addresses(facts, service, found);
-        certificates(service, found);
+        check_primaries(service, found);
+        check_listen_addresses(facts, service, found);
+        check_certificates(service, found);
     }
-    programs(facts, found);
-    troubles(facts, found);
-    for member in others(facts) {
-        elsewhere(facts, member, found);
-        other_certificates(facts, member, found);
+    check_local_programs(facts, found);
+    check_servers(facts, found);
+    for member in comparable_peers(facts) {
+        check_peer_services(facts, member, found);
+        check_peer_certificates(facts, member, found);
     }
 }
 
@@ -38,7 +38,7 @@ pub(crate) fn subject(name: &str) -> String {
 }
 
 /// The kind of condition when a node cannot serve a service. `is_down`: no other node serves it either.
-fn inability(why: &str, is_down: bool) -> Kind {
+fn inability_kind(why: &str, is_down: bool) -> Kind {
     match is_down {
         true if why == NO_SERVER => Kind::NoServer,
         true => Kind::ServiceDown,
@@ -53,7 +53,7 @@ pub(crate) fn named<T: AsRef<str>>(names: &[T]) -> String {
 }
 
 /// The other nodes with traffic whose latest report is about the configuration that runs here.
-fn others(facts: &Facts) -> impl Iterator<Item = &MemberFacts> {
+fn comparable_peers(facts: &Facts) -> impl Iterator<Item = &MemberFacts> {
     facts
         .members
         .iter()
@@ -76,15 +76,15 @@ fn served_by<'f>(facts: &'f Facts, service: &ServiceFacts) -> Option<&'f str> {
         let report = report_of(facts, member);
         report.is_some_and(|report| holds_any(report, &service.vips) && can_serve(report, &service.name))
     };
-    let reported = others(facts).find(serves).map(|member| member.name.as_str());
-    reported.or_else(|| is_held_by_a_stranger(facts, service).then_some("another node"))
+    let reported = comparable_peers(facts).find(serves).map(|member| member.name.as_str());
+    reported.or_else(|| is_held_by_unreachable_peer(facts, service).then_some("another node"))
 }
 
-/// Whether nothing is known of the other nodes but that one of them holds an address of the service, and advertises so.
-fn is_held_by_a_stranger(facts: &Facts, service: &ServiceFacts) -> bool {
-    let is_heard = |vip: &&VipView| vip.role != Role::Active && vip.holder.is_some();
-    others(facts).next().is_none()
-        && facts.vips.iter().filter(is_heard).any(|vip| service.vips.contains(&vip.name))
+/// Whether the only thing known about the other nodes is that one of them advertises an address of the service.
+fn is_held_by_unreachable_peer(facts: &Facts, service: &ServiceFacts) -> bool {
+    let is_advertised = |vip: &&VipView| vip.role != Role::Active && vip.holder.is_some();
+    comparable_peers(facts).next().is_none()
+        && facts.vips.iter().filter(is_advertised).any(|vip| service.vips.contains(&vip.name))
 }
 
 fn holds_any(report: &NodeReport, vips: &[String]) -> bool {
@@ -98,7 +98,7 @@ fn can_serve(report: &NodeReport, service: &str) -> bool {
 
 /// Services that this node cannot serve. They are unavailable unless another node holds their addresses and
 /// serves them.
-fn not_served(facts: &Facts, found: &mut Findings) {
+fn check_unserved(facts: &Facts, found: &mut Findings) {
     let mut causes: BTreeMap<(&str, Option<&str>), Vec<&ServiceFacts>> = BTreeMap::new();
     for service in &facts.services {
         if let Some(why) = &service.unable {
@@ -125,7 +125,7 @@ fn not_served(facts: &Facts, found: &mut Findings) {
         found.add_line(cannot_serve(facts, &services, why, is_down));
         for service in services {
             let reason = cannot_serve(facts, &[service], why, is_down);
-            found.add_grouped(inability(why, is_down), &subject(&service.name), reason);
+            found.add_grouped(inability_kind(why, is_down), &subject(&service.name), reason);
         }
     }
 }
@@ -147,15 +147,16 @@ fn cannot_serve(facts: &Facts, services: &[&ServiceFacts], why: &str, is_down: b
     };
     match is_down {
         true => down(format!("{}: {why}{counts}", named(&names)), remedy),
-        // The same wording as in the reports of other nodes.
+        // Worded like the reports of other nodes.
         false => {
             degraded(format!("{} cannot serve {}: {why}{counts}", facts.node, FirstNames(&names)), remedy)
         }
     }
 }
 
-/// Several primaries of a service that may have one. Writes that bypass the balancer make their data diverge.
-fn primaries(service: &ServiceFacts, found: &mut Findings) {
+/// Reports several primaries in a service that may have only one. Writes that bypass the balancer make their data
+/// diverge.
+fn check_primaries(service: &ServiceFacts, found: &mut Findings) {
     let [serving, others @ ..] = &service.primaries[..] else { return };
     if others.is_empty() {
         return;
@@ -167,7 +168,7 @@ fn primaries(service: &ServiceFacts, found: &mut Findings) {
 }
 
 /// Addresses in `listen` that no node has. An address of another node is correct there.
-fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
+fn check_listen_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings) {
     let balancers = || facts.members.iter().filter(|member| !member.here && !member.witness);
     // The addresses of an unreachable node count too, because it will return with them.
     let reported = |member: &MemberFacts| member.report.as_ref().and_then(|report| report.addresses.clone());
@@ -187,7 +188,7 @@ fn unknown_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Findings
     }
 }
 
-fn certificates(service: &ServiceFacts, found: &mut Findings) {
+fn check_certificates(service: &ServiceFacts, found: &mut Findings) {
     if let Some(why) = &service.reload_error {
         let what =
             format!("service {}: the old certificate is in use, the new one cannot be: {why}", service.name);
@@ -200,9 +201,9 @@ fn certificates(service: &ServiceFacts, found: &mut Findings) {
     for certificate in &service.certificates {
         let (verdict, text) = match certificate.stage {
             Stage::Good => continue,
-            // Nothing is broken and there is time, so this does not change the verdict.
-            Stage::Soon => (Verdict::Ok, format!("ends in {}", left(certificate))),
-            Stage::Urgent => (Verdict::Degraded, format!("ends in {}", left(certificate))),
+            // There is still time to renew, so this does not change the verdict.
+            Stage::Soon => (Verdict::Ok, format!("ends in {}", time_left(certificate))),
+            Stage::Urgent => (Verdict::Degraded, format!("ends in {}", time_left(certificate))),
             Stage::Ended => (Verdict::Down, "has ended: it is refused".to_owned()),
         };
         let what = format!("service {}: the certificate {} {text}", service.name, certificate.file);
@@ -211,19 +212,19 @@ fn certificates(service: &ServiceFacts, found: &mut Findings) {
     }
 }
 
-fn left(certificate: &CertificateFacts) -> String {
+fn time_left(certificate: &CertificateFacts) -> String {
     age(u64::try_from(certificate.left_s).unwrap_or(0) * 1000)
 }
 
 /// Virtual addresses whose program fails its health check on this node. It matters most where the address is.
-fn programs(facts: &Facts, found: &mut Findings) {
+fn check_local_programs(facts: &Facts, found: &mut Findings) {
     for (name, why) in own_unable(facts).into_iter().flat_map(|unable| &unable.services) {
         let Some(vip) = name.strip_prefix(VIP) else { continue };
         let is_held = facts.vips.iter().any(|view| view.name == vip && view.role == Role::Active);
         let what = format!("{} should not hold {name}: {why}", facts.node);
         let reason = if is_held { down } else { degraded };
         found.add(
-            inability(why, is_held),
+            inability_kind(why, is_held),
             name,
             reason(what, format!("check that program on {}", facts.node)),
         );
@@ -235,13 +236,13 @@ fn own_unable(facts: &Facts) -> Option<&Unable> {
     facts.members.iter().find(|member| member.here)?.report.as_ref()?.unable.as_ref()
 }
 
-fn lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
+fn describe_lost_server(service: &ServiceFacts, trouble: &Trouble) -> String {
     let server = if trouble.spare { "spare server" } else { "server" };
     format!("service {}: {server} {} is {}", service.name, trouble.server, trouble.what)
 }
 
 /// Missing servers of services that have fewer usable servers than needed, grouped by machine.
-fn troubles(facts: &Facts, found: &mut Findings) {
+fn check_servers(facts: &Facts, found: &mut Findings) {
     let mut hosts: BTreeMap<(&str, bool), Vec<(&ServiceFacts, &Trouble)>> = BTreeMap::new();
     for service in &facts.services {
         let lacks = service.unable.is_some() || service.servers_usable < service.servers_enough;
@@ -253,7 +254,7 @@ fn troubles(facts: &Facts, found: &mut Findings) {
         let lost: Vec<&Trouble> = service.troubles.iter().filter(counts).collect();
         if let [first, more @ ..] = &lost[..] {
             let more = if more.is_empty() { String::new() } else { format!("; {} more failed", more.len()) };
-            let reason = degraded(format!("{}{more}", lost_server(service, first)), &first.remedy);
+            let reason = degraded(format!("{}{more}", describe_lost_server(service, first)), &first.remedy);
             found.add_grouped(Kind::ServerFailed, &subject(&service.name), reason);
         }
         for trouble in lost {
@@ -275,7 +276,7 @@ fn troubles(facts: &Facts, found: &mut Findings) {
         let (service, trouble) = lost[0];
         if names.len() == 1 {
             for (_, trouble) in &lost {
-                found.add_line(degraded(lost_server(service, trouble), trouble.remedy.as_str()));
+                found.add_line(degraded(describe_lost_server(service, trouble), trouble.remedy.as_str()));
             }
             continue;
         }
@@ -294,7 +295,7 @@ fn troubles(facts: &Facts, found: &mut Findings) {
 }
 
 /// Services that another node cannot serve, but this one can.
-fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+fn check_peer_services(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let Some(report) = report_of(facts, member) else { return };
     let Some(unable) = &report.unable else { return };
     let here = |name: &str| facts.services.iter().find(|service| service.name == name);
@@ -319,7 +320,7 @@ fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
         };
         found.add_line(reason(&names));
         for name in names {
-            found.add_grouped(inability(why, holds), &subject(name), reason(&[name]));
+            found.add_grouped(inability_kind(why, holds), &subject(name), reason(&[name]));
         }
     }
     if unable.more > 0 {
@@ -330,12 +331,12 @@ fn elsewhere(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
 
 /// Certificates that differ between the nodes, so that clients see another one when the address moves.
 /// Nothing is broken, so this does not change the verdict.
-fn other_certificates(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
+fn check_peer_certificates(facts: &Facts, member: &MemberFacts, found: &mut Findings) {
     let Some(report) = report_of(facts, member) else { return };
     for service in &facts.services {
         let Some(here) = service.certificates.first() else { continue };
         let Some(there) = report.certificates.get(&service.name) else { continue };
-        if here.not_after.abs_diff(*there) <= SAME_END_S {
+        if here.not_after.abs_diff(*there) <= SAME_EXPIRY_S {
             continue;
         }
         let left_s = there.saturating_sub(here.not_after).saturating_add(here.left_s);
@@ -359,7 +360,7 @@ pub(crate) fn unable(facts: &Facts) -> Vec<String> {
         let part = service.listen_problems.iter().filter(|_| service.unable.is_none());
         whole.chain(part).map(|why| line(&facts.node, &service.name, why))
     });
-    let there = others(facts).flat_map(|member| {
+    let there = comparable_peers(facts).flat_map(|member| {
         let unable = report_of(facts, member).and_then(|report| report.unable.as_ref());
         let services = unable.into_iter().flat_map(|unable| &unable.services);
         services.map(|(service, why)| line(&member.name, service, why))

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use cygnet_ha::vip::Role;
 
 use super::{Facts, MemberFacts};
-use crate::cluster::status::{runs_another, version_behind};
+use crate::cluster::status::{runs_diverged_config, version_behind};
 
 /// `active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync`.
 pub(super) fn summary(facts: &Facts) -> String {
@@ -28,26 +28,27 @@ pub(super) fn summary(facts: &Facts) -> String {
     let active = list(active.collect());
     let standby = nodes.iter().filter(|node| node.with_role(Role::Active).is_empty());
     let holder = nodes.iter().find(|node| !node.with_role(Role::Active).is_empty());
-    let standby = list(standby.map(|node| format!("{}({})", node.name, node.state(holder))).collect());
+    let standby =
+        list(standby.map(|node| format!("{}({})", node.name, node.describe_readiness(holder))).collect());
     let quorum = &facts.quorum;
     format!(
         "active={active} standby={standby} quorum={}/{} config=v{} {}",
         quorum.connected,
         quorum.voters,
         facts.config.running,
-        sync(facts)
+        describe_sync(facts)
     )
 }
 
 /// Whether all nodes run the newest configuration, as far as it is known.
-fn sync(facts: &Facts) -> String {
+fn describe_sync(facts: &Facts) -> String {
     if facts.config.running < facts.config.committed {
         return format!("behind v{}", facts.config.committed);
     }
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
     // The version numbers may be equal although the texts differ.
     if !facts.contradictions.is_empty()
-        || others().any(|member| member.connected && runs_another(facts, member))
+        || others().any(|member| member.connected && runs_diverged_config(facts, member))
     {
         return "contradictory".to_owned();
     }
@@ -69,9 +70,9 @@ fn sync(facts: &Facts) -> String {
 struct NodeRoles<'f> {
     name: &'f str,
     roles: BTreeMap<&'f str, Role>,
-    /// Why it could not take over any address.
+    /// Why the node cannot take over any address.
     obstacle: Option<&'static str>,
-    /// The services that it cannot serve, as far as they are reported, and their full number.
+    /// The reported services that the node cannot serve, and their total number.
     lost: BTreeSet<&'f str>,
     lost_count: usize,
 }
@@ -88,7 +89,7 @@ impl<'f> NodeRoles<'f> {
             let lost = facts.services.iter().filter(|service| service.unable.is_some());
             return known(facts.ready, roles, lost.map(|service| service.name.as_str()).collect(), 0);
         }
-        // The last report of a disconnected node says nothing about the present.
+        // The last report of a disconnected node is stale.
         let Some(report) = member.report.as_ref().filter(|_| member.connected) else {
             let obstacle = Some(if member.connected { "unknown" } else { "unreachable" });
             return Self { name, roles: BTreeMap::new(), obstacle, lost: BTreeSet::new(), lost_count: 0 };
@@ -104,7 +105,7 @@ impl<'f> NodeRoles<'f> {
 
     /// Describes whether the node could take over from `holder`. A service that the holder cannot serve either is no
     /// fault of the standby.
-    fn state(&self, holder: Option<&Self>) -> String {
+    fn describe_readiness(&self, holder: Option<&Self>) -> String {
         if let Some(obstacle) = self.obstacle {
             return obstacle.to_owned();
         }

@@ -14,7 +14,7 @@ fn judged(change: impl FnOnce(&mut Facts)) -> (Verdict, String, Vec<String>) {
 }
 
 #[test]
-fn a_pair_that_is_well_is_ok() {
+fn a_healthy_pair_is_ok() {
     let (verdict, summary, reasons) = judged(|_| ());
     assert_eq!(verdict, Verdict::Ok);
     assert_eq!(summary, "active=lb1 standby=lb2(ready) quorum=2/2 config=v41 in sync");
@@ -22,7 +22,7 @@ fn a_pair_that_is_well_is_ok() {
 }
 
 #[test]
-fn a_node_that_has_left_the_agreement_says_why_and_does_not_blame_the_others() {
+fn a_node_that_has_left_the_consensus_reports_why_and_does_not_blame_the_others() {
     let (verdict, _, reasons) = judged(|facts| {
         facts.quorum.reached = false;
         facts.quorum.stopped = Some("the disk is full".to_owned());
@@ -33,7 +33,7 @@ fn a_node_that_has_left_the_agreement_says_why_and_does_not_blame_the_others() {
 }
 
 #[test]
-fn a_ticket_key_that_nobody_can_replace_degrades() {
+fn a_ticket_key_that_cannot_be_rotated_degrades() {
     let key = TicketKeyAge { number: 7, age_ms: 3 * 3_600_000 };
     let tickets = TicketStatus { wanted: true, current: Some(key), ..TicketStatus::default() };
     let fresh = judged(|facts| facts.tickets = Some(tickets.clone()));
@@ -46,7 +46,7 @@ fn a_ticket_key_that_nobody_can_replace_degrades() {
 }
 
 #[test]
-fn a_certificate_is_reported_of_before_it_ends_degrades_in_its_last_days_and_is_down_after_them() {
+fn an_expiring_certificate_is_noted_then_degrades_then_is_down() {
     let with = |stage, left_s| {
         judged(|facts| {
             let file = "/etc/cygnet/web.crt".to_owned();
@@ -65,7 +65,7 @@ fn a_certificate_is_reported_of_before_it_ends_degrades_in_its_last_days_and_is_
 }
 
 #[test]
-fn a_lost_peer_degrades_and_its_last_word_counts_no_more() {
+fn a_lost_peer_degrades_and_its_last_report_is_ignored() {
     let (verdict, summary, reasons) = judged(|facts| {
         facts.members[1].connected = false;
         facts.members[1].heard_age_ms = Some(12_000);
@@ -85,7 +85,7 @@ fn a_lost_peer_degrades_and_its_last_word_counts_no_more() {
 }
 
 #[test]
-fn a_peer_that_was_never_heard_is_said_to_be_so() {
+fn a_peer_that_never_connected_is_reported_as_such() {
     let (.., reasons) = judged(|facts| {
         facts.members[1].connected = false;
         facts.members[1].heard_age_ms = None;
@@ -95,7 +95,7 @@ fn a_peer_that_was_never_heard_is_said_to_be_so() {
 }
 
 #[test]
-fn a_node_that_has_just_started_is_not_told_to_start_the_others() {
+fn a_node_that_has_just_started_does_not_report_missing_peers() {
     let alone = |uptime_ms| {
         move |facts: &mut Facts| {
             facts.uptime_ms = uptime_ms;
@@ -148,7 +148,7 @@ fn a_configuration_that_does_not_run_here_degrades() {
 }
 
 #[test]
-fn a_node_without_a_configuration_says_what_comes_next() {
+fn a_node_without_a_configuration_names_the_next_step() {
     let (verdict, summary, reasons) = judged(|facts| {
         (facts.config.running, facts.config.committed) = (0, 0);
         facts.vips.clear();
@@ -219,7 +219,7 @@ fn a_watched_address_needs_no_standby_of_ours() {
 }
 
 #[test]
-fn a_single_node_was_never_meant_to_have_a_standby() {
+fn a_single_node_needs_no_standby() {
     let (verdict, summary, _) = judged(|facts| {
         facts.members.pop();
         facts.quorum.connected = 1;
@@ -264,7 +264,7 @@ fn many(facts: &mut Facts, count: usize) {
 }
 
 #[test]
-fn as_many_usable_servers_as_are_enough_are_ok() {
+fn min_usable_servers_are_ok() {
     let with = |enough| {
         judged(|facts| {
             let service = &mut facts.services[0];
@@ -279,7 +279,7 @@ fn as_many_usable_servers_as_are_enough_are_ok() {
 }
 
 #[test]
-fn a_sick_machine_is_named_once_for_all_its_services() {
+fn a_failed_machine_is_named_once_for_all_its_services() {
     let (verdict, _, reasons) = judged(|facts| {
         many(facts, 50);
         for service in &mut facts.services[..7] {
@@ -292,7 +292,7 @@ fn a_sick_machine_is_named_once_for_all_its_services() {
 }
 
 #[test]
-fn a_node_that_reaches_no_server_says_it_in_two_lines() {
+fn a_node_that_reaches_no_server_reports_two_lines() {
     let (verdict, _, reasons) = judged(|facts| {
         many(facts, 50);
         for service in &mut facts.services {
@@ -345,7 +345,7 @@ fn configurations_that_differ_under_one_number_are_not_in_sync() {
 }
 
 #[test]
-fn what_each_node_cannot_serve_is_a_line_each() {
+fn each_node_gets_a_line_for_the_services_it_cannot_serve() {
     let mut facts = facts();
     elsewhere(&mut facts, "web", "no usable server");
     let there = "lb2 cannot serve web: no usable server";
@@ -396,7 +396,7 @@ fn a_holder_that_cannot_serve_something_is_down_and_a_standby_only_degrades() {
 }
 
 #[test]
-fn an_address_to_listen_on_that_nobody_has_is_named_and_one_that_the_other_node_has_is_not() {
+fn a_listen_address_is_reported_only_if_no_node_has_it() {
     let with = |elsewhere: Option<&str>| {
         judged(|facts| {
             facts.services[0].missing = vec!["192.0.2.10".parse().unwrap()];
@@ -412,7 +412,7 @@ fn an_address_to_listen_on_that_nobody_has_is_named_and_one_that_the_other_node_
 }
 
 #[test]
-fn what_is_odd_and_breaks_nothing_is_reported_and_the_verdict_stays() {
+fn harmless_anomalies_are_reported_without_changing_the_verdict() {
     let (verdict, _, reasons) = judged(|facts| {
         let end = |not_after| CertificateFacts {
             file: "web.crt".into(),
@@ -457,7 +457,7 @@ fn a_router_that_is_no_member_is_named() {
 }
 
 #[test]
-fn two_nodes_that_both_hold_an_address_by_their_own_words_are_several_holders() {
+fn two_nodes_that_both_report_an_address_are_two_holders() {
     let split = |role_age_ms| {
         judged(|facts| {
             facts.vips[0].role_age_ms = role_age_ms;
@@ -471,7 +471,7 @@ fn two_nodes_that_both_hold_an_address_by_their_own_words_are_several_holders() 
 }
 
 #[test]
-fn a_node_without_its_interface_does_not_say_that_nobody_holds_the_address() {
+fn a_node_without_its_interface_does_not_report_a_missing_holder() {
     let (verdict, summary, reasons) = judged(|facts| {
         (facts.vips[0].role, facts.vips[0].holder) = (Role::Down, None);
         facts.vips[0].reason = "eth0 is down".into();
@@ -501,7 +501,7 @@ fn a_failed_server_degrades_and_no_server_is_down() {
 }
 
 #[test]
-fn a_drained_server_is_the_operators_choice() {
+fn a_drained_server_does_not_degrade() {
     let (verdict, ..) = judged(|facts| {
         facts.services[0].servers_usable = 1;
         facts.services[0].servers_drained = 1;
@@ -518,7 +518,7 @@ fn a_service_that_does_not_listen_is_down() {
 }
 
 #[test]
-fn a_witness_judges_by_the_words_of_the_others() {
+fn a_witness_derives_its_verdict_from_the_reports_of_the_others() {
     let (verdict, summary, _) = judged(|facts| {
         facts.members.swap(0, 1);
         let mut witness = facts.members[1].clone();
@@ -553,7 +553,7 @@ fn remedies(what: &str, change: impl FnOnce(&mut Facts)) -> Vec<(String, String)
 }
 
 #[test]
-fn a_standby_that_is_missing_says_why() {
+fn a_missing_standby_is_explained() {
     let drained = remedies("vip www", |facts| {
         let report = facts.members[1].report.as_mut().unwrap();
         (report.ready, report.ready_reason) = (false, "drained by anna: new disk".into());

@@ -1,4 +1,4 @@
-//! Derives the conditions from the facts, feature by feature. Pure.
+//! Derives the conditions from the status data, feature by feature. Pure.
 
 use cygnet_config::model::CLUSTER_CERTIFICATE;
 use cygnet_ha::events::ConditionKind as Kind;
@@ -10,7 +10,7 @@ use crate::{cluster, configuration, dns, forward, hooks, machines};
 /// Collects all conditions.
 pub(crate) fn findings(facts: &Facts) -> Findings {
     let mut found = Findings::default();
-    node_reasons(facts, &mut found);
+    check_node(facts, &mut found);
     dns::status::reasons(facts, &mut found);
     hooks::status::reasons(facts, &mut found);
     machines::status::reasons(facts, &mut found);
@@ -27,7 +27,7 @@ pub(crate) fn node(name: &str) -> String {
     format!("node {name}")
 }
 
-fn node_reasons(facts: &Facts, found: &mut Findings) {
+fn check_node(facts: &Facts, found: &mut Findings) {
     let this_is_witness = facts.members.iter().any(|member| member.here && member.witness);
     if !facts.ready && !this_is_witness {
         let what = format!("{} is not ready to hold addresses: {}", facts.node, facts.ready_reason);

@@ -16,12 +16,12 @@ const SETTLED_MS: u64 = 2_000;
 const RECENT_MS: u64 = 60_000;
 
 /// The anomaly of an advertisement with our identifier and other addresses.
-const SAME_ID: &str = "address-mismatch";
+const ADDRESS_MISMATCH: &str = "address-mismatch";
 
 /// Adds all problems of the virtual addresses.
 pub(super) fn reasons(facts: &Facts, found: &mut Findings) {
     for vip in &facts.vips {
-        of_vip(facts, vip, found);
+        check_vip(facts, vip, found);
     }
     for far in &facts.far_vips {
         if let Some(right) = &far.right {
@@ -62,7 +62,7 @@ fn holders<'f>(facts: &'f Facts, vip: &VipView) -> Vec<&'f str> {
     facts.members.iter().filter(holds).map(|member| member.name.as_str()).collect()
 }
 
-fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
+fn check_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
     let name = format!("vip {} ({})", vip.name, shown(&vip.addresses));
     let (subject, holders) = (subject(&vip.name), holders(facts, vip));
     let is_split = vip.role == Role::Active && vip.role_age_ms >= SETTLED_MS && !holders.is_empty();
@@ -118,7 +118,7 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         found.add(
             Kind::NoStandby,
             &subject,
-            degraded(format!("{name} has no standby that is ready"), why_no_standby(facts)),
+            degraded(format!("{name} has no standby that is ready"), explain_missing_standby(facts)),
         );
     }
     for stray in &vip.strays {
@@ -129,23 +129,23 @@ fn of_vip(facts: &Facts, vip: &VipView, found: &mut Findings) {
         };
         found.add(Kind::AddressMisplaced, &subject, degraded(format!("{place}, {so}"), stray.removal()));
     }
-    foreign_routers(facts, vip, found);
+    check_foreign_routers(facts, vip, found);
 }
 
 /// Routers outside of this cluster. They may well belong there, so they do not change the verdict.
-fn foreign_routers(facts: &Facts, vip: &VipView, found: &mut Findings) {
-    let mut tell =
+fn check_foreign_routers(facts: &Facts, vip: &VipView, found: &mut Findings) {
+    let mut add_note =
         |what: String, remedy: &str| found.add(Kind::ForeignRouter, &subject(&vip.name), note(what, remedy));
     if let Some(holder) = vip.holder.filter(|holder| vip.role == Role::Standby && is_foreign(facts, *holder))
     {
         let what = format!("vip {}: {holder} holds it, and is no member of this cluster", vip.name);
-        tell(what, "if it should be one: `cygnet cluster join` there");
+        add_note(what, "if it should be one: `cygnet cluster join` there");
     }
     let recent =
         |name: &str| vip.wire.anomalies.iter().find(|known| known.name == name && known.last_ms < RECENT_MS);
-    if let Some(other) = recent(SAME_ID) {
+    if let Some(other) = recent(ADDRESS_MISMATCH) {
         let what = format!("vip {}: {} ({} ago)", vip.name, other.what, age(other.last_ms));
-        tell(what, "if that is another virtual router: give one of them another `id`");
+        add_note(what, "if that is another virtual router: give one of them another `id`");
     }
 }
 
@@ -161,15 +161,15 @@ fn is_foreign(facts: &Facts, address: IpAddr) -> bool {
 }
 
 /// The reasons that the other nodes report for not being ready, with the remedy.
-fn why_no_standby(facts: &Facts) -> String {
+fn explain_missing_standby(facts: &Facts) -> String {
     let others = facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
-    let said = others.filter_map(|member| {
+    let text = others.filter_map(|member| {
         let report = member.report.as_ref().filter(|report| !report.ready)?;
         let remedy = if report.drained { "cygnet node ready" } else { "cygnet events" };
         Some(format!("{} is not ready: {}; `{remedy}` there", member.name, report.ready_reason))
     });
-    let said: Vec<String> = said.collect();
-    if said.is_empty() { "cygnet status on the other nodes".to_owned() } else { said.join("; ") }
+    let text: Vec<String> = text.collect();
+    if text.is_empty() { "cygnet status on the other nodes".to_owned() } else { text.join("; ") }
 }
 
 /// Whether another node could take the address over. A cluster of one node is not expected to have a standby.
@@ -190,7 +190,7 @@ mod tests {
     use crate::status::{FarVip, Status, Verdict};
     use crate::tests::fake::{facts, vip};
 
-    /// The holder of `www` is heard, but not that of `inside`, and the link between the nodes is cut.
+    /// The advertisements for `www` arrive but those for `inside` do not, and the link between the nodes is cut.
     fn cut_off() -> Facts {
         let mut cut = facts();
         let group = Some("edge".to_owned());
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_cut_off_says_that_another_one_holds_the_addresses() {
+    fn an_isolated_node_reports_that_another_one_holds_the_addresses() {
         let status = Status::of(cut_off());
         let reported: Vec<&str> = status.reasons.iter().map(|reason| reason.what.as_str()).collect();
         assert_eq!(status.verdict, Verdict::Degraded, "{reported:?}");
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_beside_its_network_is_named_with_the_line_that_helps() {
+    fn an_address_outside_its_network_is_reported_with_the_remedy() {
         let far = |right: Option<&str>| FarVip {
             vip: "inside".into(),
             address: IpAddr::from([10, 1, 0, 100]),

@@ -22,8 +22,9 @@ pub(crate) fn allow(facts: &Facts, request: &SwitchOver) -> Result<(), ApiError>
     }
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness);
     let Some(to) = &request.to else {
-        let all_worse = others().all(|member| worse(facts, member).is_some());
-        let why = others().find_map(|member| worse(facts, member)).filter(|_| all_worse && !request.force);
+        let all_worse = others().all(|member| why_worse(facts, member).is_some());
+        let why =
+            others().find_map(|member| why_worse(facts, member)).filter(|_| all_worse && !request.force);
         return why.map_or(Ok(()), |why| Err(refusal(why)));
     };
     if *to == facts.node {
@@ -39,7 +40,7 @@ pub(crate) fn allow(facts: &Facts, request: &SwitchOver) -> Result<(), ApiError>
         let error = format!("no node {to} that could hold an address");
         return Err(ApiError::new(ErrorCode::NotFound, error, format!("there are: {}", names.join(", "))));
     };
-    worse(facts, member).filter(|_| !request.force).map_or(Ok(()), |why| Err(refusal(why)))
+    why_worse(facts, member).filter(|_| !request.force).map_or(Ok(()), |why| Err(refusal(why)))
 }
 
 fn refusal(why: String) -> ApiError {
@@ -49,14 +50,14 @@ fn refusal(why: String) -> ApiError {
 /// Chooses the target if some nodes would serve worse: without `force`, the addresses must not move to these.
 pub(crate) fn with_target(facts: &Facts, request: SwitchOver) -> SwitchOver {
     let others = || facts.members.iter().filter(|member| !member.here && !member.witness && member.connected);
-    if request.to.is_some() || request.force || !others().any(|member| worse(facts, member).is_some()) {
+    if request.to.is_some() || request.force || !others().any(|member| why_worse(facts, member).is_some()) {
         return request;
     }
     let stands_by = |member: &&MemberFacts| {
         let report = member.report.as_ref().filter(|report| report.ready);
         report.is_some_and(|report| report.roles.values().any(|role| *role == Role::Standby))
     };
-    let good = others().filter(stands_by).find(|member| worse(facts, member).is_none());
+    let good = others().filter(stands_by).find(|member| why_worse(facts, member).is_none());
     SwitchOver { to: good.map(|member| member.name.clone()), ..request }
 }
 
@@ -68,7 +69,7 @@ pub(crate) fn lost(facts: &Facts, to: Option<&str>) -> Vec<String> {
 }
 
 /// Why a node would serve worse than this one.
-fn worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
+fn why_worse(facts: &Facts, member: &MemberFacts) -> Option<String> {
     if let Some(lost) = services_lost_by_move(facts, member) {
         return Some(lost);
     }
@@ -169,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_named() {
+    fn unknown_names_are_reported() {
         assert_eq!(allow(&facts(), &request(Some("lb1"), false)).unwrap_err().code, ErrorCode::Refused);
         assert_eq!(allow(&facts(), &request(Some("lb9"), false)).unwrap_err().code, ErrorCode::NotFound);
         let vip = SwitchOver { vips: vec!["mail".into()], ..request(None, false) };

@@ -22,7 +22,7 @@ use types::{SwitchOver, SwitchedOver};
 
 /// The operations behind the routes that move addresses. The tests of the commands use a fake.
 pub trait SwitchoverApi: Send + Sync + 'static {
-    /// The facts for the decision about a move, once the other nodes know this node's latest connections.
+    /// The status data for deciding on a move, collected once the other nodes have this node's latest connections.
     fn facts_before_move(&self) -> impl Future<Output = Facts> + Send;
 
     /// Moves addresses to another node, and waits until that is done or has failed, some seconds at most. The

@@ -13,7 +13,7 @@ pub struct SwitchOver {
     /// Names of virtual addresses; empty: all that this node holds.
     #[serde(default)]
     pub vips: Vec<String>,
-    /// Even if that node cannot serve something that this one can, or has fewer usable servers.
+    /// Move even if the target cannot serve a service that this node can, or has fewer usable servers.
     #[serde(default)]
     pub force: bool,
     /// Change nothing, but report what would happen.
@@ -28,7 +28,7 @@ pub struct SwitchOver {
 pub struct SwitchedOver {
     /// The node that held the addresses.
     pub node: String,
-    /// Number of its client connections at that moment.
+    /// The number of client connections on the node at the time.
     pub connections: u64,
     /// The addresses that have moved, or would move.
     pub moved: Vec<Moved>,

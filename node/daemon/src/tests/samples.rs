@@ -232,7 +232,7 @@ pub(crate) fn server(name: &str, last: u8) -> ServerView {
 }
 
 /// 100 connections that took 5 ms, and 2 that a server broke off.
-pub(crate) fn course() -> ServiceTimings {
+pub(crate) fn timing() -> ServiceTimings {
     let mut spread = Distribution { total: Duration::from_millis(510), ..Distribution::default() };
     spread.counts[3] = 102;
     let [connect, first_byte, duration] = [spread.clone(), spread.clone(), spread];

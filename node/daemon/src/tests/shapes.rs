@@ -20,7 +20,7 @@ fn shape(body: impl Serialize) -> Value {
 }
 
 #[test]
-fn a_vip_keeps_its_shape() {
+fn the_json_of_a_vip_is_stable() {
     let expected = json!({
         "name": "www", "address": "192.0.2.100", "addresses": ["192.0.2.100"], "interface": "eth0", "protocol": "vrrp3", "mode": "hold", "id": 51,
         "role": "active", "reason": "no other speaker", "role_age_ms": 62000, "priority": 150, "holder": "10.0.0.1",
@@ -34,7 +34,7 @@ fn a_vip_keeps_its_shape() {
 }
 
 #[test]
-fn the_status_keeps_its_shape() {
+fn the_json_of_the_status_is_stable() {
     let mut facts = facts();
     facts.vips.clear();
     facts.quorum.reached = false;
@@ -80,7 +80,7 @@ fn the_status_keeps_its_shape() {
 }
 
 #[test]
-fn errors_keep_their_shape() {
+fn the_json_of_errors_is_stable() {
     let error = ApiError::new(ErrorCode::NoQuorum, "1 of 2", "start lb2");
     assert_eq!(
         shape(error),
@@ -98,7 +98,7 @@ fn errors_keep_their_shape() {
 }
 
 #[test]
-fn the_answers_about_the_configuration_keep_their_shape() {
+fn the_json_of_configuration_responses_is_stable() {
     let entry =
         ConfigEntry { version: 2, author: "a".into(), unix_ms: 5, comment: "why".into(), change: None };
     assert_eq!(
@@ -137,7 +137,7 @@ fn the_answers_about_the_configuration_keep_their_shape() {
 }
 
 #[test]
-fn the_answers_about_servers_and_clients_keep_their_shape() {
+fn the_json_of_server_and_client_responses_is_stable() {
     let server = ServerView {
         service: "web".into(),
         name: "s1".into(),
@@ -180,7 +180,7 @@ fn the_answers_about_servers_and_clients_keep_their_shape() {
 }
 
 #[test]
-fn a_report_of_an_older_or_newer_node_is_read_as_far_as_it_goes() {
+fn a_report_of_an_older_or_newer_node_is_decoded() {
     let newer = json!({"ready": true, "ready_reason": "", "config_version": 1, "roles": {}, "mood": "good"});
     assert!(NodeReport::decode(newer.to_string().as_bytes()).is_some());
     assert_eq!(NodeReport::decode(b"{}"), None);

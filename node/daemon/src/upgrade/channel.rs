@@ -40,7 +40,7 @@ impl Channel {
         Ok((Self::of(ours.into())?, theirs.into()))
     }
 
-    /// Wraps an end that was passed to this process.
+    /// Wraps a socket that was passed to this process.
     pub(super) fn of(socket: OwnedFd) -> io::Result<Self> {
         let stream = std::os::unix::net::UnixStream::from(socket);
         stream.set_nonblocking(true)?;
@@ -51,12 +51,12 @@ impl Channel {
         })
     }
 
-    /// A copy of this end.
+    /// Duplicates the socket.
     pub(super) fn copy(&self) -> io::Result<OwnedFd> {
         self.stream.as_fd().try_clone_to_owned()
     }
 
-    /// Sends a message. Must not be cancelled: after half a message the other side understands nothing more.
+    /// Sends a message. Must not be cancelled: after half a message the stream cannot be decoded any more.
     pub(super) async fn send(&self, message: &Message, sockets: &[BorrowedFd<'_>]) -> io::Result<()> {
         let bytes = message.encode().map_err(io::Error::other)?;
         let (mut rest, mut sockets) = (&*bytes, sockets);
@@ -144,7 +144,7 @@ mod tests {
     use crate::upgrade::message::{Name, State};
 
     #[tokio::test]
-    async fn descriptors_arrive_with_their_word_and_long_words_whole() {
+    async fn descriptors_arrive_with_their_message_and_long_messages_arrive_whole() {
         let (ours, theirs) = Channel::pair().unwrap();
         let mut theirs = Channel::of(theirs).unwrap();
         let text = "x".repeat(cygnet_config::TEXT_BYTES_MAX);
@@ -157,13 +157,13 @@ mod tests {
                 .unwrap();
             ours.send(&Message::Took, &[]).await.unwrap();
         };
-        let hears = async {
+        let receiver = async {
             assert_eq!(theirs.receive().await.unwrap().unwrap().message, long);
             let received = theirs.receive().await.unwrap().unwrap();
             assert_eq!(theirs.receive().await.unwrap().unwrap().message, Message::Took);
             received.sockets
         };
-        let ((), sockets) = tokio::join!(speaks, hears);
+        let ((), sockets) = tokio::join!(speaks, receiver);
         drop((first, second));
         let [mut first, mut second] =
             <[OwnedFd; 2]>::try_from(sockets).unwrap().map(std::os::unix::net::UnixStream::from);
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_word_whose_descriptors_are_missing_is_an_error() {
+    async fn a_message_without_its_descriptors_is_an_error() {
         let (ours, theirs) = Channel::pair().unwrap();
         let mut theirs = Channel::of(theirs).unwrap();
         ours.send(&Message::Sockets(vec![Name::Api]), &[]).await.unwrap();

@@ -27,13 +27,12 @@ pub use super::types::Program;
 /// The level of these messages. Raised when a message changes its meaning, or when a new one must be
 /// understood. New fields do not need a new level.
 pub const LEVEL: u32 = 1;
-/// The longest message, bytes: a configuration, written as JSON with room for its escapes, and some thousand
-/// names.
+/// Maximum size of a message in bytes: a configuration as JSON, including escapes, and some thousand names.
 pub const MESSAGE_MAX: usize = 4 * TEXT_BYTES_MAX + 64 * 1024;
 /// Maximum number of descriptors in one message. The kernel allows 253, and the message must fit any buffer.
 pub const SOCKETS_PER_MESSAGE: usize = 64;
 /// The length of the header, which has the length of the message.
-const HEADER: usize = 4;
+const HEADER_LEN: usize = 4;
 
 /// A virtual router whose addresses the old process holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,7 +50,7 @@ pub struct State {
     pub level: u32,
     /// The feature level of the log that the old process understands. Until it has released the log, nothing
     /// newer may be written to it, because the old process might have to continue with it.
-    #[serde(default = "feature_level_before_it_was_told")]
+    #[serde(default = "legacy_feature_level")]
     pub feature_level: u32,
     /// The old process.
     pub program: Program,
@@ -71,12 +70,12 @@ pub struct State {
     pub queries: bool,
 }
 
-/// The level of the only programs that do not send it.
-fn feature_level_before_it_was_told() -> u32 {
+/// The feature level of versions that do not send the field.
+fn legacy_feature_level() -> u32 {
     8
 }
 
-/// The state at the moment when the log is free.
+/// The state of the old process at the moment when it closes the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Go {
     /// The virtual routers whose addresses the old process holds now, by name.
@@ -109,7 +108,7 @@ pub enum Name {
     /// The socket to an older process that still has connections.
     Earlier {
         program: Program,
-        /// The number of its connections, as last reported.
+        /// The number of the process's connections, as last reported.
         connections: u64,
         /// Whether that process serves queries.
         #[serde(default)]
@@ -149,7 +148,7 @@ impl Name {
 pub enum Message {
     /// The new process introduces itself.
     Here {
-        /// The highest level that it understands; it understands all lower ones, too.
+        /// The highest message level that the new process supports; it supports all lower ones too.
         level: u32,
         program: Program,
     },
@@ -163,11 +162,11 @@ pub enum Message {
     Sockets(Vec<Name>),
     /// All descriptors have been sent, and the log is free.
     Go(Go),
-    /// The new process serves, and holds what the old process holds.
+    /// The new process is serving, and holds the same addresses as the old one.
     Took,
     /// The old process has released everything.
     Released {
-        /// The connections that it keeps.
+        /// The number of connections that the old process keeps.
         connections: u64,
     },
     /// The upgrade has failed: the new process ends, and leaves everything as it is.
@@ -200,15 +199,15 @@ impl Message {
     /// Encodes the message for the socket.
     ///
     /// # Errors
-    /// It is longer than [`MESSAGE_MAX`].
+    /// The message is longer than [`MESSAGE_MAX`].
     pub fn encode(&self) -> Result<Vec<u8>, MessageError> {
-        let mut bytes = vec![0; HEADER];
+        let mut bytes = vec![0; HEADER_LEN];
         serde_json::to_writer(&mut bytes, self)
             .map_err(|error| MessageError::Malformed(error.to_string()))?;
-        let length = bytes.len() - HEADER;
+        let length = bytes.len() - HEADER_LEN;
         let header = u32::try_from(length).ok().filter(|_| length <= MESSAGE_MAX);
         let header = header.ok_or(MessageError::TooLong { length })?;
-        bytes[..HEADER].copy_from_slice(&header.to_be_bytes());
+        bytes[..HEADER_LEN].copy_from_slice(&header.to_be_bytes());
         Ok(bytes)
     }
 }
@@ -229,7 +228,7 @@ pub enum MessageError {
     TooMany { count: usize },
 }
 
-/// Decodes messages from bytes that arrive in any number of pieces. Holds at most one message, and what
+/// Decodes messages from bytes that arrive in any number of pieces. Holds at most one message, plus the bytes that
 /// arrived with its end.
 #[derive(Debug, Default)]
 pub struct Decoder {
@@ -247,15 +246,15 @@ impl Decoder {
     /// # Errors
     /// See [`MessageError`].
     pub fn message(&mut self) -> Result<Option<Message>, MessageError> {
-        let Some(header) = self.bytes.first_chunk::<HEADER>() else { return Ok(None) };
+        let Some(header) = self.bytes.first_chunk::<HEADER_LEN>() else { return Ok(None) };
         let length = usize::try_from(u32::from_be_bytes(*header)).unwrap_or(usize::MAX);
         if length > MESSAGE_MAX {
             return Err(MessageError::TooLong { length });
         }
-        let Some(body) = self.bytes.get(HEADER..HEADER + length) else { return Ok(None) };
+        let Some(body) = self.bytes.get(HEADER_LEN..HEADER_LEN + length) else { return Ok(None) };
         let message: Message =
             serde_json::from_slice(body).map_err(|error| MessageError::Malformed(error.to_string()))?;
-        self.bytes.drain(..HEADER + length);
+        self.bytes.drain(..HEADER_LEN + length);
         let count = message.sockets();
         if count > SOCKETS_PER_MESSAGE {
             return Err(MessageError::TooMany { count });
@@ -320,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_comes_out_as_it_went_in_whatever_the_pieces() {
+    fn every_message_round_trips_in_any_fragmentation() {
         let bytes: Vec<u8> = messages().iter().flat_map(|message| message.encode().unwrap()).collect();
         for size in [1, 3, 64, bytes.len()] {
             let (mut decoder, mut received) = (Decoder::default(), Vec::new());
@@ -335,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_keeps_its_place() {
+    fn a_socket_keeps_its_listen_address() {
         for name in [Name::Tcp("[::]:80".parse().unwrap()), Name::Unix("/run/web".into())] {
             assert_eq!(name.listen_at().as_ref().map(Name::from), Some(name));
         }
@@ -343,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn a_word_that_is_too_long_or_none_is_an_error_and_not_waited_for() {
+    fn an_oversized_or_invalid_message_fails_at_once() {
         let mut decoder = Decoder::default();
         decoder.feed(&(MESSAGE_MAX as u32 + 1).to_be_bytes());
         assert_eq!(decoder.message(), Err(MessageError::TooLong { length: MESSAGE_MAX + 1 }));
@@ -356,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn a_field_of_a_later_version_is_no_fault_and_a_word_is() {
+    fn an_unknown_field_is_ignored_and_an_unknown_message_is_an_error() {
         let reported = |text: &str| {
             let mut decoder = Decoder::default();
             decoder.feed(&(text.len() as u32).to_be_bytes());
@@ -375,7 +374,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_taken_in_without_a_panic_and_without_growth(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
+        fn arbitrary_bytes_cause_no_panic_and_no_growth(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
             let mut decoder = Decoder::default();
             decoder.feed(&bytes);
             while let Ok(Some(message)) = decoder.message() {

@@ -1,7 +1,7 @@
 //! The old processes of this node, which keep their connections after an upgrade.
 //!
-//! Each has a task that polls its number of connections to each server, so that counting is a lookup, and that passes
-//! requests on to it, one at a time (`query.rs`).
+//! Each old process has a task that polls its number of connections to each server, so that counting is a lookup, and
+//! that passes requests on to it, one at a time (`query.rs`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -43,7 +43,7 @@ pub(crate) type Missing = (u32, String);
 pub(super) struct HandedProcess {
     pub(super) program: Program,
     pub(super) connections: u64,
-    /// Whether it serves queries.
+    /// Whether the process serves queries.
     pub(super) queries: bool,
 }
 
@@ -59,7 +59,7 @@ struct Process {
     /// The socket of the hand-over.
     socket: OwnedFd,
     connections: AtomicU64,
-    /// `None`: its version serves no queries.
+    /// `None` if the process's version serves no queries.
     calls: Option<mpsc::Sender<Call>>,
     /// The latest counts of the process, and when they arrived.
     counts: watch::Sender<Option<(Instant, Sessions)>>,
@@ -75,7 +75,7 @@ pub(crate) struct OldProcesses {
 }
 
 /// Why the connections of an old process are out of reach, with the remedy.
-pub(super) fn too_old(pid: u32) -> String {
+pub(super) fn too_old_reason(pid: u32) -> String {
     format!("its version is too old for commands and on_down to reach them (`kill {pid}` ends them all)")
 }
 
@@ -177,7 +177,7 @@ impl Process {
 
     /// `None`: the process has ended, or has no connections to miss.
     async fn call(&self, request: Request) -> Result<Option<Response>, String> {
-        let Some(calls) = &self.calls else { return self.out_of_reach().map(|()| None) };
+        let Some(calls) = &self.calls else { return self.check_queryable().map(|()| None) };
         let (caller, response) = oneshot::channel();
         let call = async {
             calls.send((request, caller)).await.ok()?;
@@ -186,18 +186,18 @@ impl Process {
         timeout(TIMEOUT, call).await.map_err(|_| no_response())
     }
 
-    /// Fails if this process has connections, because it serves no queries about them.
-    fn out_of_reach(&self) -> Result<(), String> {
+    /// Fails if this process has connections but cannot be queried about them.
+    fn check_queryable(&self) -> Result<(), String> {
         match self.connections.load(Ordering::Relaxed) {
             0 => Ok(()),
-            some => Err(format!("it has {some} in all, and {}", too_old(self.program.pid))),
+            some => Err(format!("it has {some} in all, and {}", too_old_reason(self.program.pid))),
         }
     }
 
-    /// Waits for its first counts; an error if there are no recent ones.
-    async fn counted(&self) -> Result<(), String> {
+    /// Waits for the first counts of the process; an error if there are no recent ones.
+    async fn wait_for_counts(&self) -> Result<(), String> {
         if self.calls.is_none() {
-            return self.out_of_reach();
+            return self.check_queryable();
         }
         let mut counts = self.counts.subscribe();
         let _ = timeout(TIMEOUT.saturating_sub(self.since.elapsed()), counts.wait_for(Option::is_some)).await;
@@ -205,7 +205,7 @@ impl Process {
         if is_recent { Ok(()) } else { Err(no_response()) }
     }
 
-    /// Reads its latest counts.
+    /// Reads the latest counts of the process.
     fn sessions<T>(&self, read: impl FnOnce(&Sessions) -> Option<T>) -> Option<T> {
         self.counts.borrow().as_ref().and_then(|(_, sessions)| read(sessions))
     }
@@ -246,7 +246,7 @@ impl OldProcesses {
         self.complete.send_replace(true);
     }
 
-    /// All of them. During a take-over it waits for its end, because the old process accepts clients until then.
+    /// All old processes. Waits for the end of a take-over, because the old process accepts clients until then.
     async fn all(&self) -> Vec<Arc<Process>> {
         let _ = timeout(TIMEOUT, self.complete.subscribe().wait_for(|complete| *complete)).await;
         self.processes().values().cloned().collect()
@@ -289,7 +289,7 @@ impl OldProcesses {
     pub(crate) async fn counts(&self) -> (Vec<(Upstream, u64)>, Vec<Missing>) {
         let (mut counts, mut missing) = (Vec::new(), Vec::new());
         for process in self.all().await {
-            missing.extend(process.counted().await.err().map(|why| (process.program.pid, why)));
+            missing.extend(process.wait_for_counts().await.err().map(|why| (process.program.pid, why)));
             process.sessions(|sessions| {
                 counts.extend(sessions.iter().map(|(upstream, counts)| (upstream.clone(), sum(counts))));
                 Some(())
@@ -298,18 +298,18 @@ impl OldProcesses {
         (counts, missing)
     }
 
-    /// Ends their sessions of a server, and returns how many there were.
+    /// Ends the old processes' sessions with a server, and returns their number.
     pub(crate) async fn close_server(&self, upstream: &Upstream) -> usize {
         let mut calls = Vec::new();
         for process in self.all().await {
             // Counts that are out of date still name the servers.
-            let _ = process.counted().await;
+            let _ = process.wait_for_counts().await;
             let names = |sessions: &Sessions| {
                 Some(sessions.get(upstream)?.iter().map(|count| count.upstream.clone()).collect())
             };
             calls.extend(process.sessions(names).map(|names| (process, Request::CloseServers(names))));
         }
-        ended(call_all(calls).await).0
+        sum_ended(call_all(calls).await).0
     }
 
     /// Lists at most `limit` connections of the old processes, or `only` of one.
@@ -333,7 +333,7 @@ impl OldProcesses {
 
     /// Resets connections, and returns how many there were. `only`: in this process alone.
     pub(crate) async fn end(&self, which: &ConnectionFilter, only: Option<u32>) -> (usize, Vec<Missing>) {
-        ended(self.broadcast(only, Request::End(Filter::new(which))).await)
+        sum_ended(self.broadcast(only, Request::End(Filter::new(which))).await)
     }
 
     async fn broadcast(&self, only: Option<u32>, request: Request) -> Responses {
@@ -342,7 +342,7 @@ impl OldProcesses {
         call_all(processes.into_iter().map(|process| (process, request.clone())).collect()).await
     }
 
-    /// Copies of the sockets to them, for the next process.
+    /// Duplicates the sockets to the old processes, for the next process.
     pub(super) fn sockets(&self) -> io::Result<Vec<(Name, OwnedFd)>> {
         let socket = |process: &Arc<Process>| {
             let name = Name::Earlier {
@@ -355,13 +355,13 @@ impl OldProcesses {
         self.processes().values().map(socket).collect()
     }
 
-    /// Stops tracking them, because the next process does from now on.
+    /// Stops tracking the old processes, because the next process tracks them from now on.
     pub(super) fn stop_tracking(&self) {
         self.tasks.lock().unwrap_or_else(PoisonError::into_inner).abort_all();
         self.processes().clear();
     }
 
-    /// Makes them end within this time, because the node stops.
+    /// Notifies all old processes that they must exit within this time, because the node stops.
     pub(crate) fn end_all(&self, within: Duration) {
         let message = Message::End { within_ms: milliseconds(within) };
         for process in self.processes().values() {
@@ -388,7 +388,7 @@ fn failure(pid: u32, response: Result<Response, String>) -> Missing {
     (pid, response.err().unwrap_or_else(|| "it does not support the request".to_owned()))
 }
 
-fn ended(responses: Responses) -> (usize, Vec<Missing>) {
+fn sum_ended(responses: Responses) -> (usize, Vec<Missing>) {
     let (mut ended, mut missing) = (0, Vec::new());
     for (pid, response) in responses {
         match response {

@@ -33,10 +33,10 @@ const ABORT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a move without connections may take: [`STRAGGLERS`], a check a second, and the message to the
 /// other node.
 const MOVE_TIMEOUT: Duration = STRAGGLERS.saturating_add(Duration::from_secs(4));
-/// How long it may take until only the connections are left: two commands to tasks that wait for nothing.
+/// The time limit for releasing everything but the connections: two commands to idle tasks.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// This program, as it introduces itself.
+/// The version and process ID of this program.
 pub(super) fn own_program() -> Program {
     Program { version: env!("CARGO_PKG_VERSION").to_owned(), pid: std::process::id() }
 }
@@ -51,8 +51,8 @@ pub(crate) async fn upgrade(upgrader: Arc<Upgrader>, request: Upgrade) -> Result
         return Err(refusal("an upgrade is under way already", "`cygnet status` says when it is over"));
     };
     wait_for_moves(&node).await;
-    let held = held(&node);
-    obstacle(&upgrader)?;
+    let held = held_vips(&node);
+    check_can_hand_over(&upgrader)?;
     let program = request.binary.clone().unwrap_or_else(|| upgrader.state.started.program.clone());
     let file = match &request.binary {
         Some(named) => trusted(named).map_err(|why| refusal(&why, "nothing was changed"))?,
@@ -102,7 +102,7 @@ fn failure(error: &std::io::Error) -> ApiError {
 }
 
 /// The virtual addresses that this node holds.
-fn held(node: &NodeContext) -> Vec<Held> {
+fn held_vips(node: &NodeContext) -> Vec<Held> {
     let is_held = |view: &&VipView| view.mode == Mode::Hold && view.role == Role::Active;
     let held = |view: &VipView| Held {
         name: view.name.clone(),
@@ -119,12 +119,12 @@ async fn wait_for_moves(node: &NodeContext) {
         let moves: Vec<usize> = views.iter().filter_map(|view| view.moved.connections()).collect();
         moves.is_empty() || moves.iter().any(|connections| *connections > 0)
     };
-    // If a move is still in progress, [`obstacle`] reports it.
+    // If a move is still in progress, [`check_can_hand_over`] reports it.
     let _ = tokio::time::timeout(MOVE_TIMEOUT, views.wait_for(is_calm)).await;
 }
 
 /// Why a hand-over would lose something now.
-fn obstacle(upgrader: &Upgrader) -> Result<(), ApiError> {
+fn check_can_hand_over(upgrader: &Upgrader) -> Result<(), ApiError> {
     let views = upgrader.node.vip_views();
     let moves = |view: &VipView| Some((view.moved.connections()?, view.name.clone()));
     if let Some((connections, name)) = views.iter().find_map(moves) {
@@ -167,7 +167,7 @@ impl Predecessor {
         loop {
             let mut step = self.next().await;
             if step == Step::Introduce {
-                step = self.introduce().await;
+                step = self.send_state().await;
             }
             if step == Step::HandOver {
                 step = self.hand_over().await;
@@ -197,7 +197,7 @@ impl Predecessor {
                     step
                 }
                 Ok(None) => {
-                    let why = self.how_it_ended().await;
+                    let why = self.describe_exit().await;
                     self.machine.lost(why)
                 }
                 Err(error) => self.machine.lost(format!("it cannot be understood: {error}")),
@@ -207,7 +207,7 @@ impl Predecessor {
                 match ended {
                     // The first stage has started the new process, whose message follows.
                     Ok(status) if status.success() => Step::Wait,
-                    ended => self.machine.lost(ending(ended.ok())),
+                    ended => self.machine.lost(describe_status(ended.ok())),
                 }
             }
             () = self.upgrader.state.cancelled() => self.machine.failed("this node is being stopped".to_owned()),
@@ -216,20 +216,20 @@ impl Predecessor {
     }
 
     /// Describes why the other end is closed: perhaps the started program has ended at once.
-    async fn how_it_ended(&mut self) -> String {
+    async fn describe_exit(&mut self) -> String {
         if self.child_ended {
             return "the new process has ended".to_owned();
         }
         match tokio::time::timeout(ABORT_TIMEOUT, self.child.wait()).await {
             Ok(ended) => {
                 self.child_ended = true;
-                ending(ended.ok())
+                describe_status(ended.ok())
             }
             Err(_) => "the new program has closed the connection".to_owned(),
         }
     }
 
-    async fn introduce(&mut self) -> Step {
+    async fn send_state(&mut self) -> Step {
         let running = self.node.running.borrow().clone();
         let state = State {
             level: LEVEL,
@@ -248,10 +248,10 @@ impl Predecessor {
             queries: true,
         };
         let sent = self.channel.send(&Message::State(Box::new(state)), &[]).await;
-        self.sent(sent)
+        self.after_send(sent)
     }
 
-    fn sent(&mut self, sent: std::io::Result<()>) -> Step {
+    fn after_send(&mut self, sent: std::io::Result<()>) -> Step {
         match sent {
             Ok(()) => Step::Wait,
             Err(error) => self.machine.lost(format!("it does not listen: {error}")),
@@ -279,7 +279,7 @@ impl Predecessor {
         if let Err(why) = self.node.log.suspend().await {
             return self.machine.failed(why);
         }
-        self.held = held(&self.node);
+        self.held = held_vips(&self.node);
         let states = self.upgrader.health.not_up();
         let down = states
             .iter()
@@ -291,7 +291,7 @@ impl Predecessor {
             former_primaries: self.upgrader.health.former_primaries(),
         };
         let sent = self.channel.send(&Message::Go(go), &[]).await;
-        self.sent(sent)
+        self.after_send(sent)
     }
 
     async fn all_sockets(&self) -> std::io::Result<Vec<(Name, OwnedFd)>> {
@@ -301,7 +301,7 @@ impl Predecessor {
         let served = served.map(|all| all.take_all()).unwrap_or_default();
         let mut all: Vec<(Name, OwnedFd)> =
             served.into_iter().map(|(at, one)| (Name::from(&at), one)).collect();
-        // The first address last, because an older program that knows only one keeps the last.
+        // Send the first address last, because an older program that knows only one keeps the last.
         let peers = self.node.log.listeners()?.into_iter().rev();
         all.extend(peers.map(|socket| (Name::Peers, socket.into())));
         all.push((Name::Api, self.upgrader.state.api()?));
@@ -329,7 +329,7 @@ impl Predecessor {
         }
     }
 
-    /// The new process has taken over everything.
+    /// Releases everything after the new process has taken over.
     async fn release(self, request: &Upgrade) -> Result<Upgraded, ApiError> {
         let report = self.report(false);
         let what = format!("{} has taken over; {} connections go on here", report.to, report.connections);
@@ -345,7 +345,7 @@ impl Predecessor {
         Ok(report)
     }
 
-    /// Continues as before.
+    /// Aborts the upgrade, and resumes normal operation.
     async fn fail(mut self, why: String, is_log_closed: bool) -> ApiError {
         self.abort(&why).await;
         // The problems have a line each; the event log and the terminal get one line.
@@ -384,7 +384,7 @@ impl Predecessor {
     }
 }
 
-fn ending(status: Option<ExitStatus>) -> String {
+fn describe_status(status: Option<ExitStatus>) -> String {
     match status {
         Some(status) => format!("the new program ended with {status} before it could take over"),
         None => "the new program has ended".to_owned(),

@@ -14,8 +14,8 @@ use super::message::{LEVEL, Message, Program};
 
 /// How long the new program may take to start, and to read and check its files.
 pub(super) const PREPARE_MAX: Duration = Duration::from_secs(20);
-/// How long it may take to open the log and to serve. A full client table takes about a second. Until then
-/// this node takes no part in changes of the cluster.
+/// The time limit for the new process to open the log and begin serving. A full client table takes about a second.
+/// Until then this node takes no part in changes of the cluster.
 pub(super) const TAKE_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,7 +31,7 @@ enum Phase {
 pub(super) enum Step {
     /// Wait for the next message or the deadline.
     Wait,
-    /// Describe what is to be taken over.
+    /// Send the state that the new process is to take over.
     Introduce,
     /// Send the sockets, close the log, and report that.
     HandOver,
@@ -87,7 +87,7 @@ impl PredecessorMachine {
         self.log_closed_at = Some(now);
     }
 
-    /// Since when the log is closed here; `None`: it never was.
+    /// When this process closed the log; `None` if it has not.
     #[must_use]
     pub(super) fn log_closed_at(&self) -> Option<Time> {
         self.log_closed_at
@@ -169,7 +169,7 @@ mod tests {
     const START: Time = Time(1_000_000_000);
 
     #[test]
-    fn a_hand_over_goes_step_by_step_and_is_over_then() {
+    fn a_hand_over_completes_step_by_step() {
         let mut machine = PredecessorMachine::new(START, false);
         assert_eq!(machine.received(START, &here(LEVEL + 1)), Step::Introduce);
         assert_eq!(machine.received(START, &Message::Prepared), Step::HandOver);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_too_old_or_refuses_or_ends_or_hangs_changes_nothing() {
+    fn a_successor_that_is_too_old_refuses_exits_or_hangs_changes_nothing() {
         let is_log_closed = |step: Step| match step {
             Step::Fail { why, is_log_closed } => (why, is_log_closed),
             other => panic!("{other:?}"),
@@ -228,7 +228,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_said_it_lets_go_only_after_all_of_it_and_once(
+        fn any_message_order_releases_at_most_once_and_only_at_the_end(
             messages in prop::collection::vec(message(), 0..12),
             closes_log: bool,
         ) {

@@ -35,7 +35,9 @@ impl Retirement {
     /// Notifies the service manager and the new process that the node belongs to that one now.
     pub(crate) async fn release(&mut self, traffic: Option<&Arc<Traffic>>) {
         systemd::main_process(self.successor.pid);
-        if let Err(error) = self.channel.send(&Message::Released { connections: busy(traffic) }, &[]).await {
+        if let Err(error) =
+            self.channel.send(&Message::Released { connections: open_connections(traffic) }, &[]).await
+        {
             tracing::warn!(%error, successor = %self.successor, "cannot notify the new process that it has taken over");
         }
         // The command that waits for this may have timed out.
@@ -43,7 +45,7 @@ impl Retirement {
     }
 
     /// Waits for the end of the connections. After a signal they have `stop_timeout` left.
-    pub(crate) async fn outlive(
+    pub(crate) async fn wait_for_connections(
         self,
         traffic: Option<&Arc<Traffic>>,
         signals: &mut Signals,
@@ -72,7 +74,7 @@ impl Retirement {
                     return;
                 }
                 _ = tick.tick() => {
-                    if let Some(open) = &channel && let Err(error) = open.send_now(&Message::Left { connections: busy(traffic) }) {
+                    if let Some(open) = &channel && let Err(error) = open.send_now(&Message::Left { connections: open_connections(traffic) }) {
                         tracing::debug!(%error, "cannot report the number of remaining connections");
                     }
                 }
@@ -95,7 +97,7 @@ impl Retirement {
     }
 }
 
-fn busy(traffic: Option<&Arc<Traffic>>) -> u64 {
+fn open_connections(traffic: Option<&Arc<Traffic>>) -> u64 {
     traffic.map_or(0, |traffic| traffic.workers.busy() as u64)
 }
 

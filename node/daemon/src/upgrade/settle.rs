@@ -18,7 +18,7 @@ use crate::context::NodeContext;
 /// How often to check whether everything is ready, besides every change.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// The result.
+/// The outcome of a take-over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settled {
     /// The node belongs to this process.
@@ -83,7 +83,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
         Some(left) => {
             format!(
                 "{left} connections go on there until they end; {}",
-                old_processes::too_old(state.program.pid)
+                old_processes::too_old_reason(state.program.pid)
             )
         }
         None => "it has died meanwhile, and its connections with it".to_owned(),
@@ -105,7 +105,7 @@ pub(crate) async fn settle(upgrader: &Upgrader, succession: Succession) -> Settl
     Settled::Done
 }
 
-/// Whether this process serves everything that the old one does. `None`: not yet. An error: it cannot.
+/// Whether this process serves everything that the old one does: `None` if not yet, an error if it cannot.
 fn has_taken_over(node: &NodeContext, state: &State, go: &Go) -> Option<Result<(), String>> {
     let running = node.running.borrow().clone();
     if running.made_from.version() != node.replicated.borrow().version() {

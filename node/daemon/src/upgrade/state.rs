@@ -52,7 +52,7 @@ pub(crate) struct UpgradeState {
 }
 
 impl UpgradeState {
-    /// `api` is its listening socket. The receiver gets a message when another process has taken over.
+    /// `api` is the API's listening socket. The receiver gets a message when another process has taken over.
     pub(crate) fn new(
         started: Started,
         cluster_file: PathBuf,
@@ -73,7 +73,7 @@ impl UpgradeState {
 
     /// Leaves the old processes and the API's socket to the next process. While an old process listens on that socket,
     /// the node cannot be started after a crash of the new one.
-    pub(crate) fn let_go(&self) {
+    pub(crate) fn release_to_successor(&self) {
         self.old.stop_tracking();
         self.api.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take();
     }
@@ -115,7 +115,7 @@ impl UpgradeState {
         }
     }
 
-    /// Returns when this process is to stop; once.
+    /// Completes, once, when this process is to stop.
     pub(super) async fn cancelled(&self) {
         self.cancelled.notified().await;
     }

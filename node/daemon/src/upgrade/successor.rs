@@ -1,4 +1,4 @@
-//! The new process of an upgrade: what it does until it can open everything itself.
+//! The new process of an upgrade: receives the state and the sockets of the old process.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -98,7 +98,7 @@ impl Succession {
         };
         loop {
             match next(&mut given.channel, &mut given.machine).await? {
-                Some((Step::Keep(names), sockets)) => given.keep(names, sockets),
+                Some((Step::Keep(names), sockets)) => given.keep_sockets(names, sockets),
                 Some((Step::Begin(go), _)) => {
                     given.go = go;
                     return Ok(Some((config, given)));
@@ -108,7 +108,7 @@ impl Succession {
         }
     }
 
-    fn keep(&mut self, names: Vec<Name>, sockets: Vec<OwnedFd>) {
+    fn keep_sockets(&mut self, names: Vec<Name>, sockets: Vec<OwnedFd>) {
         for (name, socket) in names.into_iter().zip(sockets) {
             match name {
                 Name::Peers => self.peers.push(socket.into()),
@@ -176,7 +176,7 @@ pub(crate) struct Inheritance {
     pub(crate) sockets: InheritedSockets,
     /// The sockets for the other nodes.
     pub(crate) peers: Vec<TcpListener>,
-    /// The addresses that the old process holds; `None`: there is none.
+    /// The addresses that the old process holds; `None` if there is no old process.
     pub(crate) held: Option<BTreeSet<String>>,
     /// The servers that are not up; `None`: there is no old process.
     pub(crate) servers: Option<crate::health::Inherited>,
@@ -218,20 +218,20 @@ async fn prepare(
         state.level
     );
     let config = Arc::new(read()?);
-    fits(&config, state).map_err(anyhow::Error::msg)?;
+    check_same_node(&config, state).map_err(anyhow::Error::msg)?;
     if !state.text.is_empty() {
         let (own, text) = (Arc::clone(&config), state.text.clone());
         // All files are read, as for a new configuration. Certificates from the cluster's store arrive with
         // the log.
-        let look = move || preflight(&own, &ClusterConfig::default(), None, &text);
-        let looked = tokio::task::spawn_blocking(look);
+        let run_preflight = move || preflight(&own, &ClusterConfig::default(), None, &text);
+        let looked = tokio::task::spawn_blocking(run_preflight);
         looked.await?.map_err(anyhow::Error::msg)?;
     }
     Ok(config)
 }
 
 /// Whether the node's file still describes the same node.
-fn fits(config: &NodeConfig, state: &State) -> Result<(), String> {
+fn check_same_node(config: &NodeConfig, state: &State) -> Result<(), String> {
     let other = |what: &str, now: &dyn std::fmt::Display, before: &dyn std::fmt::Display| {
         format!(
             "the node's file has another {what} ({now}) than the process that runs ({before}); restart the node for that"
@@ -294,13 +294,13 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_moves_what_is_held_or_names_another_node_is_refused_with_the_remedy() {
+    fn a_node_file_that_moves_held_resources_or_renames_the_node_is_refused() {
         let config = parse_node(NODE, "node.toml").unwrap();
-        assert_eq!(fits(&config, &state(&config)), Ok(()));
+        assert_eq!(check_same_node(&config, &state(&config)), Ok(()));
         let refused = |change: &dyn Fn(&mut State)| {
             let mut state = state(&config);
             change(&mut state);
-            fits(&config, &state).unwrap_err()
+            check_same_node(&config, &state).unwrap_err()
         };
         assert!(refused(&|state| state.node = "lb2".into()).contains("another name (lb1)"));
         assert!(refused(&|state| state.state_dir = "/x".into()).contains("restart the node"));

@@ -35,7 +35,7 @@ pub(super) enum Step {
     Settle(Option<u64>),
     /// The old process has died, and a service manager restarts the node: release everything.
     Stop,
-    /// This many connections are left there; `None`: the old process has ended.
+    /// The number of connections that are left in the old process; `None` if it has ended.
     Left(Option<u64>),
     /// End, and leave everything as it is.
     Leave(String),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_succession_goes_step_by_step_and_the_old_process_is_counted_to_its_end() {
+    fn a_take_over_completes_step_by_step_and_tracks_the_old_process() {
         let mut machine = begins(true);
         assert_eq!(machine.received(Message::Released { connections: 3 }), Step::Settle(Some(3)));
         assert_eq!(machine.received(Message::Left { connections: 2 }), Step::Left(Some(2)));
@@ -141,20 +141,20 @@ mod tests {
     }
 
     #[test]
-    fn an_old_process_that_dies_is_waited_for_no_more_or_succeeded_without_a_word() {
+    fn the_death_of_the_old_process_aborts_or_completes_the_take_over() {
         assert!(matches!(SuccessorMachine::new(false).closed(), Step::Leave(_)));
         assert_eq!(begins(false).closed(), Step::Settle(None));
     }
 
     #[test]
-    fn a_service_manager_that_starts_the_node_anew_finds_nobody_in_its_way() {
+    fn the_successor_does_not_block_a_restart_by_the_service_manager() {
         assert!(matches!(SuccessorMachine::new(true).closed(), Step::Leave(_)));
         let mut machine = begins(true);
         assert_eq!((machine.closed(), machine.closed()), (Step::Stop, Step::Wait));
     }
 
     #[test]
-    fn an_abort_ends_it_until_the_old_process_has_let_go() {
+    fn an_abort_ends_the_take_over_until_the_old_process_has_released() {
         let abort = || Message::Abort { why: "late".into() };
         assert_eq!(SuccessorMachine::new(false).received(abort()), Step::Leave("late".into()));
         let mut machine = begins(true);
@@ -178,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_is_said_it_begins_once_and_settles_only_after_that(messages in prop::collection::vec(message(), 0..12)) {
+        fn any_message_order_begins_at_most_once_and_settles_only_afterwards(messages in prop::collection::vec(message(), 0..12)) {
             let mut machine = SuccessorMachine::new(false);
             let (mut begun, mut settled, mut left) = (0, 0, false);
             for message in messages {

@@ -62,7 +62,7 @@ pub struct Upgraded {
     pub took_ms: u64,
     /// Time during which this node could not take part in the log, ms; 0 after a dry run.
     pub log_away_ms: u64,
-    /// Whether this was a dry run.
+    /// Whether the upgrade was a dry run.
     pub dry_run: bool,
     /// Warnings for the operator, such as a cluster file that was edited but not applied.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -76,9 +76,9 @@ pub struct OldProcessView {
     pub pid: u32,
     /// The version of the package.
     pub version: String,
-    /// Number of its connections, updated every second.
+    /// The number of the process's connections, updated every second.
     pub connections: u64,
-    /// Time since it handed over, or since the latest upgrade of the node, ms.
+    /// Time since the process handed over, or since the node's latest upgrade, in ms.
     pub since_ms: u64,
 }
 
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_of_0_1_is_asked_in_its_own_words_and_a_later_command_is_understood() {
+    fn the_upgrade_request_is_compatible_with_0_1_and_later_versions() {
         let request = Upgrade { dry_run: true, author: "anna".into(), ..Upgrade::default() };
         // An older node refuses any other field.
         let reported = r#"{"binary":null,"deadline_ms":null,"dry_run":true,"author":"anna"}"#;
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_of_0_1_is_understood_and_so_is_a_later_one() {
+    fn the_upgrade_response_is_compatible_with_0_1_and_later_versions() {
         let reported = r#"{"node":"lb1","binary":"/usr/bin/cygnet","from":{"version":"0.1.0","pid":7},"to":{"version":"0.2.0","pid":8},"connections":3,"sockets":2,"held":["www"],"took_ms":140,"log_away_ms":20,"dry_run":false}"#;
         let done: Upgraded = serde_json::from_str(reported).unwrap();
         assert_eq!((done.to.pid, done.connections, done.held.len()), (8, 3, 1));

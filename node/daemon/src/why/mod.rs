@@ -17,7 +17,7 @@ use crate::status::Facts;
 /// Explains everything, or only the address, service or machine with the name `which`. Each event comes with its node.
 ///
 /// # Errors
-/// Nothing is known under that name.
+/// No address, service or machine has that name.
 pub fn explain(facts: Facts, events: Vec<(String, Event)>, which: Option<String>) -> ApiResult<Why> {
     let stories = moves::stories(&facts, which.as_deref());
     let is_meant = |machine: &MachineFacts| which.as_ref().is_none_or(|name| machine.has_name(name));
@@ -46,7 +46,7 @@ pub struct Why {
     pub node: String,
     /// The last move of each virtual address.
     pub stories: Vec<moves::Story>,
-    /// Each service with roles has its history of primaries here.
+    /// The history of primaries of each service with roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub services: Vec<primaries::ServiceHistory>,
     /// The machines that are drained in all services.

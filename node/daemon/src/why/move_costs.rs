@@ -1,4 +1,4 @@
-//! Records what a move of an address has cost, while the former holder's last report is still known.
+//! Records the connections that a move of an address has broken, while the former holder's last report is still known.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,9 +21,9 @@ pub(crate) async fn record(node: Arc<NodeContext>, status: Arc<StatusCollector>)
     let mut before = BTreeMap::new();
     loop {
         let now = Arc::clone(&views.borrow_and_update());
-        if now.iter().any(|view| is_new(&before, view)) {
+        if now.iter().any(|view| has_just_taken_over(&before, view)) {
             let facts = status.facts();
-            for view in now.iter().filter(|view| is_new(&before, view)) {
+            for view in now.iter().filter(|view| has_just_taken_over(&before, view)) {
                 for (what, why) in costs(&facts, view) {
                     node.events.record_kind(Severity::Info, &format!("vip {}", view.name), COST, what, why);
                 }
@@ -38,12 +38,12 @@ pub(crate) async fn record(node: Arc<NodeContext>, status: Arc<StatusCollector>)
 }
 
 /// Whether this node has just taken the address over, rather than having held it from the start.
-fn is_new(before: &BTreeMap<String, Role>, view: &VipView) -> bool {
+fn has_just_taken_over(before: &BTreeMap<String, Role>, view: &VipView) -> bool {
     view.role == Role::Active && before.get(&view.name) == Some(&Role::Standby)
 }
 
-/// The connections of all nodes that reported themselves as active, and what happens to them. If the move
-/// keeps connections, the number that this node forwards.
+/// The number and the fate of the connections on all nodes that reported themselves as active. If the move keeps
+/// connections, the number that this node forwards.
 fn costs(facts: &Facts, vip: &VipView) -> Vec<(String, &'static str)> {
     if let Some(on) = &vip.moved.sends_on {
         let what = format!("{} connections go on through {} until they end", on.connections, on.to);
@@ -92,8 +92,8 @@ mod tests {
     #[test]
     fn only_a_standby_that_becomes_active_has_taken_over() {
         let before = |role| BTreeMap::from([("www".to_owned(), role)]);
-        assert!(is_new(&before(Role::Standby), &vip()));
-        assert!(!is_new(&before(Role::Active), &vip()));
-        assert!(!is_new(&BTreeMap::new(), &vip()));
+        assert!(has_just_taken_over(&before(Role::Standby), &vip()));
+        assert!(!has_just_taken_over(&before(Role::Active), &vip()));
+        assert!(!has_just_taken_over(&BTreeMap::new(), &vip()));
     }
 }

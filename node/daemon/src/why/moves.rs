@@ -21,10 +21,9 @@ const AFTER_MS: u64 = 10_000;
 /// Maximum distance between two events of the same move.
 const ONE_MOVE_MS: u64 = 15_000;
 
-/// The kinds of events with which a node becomes the holder of an address, and with which it stops being the
-/// holder.
-const TAKES: &str = "active";
-const GIVES: [&str; 2] = ["standby", "down"];
+/// The kinds of event that record that a node takes or releases an address.
+const TAKE_KIND: &str = "active";
+const RELEASE_KINDS: [&str; 2] = ["standby", "down"];
 /// The kind of events about broken connections of a former holder.
 pub const COST: &str = "cost";
 
@@ -33,9 +32,9 @@ pub const COST: &str = "cost";
 pub struct Story {
     /// The name of the virtual address.
     pub vip: String,
-    /// The first of its addresses.
+    /// The first address of the virtual router.
     pub address: IpAddr,
-    /// All of its addresses, in the order of the configuration.
+    /// All addresses of the virtual router, in the order of the configuration.
     #[serde(default)]
     pub addresses: Vec<IpAddr>,
     /// The current holder, according to its advertisements.
@@ -85,7 +84,7 @@ pub struct ReportedEvent {
 #[must_use]
 pub fn stories(facts: &Facts, vip: Option<&str>) -> Vec<Story> {
     let events = events(facts);
-    let silent = silent(facts);
+    let silent = silent_nodes(facts);
     let vips = facts.vips.iter().filter(|view| vip.is_none_or(|name| view.name == name));
     let story = |view: &cygnet_ha::vip::VipView| {
         let subject = format!("vip {}", view.name);
@@ -108,14 +107,14 @@ fn holder_of<'f>(facts: &'f Facts, vip: &str) -> Option<&'f str> {
 }
 
 /// The current time by the clock of a member, as far as it is known.
-fn clock(member: &MemberFacts) -> Option<u64> {
+fn member_clock(member: &MemberFacts) -> Option<u64> {
     Some(member.report.as_ref()?.unix_ms + member.report_age_ms.unwrap_or(0))
 }
 
 /// The current time by the clock of `node`, or by ours if it has reported nothing.
 pub(crate) fn now_by(facts: &Facts, node: &str) -> u64 {
-    let own = facts.members.iter().find(|member| member.name == node).and_then(clock);
-    own.or_else(|| facts.members.iter().find(|member| member.here).and_then(clock)).unwrap_or(0)
+    let own = facts.members.iter().find(|member| member.name == node).and_then(member_clock);
+    own.or_else(|| facts.members.iter().find(|member| member.here).and_then(member_clock)).unwrap_or(0)
 }
 
 /// All reported and remembered events, oldest first, with their subjects.
@@ -131,7 +130,7 @@ fn events(facts: &Facts) -> Vec<(String, ReportedEvent)> {
         all.push((subject, ReportedEvent { node: node.to_owned(), age_ms, severity, kind, what, why }));
     };
     for member in &facts.members {
-        let (Some(report), Some(now_ms)) = (&member.report, clock(member)) else { continue };
+        let (Some(report), Some(now_ms)) = (&member.report, member_clock(member)) else { continue };
         report.moves.iter().for_each(|event| last_move_of(&member.name, now_ms, event));
     }
     for (node, event) in &facts.remembered {
@@ -141,7 +140,7 @@ fn events(facts: &Facts) -> Vec<(String, ReportedEvent)> {
     all
 }
 
-fn silent(facts: &Facts) -> Vec<String> {
+fn silent_nodes(facts: &Facts) -> Vec<String> {
     let balancers = facts.members.iter().filter(|member| !member.witness && !member.here);
     let silent = balancers.filter_map(|member| match (&member.report, member.report_age_ms) {
         (None, _) => {
@@ -159,28 +158,31 @@ fn silent(facts: &Facts) -> Vec<String> {
 
 /// The previous holder before `taker`, and the event of its release, if there is one: a node that joins an
 /// election as a standby releases nothing.
-fn former<'t>(
+fn previous_holder<'t>(
     events: &'t [ReportedEvent],
     new_holder: &str,
 ) -> (Option<&'t ReportedEvent>, Option<&'t ReportedEvent>) {
     let (mut had, mut gave) = (None::<&ReportedEvent>, None);
     for other in events.iter().filter(|other| other.node != new_holder) {
-        if other.kind == TAKES {
+        if other.kind == TAKE_KIND {
             (had, gave) = (Some(other), None);
-        } else if GIVES.contains(&other.kind.as_str()) && had.is_some_and(|had| had.node == other.node) {
+        } else if RELEASE_KINDS.contains(&other.kind.as_str())
+            && had.is_some_and(|had| had.node == other.node)
+        {
             gave = gave.or(Some(other));
         }
     }
     (had, gave)
 }
 
-/// The end of a split: the node that took the address last has given way to `holder`, which never let go of it.
-fn reunion(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> {
+/// Describes the end of a split, in which the node that took the address last has yielded to `holder`, which never
+/// released it.
+fn split_heal(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> {
     let new_holder = &since_taken.first()?.node;
     let holder = holder.filter(|holder| holder != new_holder)?;
     let gave = since_taken
         .iter()
-        .find(|events| events.node == *new_holder && GIVES.contains(&events.kind.as_str()))?;
+        .find(|events| events.node == *new_holder && RELEASE_KINDS.contains(&events.kind.as_str()))?;
     Some(Move {
         to: holder.to_owned(),
         from: Some(new_holder.clone()),
@@ -192,13 +194,13 @@ fn reunion(since_taken: &[ReportedEvent], holder: Option<&str>) -> Option<Move> 
 }
 
 fn last_move_of(events: Vec<ReportedEvent>, holder: Option<&str>) -> (Option<Move>, Vec<ReportedEvent>) {
-    let Some(at) = events.iter().rposition(|events| events.kind == TAKES) else { return (None, events) };
+    let Some(at) = events.iter().rposition(|events| events.kind == TAKE_KIND) else { return (None, events) };
     let taken = events[at].clone();
     let near = |other: &&ReportedEvent| other.age_ms.abs_diff(taken.age_ms) <= ONE_MOVE_MS;
-    let (had, gave) = former(&events, &taken.node);
+    let (had, gave) = previous_holder(&events, &taken.node);
     let gave = gave.filter(near);
     let cost = events.iter().filter(near).rfind(|events| events.node == taken.node && events.kind == COST);
-    let last_move = reunion(&events[at..], holder).unwrap_or_else(|| Move {
+    let last_move = split_heal(&events[at..], holder).unwrap_or_else(|| Move {
         to: taken.node.clone(),
         from: gave.or(had).map(|other| other.node.clone()),
         age_ms: taken.age_ms,
@@ -250,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_was_taken_back_before_its_holder_died_was_not_free_since_it_was_given_up() {
+    fn an_address_that_was_taken_back_has_no_gap_since_its_earlier_release() {
         let lb1 = [("lb1", 9000, "active"), ("lb1", 8000, "standby"), ("lb1", 6000, "active")];
         let lb2 = [("lb2", 8100, "active"), ("lb2", 5900, "standby"), ("lb2", 1000, "active")];
         let mut events: Vec<_> = lb1.into_iter().chain(lb2).collect();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use cygnet_ha::events::Event;
 use serde::{Deserialize, Serialize};
 
-/// The kind of events that say which servers have the clients of a service with roles.
+/// The kind of the events that name the servers that have the clients of a service with roles.
 pub const SERVING: &str = "serving";
 /// Maximum number of periods of a service in a response.
 const PERIODS_MAX: usize = 100;
@@ -18,17 +18,17 @@ pub struct ServiceHistory {
     pub periods: Vec<Period>,
 }
 
-/// A time in which the same servers passed the check.
+/// A period in which the same servers passed the check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Period {
-    /// When it began, by the clock of `node`.
+    /// The start of the period, by the clock of `node`.
     pub unix_ms: u64,
-    /// `None`: it still lasts.
+    /// The length of the period; `None` if it has not ended.
     pub lasted_ms: Option<u64>,
-    /// The node that had the clients when it began.
+    /// The node that had the clients at the start of the period.
     pub node: String,
     pub what: String,
-    /// Why the server that failed last does not pass.
+    /// The reason for the last server's failure.
     pub why: String,
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_period_lasts_until_another_server_is_the_primary_whichever_node_says_so() {
+    fn a_period_lasts_until_any_node_reports_another_primary() {
         assert_periods(0);
     }
 

@@ -8,7 +8,7 @@ use cygnet_ha::time::milliseconds;
 
 use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
-use super::{notes, on_trial, print_difference, read};
+use super::{describe_pending_confirmation, lint_notes, print_difference, read};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 use cygnet_daemon::configuration::routes::{check_removals, nodes};
 use cygnet_daemon::configuration::types::{
@@ -90,7 +90,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
     if !session.screen.is_json() {
         print_difference(&difference, session)?;
         let cluster = cygnet_config::parse_cluster(&text.text, &text.file).ok();
-        for note in cluster.iter().flat_map(notes) {
+        for note in cluster.iter().flat_map(lint_notes) {
             session.screen.line(&format!("note: {note}"))?;
         }
     }
@@ -180,9 +180,9 @@ pub(super) fn confirm(version: Option<u64>, session: &mut Session<'_>) -> Outcom
 /// Waits if requested, and prints which nodes run the version.
 fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'_>) -> Outcome {
     let unable = match options.wait {
-        Some(seconds) => wait(&mut applied, Duration::from_secs(seconds), session)?,
+        Some(seconds) => wait_for_nodes(&mut applied, Duration::from_secs(seconds), session)?,
         // The other nodes follow a moment later. Without `--wait`, it is no error if some do not.
-        None if applied.changed => match wait(&mut applied, TIMEOUT, session) {
+        None if applied.changed => match wait_for_nodes(&mut applied, TIMEOUT, session) {
             Err(Stop::Failed(error)) if error.code == ErrorCode::TimedOut => Vec::new(),
             waited => waited?,
         },
@@ -192,7 +192,7 @@ fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'
         return Ok(Exit::Ok);
     }
     if applied.changed || options.wait.is_some() {
-        let nodes: Vec<String> = applied.nodes.iter().map(node_applied).collect();
+        let nodes: Vec<String> = applied.nodes.iter().map(format_node_version).collect();
         let word = if applied.changed { "applied" } else { "runs" };
         session.screen.line(&format!("v{} {word}: {}", applied.version, nodes.join(", ")))?;
     }
@@ -209,21 +209,25 @@ fn finish(mut applied: Applied, options: &ChangeOptions, session: &mut Session<'
         ))?;
     }
     if let Some(waiting) = &applied.confirmation {
-        session.screen.line(&on_trial(waiting))?;
+        session.screen.line(&describe_pending_confirmation(waiting))?;
     }
     Ok(Exit::Ok)
 }
 
 /// Polls until all connected nodes run the version. Returns the services that they cannot serve, one per
 /// line.
-fn wait(applied: &mut Applied, limit: Duration, session: &mut Session<'_>) -> Result<Vec<String>, Stop> {
+fn wait_for_nodes(
+    applied: &mut Applied,
+    limit: Duration,
+    session: &mut Session<'_>,
+) -> Result<Vec<String>, Stop> {
     let deadline = Instant::now() + limit;
     loop {
         let status: Status = session.client.get("/v1/status")?;
         applied.nodes = nodes(&status.facts);
         let runs = |node: &NodeApplied| node.version.is_some_and(|version| version >= applied.version);
         let behind = applied.nodes.iter().filter(|node| node.connected && !runs(node));
-        let behind: Vec<String> = behind.map(node_applied).collect();
+        let behind: Vec<String> = behind.map(format_node_version).collect();
         if behind.is_empty() {
             return Ok(status.unable());
         }
@@ -239,7 +243,7 @@ fn wait(applied: &mut Applied, limit: Duration, session: &mut Session<'_>) -> Re
 }
 
 /// `lb2 v42 (120ms ago)`.
-fn node_applied(node: &NodeApplied) -> String {
+fn format_node_version(node: &NodeApplied) -> String {
     let version = node.version.map_or_else(|| "unknown".to_owned(), |version| format!("v{version}"));
     let age = node.age_ms.map_or_else(String::new, |ms| format!(" ({} ago)", age(ms)));
     let gone = if node.connected { "" } else { ", not connected" };

@@ -9,11 +9,11 @@ use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
 
 /// Length of a capture's file header, bytes.
-const FILE_HEADER: usize = 24;
+const FILE_HEADER_LEN: usize = 24;
 /// Length of a record header, bytes.
-const RECORD_HEADER: usize = 16;
+const RECORD_HEADER_LEN: usize = 16;
 /// Size of the buffer, bytes: four times the longest record that the format allows.
-const PIECE: usize = 1024 * 1024;
+const BUFFER_LEN: usize = 1024 * 1024;
 
 /// Describes an error of a capture, with a remedy.
 pub(super) fn explain(name: &str, error: pcap::Error) -> ApiError {
@@ -28,7 +28,7 @@ pub(super) fn explain(name: &str, error: pcap::Error) -> ApiError {
             format!("cannot be read: {error}"),
             "record on one Ethernet interface (`tcpdump -i eth0 -w FILE`), not on `any`".to_owned(),
         ),
-        pcap::Error::Truncated(at) if at < FILE_HEADER => {
+        pcap::Error::Truncated(at) if at < FILE_HEADER_LEN => {
             (format!("is not a pcap file: it has {at} bytes"), "record with `tcpdump -w`".to_owned())
         }
         pcap::Error::Truncated(_) => (
@@ -58,18 +58,18 @@ pub(super) fn records(
     input: &mut dyn Read,
     mut take: impl FnMut(&pcap::Record<'_>) -> io::Result<()>,
 ) -> Result<(), Broken> {
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; BUFFER_LEN];
     let mut kept = 0;
     // The distance between a position in the file and in the buffer.
     let mut passed = 0;
     loop {
         let filled = kept + fill(input, &mut piece[kept..]).map_err(Broken::Input)?;
-        let ended = filled < PIECE;
-        let mut used = FILE_HEADER;
+        let ended = filled < BUFFER_LEN;
+        let mut used = FILE_HEADER_LEN;
         for record in pcap::Reader::new(&piece[..filled]).map_err(Broken::Format)? {
             match record {
                 Ok(record) => {
-                    used += RECORD_HEADER + record.bytes.len();
+                    used += RECORD_HEADER_LEN + record.bytes.len();
                     take(&record).map_err(Broken::Output)?;
                 }
                 Err(pcap::Error::Truncated(_)) if !ended => break,
@@ -85,9 +85,9 @@ pub(super) fn records(
         if ended {
             return Ok(());
         }
-        piece.copy_within(used..filled, FILE_HEADER);
-        kept = FILE_HEADER + filled - used;
-        passed += used - FILE_HEADER;
+        piece.copy_within(used..filled, FILE_HEADER_LEN);
+        kept = FILE_HEADER_LEN + filled - used;
+        passed += used - FILE_HEADER_LEN;
     }
 }
 

@@ -65,12 +65,12 @@ pub(super) fn run(args: &ReplayArgs, session: &mut Session<'_>) -> Outcome {
 }
 
 fn replay(args: &ReplayArgs, screen: &mut Screen<'_>) -> Outcome {
-    let vips = vips(&args.config)?;
+    let vips = read_vips(&args.config)?;
     let name = args.capture.display().to_string();
     let unreadable =
         |error| ApiError::new(ErrorCode::Error, format!("cannot read {name}: {error}"), String::new());
     let mut file = File::open(&args.capture).map_err(unreadable)?;
-    let mut replay = Replay::new(args.own.clone(), vips.iter().map(settings).collect());
+    let mut replay = Replay::new(args.own.clone(), vips.iter().map(watch_settings).collect());
     let mut printer = Printer { screen, vips: &vips };
     let read = records(&mut file, |record| {
         let first = replay.packets == 0;
@@ -94,7 +94,7 @@ fn replay(args: &ReplayArgs, screen: &mut Screen<'_>) -> Outcome {
 }
 
 /// The virtual addresses in a cluster file.
-fn vips(path: &Path) -> Result<Vec<Vip>, ApiError> {
+fn read_vips(path: &Path) -> Result<Vec<Vip>, ApiError> {
     let read = read(path)?;
     if file_kind(&read.text) == FileKind::Node {
         let what = format!("{} is a node's file, and has no virtual addresses", read.file);
@@ -103,7 +103,7 @@ fn vips(path: &Path) -> Result<Vec<Vip>, ApiError> {
     parse_cluster(&read.text, &read.file).map(|cluster| cluster.vips).map_err(ApiError::invalid)
 }
 
-fn settings(vip: &Vip) -> WatchSettings {
+fn watch_settings(vip: &Vip) -> WatchSettings {
     WatchSettings {
         protocol: vip.protocol,
         id: vip.id,

@@ -38,7 +38,7 @@ struct FindingLine<'l> {
 #[derive(Serialize)]
 struct VipLine<'l> {
     vip: &'l str,
-    /// The first of its addresses.
+    /// The first address of the virtual router.
     address: Option<IpAddr>,
     addresses: &'l [IpAddr],
     protocol: &'static str,
@@ -103,7 +103,7 @@ impl Printer<'_, '_> {
         let word = self.screen.severity(severity);
         let packet = packet.map_or_else(|| "timer".to_owned(), |packet| packet.to_string());
         let subject = printable(&vip.map_or_else(|| "segment".to_owned(), |name| format!("vip {name}")));
-        let (time, text) = (seconds(*at), printable(&what.text()));
+        let (time, text) = (format_seconds(*at), printable(&what.text()));
         writeln!(self.screen.out, "{packet:>7}  {time:>10}  {word}  {subject:SUBJECT_WIDTH$}  {text}")
     }
 
@@ -124,30 +124,34 @@ impl Printer<'_, '_> {
             (">ID", &|(vip, _)| Cell::from(vip.id)),
             ("HOLDER", &|(_, view)| Cell::from(or_dash(view.holder.map(|holder| holder.source)))),
             (">PRIORITY", &|(_, view)| Cell::from(or_dash(view.holder.map(|holder| holder.priority)))),
-            (">SINCE", &|(_, view)| Cell::from(or_dash(view.holder.map(|holder| seconds(holder.since))))),
-            (">HEARD", &|(_, view)| Cell::from(or_dash(view.holder.map(|holder| seconds(holder.heard))))),
+            (">SINCE", &|(_, view)| {
+                Cell::from(or_dash(view.holder.map(|holder| format_seconds(holder.since))))
+            }),
+            (">HEARD", &|(_, view)| {
+                Cell::from(or_dash(view.holder.map(|holder| format_seconds(holder.heard))))
+            }),
             ("RIVALS", &|(_, view)| rivals(&view.rivals)),
             (">VALID", &|(_, view)| Cell::from(view.valid)),
-            ("DISCARDED", &|(_, view)| Cell::from(counts(&view.discarded))),
+            ("DISCARDED", &|(_, view)| Cell::from(format_counts(&view.discarded))),
         ];
         writeln!(self.screen.out)?;
         self.screen.table(&Table::of(&views, &columns))?;
         writeln!(self.screen.out)?;
-        self.totals(replay)
+        self.print_totals(replay)
     }
 
-    fn totals(&mut self, replay: &Replay) -> io::Result<()> {
+    fn print_totals(&mut self, replay: &Replay) -> io::Result<()> {
         let discarded = replay.watcher.discarded();
         self.screen.line(&format!(
             "packets {} in {} s, advertisements {}, valid {}, discarded {}",
             replay.packets,
-            seconds(replay.now),
+            format_seconds(replay.now),
             replay.advertisements,
             replay.valid,
             discarded.values().sum::<u64>() - replay.neighbours_discarded,
         ))?;
         if !discarded.is_empty() {
-            self.screen.line(&format!("discarded in all: {}", counts(discarded)))?;
+            self.screen.line(&format!("discarded in all: {}", format_counts(discarded)))?;
         }
         if replay.cut > 0 {
             self.screen.line(&format!("left out because the recorder has cut them: {}", replay.cut))?;
@@ -197,11 +201,11 @@ impl Printer<'_, '_> {
 }
 
 /// Seconds since the first packet, with milliseconds.
-fn seconds(at: Time) -> String {
+fn format_seconds(at: Time) -> String {
     let ms = at.0 / NANOS_PER_MS;
     format!("{}.{:03}", ms / 1000, ms % 1000)
 }
 
-fn counts(counters: &BTreeMap<&'static str, u64>) -> String {
+fn format_counts(counters: &BTreeMap<&'static str, u64>) -> String {
     all_or_dash(counters.iter().map(|(reason, count)| format!("{reason}={count}")))
 }

@@ -13,7 +13,7 @@ use super::capture::{FrameKind, classify};
 
 /// A clock that goes back by at least this much was set. Smaller steps mean that packets were written out of
 /// order.
-const CLOCK_SET: Duration = Duration::from_secs(1);
+const CLOCK_STEP_MIN: Duration = Duration::from_secs(1);
 
 /// An event at one moment of the capture.
 pub(super) struct Finding {
@@ -82,7 +82,7 @@ impl Replay {
         if let Some(back) = self.advance(record.time_ns) {
             self.find(None, self.now, FindingKind::ClockSet(back), &mut findings);
         }
-        self.timers(&mut findings);
+        self.run_timers(&mut findings);
         let Some((kind, mac, bytes)) = classify(record.bytes, &self.addresses) else { return findings };
         let is_advertisement = matches!(kind, FrameKind::Advertisement);
         let is_cut = record.bytes.len() < record.original_length as usize;
@@ -129,7 +129,7 @@ impl Replay {
         }
         let elapsed = time - self.origin;
         let back = i128::from(self.now.0) - elapsed;
-        if back >= CLOCK_SET.as_nanos() as i128 {
+        if back >= CLOCK_STEP_MIN.as_nanos() as i128 {
             self.origin = time - i128::from(self.now.0);
             return Some(Duration::from_nanos(u64::try_from(back).unwrap_or(u64::MAX)));
         }
@@ -138,7 +138,7 @@ impl Replay {
     }
 
     /// Runs the timers that expire until now, each at its own time.
-    fn timers(&mut self, findings: &mut Vec<Finding>) {
+    fn run_timers(&mut self, findings: &mut Vec<Finding>) {
         while let Some(due) = self.watcher.poll_timeout().filter(|due| *due <= self.now) {
             for event in self.watcher.timeout(due) {
                 self.find(None, due, FindingKind::Event(event), findings);

@@ -16,7 +16,7 @@ fn written(commands: &[&[&str]]) -> Vec<Event> {
 }
 
 #[test]
-fn each_command_that_changes_something_has_a_line_with_who_and_what_came_of_it() {
+fn each_changing_command_is_audited_with_author_and_result() {
     let events = written(&[
         &["server", "drain", "web", "s1"],
         &["switchover", "--to", "lb2", "--yes"],
@@ -51,7 +51,7 @@ fn a_read_and_a_dry_run_leave_no_line() {
 }
 
 #[test]
-fn what_was_not_done_says_why() {
+fn a_failed_command_is_audited_with_the_reason() {
     let served = Served::start();
     let events = served.node.world().commands.clone();
     served.node.world().refusal = Some(ApiError::new(ErrorCode::Refused, "too many", "make some ready"));
@@ -61,7 +61,7 @@ fn what_was_not_done_says_why() {
 }
 
 #[test]
-fn what_is_undecided_is_a_warning() {
+fn an_unknown_outcome_is_a_warning() {
     let served = Served::start();
     let events = served.node.world().commands.clone();
     let late = ApiError::new(ErrorCode::TimedOut, "not agreed within 10 s", "look with `cygnet status`");

@@ -6,7 +6,7 @@ use cygnet_daemon::api::types::{ApiError, ErrorCode};
 const SECRET: &str = "-----BEGIN PRIVATE KEY-----\nc2VjcmV0\n-----END PRIVATE KEY-----\n";
 
 #[test]
-fn a_certificate_is_given_shown_and_removed_and_its_key_is_in_no_line() {
+fn a_certificate_is_added_listed_and_removed_and_its_key_is_never_printed() {
     let served = Served::start();
     let (certificate, key) = (served.file("shop.crt", "public"), served.file("shop.key", SECRET));
     let files = ["--certificate", &certificate, "--key", &key];
@@ -33,7 +33,7 @@ fn a_certificate_is_given_shown_and_removed_and_its_key_is_in_no_line() {
 }
 
 #[test]
-fn what_cannot_be_a_certificate_is_refused_before_a_node_is_asked() {
+fn an_invalid_certificate_is_refused_before_any_request() {
     let mut served = Served::start();
     let (good, large) = (served.file("good", "public"), served.file("large", &"x".repeat(200_000)));
     let binary = served.directory().join("der");
@@ -52,7 +52,7 @@ fn what_cannot_be_a_certificate_is_refused_before_a_node_is_asked() {
 }
 
 #[test]
-fn a_name_that_no_configuration_could_have_and_a_refusal_say_what_helps() {
+fn an_invalid_name_and_a_refusal_have_a_remedy() {
     let served = Served::start();
     let file = served.file("shop.crt", "public");
     let add = |name: &str| run(&served, &["certificate", "add", name, "--certificate", &file]);

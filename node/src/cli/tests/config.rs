@@ -11,7 +11,7 @@ fn changed() -> String {
 }
 
 #[test]
-fn good_files_are_good() {
+fn valid_files_pass_the_check() {
     let served = Served::start();
     // This interface and this address exist everywhere.
     let here = NODE.replace("eth0", "lo").replace("10.0.0.1", "127.0.0.1");
@@ -99,7 +99,7 @@ fn a_difference_is_shown_and_is_exit_code_3() {
 }
 
 #[test]
-fn a_new_comment_is_no_change_of_meaning_but_is_kept() {
+fn a_changed_comment_is_no_difference_but_is_stored() {
     let served = Served::start();
     let file = served.file("c.toml", &format!("# why it is so\n{CLUSTER}"));
     let ran = run(&served, &["config", "diff", &file]);
@@ -109,7 +109,7 @@ fn a_new_comment_is_no_change_of_meaning_but_is_kept() {
 }
 
 #[test]
-fn apply_shows_asks_and_commits() {
+fn apply_shows_the_diff_asks_for_confirmation_and_commits() {
     let served = Served::start();
     let file = served.file("c.toml", &changed());
     let ran = run(&served, &["config", "apply", &file, "--dry-run"]);
@@ -163,7 +163,7 @@ fn apply_is_refused_when_a_peer_objects() {
 }
 
 #[test]
-fn a_peer_that_cannot_be_asked_is_named() {
+fn an_unreachable_peer_is_named() {
     let served = Served::start();
     served.node.world().peers[0].reached = false;
     let ran = run(&served, &["config", "apply", &served.file("c.toml", &changed()), "--dry-run"]);
@@ -230,7 +230,7 @@ fn versions_are_shown_and_listed() {
 }
 
 #[test]
-fn without_a_quorum_the_configuration_is_shown_as_far_as_it_is_known_but_not_as_agreed() {
+fn without_a_quorum_only_the_local_configuration_can_be_shown() {
     let served = Served::start();
     let refusal = ApiError::new(ErrorCode::NoQuorum, "no quorum", "start the missing node");
     served.node.world().refusal = Some(refusal);
@@ -278,7 +278,7 @@ fn the_time_to_confirm_has_bounds() {
 }
 
 #[test]
-fn a_rollback_is_a_new_version_with_the_old_text_and_asks_the_nodes_like_any_other() {
+fn a_rollback_is_a_new_version_with_the_old_text_and_passes_preflight() {
     let served = Served::start();
     let none = run(&served, &["config", "rollback"]);
     assert!(none.err.starts_with("error: no older version is kept\n"), "{}", none.err);
@@ -341,7 +341,7 @@ fn a_rollback_of_a_trial_ends_it() {
 }
 
 #[test]
-fn a_change_that_removes_most_is_refused_in_numbers_unless_it_is_forced() {
+fn a_change_that_removes_most_objects_needs_force() {
     let served = Served::start();
     let file = served.file("c.toml", "[[vip]]\nname = \"www\"\naddress = \"192.0.2.100\"\nprotocol = \"vrrp3\"\nid = 51\nmode = \"hold\"\n");
     for arguments in [["config", "apply", &file, "--yes"], ["config", "apply", &file, "--dry-run"]] {
@@ -355,7 +355,7 @@ fn a_change_that_removes_most_is_refused_in_numbers_unless_it_is_forced() {
 }
 
 #[test]
-fn apply_waits_until_all_that_can_be_reached_run_it_and_names_who_does_not() {
+fn apply_waits_for_all_reachable_nodes_and_names_the_others() {
     let served = Served::start();
     let file = served.file("c.toml", &changed());
     served.node.world().other_is_slow = true;
@@ -373,7 +373,7 @@ fn apply_waits_until_all_that_can_be_reached_run_it_and_names_who_does_not() {
 }
 
 #[test]
-fn a_change_is_made_also_when_nobody_reads_what_it_says() {
+fn a_change_is_committed_even_if_stdout_is_closed() {
     let served = Served::start();
     let file = served.file("c.toml", &changed());
     let (terminal, mut err) = (Terminal { answer: None, colour: false }, Vec::new());
@@ -383,7 +383,7 @@ fn a_change_is_made_also_when_nobody_reads_what_it_says() {
 }
 
 #[test]
-fn a_question_that_nobody_can_read_is_not_answered() {
+fn a_prompt_on_a_closed_stdout_is_not_confirmed() {
     let served = Served::start();
     let file = served.file("c.toml", &changed());
     let (terminal, mut out) = (Terminal { answer: Some("y\n"), colour: false }, Vec::new());

@@ -6,7 +6,7 @@ use cygnet_daemon::connections::types::{Connections, Gap, Row, SilentNode};
 use cygnet_daemon::status::ServiceFacts;
 
 #[test]
-fn connections_are_listed_by_what_is_asked_with_their_numbers() {
+fn connections_are_listed_by_filter_with_their_counters() {
     let served = Served::start();
     let all = run(&served, &["connections", "list", "--sort", "bytes"]);
     assert_eq!(all.exit, Exit::Ok, "{}", all.err);
@@ -27,7 +27,7 @@ fn connections_are_listed_by_what_is_asked_with_their_numbers() {
 }
 
 #[test]
-fn connections_are_ended_when_it_is_said_which_and_confirmed() {
+fn closing_connections_needs_a_filter_and_a_confirmation() {
     let served = Served::start();
     let all = run(&served, &["connections", "close", "--yes"]);
     assert_eq!((all.exit, served.node.world().open.len()), (Exit::Usage, 2), "{}", all.err);
@@ -46,7 +46,7 @@ fn connections_are_ended_when_it_is_said_which_and_confirmed() {
 }
 
 #[test]
-fn top_shows_who_causes_the_load_on_one_small_screen() {
+fn top_shows_the_busiest_clients_on_a_small_screen() {
     let served = Served::start();
     let shown = run(&served, &["top", "--every", "500ms"]);
     assert_eq!(shown.exit, Exit::Ok, "{}", shown.err);

@@ -51,7 +51,7 @@ fn a_forced_drain_says_which_connections_break() {
 }
 
 #[test]
-fn a_drain_says_what_becomes_of_the_connections_of_each_address() {
+fn a_drain_reports_the_effect_on_the_connections_of_each_address() {
     let served = Served::start();
     served.node.world().breaks = Some("lb2 has no nf_tables".into());
     let ran = run(&served, &["node", "drain", "--dry-run"]);

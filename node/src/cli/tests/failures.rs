@@ -16,7 +16,7 @@ fn the_command_line_is_consistent() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_named_with_the_remedy() {
+fn an_unreachable_node_is_reported_with_the_remedy() {
     let ran = run_on(Path::new("/nonexistent/c.sock"), &["status"], &PLAIN);
     assert_eq!(ran.exit, Exit::Error);
     assert_eq!(
@@ -39,7 +39,7 @@ fn the_option_overrides_the_environment() {
 }
 
 #[test]
-fn a_node_that_hangs_up_or_talks_nonsense_is_an_error() {
+fn a_closed_connection_or_an_invalid_response_is_an_error() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("c.sock");
     let listener = UnixListener::bind(&path).unwrap();

@@ -5,7 +5,7 @@ use cygnet_daemon::exit::Exit;
 use cygnet_daemon::hooks::types::{HookEvent, HookView};
 
 #[test]
-fn the_list_says_what_waits_and_why() {
+fn hook_list_shows_pending_events_and_the_reason() {
     let served = Served::start();
     let none = run(&served, &["hook", "list"]);
     assert_eq!(
@@ -49,7 +49,7 @@ chat   server-down,alert  https://chat.test          3  fails on lb1, next attem
 }
 
 #[test]
-fn a_test_says_what_became_of_it() {
+fn hook_test_reports_its_result() {
     let served = Served::start();
     let ran = run(&served, &["hook", "test", "cloud"]);
     assert_eq!(

@@ -20,7 +20,7 @@ fn anomaly(name: &str, count: u64) -> AnomalyView {
 }
 
 #[test]
-fn what_is_wrong_on_the_wire_stands_below_the_addresses() {
+fn protocol_anomalies_are_listed_below_the_addresses() {
     let served = Served::start();
     {
         let mut world = served.node.world();
@@ -70,7 +70,7 @@ fn watched(more: &[&str]) -> Ran {
 }
 
 #[test]
-fn watch_tells_the_state_first_and_each_change_once() {
+fn watch_prints_the_state_first_and_each_change_once() {
     let once = watched(&[]);
     let lines: Vec<&str> = once.out.lines().collect();
     assert_eq!((once.exit, lines.len()), (Exit::Ok, 3), "{}", once.out);
@@ -110,7 +110,7 @@ fn moved(served: &Served) {
 }
 
 #[test]
-fn why_tells_the_last_move_from_all_nodes_in_the_order_of_ages() {
+fn why_merges_the_last_move_from_all_nodes_ordered_by_age() {
     let served = Served::start();
     moved(&served);
     let ran = run(&served, &["why"]);
@@ -132,7 +132,7 @@ AGO  NODE  WHAT
 }
 
 #[test]
-fn why_tells_a_move_that_only_the_shared_memory_has() {
+fn why_shows_a_move_that_only_the_shared_history_has() {
     let served = Served::start();
     moved(&served);
     {
@@ -163,7 +163,7 @@ fn why_tells_a_move_that_only_the_shared_memory_has() {
 }
 
 #[test]
-fn what_is_reported_and_remembered_stands_once_in_a_story() {
+fn why_shows_an_event_once_if_it_is_both_reported_and_in_the_history() {
     let served = Served::start();
     moved(&served);
     let before = run(&served, &["why"]).out;
@@ -193,7 +193,7 @@ fn why_names_all_addresses_that_move_together() {
 }
 
 #[test]
-fn why_says_whose_part_is_old_and_what_is_not_known() {
+fn why_marks_stale_and_missing_reports() {
     let served = Served::start();
     moved(&served);
     {
@@ -270,7 +270,7 @@ fn drain() -> Drain {
 }
 
 #[test]
-fn drain_status_says_who_is_left_since_when_from_where_and_until_when() {
+fn drain_status_lists_the_remaining_connections_and_their_deadline() {
     let served = Served::start();
     served.node.world().facts.vips[0].role = Role::Standby;
     let none = run(&served, &["drain", "status"]);
@@ -310,7 +310,7 @@ fn drain_over() -> Drain {
 }
 
 #[test]
-fn what_a_move_has_left_stands_below_the_addresses() {
+fn connections_left_by_a_move_are_listed_below_the_addresses() {
     let served = Served::start();
     {
         let mut world = served.node.world();
@@ -334,7 +334,7 @@ fn what_a_move_has_left_stands_below_the_addresses() {
 }
 
 #[test]
-fn a_dry_run_that_cannot_count_says_so_and_not_zero() {
+fn a_dry_run_reports_an_unknown_count_instead_of_zero() {
     let served = Served::start();
     served.node.world().uncounted = Some("no sock_diag".into());
     let ran = run(&served, &["switchover", "--dry-run"]);
@@ -343,7 +343,7 @@ fn a_dry_run_that_cannot_count_says_so_and_not_zero() {
 }
 
 #[test]
-fn a_switchover_says_what_would_happen_asks_and_does_it() {
+fn a_switchover_shows_its_effect_asks_for_confirmation_and_moves() {
     let served = Served::start();
     let ran = run(&served, &["switchover", "--dry-run"]);
     assert_eq!(ran.exit, Exit::Differs);
@@ -382,7 +382,7 @@ fn a_switchover_on_the_node_that_holds_nothing_names_the_one_that_does() {
 }
 
 #[test]
-fn what_the_other_node_cannot_serve_is_said_before_an_address_moves_there() {
+fn services_that_the_target_cannot_serve_are_named_before_a_move() {
     let served = Served::start();
     let services = [("web".to_owned(), "no certificate: web.key: denied".to_owned())].into();
     let unable = Some(Unable { services, more: 0 });
@@ -400,7 +400,7 @@ fn what_the_other_node_cannot_serve_is_said_before_an_address_moves_there() {
 }
 
 #[test]
-fn a_drill_asks_and_writes_a_report_whose_verdict_is_the_exit_code() {
+fn a_drill_needs_confirmation_and_its_verdict_is_the_exit_code() {
     let served = Served::start();
     let ran = run(&served, &["drill", "--dry-run"]);
     assert_eq!(ran.exit, Exit::Differs);

@@ -57,7 +57,7 @@ fn check_remote_change(served: &Served, node: SocketAddr, identity: &str, comman
 }
 
 #[test]
-fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_command() {
+fn a_remote_user_is_limited_by_its_role_and_audited_by_name() {
     let served = Served::start();
     let node = listen(&served);
     let [anna, eve, mallory] = ["anna", "eve", "mallory"].map(|name| access(&served, name));
@@ -96,7 +96,7 @@ fn a_name_may_do_from_afar_what_the_node_lets_it_and_is_in_the_line_of_each_comm
 }
 
 #[test]
-fn a_rollback_from_afar_brings_no_command_back_and_a_reader_sees_no_secret() {
+fn a_remote_rollback_restores_no_command_and_a_reader_sees_no_secret() {
     let served = Served::start();
     let node = listen(&served);
     let [anna, eve] = ["anna", "eve"].map(|name| access(&served, name));
@@ -128,7 +128,7 @@ fn a_rollback_from_afar_brings_no_command_back_and_a_reader_sees_no_secret() {
 }
 
 #[test]
-fn silent_connections_keep_no_operator_from_its_handshake() {
+fn idle_connections_do_not_block_an_operators_handshake() {
     let served = Served::start();
     let (node, anna) = (listen(&served), access(&served, "anna"));
     let _silent: Vec<_> = (0..200).map(|_| TcpStream::connect(node).unwrap()).collect();
@@ -156,7 +156,7 @@ fn hears(node: SocketAddr, shown: Option<&Credentials>) -> Vec<u8> {
 }
 
 #[test]
-fn whoever_shows_no_certificate_for_a_user_of_this_cluster_is_answered_nothing() {
+fn a_client_without_a_user_certificate_of_this_cluster_gets_no_response() {
     let served = Served::start();
     let node = listen(&served);
     let authority = served.node.world().authority.clone();
@@ -177,7 +177,7 @@ fn whoever_shows_no_certificate_for_a_user_of_this_cluster_is_answered_nothing()
 }
 
 #[test]
-fn without_a_good_file_the_node_is_not_asked() {
+fn an_invalid_identity_file_fails_before_connecting() {
     let served = Served::start();
     let anna = access(&served, "anna");
     let nonsense = served.file("nonsense", "hello");

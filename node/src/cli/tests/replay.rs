@@ -80,7 +80,7 @@ fn join(header: &[u8], records: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[test]
-fn recorded_exchanges_are_reported_as_they_went() {
+fn recorded_captures_are_replayed_correctly() {
     let own = &["--own", "192.0.2.9"][..];
     let captures = [
         ("vrrp2-crash-nopreempt", V2, &[][..]),
@@ -142,7 +142,7 @@ fn every_discarded_packet_has_its_line_and_is_counted() {
 }
 
 #[test]
-fn other_files_are_refused_with_what_helps() {
+fn other_file_formats_are_refused_with_a_remedy() {
     let good = std::fs::read(fixture("vrrp3-100ms-crash")).unwrap();
     let with = |at: usize, bytes: &[u8]| {
         let mut file = good.clone();
@@ -196,7 +196,7 @@ fn a_damaged_capture_is_reported_up_to_the_damage() {
 }
 
 #[test]
-fn configurations_and_command_lines_that_make_no_sense_are_refused() {
+fn invalid_configurations_and_command_lines_are_refused() {
     let capture = fixture("vrrp2-vmac");
     let folder = TempDir::new().unwrap();
     let config = folder.path().join("it.toml");
@@ -250,7 +250,7 @@ fn a_clock_that_is_set_back_moves_no_timer() {
 }
 
 #[test]
-fn advertisements_that_the_recorder_has_cut_are_left_out_and_counted() {
+fn truncated_advertisements_are_skipped_and_counted() {
     let (header, mut records) = split(&std::fs::read(fixture("vrrp3-100ms-crash")).unwrap());
     for record in &mut records {
         record.truncate(16 + 40);
@@ -285,7 +285,7 @@ fn a_long_capture_is_read_in_pieces_without_losing_a_packet() {
 }
 
 #[test]
-fn a_reader_that_leaves_early_ends_the_replay_without_a_word() {
+fn a_closed_stdout_ends_the_replay_silently() {
     let folder = TempDir::new().unwrap();
     let config = folder.path().join("cluster.toml");
     std::fs::write(&config, cluster(V2)).unwrap();
@@ -300,7 +300,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
 
     #[test]
-    fn garbage_is_refused_or_told_but_never_breaks_the_replay(
+    fn garbage_is_refused_or_reported_but_never_breaks_the_replay(
         keep in 0..6700_usize,
         wounds in proptest::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..40),
         tail in proptest::collection::vec(any::<u8>(), 0..200),

@@ -6,7 +6,7 @@ use super::{Exit, run, run_on};
 const PASSWORD: &str = "hunter22";
 
 #[test]
-fn a_report_has_what_the_node_says_and_no_password() {
+fn a_report_has_the_nodes_state_and_no_password() {
     let served = Served::start();
     let with_password =
         CLUSTER.replace("protocol = \"vrrp3\"", &format!("protocol = \"vrrp2\"\npassword = \"{PASSWORD}\""));
@@ -33,7 +33,7 @@ fn a_report_has_what_the_node_says_and_no_password() {
 }
 
 #[test]
-fn a_report_without_the_node_has_the_rest_and_says_what_is_missing() {
+fn a_report_without_the_node_lists_the_missing_parts() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("report.txt");
     let terminal = super::Terminal { answer: None, colour: false };

@@ -8,7 +8,7 @@ use cygnet_daemon::run::{RunArgs, Stage};
 use cygnet_daemon::upgrade::types::OldProcessView;
 
 #[test]
-fn an_upgrade_says_what_would_happen_does_it_and_says_what_has() {
+fn an_upgrade_reports_its_plan_and_its_result() {
     let served = Served::start();
     let ran = run(&served, &["upgrade", "--dry-run", "--binary", "/opt/cygnet"]);
     let dry = "lb1: 0.1.0 (/opt/cygnet) could take over from 0.1.0 (pid 100): 312 connections would go on there until they end; \
@@ -25,7 +25,7 @@ fn an_upgrade_says_what_would_happen_does_it_and_says_what_has() {
 }
 
 #[test]
-fn status_shows_a_process_that_has_connections_still() {
+fn status_shows_an_old_process_with_connections() {
     let served = Served::start();
     let before = OldProcessView { pid: 100, version: "0.1.0".into(), connections: 312, since_ms: 240_000 };
     served.node.world().facts.before = vec![before];
@@ -36,7 +36,7 @@ fn status_shows_a_process_that_has_connections_still() {
 }
 
 #[test]
-fn the_place_of_a_successor_is_an_option_that_is_hidden() {
+fn the_successor_option_is_hidden() {
     let cli = parse(["cygnet", "run", "--config", "/etc/n.toml", "--successor=second"]).unwrap();
     let Command::Run(RunArgs { successor, .. }) = cli.command else { panic!("{cli:?}") };
     assert_eq!(successor, Some(Stage::Second));

@@ -95,7 +95,7 @@ fn a_healthy_replica_is_no_failure_and_a_full_server_and_a_second_primary_are() 
 }
 
 #[test]
-fn many_services_and_two_sick_machines_fit_on_a_screen_and_each_cause_is_named_once() {
+fn many_services_and_two_failed_machines_fit_on_a_screen_with_each_cause_once() {
     let served = Served::start();
     large(&served);
     let sick = |host: &str, out: &str| {
@@ -165,7 +165,7 @@ fn a_degraded_pair_is_explained_and_only_check_makes_it_an_exit_code() {
 }
 
 #[test]
-fn status_tells_with_which_key_session_tickets_are_sealed_and_since_when() {
+fn status_shows_the_session_ticket_key_and_its_age() {
     let served = Served::start();
     let age = |number, age_ms| Some(TicketKeyAge { number, age_ms });
     let shared = TicketStatus {
@@ -247,7 +247,7 @@ fn servers_are_listed_with_their_state() {
 }
 
 #[test]
-fn a_server_that_fails_its_checks_is_shown_with_the_reason_and_what_others_see() {
+fn a_failing_server_is_shown_with_the_reason_and_the_other_nodes_results() {
     let served = Served::start();
     let check = CheckView {
         state: CheckState::Down,
@@ -470,7 +470,7 @@ fn followed_events_appear_as_they_happen_also_after_a_restart_of_the_node() {
 }
 
 #[test]
-fn what_others_wrote_does_not_steer_the_terminal() {
+fn control_characters_in_untrusted_text_are_escaped() {
     let served = Served::start();
     served.node.world().events[0].why = "\x1b[2J\nforged line".into();
     served.node.world().facts.vips[0].reason = "\x1b[31mred".into();
@@ -496,7 +496,7 @@ fn a_reader_that_leaves_early_is_no_error() {
 }
 
 #[test]
-fn what_a_command_finds_is_its_exit_code_whoever_reads_it() {
+fn the_exit_code_does_not_depend_on_the_reader_of_stdout() {
     let served = Served::start();
     served.node.world().facts.members[1].connected = false;
     let terminal = Terminal { answer: None, colour: false };
@@ -509,7 +509,7 @@ fn what_a_command_finds_is_its_exit_code_whoever_reads_it() {
 }
 
 #[test]
-fn what_follows_for_ever_ends_with_its_reader() {
+fn following_commands_end_when_stdout_closes() {
     let served = Served::start();
     for arguments in [&["events", "--follow"][..], &["vip", "watch"]] {
         let (terminal, mut err) = (Terminal { answer: None, colour: false }, Vec::new());

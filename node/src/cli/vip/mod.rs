@@ -44,11 +44,11 @@ pub(super) fn run(args: &VipArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Some(Verb::Replay(args)) => replay::run(args, session),
         Some(Verb::Watch(args)) => watch::run(args, session),
-        Some(Verb::Status) | None => status(session),
+        Some(Verb::Status) | None => show_status(session),
     }
 }
 
-fn status(session: &mut Session<'_>) -> Outcome {
+fn show_status(session: &mut Session<'_>) -> Outcome {
     let response: Vips = session.client.get("/v1/vips")?;
     if session.screen.write_if_json(&response)? {
         return Ok(Exit::Ok);

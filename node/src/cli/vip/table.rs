@@ -35,9 +35,9 @@ pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
         ("+>HOLDER PRIORITY", &|vip| Cell::from(or_dash(vip.holder_priority))),
         ("+>HEARD ADVERTS", &|vip| Cell::from(vip.adverts_heard)),
         ("+>SENT ADVERTS", &|vip| Cell::from(vip.adverts_sent)),
-        ("+>INTERVAL MS", &|vip| Cell::from(or_dash(vip.wire.interval_us.map(milliseconds)))),
-        ("+>JITTER MS", &|vip| Cell::from(or_dash(vip.wire.jitter_us.map(milliseconds)))),
-        ("+>LONGEST MS", &|vip| Cell::from(or_dash(vip.wire.longest_us.map(milliseconds)))),
+        ("+>INTERVAL MS", &|vip| Cell::from(or_dash(vip.wire.interval_us.map(format_milliseconds)))),
+        ("+>JITTER MS", &|vip| Cell::from(or_dash(vip.wire.jitter_us.map(format_milliseconds)))),
+        ("+>LONGEST MS", &|vip| Cell::from(or_dash(vip.wire.longest_us.map(format_milliseconds)))),
         ("+>MISSED", &|vip| Cell::from(vip.wire.missed)),
         // The hosts that claim the address by ARP or neighbour advertisements.
         ("+ANSWERS", &|vip| {
@@ -58,7 +58,7 @@ pub(in crate::cli) fn table(vips: &[VipView]) -> Table {
 }
 
 /// Microseconds as milliseconds, with a decimal place for small values.
-fn milliseconds(us: u64) -> String {
+fn format_milliseconds(us: u64) -> String {
     if us < 100_000 { format!("{}.{}", us / 1000, us % 1000 / 100) } else { (us / 1000).to_string() }
 }
 
@@ -113,7 +113,7 @@ pub(super) fn anomalies(vips: &[VipView], screen: &mut Screen<'_>) -> io::Result
         let subject = format!("vip {}", vip.name);
         vip.wire.anomalies.iter().for_each(|anomaly| row(&subject, anomaly));
         rows += vip.wire.anomalies.len();
-        // All addresses of an interface report the same about it.
+        // All addresses on an interface report the same interface state.
         if !interfaces.contains(&vip.interface.as_str()) {
             interfaces.push(&vip.interface);
             let subject = format!("interface {}", vip.interface);

@@ -61,11 +61,11 @@ impl State {
 pub(super) fn run(args: &WatchArgs, session: &mut Session<'_>) -> Outcome {
     let end = args.time.map(|time| Instant::now() + time);
     // Only events from now on are printed.
-    let mut after = events(u64::MAX, session)?.last;
+    let mut after = fetch_events(u64::MAX, session)?.last;
     let mut known: BTreeMap<String, State> = BTreeMap::new();
     loop {
         let Vips { vips } = session.client.get("/v1/vips")?;
-        let page = events(after, session)?;
+        let page = fetch_events(after, session)?;
         let screen = &mut session.screen;
         for event in page.events.iter().filter(|event| is_about_an_address(event)) {
             print_event(event, screen)?;
@@ -89,7 +89,7 @@ pub(super) fn run(args: &WatchArgs, session: &mut Session<'_>) -> Outcome {
     }
 }
 
-fn events(after: u64, session: &Session<'_>) -> Result<Events, Stop> {
+fn fetch_events(after: u64, session: &Session<'_>) -> Result<Events, Stop> {
     let query = [("after", Some(after.to_string())), ("limit", Some(EVENTS_PAGE_MAX.to_string()))];
     Ok(session.client.get(&with_query("/v1/events", &query))?)
 }

@@ -21,8 +21,8 @@ use super::geo::Countries;
 /// A compiled access list.
 #[derive(Debug, Default)]
 pub struct AccessList {
-    v4: Vec<Masked<u32>>,
-    v6: Vec<Masked<u128>>,
+    v4: Vec<MaskGroup<u32>>,
+    v6: Vec<MaskGroup<u128>>,
     /// Sorted; each country once, with the first entry that names it.
     country_entries: Vec<([u8; 2], u32)>,
     /// The lowest index in `country_entries`.
@@ -36,7 +36,7 @@ pub struct AccessList {
 
 /// The entries with one mask.
 #[derive(Debug)]
-struct Masked<Address> {
+struct MaskGroup<Address> {
     mask: Address,
     /// The lowest index among them.
     first: u32,
@@ -64,10 +64,12 @@ impl AccessList {
         }
         Self {
             // An IPv4 entry with address bits outside its mask never matches.
-            v4: by_mask(v4.into_iter().filter(|(mask, address, _)| address & mask == *address).collect()),
-            v6: by_mask(v6),
+            v4: group_by_mask(
+                v4.into_iter().filter(|(mask, address, _)| address & mask == *address).collect(),
+            ),
+            v6: group_by_mask(v6),
             first_country_entry: country_entries.iter().map(|(_, index)| *index).min().unwrap_or(NONE),
-            country_entries: each_once(country_entries),
+            country_entries: dedup_keep_first(country_entries),
             countries: countries.map(Arc::clone),
             permits: acl.entries.iter().map(|entry| entry.permit).collect(),
             otherwise: acl.entries.last().is_none_or(|entry| !entry.permit),
@@ -78,8 +80,8 @@ impl AccessList {
 impl Permits for AccessList {
     fn permits(&self, client: IpAddr) -> bool {
         let mut best = match client {
-            IpAddr::V4(address) => first_fit(&self.v4, |mask| address.to_bits() & mask),
-            IpAddr::V6(address) => first_fit(&self.v6, |mask| address.to_bits() & mask),
+            IpAddr::V4(address) => first_match(&self.v4, |mask| address.to_bits() & mask),
+            IpAddr::V6(address) => first_match(&self.v6, |mask| address.to_bits() & mask),
         };
         if self.first_country_entry < best
             && let Some(countries) = &self.countries
@@ -93,14 +95,14 @@ impl Permits for AccessList {
 }
 
 /// Groups entries (mask, address, index) by mask, the group with the earliest entry first.
-fn by_mask<Address: Copy + Ord>(mut entries: Vec<(Address, Address, u32)>) -> Vec<Masked<Address>> {
+fn group_by_mask<Address: Copy + Ord>(mut entries: Vec<(Address, Address, u32)>) -> Vec<MaskGroup<Address>> {
     entries.sort_unstable();
     let mut groups: Vec<_> = entries
         .chunk_by(|left, right| left.0 == right.0)
-        .map(|group| Masked {
+        .map(|group| MaskGroup {
             mask: group[0].0,
             first: group.iter().map(|(_, _, index)| *index).min().unwrap_or(NONE),
-            entries: each_once(group.iter().map(|(_, address, index)| (*address, *index)).collect()),
+            entries: dedup_keep_first(group.iter().map(|(_, address, index)| (*address, *index)).collect()),
         })
         .collect();
     groups.sort_unstable_by_key(|group| group.first);
@@ -108,14 +110,14 @@ fn by_mask<Address: Copy + Ord>(mut entries: Vec<(Address, Address, u32)>) -> Ve
 }
 
 /// Sorts the entries, and keeps each key with its lowest index.
-fn each_once<Key: Copy + Ord>(mut entries: Vec<(Key, u32)>) -> Vec<(Key, u32)> {
+fn dedup_keep_first<Key: Copy + Ord>(mut entries: Vec<(Key, u32)>) -> Vec<(Key, u32)> {
     entries.sort_unstable();
     entries.dedup_by_key(|(key, _)| *key);
     entries
 }
 
-/// The first entry that matches, or [`NONE`].
-fn first_fit<Address: Copy + Ord>(groups: &[Masked<Address>], cut: impl Fn(Address) -> Address) -> u32 {
+/// The index of the first entry that matches, or [`NONE`].
+fn first_match<Address: Copy + Ord>(groups: &[MaskGroup<Address>], cut: impl Fn(Address) -> Address) -> u32 {
     let mut best = NONE;
     for group in groups {
         if group.first > best {

@@ -16,12 +16,11 @@ use maxminddb::{LookupResult, MaxMindDbError, PathElement, Reader, WithinOptions
 /// The largest file that is read, bytes. The largest databases with countries, those of all cities, have
 /// about 130 MiB.
 const FILE_MAX: u64 = 1024 * 1024 * 1024;
-/// How many networks at its beginning may be without a country until a database counts as one of another
-/// kind.
+/// The number of networks that are sampled. If none has a country, this is not a country database.
 const NETWORKS_SAMPLED: usize = 10_000;
 /// The paths to the two-letter country code: in the databases of MaxMind and DB-IP, in IPinfo's current ones,
 /// and in its older ones. `country` is the code in one format, and a name or a map in another.
-const CODES: [&[PathElement<'static>]; 3] = [
+const COUNTRY_CODE_PATHS: [&[PathElement<'static>]; 3] = [
     &[PathElement::Key("country"), PathElement::Key("iso_code")],
     &[PathElement::Key("country_code")],
     &[PathElement::Key("country")],
@@ -105,7 +104,7 @@ impl Countries {
     /// The bytes are no country database.
     pub fn from_bytes(file: impl Into<PathBuf>, bytes: Vec<u8>) -> Result<Self, GeoError> {
         let countries = Self::of(file);
-        countries.reader.store(Some(Arc::new(reader(&countries.file, bytes)?)));
+        countries.reader.store(Some(Arc::new(parse_database(&countries.file, bytes)?)));
         Ok(countries)
     }
 
@@ -161,36 +160,36 @@ impl Countries {
     pub fn country(&self, address: IpAddr) -> Option<[u8; 2]> {
         let reader = self.reader.load();
         let found = reader.as_ref()?.lookup(address.to_canonical()).ok()?;
-        code(&found).ok()?
+        read_country_code(&found).ok()?
     }
 }
 
 fn read(file: &Path) -> Result<Reader<Vec<u8>>, GeoError> {
     let unreadable = |error: std::io::Error| GeoError::Read(file.to_owned(), error.to_string());
     if fs::metadata(file).map_err(unreadable)?.len() > FILE_MAX {
-        return Err(broken(file, format!("it has more than {FILE_MAX} bytes")));
+        return Err(broken_database(file, format!("it has more than {FILE_MAX} bytes")));
     }
-    reader(file, fs::read(file).map_err(unreadable)?)
+    parse_database(file, fs::read(file).map_err(unreadable)?)
 }
 
-fn reader(file: &Path, bytes: Vec<u8>) -> Result<Reader<Vec<u8>>, GeoError> {
-    let reader = Reader::from_source(bytes).map_err(|error| broken(file, error.to_string()))?;
-    match names_one(&reader) {
+fn parse_database(file: &Path, bytes: Vec<u8>) -> Result<Reader<Vec<u8>>, GeoError> {
+    let reader = Reader::from_source(bytes).map_err(|error| broken_database(file, error.to_string()))?;
+    match has_any_country(&reader) {
         Ok(true) => Ok(reader),
         Ok(false) => {
             let kind = &reader.metadata().database_type;
-            Err(broken(file, format!("a database of the kind {kind:?}, which names no countries")))
+            Err(broken_database(file, format!("a database of the kind {kind:?}, which names no countries")))
         }
-        Err(error) => Err(broken(file, error.to_string())),
+        Err(error) => Err(broken_database(file, error.to_string())),
     }
 }
 
 /// Whether the database names any country.
-fn names_one(reader: &Reader<Vec<u8>>) -> Result<bool, MaxMindDbError> {
+fn has_any_country(reader: &Reader<Vec<u8>>) -> Result<bool, MaxMindDbError> {
     for found in reader.networks(WithinOptions::default())?.take(NETWORKS_SAMPLED) {
         let found = found?;
         // A damaged record is an error here, and no country later.
-        if code(&found)?.is_some() {
+        if read_country_code(&found)?.is_some() {
             return Ok(true);
         }
     }
@@ -198,8 +197,8 @@ fn names_one(reader: &Reader<Vec<u8>>) -> Result<bool, MaxMindDbError> {
 }
 
 /// The country of a record, in capital letters.
-fn code(found: &LookupResult<'_, Vec<u8>>) -> Result<Option<[u8; 2]>, MaxMindDbError> {
-    for path in CODES {
+fn read_country_code(found: &LookupResult<'_, Vec<u8>>) -> Result<Option<[u8; 2]>, MaxMindDbError> {
+    for path in COUNTRY_CODE_PATHS {
         match found.decode_path::<&str>(path) {
             Ok(text) => {
                 let letters = text.and_then(|text| <[u8; 2]>::try_from(text.as_bytes()).ok());
@@ -215,7 +214,7 @@ fn code(found: &LookupResult<'_, Vec<u8>>) -> Result<Option<[u8; 2]>, MaxMindDbE
     Ok(None)
 }
 
-fn broken(file: &Path, reason: String) -> GeoError {
+fn broken_database(file: &Path, reason: String) -> GeoError {
     GeoError::Broken(file.to_owned(), reason)
 }
 

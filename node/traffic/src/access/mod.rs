@@ -1,4 +1,4 @@
-//! Who may use a service: access lists, by address and by country.
+//! Access control for services: access lists by address and by country.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -13,13 +13,12 @@ pub trait Permits: fmt::Debug + Send + Sync {
     fn permits(&self, client: IpAddr) -> bool;
 }
 
-/// Whether a list permits a client. Clients of a Unix socket always pass: the mode of the socket says who may
-/// open it.
+/// Whether a list permits a client. Clients of a Unix socket always pass: the mode of the socket controls access.
 pub(crate) fn may_pass(list: Option<&Arc<dyn Permits>>, peer: SocketAddr) -> bool {
     list.is_none_or(|list| is_unix(peer) || list.permits(peer.ip()))
 }
 
-/// Whether this stands for a client of a Unix socket.
+/// Whether this is the placeholder address of a Unix socket client.
 pub(crate) fn is_unix(peer: SocketAddr) -> bool {
     peer.ip() == IpAddr::V4(Ipv4Addr::UNSPECIFIED) && peer.port() == 0
 }

@@ -13,13 +13,13 @@ use crate::plan::{Admin, Admission, Lease, ServicePlan};
 pub(super) struct Client {
     /// The client's address; 0.0.0.0:0 for a client of a Unix socket.
     pub(super) peer: SocketAddr,
-    /// The address by which it is remembered.
+    /// The address under which the client is in the sticky table.
     pub(super) name: IpAddr,
     /// The position of the server in its sticky entry.
     pub(super) remembered: Option<usize>,
-    /// Whether the service is for it.
+    /// Whether the service permits the client.
     pub(super) permitted: bool,
-    /// Whether that is because it has exceeded `client_rate`.
+    /// Whether the client is denied because it has exceeded `client_rate`.
     pub(super) rate_limited: bool,
 }
 
@@ -94,21 +94,21 @@ pub struct NoServer {
     pub stubborn: bool,
     /// The service is at its `max`, or others wait already.
     pub service_full: bool,
-    /// The client could not wait, or not any longer.
+    /// Why the client could not wait in the queue, or not any longer.
     pub queue: Option<QueueEnd>,
-    /// Tried and failed for this connection.
+    /// Servers that were tried for this connection, and failed.
     pub tried: usize,
-    /// At their `max`.
+    /// Servers that are at their `max`.
     pub full: usize,
-    /// Being drained.
+    /// Servers that are drained.
     pub drained: usize,
-    /// Not admitted: down, in another role, or a backup that is not needed.
+    /// Servers that are not admitted: down, in another role, or an unneeded backup.
     pub down: usize,
-    /// Blacklisted (a reason not to try them only with Pen's rules).
+    /// Servers that are blacklisted. Only Pen's rules refuse a client for that.
     pub blacklisted: usize,
-    /// Their access lists do not permit this client.
+    /// Servers whose access list denies this client.
     pub not_permitted: usize,
-    /// Without a source address, and the reason of the first of them.
+    /// The number of servers without a source address, and the reason for the first one.
     pub without_source: Option<(usize, Arc<str>)>,
 }
 
@@ -152,7 +152,7 @@ impl fmt::Display for NoServer {
 }
 
 impl NoServer {
-    /// Whether there would be a server if some connections ended.
+    /// Whether a server would be available if some connections ended.
     #[must_use]
     pub fn is_full(&self) -> bool {
         let is_lost = self.stubborn && self.tried > 0;

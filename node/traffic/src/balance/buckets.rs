@@ -34,7 +34,7 @@ pub fn serving(service: &ServicePlan, is_ipv4: bool, now: Time) -> Vec<usize> {
     Vec::new()
 }
 
-/// With `algorithm = "priority"`, only the servers that are equally the first.
+/// With `algorithm = "priority"`, keeps only the servers with the best priority.
 fn highest_priority(service: &ServicePlan, mut found: Vec<usize>) -> Vec<usize> {
     if service.settings.algorithm == Algorithm::Priority {
         let priority = |position: &usize| service.servers[*position].settings.priority;
@@ -67,7 +67,7 @@ mod tests {
     use crate::clients::ClientTable;
     use crate::plan::{Admission, Plan, Registry, SourceAddress};
 
-    const PLACES: usize = 2039;
+    const BUCKETS: usize = 2039;
     const NOW: Time = Time(1_000);
 
     fn plan_of(service: Service, drained: &str) -> Plan {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn who_serves_is_as_with_the_proxy() {
+    fn the_serving_servers_are_the_same_as_with_the_proxy() {
         let emergency = Some(Server::new("e", SocketAddr::from(([10, 0, 0, 9], 80))));
         let plan = plan_of(Service { emergency, ..service(&[1, 1, 1]) }, "s0");
         let db = &plan.services[0];
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn with_priorities_the_first_ones_serve() {
+    fn only_the_servers_with_the_best_priority_serve() {
         let plan = plan_of(Service { algorithm: Algorithm::Priority, ..service(&[1, 1, 1, 1]) }, "");
         let db = &plan.services[0];
         assert_eq!(serving(db, true, NOW), [0, 1]);
@@ -113,7 +113,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_server_that_leaves_gives_up_its_places_and_no_others(
+        fn removing_a_server_reassigns_only_its_buckets(
             weights in prop::collection::vec(1u16..=256, 1..12),
             which: prop::sample::Index,
         ) {
@@ -121,9 +121,9 @@ mod tests {
             let all: Vec<&ServerPlan> = plan.services[0].servers.iter().collect();
             let gone = which.index(all.len());
             let left: Vec<&ServerPlan> = all.iter().copied().filter(|server| server.hash != all[gone].hash).collect();
-            let (before, after) = (bucket_table(&all, PLACES), bucket_table(&left, PLACES));
-            prop_assert_eq!(before.len(), PLACES);
-            prop_assert_eq!(after.len(), if left.is_empty() { 0 } else { PLACES });
+            let (before, after) = (bucket_table(&all, BUCKETS), bucket_table(&left, BUCKETS));
+            prop_assert_eq!(before.len(), BUCKETS);
+            prop_assert_eq!(after.len(), if left.is_empty() { 0 } else { BUCKETS });
             for (before, after) in before.iter().zip(&after) {
                 prop_assert!(*before == gone || all[*before].name == left[*after].name);
             }
@@ -131,7 +131,7 @@ mod tests {
             for (position, weight) in weights.iter().enumerate() {
                 let has = before.iter().filter(|owner| **owner == position).count() as f64;
                 let share = f64::from(*weight) / f64::from(total);
-                let due = PLACES as f64 * share;
+                let due = BUCKETS as f64 * share;
                 prop_assert!((has - due).abs() < 6.0 * (due * (1.0 - share)).sqrt() + 3.0, "{has} of {due}");
             }
         }

@@ -11,13 +11,13 @@ use crate::access::is_unix;
 use crate::clients::{ClientTable, NameId};
 use crate::plan::{Admin, Admission, Lease, Queue, Role, ServerPlan, ServicePlan, Standing, Sticky};
 
-/// Which servers one connection has tried, and which is next. All calls must pass the same service. Allocates
-/// only when a server beyond the first 64 is tried.
+/// The state of server selection for one connection. All calls must pass the same service. Allocates only when a server
+/// beyond the first 64 is tried.
 #[derive(Debug)]
 pub struct Choice {
     client: Client,
     tried: Tried,
-    /// The servers among them that are not retried: they failed otherwise than by refusing the connect.
+    /// The tried servers that are not retried, because their failure was not a refused connect.
     given_up: Tried,
     /// The server that was tried first.
     first: Option<usize>,
@@ -53,7 +53,7 @@ impl Choice {
         now: Time,
         unix: u32,
     ) -> Self {
-        let remembered = remembered(service, clients, name, unix);
+        let remembered = sticky_server(service, clients, name, unix);
         let mut client = Client { peer, name, remembered, permitted: true, rate_limited: false };
         client.permitted = client.may_pass(service.clients.as_ref());
         if let Some(rate) = service.settings.client_rate.filter(|_| client.permitted && !is_unix(peer)) {
@@ -76,7 +76,7 @@ impl Choice {
     /// The next server to connect to. Called again when the connect to the last one has failed.
     ///
     /// # Errors
-    /// None is left; the connection is to be closed.
+    /// No server is left, and the connection must be closed.
     pub fn next(
         &mut self,
         service: &ServicePlan,
@@ -156,8 +156,8 @@ impl Choice {
             })
     }
 
-    /// Has the client wait, if fewer than `max` do. Returns its ticket, and since when it has that: a client
-    /// whose server has failed has its former one. `None`: too many wait.
+    /// Enqueues the client, and returns its ticket and the time when it first entered the queue. A client whose server
+    /// has failed keeps its former ticket. `None` if `max` clients are already waiting.
     pub fn enter(&mut self, queue: &Queue, max: u32, now: Time) -> Option<(u64, Time)> {
         let ticket = queue.enter(if self.ticket.is_some() { u32::MAX } else { max })?;
         Some(*self.ticket.get_or_insert((ticket, now)))
@@ -169,7 +169,7 @@ impl Choice {
         self.ticket.map(|(ticket, _)| ticket)
     }
 
-    /// Goes on with another plan of the same service, before any server was chosen from it.
+    /// Switches to a newer plan of the same service, before any server was chosen from it.
     pub fn change_service(&mut self, before: &ServicePlan, service: &ServicePlan) {
         let own = self.client.remembered.and_then(|own| before.servers.get(own));
         self.client.remembered = own.and_then(|own| service.position(own.id));
@@ -207,7 +207,7 @@ impl Choice {
     ) -> Result<Pick, NoServer> {
         if self.attempts > 0 && !service.settings.stubborn {
             // While this connect timed out, another connection of the client may have found a new server.
-            self.client.remembered = remembered(service, clients, self.client.name, unix);
+            self.client.remembered = sticky_server(service, clients, self.client.name, unix);
         }
         let chosen = select::pick(service, &self.client, &self.tried, now)?;
         if self.client.remembered.is_some() || self.attempts > 0 {
@@ -271,15 +271,15 @@ pub fn refresh(service: &ServicePlan, clients: &ClientTable, client: IpAddr, ser
 }
 
 /// The position of the server in a client's sticky entry.
-fn remembered(service: &ServicePlan, clients: &ClientTable, client: IpAddr, unix: u32) -> Option<usize> {
+fn sticky_server(service: &ServicePlan, clients: &ClientTable, client: IpAddr, unix: u32) -> Option<usize> {
     let keep = service.sticky?.keep;
     let known = clients.lookup(service.id, client).filter(|known| known.is_fresh(unix, keep))?;
     service.position(known.server)
 }
 
-/// How, and under which name, clients are bound to this server; `None` if they are not: while it is drained
-/// (see [`Admin::Drain`]), and if a name is beyond the limit. A client of the emergency server stays bound to
-/// its own server. Pen forgets that one, and so must remember where the client was instead.
+/// The sticky settings and the name under which clients are bound to this server. `None` while the server is drained
+/// (see [`Admin::Drain`]), or if a name is beyond the limit. A client of the emergency server normally stays bound to
+/// its regular server; only Pen's rules bind it to the emergency server.
 fn sticky_entry(service: &ServicePlan, server: usize) -> Option<(Sticky, NameId)> {
     let (sticky, plan) = (service.sticky?, service.servers.get(server)?);
     let may = plan.admin == Admin::Ready && !service.id.is_none() && !plan.id.is_none();

@@ -1,14 +1,14 @@
-//! Choosing a server, without sockets and clock: a [`Choice`] uses a plan, the counters of its servers, the
-//! client's sticky entry and `now`, and reserves a connection of a server.
+//! Server selection, without sockets or a clock. A [`Choice`] takes a plan, the servers' counters, the client's sticky
+//! entry and `now`, and reserves a connection to a server.
 //!
 //! The order, for each attempt of a client's connection:
 //! 1. a client that the service does not permit, or that connects too often, gets the abuse server or none;
-//! 2. the server of the client's sticky entry, if it is in good standing, even when it is being drained;
-//! 3. one of the servers that are ready, in good standing, permit the client, and are below their `max`, by
-//!    the algorithm;
+//! 2. the server of the client's sticky entry, if it is neither down nor blacklisted, even when it is being drained;
+//! 3. one of the servers that are ready, are not blacklisted, permit the client, and are below their `max`, by the
+//!    algorithm;
 //! 4. the emergency server;
-//! 5. if none is left: the same among the blacklisted ones, and those that are admitted as a last resort. A server
-//!    that failed a moment ago is better than a refusal.
+//! 5. if none is left: the same order among the blacklisted servers, and those that are admitted as a last resort. A
+//!    server that failed a moment ago is better than a refusal.
 //!
 //! [`Pool`](crate::health::Pool) decides which servers are admitted. Where all of them are at their `max`, clients may wait
 //! (`queue`): then they are served in order, and get the emergency server only when the queue is full or their time is over.

@@ -15,17 +15,17 @@ use super::attempt::{Client, Pick};
 use crate::access::is_unix;
 use crate::plan::{ServerPlan, ServicePlan};
 
-/// How far one connection has come.
+/// The progress of one connection through Pen's order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// Nothing has been tried.
+    /// No server has been tried.
     #[default]
     Begin,
-    /// Trying the servers in a circle: the last one tried, and where it began.
+    /// Trying the servers in a circle, from `initial` on; `tried` is the latest one.
     Circle { initial: usize, tried: usize },
     /// All regular servers have refused, or there was none to begin with.
     Emergency,
-    /// Nothing follows.
+    /// No server is left to try.
     End,
 }
 
@@ -40,13 +40,13 @@ impl Progress {
     ) -> Option<Pick> {
         let inputs = Inputs { service, client, now };
         if *self == Self::Begin {
-            let initial = inputs.initial(rules);
+            let initial = inputs.initial_server(rules);
             *self = match initial {
                 Some(server) if service.abuse == Some(server) => Self::End,
                 Some(server) => Self::Circle { initial: server, tried: server },
                 None => Self::Emergency,
             };
-            if let Some(pick) = initial.and_then(|server| inputs.attempt(server)) {
+            if let Some(pick) = initial.and_then(|server| inputs.try_reserve(server)) {
                 return Some(pick);
             }
         }
@@ -65,13 +65,13 @@ impl Progress {
             }
             let next = (tried + 1) % servers;
             *self = if next == initial { Self::Emergency } else { Self::Circle { initial, tried: next } };
-            if let Some(pick) = inputs.attempt(next) {
+            if let Some(pick) = inputs.try_reserve(next) {
                 return Some(pick);
             }
         }
         if *self == Self::Emergency {
             *self = Self::End;
-            return inputs.service.emergency.and_then(|server| inputs.attempt(server));
+            return inputs.service.emergency.and_then(|server| inputs.try_reserve(server));
         }
         None
     }
@@ -85,7 +85,7 @@ struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    fn initial(&self, rules: PenRules) -> Option<usize> {
+    fn initial_server(&self, rules: PenRules) -> Option<usize> {
         if !self.client.permitted {
             return self.service.abuse;
         }
@@ -135,7 +135,7 @@ impl Inputs<'_> {
     }
 
     /// Reserves a connection of a server, unless the server refuses.
-    fn attempt(&self, position: usize) -> Option<Pick> {
+    fn try_reserve(&self, position: usize) -> Option<Pick> {
         let server = self.service.servers.get(position)?;
         let refuses = !is_in_use(server)
             || server.address.inet().is_some_and(|address| address.port() == 0)
@@ -161,8 +161,8 @@ fn is_in_use(server: &ServerPlan) -> bool {
     }
 }
 
-/// For IPv4 the address as a little-endian number, with the port (in the same byte order) if wanted; for IPv6
-/// the last byte. Whether that server exists is not checked.
+/// Pen's hash. For IPv4 it is the address as a little-endian number, optionally with the port in the same byte order;
+/// for IPv6, the last byte. The resulting server may not exist.
 fn hash(peer: SocketAddr, servers: usize, with_port: bool) -> Option<usize> {
     let number = match peer.ip() {
         _ if is_unix(peer) => 0,

@@ -1,4 +1,4 @@
-//! One decision by Cygnet's own rules: which server this attempt gets, with a reserved connection.
+//! Selects a server for one attempt by Cygnet's own rules, and reserves a connection.
 
 use cygnet_config::model::Algorithm;
 use cygnet_ha::time::Time;
@@ -17,45 +17,45 @@ pub(super) fn pick(
     let inputs = Inputs { service, client, now };
     let none = |stubborn| NoServer::explain(service, client, tried, stubborn);
     if !client.permitted {
-        return inputs.special(service.abuse, tried).ok_or_else(|| none(false));
+        return inputs.pick_special(service.abuse, tried).ok_or_else(|| none(false));
     }
     let is_there =
         |server: &usize| service.regular().get(*server).is_some_and(|own| own.admin != Admin::Away);
     let own = client.remembered.filter(is_there);
     let again = own.filter(|server| !tried.has(*server));
-    if let Some(pick) = again.and_then(|server| inputs.take(server, Round::Ordinary)) {
+    if let Some(pick) = again.and_then(|server| inputs.try_reserve(server, Round::Ordinary)) {
         return Ok(pick);
     }
     if service.settings.stubborn && (own.is_some() || !tried.is_empty()) {
         return Err(none(true));
     }
-    if let Some(pick) = inputs.by_algorithm(tried, Round::Ordinary) {
+    if let Some(pick) = inputs.pick_by_algorithm(tried, Round::Ordinary) {
         return Ok(pick);
     }
     // With a queue, a client waits for a regular server before it gets the emergency server (`overflow`).
     let waits = service.settings.queue > 0 && service.emergency.is_some() && none(false).is_full();
-    let emergency = |round| inputs.take_special(service.emergency.filter(|_| !waits), tried, round);
+    let emergency = |round| inputs.reserve_special(service.emergency.filter(|_| !waits), tried, round);
     emergency(Round::Ordinary)
-        .or_else(|| inputs.by_algorithm(tried, Round::LastResort))
+        .or_else(|| inputs.pick_by_algorithm(tried, Round::LastResort))
         .or_else(|| emergency(Round::LastResort))
         .ok_or_else(|| none(false))
 }
 
 /// Chooses the emergency server for a client that cannot wait in the queue, or not any longer.
 pub(super) fn overflow(service: &ServicePlan, client: &Client, tried: &Tried, now: Time) -> Option<Pick> {
-    Inputs { service, client, now }.special(service.emergency, tried)
+    Inputs { service, client, now }.pick_special(service.emergency, tried)
 }
 
-/// Which servers are candidates.
+/// The set of servers that are candidates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Round {
-    /// Servers in good standing, and those whose blacklisting has expired.
+    /// Servers that are not blacklisted, including those whose blacklisting has expired.
     Ordinary,
     LastResort,
 }
 
 impl Round {
-    /// The round in which a server of this standing is a candidate.
+    /// The round in which a server in this state is a candidate.
     fn of(standing: Standing) -> Option<Self> {
         match standing {
             Standing::Good | Standing::OnTrial => Some(Self::Ordinary),
@@ -73,11 +73,15 @@ struct Inputs<'a> {
 }
 
 impl Inputs<'_> {
-    fn by_algorithm(&self, tried: &Tried, round: Round) -> Option<Pick> {
+    fn pick_by_algorithm(&self, tried: &Tried, round: Round) -> Option<Pick> {
         match self.service.settings.algorithm {
-            Algorithm::LeastConnections => self.best(tried, round, |one, other| self.is_less(one, other)),
-            Algorithm::Priority => self.best(tried, round, |one, other| self.is_earlier(one, other)),
-            Algorithm::SourceHash { with_port } => self.by_hash(tried, round, with_port),
+            Algorithm::LeastConnections => {
+                self.pick_best(tried, round, |one, other| self.is_less_loaded(one, other))
+            }
+            Algorithm::Priority => {
+                self.pick_best(tried, round, |one, other| self.has_better_priority(one, other))
+            }
+            Algorithm::SourceHash { with_port } => self.pick_by_hash(tried, round, with_port),
             // Pen's order has its own module.
             Algorithm::RoundRobin | Algorithm::Pen(_) => self.round_robin(tried, round),
         }
@@ -102,7 +106,7 @@ impl Inputs<'_> {
 
     /// Reserves a connection of the server. `None` if it is full, being tried by another client, does not
     /// permit this one, or has no source address.
-    fn take(&self, position: usize, round: Round) -> Option<Pick> {
+    fn try_reserve(&self, position: usize, round: Round) -> Option<Pick> {
         let server = self.service.servers.get(position)?;
         server.source.as_ref().ok()?;
         if !self.client.may_pass(server.acl.as_ref()) {
@@ -116,7 +120,7 @@ impl Inputs<'_> {
             Standing::OnTrial => (true, !last_resort),
         };
         if !may {
-            // Nothing is reserved for a moment only: clients that wait would be called for it, again and again.
+            // Do not reserve a connection just to release it: each release would wake the queued clients.
             return None;
         }
         let own = self.client.remembered == Some(position);
@@ -134,14 +138,14 @@ impl Inputs<'_> {
     }
 
     /// The abuse or emergency server, if it can serve.
-    fn special(&self, position: Option<usize>, tried: &Tried) -> Option<Pick> {
-        self.take_special(position, tried, Round::Ordinary)
-            .or_else(|| self.take_special(position, tried, Round::LastResort))
+    fn pick_special(&self, position: Option<usize>, tried: &Tried) -> Option<Pick> {
+        self.reserve_special(position, tried, Round::Ordinary)
+            .or_else(|| self.reserve_special(position, tried, Round::LastResort))
     }
 
-    fn take_special(&self, position: Option<usize>, tried: &Tried, round: Round) -> Option<Pick> {
+    fn reserve_special(&self, position: Option<usize>, tried: &Tried, round: Round) -> Option<Pick> {
         let position = position.filter(|position| self.is_candidate(*position, tried, round))?;
-        self.take(position, round)
+        self.try_reserve(position, round)
     }
 
     /// A turn that falls on a server that cannot serve is skipped, not given to its neighbour, so that the
@@ -149,17 +153,17 @@ impl Inputs<'_> {
     fn round_robin(&self, tried: &Tried, round: Round) -> Option<Pick> {
         let service = self.service;
         let attempt = |position: usize| {
-            self.is_candidate(position, tried, round).then(|| self.take(position, round))?
+            self.is_candidate(position, tried, round).then(|| self.try_reserve(position, round))?
         };
         // No turns are used up when no server can serve.
         if !(0..service.regular).any(|position| self.is_candidate(position, tried, round)) {
             return None;
         }
-        let most = self.most(tried, round);
+        let most = self.largest_fraction(tried, round);
         for _ in 0..service.schedule.len() {
             let turn = service.state.next_turn();
             let position = service.schedule.server(turn)?;
-            if !self.sits_out(position, turn, most)
+            if !self.skips_turn(position, turn, most)
                 && let Some(pick) = attempt(position)
             {
                 return Some(pick);
@@ -170,7 +174,7 @@ impl Inputs<'_> {
     }
 
     /// The best candidate with a free connection. `is_better` compares (connections, position).
-    fn best(&self, tried: &Tried, round: Round, is_better: impl Fn(Load, Load) -> bool) -> Option<Pick> {
+    fn pick_best(&self, tried: &Tried, round: Round, is_better: impl Fn(Load, Load) -> bool) -> Option<Pick> {
         let count = self.service.regular;
         // The search starts at another server each time, so that equal ones take turns.
         let turn = self.service.state.next_turn();
@@ -178,14 +182,14 @@ impl Inputs<'_> {
         let mut passed_over = tried.clone();
         // Each round chooses a server or excludes one.
         for _ in 0..count {
-            let most = self.most(&passed_over, round);
+            let most = self.largest_fraction(&passed_over, round);
             let best = (0..count)
                 .map(|step| (start + step) % count)
-                .filter(|n| self.is_candidate(*n, &passed_over, round) && !self.sits_out(*n, turn, most))
+                .filter(|n| self.is_candidate(*n, &passed_over, round) && !self.skips_turn(*n, turn, most))
                 .map(|n| (self.server(n).state.connections(), n))
                 .reduce(|best, next| if is_better(next, best) { next } else { best });
             let (_, position) = best?;
-            if let Some(pick) = self.take(position, round) {
+            if let Some(pick) = self.try_reserve(position, round) {
                 return Some(pick);
             }
             passed_over.add(position);
@@ -193,8 +197,8 @@ impl Inputs<'_> {
         None
     }
 
-    /// The largest part of its share that a candidate gets: 1 unless all of them are in their slow start.
-    fn most(&self, tried: &Tried, round: Round) -> f64 {
+    /// The largest slow start fraction among the candidates: 1 unless all are in slow start.
+    fn largest_fraction(&self, tried: &Tried, round: Round) -> f64 {
         if self.service.settings.slow_start.is_none() {
             return 1.0;
         }
@@ -202,14 +206,14 @@ impl Inputs<'_> {
         candidates.map(|n| self.service.slow_start_fraction(n, self.now)).fold(0.0, f64::max)
     }
 
-    /// Whether a server in its slow start misses this turn. Those that get the largest part miss none.
-    fn sits_out(&self, position: usize, turn: u64, most: f64) -> bool {
+    /// Whether a server in slow start skips this turn. The servers with the largest fraction skip none.
+    fn skips_turn(&self, position: usize, turn: u64, most: f64) -> bool {
         let part = self.service.slow_start_fraction(position, self.now);
         part < most && part <= draw(turn ^ self.server(position).hash) * most
     }
 
     /// Compares connections per weight without a division.
-    fn is_less(&self, one: Load, other: Load) -> bool {
+    fn is_less_loaded(&self, one: Load, other: Load) -> bool {
         let scaled = |connections: u32, of: usize| {
             let weight = f64::from(self.server(of).settings.weight.max(1));
             f64::from(connections) * weight * self.service.slow_start_fraction(of, self.now)
@@ -218,12 +222,12 @@ impl Inputs<'_> {
     }
 
     /// Compares priorities; servers with the same one share by connections.
-    fn is_earlier(&self, one: Load, other: Load) -> bool {
+    fn has_better_priority(&self, one: Load, other: Load) -> bool {
         let (mine, theirs) = (self.server(one.1).settings.priority, self.server(other.1).settings.priority);
-        mine < theirs || (mine == theirs && self.is_less(one, other))
+        mine < theirs || (mine == theirs && self.is_less_loaded(one, other))
     }
 
-    fn by_hash(&self, tried: &Tried, round: Round, with_port: bool) -> Option<Pick> {
+    fn pick_by_hash(&self, tried: &Tried, round: Round, with_port: bool) -> Option<Pick> {
         let client = hash_of_client(self.client.peer, with_port);
         let mut passed_over = tried.clone();
         for _ in 0..self.service.regular {
@@ -235,7 +239,7 @@ impl Inputs<'_> {
                 })
                 .min_by(|one, other| one.0.total_cmp(&other.0));
             let (_, position) = best?;
-            if let Some(pick) = self.take(position, round) {
+            if let Some(pick) = self.try_reserve(position, round) {
                 return Some(pick);
             }
             passed_over.add(position);

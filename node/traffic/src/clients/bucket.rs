@@ -38,7 +38,7 @@ pub(super) struct Entry {
 #[derive(Debug)]
 pub(super) struct Written {
     pub(super) slot: usize,
-    /// The entry as it is now.
+    /// The entry after the write.
     pub(super) entry: Entry,
     pub(super) changed: bool,
     /// Whether the entry is new.
@@ -106,7 +106,7 @@ impl View<'_> {
     }
 
     /// An empty slot, or else the one with the oldest entry.
-    fn victim(&self) -> usize {
+    fn slot_to_replace(&self) -> usize {
         let free = (0..SLOTS).find(|slot| self.tag(*slot) == 0);
         let oldest = || (0..SLOTS).min_by_key(|slot| self.0.slots[*slot].seen.load(Ordering::Relaxed));
         free.or_else(oldest).unwrap_or(0)
@@ -114,12 +114,12 @@ impl View<'_> {
 }
 
 impl Bucket {
-    /// Calls `look` on a consistent state, and returns its result; `None` if writers were always in the way.
-    pub(super) fn read<T>(&self, look: impl Fn(View<'_>) -> T) -> Option<T> {
+    /// Calls `inspect` on a consistent state, and returns its result; `None` if every attempt collided with a writer.
+    pub(super) fn read<T>(&self, inspect: impl Fn(View<'_>) -> T) -> Option<T> {
         for _ in 0..ATTEMPTS {
             let before = self.sequence.load(Ordering::Acquire);
             if before & 1 == 0 {
-                let seen = look(View(self));
+                let seen = inspect(View(self));
                 fence(Ordering::Acquire);
                 if self.sequence.load(Ordering::Relaxed) == before {
                     return Some(seen);
@@ -130,8 +130,8 @@ impl Bucket {
         None
     }
 
-    /// Calls `decide` with the client's entry, and writes what it returns (value, seen); if it returns
-    /// `None`, nothing changes. This function returns `None` if other writers were always in the way.
+    /// Calls `decide` with the client's entry, and stores the (value, seen) that it returns, if any. Returns `None` if
+    /// every attempt collided with another writer.
     pub(super) fn write(
         &self,
         hash: u64,
@@ -142,7 +142,7 @@ impl Bucket {
         let view = View(self);
         let found = view.find(hash, packed);
         let known = found.map(|slot| view.entry(slot));
-        let slot = found.unwrap_or_else(|| view.victim());
+        let slot = found.unwrap_or_else(|| view.slot_to_replace());
         let Some((value, seen)) = decide(known) else {
             let entry = known.unwrap_or(Entry { packed, value: 0, seen: 0 });
             return Some(Written { slot, entry, changed: false, added: false, evicted: false });
@@ -175,7 +175,7 @@ impl Bucket {
         (0..SLOTS).filter(move |slot| marks & (1 << slot) != 0)
     }
 
-    fn lock(&self) -> Option<Writing<'_>> {
+    fn lock(&self) -> Option<WriteGuard<'_>> {
         for _ in 0..ATTEMPTS {
             let before = self.sequence.load(Ordering::Relaxed);
             if before & 1 == 0
@@ -186,7 +186,7 @@ impl Bucket {
             {
                 // The odd number must be visible before any of the stores that follow.
                 fence(Ordering::Release);
-                return Some(Writing(self));
+                return Some(WriteGuard(self));
             }
             spin_loop();
         }
@@ -194,10 +194,10 @@ impl Bucket {
     }
 }
 
-/// The right to write; ends on drop.
-struct Writing<'a>(&'a Bucket);
+/// The write lock of a bucket, released on drop.
+struct WriteGuard<'a>(&'a Bucket);
 
-impl Drop for Writing<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         self.0.sequence.fetch_add(1, Ordering::Release);
     }

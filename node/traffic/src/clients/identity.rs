@@ -8,10 +8,10 @@ use cygnet_config::model::StickyBy;
 use crate::hash::hash_of_name;
 use crate::tls::client_hello::{self, Hello};
 
-/// The most bytes in which a name is looked for.
+/// Maximum number of bytes that are searched for a name.
 pub const FIRST_BYTES_MAX: usize = client_hello::HELLO_MAX;
 /// The first octet of the addresses that stand for names: multicast, from which no client ever connects.
-const NAMES: u8 = 0xff;
+const NAME_ADDRESS_PREFIX: u8 = 0xff;
 
 /// The result of searching a client's first bytes for its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Identity {
     Named(IpAddr),
 }
 
-/// Looks for the name.
+/// Searches a client's first bytes for its name.
 #[must_use]
 pub fn identify(by: StickyBy, bytes: &[u8]) -> Identity {
     let name = match by {
@@ -40,21 +40,21 @@ pub fn identify(by: StickyBy, bytes: &[u8]) -> Identity {
     }
 }
 
-/// Other nodes, also those that do not know names, replicate it as any address.
+/// Hashes a name to a pseudo address, which even older nodes replicate like any other address.
 #[must_use]
 pub fn address_of(by: StickyBy, name: &str) -> IpAddr {
     // Two hashes of 64 bits; the first octet is replaced.
     let kind = by as u8;
     let halves = [0, 1].map(|half| hash_of_name(&format!("{half}{kind}{name}")));
     let mut octets = (u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes();
-    octets[0] = NAMES;
+    octets[0] = NAME_ADDRESS_PREFIX;
     IpAddr::V6(Ipv6Addr::from(octets))
 }
 
-/// Whether this address stands for a name.
+/// Whether this address is the hash of a name.
 #[must_use]
 pub fn is_name(address: IpAddr) -> bool {
-    matches!(address, IpAddr::V6(address) if address.octets()[0] == NAMES)
+    matches!(address, IpAddr::V6(address) if address.octets()[0] == NAME_ADDRESS_PREFIX)
 }
 
 enum Found {
@@ -65,23 +65,23 @@ enum Found {
 
 impl Found {
     /// Takes a field of `length` bytes, which may not have arrived completely.
-    fn field<'b>(bytes: &mut &'b [u8], length: usize) -> Result<&'b [u8], Self> {
+    fn take_bytes<'b>(bytes: &mut &'b [u8], length: usize) -> Result<&'b [u8], Self> {
         let (field, rest) = bytes.split_at_checked(length).ok_or(Self::Incomplete)?;
         *bytes = rest;
         Ok(field)
     }
 
     /// Takes a big-endian 16-bit number.
-    fn short(bytes: &mut &[u8]) -> Result<usize, Self> {
-        let field = Self::field(bytes, 2)?;
+    fn take_u16(bytes: &mut &[u8]) -> Result<usize, Self> {
+        let field = Self::take_bytes(bytes, 2)?;
         Ok(usize::from(field[0]) << 8 | usize::from(field[1]))
     }
 
     /// Takes an MQTT Variable Byte Integer.
-    fn varying(bytes: &mut &[u8]) -> Result<usize, Self> {
+    fn take_varint(bytes: &mut &[u8]) -> Result<usize, Self> {
         let mut number = 0;
         for index in 0..4 {
-            let octet = Self::field(bytes, 1)?[0];
+            let octet = Self::take_bytes(bytes, 1)?[0];
             number |= usize::from(octet & 0x7f) << (7 * index);
             if octet & 0x80 == 0 {
                 return Ok(number);
@@ -98,12 +98,12 @@ fn mqtt_client(bytes: &[u8]) -> Found {
 
 fn mqtt_name(mut bytes: &[u8]) -> Result<Found, Found> {
     const CONNECT: u8 = 0x10;
-    if Found::field(&mut bytes, 1)?[0] != CONNECT {
+    if Found::take_bytes(&mut bytes, 1)?[0] != CONNECT {
         return Ok(Found::None);
     }
-    let length = Found::varying(&mut bytes)?;
+    let length = Found::take_varint(&mut bytes)?;
     match bytes.get(..length) {
-        // The client sends no more before it has a response.
+        // The client sends nothing more until it has a response.
         Some(whole) => mqtt_connect(whole).or(Ok(Found::None)),
         None => mqtt_connect(bytes),
     }
@@ -115,19 +115,19 @@ fn mqtt_connect(mut bytes: &[u8]) -> Result<Found, Found> {
     /// Mosquitto's bridges set this bit in the protocol level (`try_private`).
     const BRIDGE: u8 = 0x80;
     let rest = &mut bytes;
-    let length = Found::short(rest)?;
-    if !matches!(length, 4 | 6) || !matches!(Found::field(rest, length)?, b"MQTT" | b"MQIsdp") {
+    let length = Found::take_u16(rest)?;
+    if !matches!(length, 4 | 6) || !matches!(Found::take_bytes(rest, length)?, b"MQTT" | b"MQIsdp") {
         return Ok(Found::None);
     }
-    let version = Found::field(rest, 1)?[0] & !BRIDGE;
+    let version = Found::take_bytes(rest, 1)?[0] & !BRIDGE;
     // The flags and the keep-alive time.
-    Found::field(rest, 3)?;
+    Found::take_bytes(rest, 3)?;
     if version >= WITH_PROPERTIES {
-        let length = Found::varying(rest)?;
-        Found::field(rest, length)?;
+        let length = Found::take_varint(rest)?;
+        Found::take_bytes(rest, length)?;
     }
-    let length = Found::short(rest)?;
-    Ok(Found::Name(String::from_utf8_lossy(Found::field(rest, length)?).into_owned()))
+    let length = Found::take_u16(rest)?;
+    Ok(Found::Name(String::from_utf8_lossy(Found::take_bytes(rest, length)?).into_owned()))
 }
 
 /// The user in the cookie of a connection request (MS-RDPBCGR section 2.2.1.1), in lower case. Clients shorten
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_has_one_name_in_all_versions_of_mqtt() {
+    fn the_client_id_is_found_in_all_mqtt_versions() {
         let name = named(StickyBy::MqttClient, V4);
         assert_eq!(named(StickyBy::MqttClient, V5), name);
         let other = [&V4[..V4.len() - 1], b"8"].concat();
@@ -190,14 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn a_bridge_has_its_name_and_a_whole_packet_is_never_waited_for() {
+    fn a_bridges_client_id_is_found_and_a_complete_packet_needs_no_more_bytes() {
         let at_level = |level: u8| [&V4[..8], &[level], &V4[9..]].concat();
         assert_eq!(named(StickyBy::MqttClient, &at_level(0x84)), named(StickyBy::MqttClient, V4));
         assert_eq!(identify(StickyBy::MqttClient, &at_level(5)), Identity::Unnamed);
     }
 
     #[test]
-    fn an_rdp_user_is_named_whatever_the_case() {
+    fn an_rdp_user_name_is_case_insensitive() {
         let shouted = RDP.to_ascii_uppercase();
         let shouted = [&RDP[..28], &shouted[28..]].concat();
         assert_eq!(named(StickyBy::RdpUser, RDP), named(StickyBy::RdpUser, &shouted));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_name_is_no_name() {
+    fn a_truncated_name_is_not_used() {
         for (by, whole) in [(StickyBy::MqttClient, V4), (StickyBy::MqttClient, V5), (StickyBy::RdpUser, RDP)]
         {
             for length in 0..whole.len() {
@@ -218,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic_or_wait_without_end(
+        fn arbitrary_bytes_cause_no_panic_and_no_endless_wait(
             begin in prop::sample::select(vec![&b""[..], &V4[..9], &V5[..14], &RDP[..12], b"\x16\x03\x01"]),
             rest in prop::collection::vec(any::<u8>(), 0..300),
         ) {

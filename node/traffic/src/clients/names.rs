@@ -1,4 +1,4 @@
-//! Small numbers for the names of services and servers, so that an entry of the table fits into a few words.
+//! Interns the names of services and servers as small numbers, so that table entries stay small.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,7 +16,7 @@ impl NameId {
     /// Stands for all names beyond the limit.
     const NONE: Self = Self(0);
 
-    /// Whether this is a name beyond the limit, which stands for nothing.
+    /// Whether this is the placeholder for names beyond the limit.
     #[must_use]
     pub fn is_none(self) -> bool {
         self == Self::NONE
@@ -31,7 +31,7 @@ impl NameId {
     }
 }
 
-/// Not used while a connection is served: plans hold the numbers.
+/// The interned names. Connections do not use this table, because plans hold the numbers.
 #[derive(Default)]
 pub(super) struct Names {
     known: Mutex<Known>,

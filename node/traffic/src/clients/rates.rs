@@ -1,10 +1,9 @@
-//! How many connections each client of a service has made recently: on this node, and on the others as they
-//! report.
+//! Counts the recent connections of each client of a service, on this node and as reported by the others.
 //!
-//! This is a sliding window in two counters: connections are counted in windows as long as the time of
-//! `client_rate`. Of the previous window only the part counts that still lies within that time, as if its
-//! connections had been spread evenly. The buckets are those of the client table, and as patient: a client
-//! whose bucket stays busy is accepted.
+//! This is a sliding window in two counters: connections are counted in windows as long as the time of `client_rate`.
+//! Of the previous window only the part counts that still lies within that time, as if its connections had been spread
+//! evenly. The buckets are those of the client table, with the same bounded retries: a client whose bucket stays busy
+//! is accepted.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::{IpAddr, Ipv6Addr};
@@ -14,21 +13,21 @@ use cygnet_config::model::ClientRate;
 use cygnet_ha::time::Time;
 
 use super::bucket::{Bucket, Entry, PackedKey, Written};
-use super::{Buckets, buckets};
+use super::{Buckets, allocate_buckets};
 
-/// The most clients that are counted at a time, in 2.3 MiB. Beyond that, the client that was quiet for the
+/// Maximum number of clients that are counted at a time, in 2.3 MiB. Beyond that, the client that was quiet for the
 /// longest time is forgotten, and starts again at zero.
-const COUNTED_MAX: usize = 1 << 16;
+const TRACKED_CLIENTS_MAX: usize = 1 << 16;
 
 /// The counters of one service.
 pub struct Rates {
     buckets: Buckets,
     hasher: RandomState,
-    /// Whether other nodes have reported clients. Until then no look-up is made for them.
+    /// Whether other nodes have reported clients. Until then, remote counts are not looked up.
     has_remote_counts: AtomicBool,
 }
 
-/// Which nodes have counted the connections of an entry.
+/// Whether an entry has the count of this node or of the other nodes.
 #[derive(Clone, Copy)]
 enum Origin {
     Local = 0,
@@ -44,7 +43,7 @@ impl std::fmt::Debug for Rates {
 impl Default for Rates {
     fn default() -> Self {
         Self {
-            buckets: buckets(COUNTED_MAX),
+            buckets: allocate_buckets(TRACKED_CLIENTS_MAX),
             hasher: RandomState::new(),
             has_remote_counts: AtomicBool::new(false),
         }
@@ -52,11 +51,11 @@ impl Default for Rates {
 }
 
 impl Rates {
-    /// Counts a connection that a client wants to make at `now`. False if the client has reached its limit.
-    /// Such a connection does not count, so that a client that keeps trying is served at the allowed rate.
+    /// Counts a client's new connection at `now`. False if the client has reached its limit. Such a connection does not
+    /// count, so that a client that keeps trying is served at the allowed rate.
     #[must_use]
     pub fn admit(&self, client: IpAddr, rate: ClientRate, now: Time) -> bool {
-        let moment = Moment::new(rate, now);
+        let moment = WindowTime::new(rate, now);
         let remote_count = if self.has_remote_counts.load(Ordering::Relaxed) {
             self.remote_count(client, &moment)
         } else {
@@ -70,18 +69,17 @@ impl Rates {
         self.write(Origin::Local, client, one_more).is_none_or(|written| written.changed)
     }
 
-    /// Records how many connections of the client the other nodes have counted within the time that ends now.
-    pub fn tell(&self, client: IpAddr, connections: u16, rate: ClientRate, now: Time) {
+    /// Records the number of the client's connections that the other nodes have counted in the current period.
+    pub fn record_remote(&self, client: IpAddr, connections: u16, rate: ClientRate, now: Time) {
         self.has_remote_counts.store(true, Ordering::Relaxed);
         let counts = Counts { before: 0, now: connections };
-        self.write(Origin::Remote, client, |_| Some(counts.pack(&Moment::new(rate, now))));
+        self.write(Origin::Remote, client, |_| Some(counts.pack(&WindowTime::new(rate, now))));
     }
 
-    /// The clients that have made at least half of their allowed connections on this node; the busiest first,
-    /// `most` of them.
+    /// Up to `most` clients that have used at least half of their limit on this node, the busiest first.
     #[must_use]
     pub fn busiest(&self, rate: ClientRate, now: Time, most: usize) -> Vec<(IpAddr, u16)> {
-        let moment = Moment::new(rate, now);
+        let moment = WindowTime::new(rate, now);
         let mut busy = Vec::new();
         let keep_the_busiest = |busy: &mut Vec<(IpAddr, u16)>| {
             busy.sort_unstable_by_key(|(client, count)| (std::cmp::Reverse(*count), *client));
@@ -106,10 +104,10 @@ impl Rates {
         busy
     }
 
-    fn remote_count(&self, client: IpAddr, moment: &Moment) -> u32 {
+    fn remote_count(&self, client: IpAddr, moment: &WindowTime) -> u32 {
         let (packed, hash) = self.key(Origin::Remote, client);
         let find = |bucket: &Bucket| bucket.read(|view| view.find(hash, packed).map(|slot| view.entry(slot)));
-        let known = self.buckets[self.home(hash)].get().and_then(|bucket| find(bucket)).flatten();
+        let known = self.buckets[self.home_bucket(hash)].get().and_then(|bucket| find(bucket)).flatten();
         Counts::of(known, moment).sum(moment)
     }
 
@@ -120,7 +118,7 @@ impl Rates {
         decide: impl Fn(Option<Entry>) -> Option<(u32, u32)>,
     ) -> Option<Written> {
         let (packed, hash) = self.key(origin, client);
-        self.buckets[self.home(hash)].get_or_init(Box::default).write(hash, packed, decide)
+        self.buckets[self.home_bucket(hash)].get_or_init(Box::default).write(hash, packed, decide)
     }
 
     /// A host has a whole /64 of IPv6 addresses (RFC 4291 section 2.5.4), and counts as one client.
@@ -133,20 +131,20 @@ impl Rates {
         (packed, self.hasher.hash_one(packed))
     }
 
-    fn home(&self, hash: u64) -> usize {
+    fn home_bucket(&self, hash: u64) -> usize {
         hash as usize & (self.buckets.len() - 1)
     }
 }
 
-/// A point in time, in windows.
-struct Moment {
+/// A point in time, as a window number and an offset.
+struct WindowTime {
     window: u32,
     /// How much of the window has passed, ns, and its length.
     passed: u64,
     length: u64,
 }
 
-impl Moment {
+impl WindowTime {
     fn new(rate: ClientRate, now: Time) -> Self {
         let length = u64::try_from(rate.within.as_nanos()).unwrap_or(u64::MAX).max(1);
         // Windows of a second do not repeat for 136 years.
@@ -163,7 +161,7 @@ struct Counts {
 
 impl Counts {
     /// The counters of an entry at a point in time.
-    fn of(entry: Option<Entry>, moment: &Moment) -> Self {
+    fn of(entry: Option<Entry>, moment: &WindowTime) -> Self {
         let Some(Entry { value, seen, .. }) = entry else { return Self::default() };
         let (before, now) = ((value >> 16) as u16, value as u16);
         match moment.window.checked_sub(seen) {
@@ -174,12 +172,12 @@ impl Counts {
     }
 
     /// The fields of an entry: its value, and when it was seen.
-    fn pack(self, moment: &Moment) -> (u32, u32) {
+    fn pack(self, moment: &WindowTime) -> (u32, u32) {
         (u32::from(self.before) << 16 | u32::from(self.now), moment.window)
     }
 
-    /// The connections within the time that ends now, rounded up.
-    fn sum(self, moment: &Moment) -> u32 {
+    /// The estimated number of connections in the period that ends now, rounded up.
+    fn sum(self, moment: &WindowTime) -> u32 {
         let left = u128::from(moment.length - moment.passed);
         let before = (u128::from(self.before) * left).div_ceil(u128::from(moment.length));
         before as u32 + u32::from(self.now)

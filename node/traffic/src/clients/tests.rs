@@ -50,7 +50,7 @@ fn a_client_is_found_again_by_service_and_address() {
 }
 
 #[test]
-fn a_refresh_is_written_down_only_when_the_entry_has_aged() {
+fn a_refresh_is_written_only_when_the_entry_has_aged() {
     let table = ClientTable::new(64);
     let (web, s1) = (table.name("web"), table.name("s1"));
     table.remember(web, client(1), s1, 100, 10);
@@ -64,7 +64,7 @@ fn a_refresh_is_written_down_only_when_the_entry_has_aged() {
 }
 
 #[test]
-fn an_old_connection_does_not_bring_its_client_back() {
+fn an_old_connection_does_not_restore_its_sticky_entry() {
     let table = ClientTable::new(64);
     let (web, s1, s2) = (table.name("web"), table.name("s1"), table.name("s2"));
     table.remember(web, client(1), s1, 100, 10);
@@ -85,7 +85,7 @@ fn the_first_claim_wins_until_it_is_too_old() {
 }
 
 #[test]
-fn a_change_of_server_is_later_than_what_it_changes_even_when_the_clock_is_behind() {
+fn a_server_change_gets_a_later_timestamp_even_if_the_clock_is_behind() {
     let table = ClientTable::new(64);
     let (web, s1, s2) = (table.name("web"), table.name("s1"), table.name("s2"));
     table.insert_remote([("web", client(1), "s1", 500)]);
@@ -98,7 +98,7 @@ fn a_change_of_server_is_later_than_what_it_changes_even_when_the_clock_is_behin
 }
 
 #[test]
-fn facts_from_the_log_are_not_replicated_again() {
+fn entries_from_the_log_are_not_replicated_again() {
     let table = ClientTable::new(64);
     table.insert_remote((0..20).map(|n| ("web", client(n), "s1", 5)));
     assert_eq!(table.len(), 20);
@@ -106,7 +106,7 @@ fn facts_from_the_log_are_not_replicated_again() {
 }
 
 #[test]
-fn a_full_bucket_gives_up_its_oldest_entry() {
+fn a_full_bucket_evicts_its_oldest_entry() {
     let table = ClientTable::new(SLOTS);
     let (web, s1) = (table.name("web"), table.name("s1"));
     for n in 0..SLOTS as u32 + 3 {
@@ -219,7 +219,7 @@ fn concurrent_writers_and_readers_never_mix_two_clients_up() {
 }
 
 #[test]
-fn all_claims_for_a_client_get_the_same_answer() {
+fn all_claims_for_a_client_get_the_same_server() {
     let table = ClientTable::new(50_000);
     let web = table.name("web");
     let servers: Vec<_> = (0..4).map(|n| table.name(&format!("s{n}"))).collect();

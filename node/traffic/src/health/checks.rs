@@ -12,12 +12,12 @@ use cygnet_ha::time::Time;
 use super::verdict::{Flip, Outcome, State, Verdict};
 pub use standby::ActiveReport;
 
-/// The most checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
+/// Maximum number of checks in progress. Each has a socket, and lasts as long as its timeout if the server is silent:
 /// at 1 s, that allows 256 silent servers a second. Further checks wait, the longest overdue first.
 pub const PROBES_AT_ONCE: usize = 256;
 /// The first checks after a start are spread over this time at most: soon enough for a verdict before clients
 /// connect, and without a burst.
-const FIRST_WITHIN: Duration = Duration::from_millis(500);
+const FIRST_CHECK_SPREAD: Duration = Duration::from_millis(500);
 /// The longest interval for a server that has just failed, while this node reaches no other node. This node
 /// may then be the one that is cut off, and its clients wait for another node to take over.
 const ALONE_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,7 +25,7 @@ const ALONE_INTERVAL: Duration = Duration::from_secs(1);
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Each interval is shortened at random by up to a tenth, so that checks do not synchronize, and the
 /// detection time keeps its bound.
-const JITTER_PART: u64 = 10;
+const JITTER_DIVISOR: u64 = 10;
 
 /// A server that is to be checked.
 #[derive(Clone, Debug)]
@@ -34,11 +34,11 @@ pub struct CheckedServer {
     pub server: Arc<str>,
     /// The address that is checked.
     pub address: Endpoint,
-    /// How, and how often.
+    /// The check's type and timing.
     pub check: Arc<Check>,
 }
 
-/// A check to be made now. It must be given back with [`Checks::result`], whatever its outcome.
+/// A check to run now. Its outcome must always be passed to [`Checks::result`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ticket {
     pub service: Arc<str>,
@@ -48,12 +48,12 @@ pub struct Ticket {
     is_extra: bool,
 }
 
-/// The doubt that a failed connect casts on a server whose checks pass.
+/// The state of a server whose checks pass, but to which a client's connect has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Suspicion {
     /// The blacklisting ends after `rise` checks have passed.
     Blacklisted,
-    /// Clients wait for one check to pass, so extra checks are made.
+    /// Clients are waiting for a check to pass, so extra checks run.
     Suspect,
 }
 
@@ -61,23 +61,23 @@ pub enum Suspicion {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CheckStats {
     pub state: State,
-    /// How long it has been in this state.
+    /// How long the server has been in this state.
     pub lasted: Duration,
-    /// Why, if the last check failed or the server is down.
+    /// The reason, if the last check failed or the server is down.
     pub reason: Option<String>,
     /// Checks in a row that passed.
     pub passed_row: u32,
     /// Checks in a row that failed.
     pub failed_row: u32,
-    /// How many have to pass in a row until it is up.
+    /// The number of consecutive passes after which the server is up.
     pub rise: u32,
-    /// How many have to fail in a row until it is down.
+    /// The number of consecutive failures after which the server is down.
     pub fall: u32,
     /// Checks that passed, since the node began to check this server.
     pub passed: u64,
     /// Checks that failed.
     pub failed: u64,
-    /// Checks that this node could not make.
+    /// Checks that this node could not run.
     pub not_asked: u64,
     /// Changes between up and down.
     pub flips: u64,
@@ -101,7 +101,7 @@ struct Target {
     began: Time,
     /// When the next regular check is due, while an extra one comes before it.
     regular_due: Option<Time>,
-    /// Since when there is a [`Suspicion`], and how many checks in a row have passed that began after that.
+    /// When the [`Suspicion`] began, and the number of consecutive checks that have started and passed since.
     suspected: Option<(Time, u32)>,
     passed: u64,
     failed: u64,
@@ -120,7 +120,7 @@ pub struct Checks {
     random: u64,
     /// Whether this node has lost contact with all other nodes.
     alone: bool,
-    /// When all servers that rested were last given their usual interval back.
+    /// When all servers were last returned to the full check rate.
     resumed_at: Option<Time>,
     /// The servers that were not up in the previous process. `None` if there was no such process, or once the
     /// states are applied.
@@ -189,7 +189,7 @@ impl Checks {
 
     fn begin(&mut self, key: &Key, now: Time, address: Endpoint, check: Arc<Check>) -> Target {
         self.serial += 1;
-        let due = now + self.part_of(FIRST_WITHIN.min(check.interval));
+        let due = now + self.random_fraction(FIRST_CHECK_SPREAD.min(check.interval));
         self.due.insert((due, key.clone()));
         let vague = if check.role() == Role::Any { State::Down } else { State::OtherRole };
         let inherited = |states: &HashMap<Key, Option<State>>| {
@@ -224,7 +224,7 @@ impl Checks {
             let mut targets = std::mem::take(&mut self.targets);
             targets
                 .iter_mut()
-                .for_each(|(key, target)| self.shorten_interval(key, target, now, FIRST_WITHIN));
+                .for_each(|(key, target)| self.shorten_interval(key, target, now, FIRST_CHECK_SPREAD));
             self.targets = targets;
         }
         self.alone = alone;
@@ -232,7 +232,7 @@ impl Checks {
 
     /// Applies a shorter interval at once, not when the longer one is over.
     fn shorten_interval(&mut self, key: &Key, old: &mut Target, now: Time, interval: Duration) {
-        let soonest = now + self.part_of(interval);
+        let soonest = now + self.random_fraction(interval);
         self.schedule_by(key, old, soonest);
     }
 
@@ -246,7 +246,12 @@ impl Checks {
 
     /// Records whether failed connects have made a server suspect, and returns whether checks since then have
     /// cleared it.
-    pub fn weigh(&mut self, now: Time, key: &(Arc<str>, Arc<str>), suspicion: Option<Suspicion>) -> bool {
+    pub fn update_suspicion(
+        &mut self,
+        now: Time,
+        key: &(Arc<str>, Arc<str>),
+        suspicion: Option<Suspicion>,
+    ) -> bool {
         let Some(target) = self.targets.get_mut(key) else { return false };
         let Some(suspicion) = suspicion else {
             target.suspected = None;
@@ -292,8 +297,8 @@ impl Checks {
     /// configuration.
     #[must_use]
     pub fn next(&self) -> Option<Time> {
-        let room = self.in_flight < PROBES_AT_ONCE;
-        self.due.first().filter(|_| room).map(|(due, _)| *due)
+        let free_slots = self.in_flight < PROBES_AT_ONCE;
+        self.due.first().filter(|_| free_slots).map(|(due, _)| *due)
     }
 
     /// Records the outcome of a check.
@@ -341,7 +346,7 @@ impl Checks {
         };
         // A check that took longer than the interval is followed by the next at once: there are never two of
         // one server at a time.
-        let due = (target.began + (interval - fraction(interval, shorter) / JITTER_PART as u32)).max(now);
+        let due = (target.began + (interval - fraction(interval, shorter) / JITTER_DIVISOR as u32)).max(now);
         target.due = Some(due);
         self.due.insert((due, key));
         if was_resting && is_first_failure {
@@ -402,7 +407,7 @@ impl Checks {
     }
 
     /// A random part of a time.
-    fn part_of(&mut self, all: Duration) -> Duration {
+    fn random_fraction(&mut self, all: Duration) -> Duration {
         let random = self.next_random();
         fraction(all, random)
     }

@@ -20,7 +20,7 @@ pub struct EventLimit {
 }
 
 impl EventLimit {
-    /// Whether this change gets an event of its own.
+    /// Counts a change, and returns whether it gets its own event.
     pub fn pass(&mut self, now: Time, up: bool) -> bool {
         self.began.get_or_insert(now);
         self.count += 1;
@@ -32,7 +32,7 @@ impl EventLimit {
         false
     }
 
-    /// When [`EventLimit::close`] has something to do.
+    /// When the current window must be closed with [`EventLimit::close`].
     #[must_use]
     pub fn ends(&self) -> Option<Time> {
         self.began.map(|began| began + WINDOW)

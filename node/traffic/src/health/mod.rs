@@ -5,7 +5,7 @@
 //!           blacklist, routes, DNS, drains, reports of other nodes -------+-> Pool::decide -> Decision for each server
 //! ```
 //!
-//! [`Checks`] and [`Pool`] are state machines without sockets and clock; [`probe`] makes one check. Nothing here runs on a worker:
+//! [`Checks`] and [`Pool`] are state machines without sockets and clock; [`probe`] runs one check. Nothing here runs on a worker:
 //! workers read one atomic for each server, its [`Admission`](crate::plan::Admission).
 
 mod checks;

@@ -1,4 +1,4 @@
-//! The password with which a health check logs in. Nothing prints it.
+//! The password with which a health check logs in. It is never printed.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::Arc;
 use cygnet_ha::consensus::PrivatePem;
 use openssl::base64::encode_block;
 
-/// The longest password, bytes: a token of a web server is below it.
+/// Maximum length of a password in bytes, enough for a web server's token.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
-/// What stands before a password among the certificates that the nodes keep. A certificate begins with a dash.
-const KEPT: &[u8] = b"password:";
+/// The prefix that distinguishes a stored password from a stored certificate, which begins with a dash.
+const STORED_PREFIX: &[u8] = b"password:";
 
 /// A password, without the end of its line.
 #[derive(Clone, PartialEq, Eq)]
@@ -22,10 +22,10 @@ impl fmt::Debug for Password {
 }
 
 impl Password {
-    /// Takes a file with one line.
+    /// Parses a file with one line.
     ///
     /// # Errors
-    /// It has none or more than one, or one that is too long.
+    /// The file does not have exactly one line, or the line is too long.
     pub fn of_file(text: &[u8]) -> Result<Self, String> {
         let line = text.strip_suffix(b"\n").unwrap_or(text);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
@@ -41,33 +41,33 @@ impl Password {
         Ok(Self(line.into()))
     }
 
-    /// As the nodes keep it, sealed, beside their certificates.
+    /// Encodes the password for the cluster's encrypted certificate store.
     #[must_use]
     pub fn to_kept(&self) -> PrivatePem {
-        PrivatePem::new([KEPT, &*self.0].concat())
+        PrivatePem::new([STORED_PREFIX, &*self.0].concat())
     }
 
-    /// The other way round; `None`: it is a certificate.
+    /// Decodes an entry of the certificate store; `None` if it is a certificate.
     #[must_use]
     pub fn of_kept(kept: &PrivatePem) -> Option<Self> {
-        kept.as_bytes().strip_prefix(KEPT).map(|password| Self(password.into()))
+        kept.as_bytes().strip_prefix(STORED_PREFIX).map(|password| Self(password.into()))
     }
 
-    /// Whoever gets these must not print them.
+    /// The raw password, which must never be printed.
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The line of an HTTP request that logs this user in (RFC 7617).
+    /// The `Authorization` header line for basic authentication (RFC 7617).
     pub(super) fn as_basic(&self, user: &str) -> String {
         let both = [user.as_bytes(), b":", &self.0].concat();
         format!("Authorization: Basic {}\r\n", encode_block(&both))
     }
 
-    /// Whether a server has answered it.
-    pub(super) fn is_in(&self, answer: &[u8]) -> bool {
-        memchr::memmem::find(answer, &self.0).is_some()
+    /// Whether a server's response contains the password.
+    pub(super) fn is_in(&self, response: &[u8]) -> bool {
+        memchr::memmem::find(response, &self.0).is_some()
     }
 }
 

@@ -1,12 +1,12 @@
-//! One check of one server, over the network.
+//! Runs one health check of one server over the network.
 //!
 //! A check starts from the same address as connections to the server, never from a virtual one. The verdict counts as soon as it is
 //! known; the connection then ends as a client's would, so that the server has nothing to log. If nothing is to be sent, the
 //! connect is not completed, and the server's program does not notice it.
 
+mod dialog;
 mod grpc;
 mod http;
-mod known;
 mod memory;
 mod steps;
 
@@ -36,7 +36,7 @@ use crate::plan::{Ready, SourceAddress};
 use crate::proxy::{is_local, proxy_protocol};
 use crate::tls::{ClientContext, TlsError};
 
-/// The longest reason of a failure, characters: it is shown in tables and events.
+/// Maximum length of a failure's reason in characters, because it is shown in tables and events.
 const REASON_MAX: usize = 300;
 /// How long a dialog may go on after its check has timed out. Servers log clients that disconnect without
 /// logging out.
@@ -49,12 +49,12 @@ const LONG_OVERRUN_TIMEOUT: Duration = Duration::from_secs(30);
 const GREET_PAUSE: Duration = Duration::from_secs(10);
 /// How long a server may take to close the connection after the logout, before it is reset.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most that is read and discarded after the verdict, bytes.
+/// Maximum number of bytes that are read and discarded after the verdict.
 const DISCARD_MAX: usize = 1024 * 1024;
 /// Bytes per read. The heads of responses are usually shorter.
 const READ_BYTES: usize = 2048;
 
-/// The server to check, and how.
+/// A server to check, with the settings of its check.
 #[derive(Clone, Debug)]
 pub struct Target {
     /// The server, with the port that is checked.
@@ -71,7 +71,7 @@ pub struct Target {
     pub tls_name: Option<String>,
     /// The server's name in an HTTP request, unless the check sets one; `None`: its TLS name, else its address.
     pub authority: Option<String>,
-    /// With which the check logs in.
+    /// The password with which the check logs in.
     pub password: Option<Password>,
     /// Shared by all checks of this server.
     pub memory: CheckMemory,
@@ -97,7 +97,7 @@ impl Target {
     }
 }
 
-/// The stages of a check. Each of `steps` is one more.
+/// The stages of a check. Each entry of `steps` adds a stage.
 const CONNECT: u8 = 0;
 const HANDSHAKE: u8 = 1;
 const GREETING: u8 = 2;
@@ -108,7 +108,7 @@ enum Failure {
     Server(String),
     /// The verdict of a protocol.
     Unhealthy(Unhealthy),
-    /// This node cannot make the check.
+    /// This node cannot run the check.
     Local(String),
 }
 
@@ -131,7 +131,7 @@ impl From<TlsError> for Failure {
     }
 }
 
-/// The error's text without its number.
+/// The error's text without the OS error number.
 fn error_text(error: &io::Error) -> String {
     let text = error.to_string();
     let text = text.split(" (os error").next().unwrap_or_default();
@@ -143,8 +143,8 @@ fn error_text(error: &io::Error) -> String {
 pub async fn probe(target: &Target) -> Outcome {
     let began = Instant::now();
     let stage = Arc::new(AtomicU8::new(CONNECT));
-    let (asked, reached) = (target.clone(), Arc::clone(&stage));
-    let mut checking = Box::pin(async move { run_check(&asked, &reached).await });
+    let (checked, reached) = (target.clone(), Arc::clone(&stage));
+    let mut checking = Box::pin(async move { run_check(&checked, &reached).await });
     let mut ended = timeout(target.check.timeout, &mut checking).await;
     if ended.is_err() && stage.load(Ordering::Relaxed) == GREETING {
         ended = timeout(GREET_PAUSE, &mut checking).await;
@@ -186,7 +186,7 @@ fn timeout_reason(stage: u8, target: &Target) -> String {
         return format!("no \"{expected}\" in step {} within {limit:?}", step + 1);
     }
     let protocol =
-        if let CheckKind::Protocol(asked) = &target.check.kind { Some(asked.protocol) } else { None };
+        if let CheckKind::Protocol(checked) = &target.check.kind { Some(checked.protocol) } else { None };
     match (stage, protocol) {
         (CONNECT, _) => format!("no connection within {limit:?}"),
         (HANDSHAKE, _) => format!("no TLS handshake within {limit:?}"),
@@ -212,22 +212,24 @@ fn truncate_reason(mut reason: String) -> String {
 async fn run_check(target: &Target, stage: &AtomicU8) -> Result<Healthy, Failure> {
     let start = *target.start.as_ref().map_err(|reason| Failure::Server(reason.to_string()))?;
     match &target.check.kind {
-        CheckKind::Protocol(asked) => return known::run_check(asked, target, start, stage).await,
-        CheckKind::Udp(talk) => {
+        CheckKind::Protocol(checked) => return dialog::run_check(checked, target, start, stage).await,
+        CheckKind::Udp(send_expect) => {
             stage.store(RESPONSE, Ordering::Relaxed);
-            datagram(&upstream(target, start)?, talk).await?;
+            datagram(&upstream(target, start)?, send_expect).await?;
         }
-        CheckKind::Tcp(talk) if *talk == SendExpect::default() && target.check.steps.is_empty() => {
+        CheckKind::Tcp(send_expect)
+            if *send_expect == SendExpect::default() && target.check.steps.is_empty() =>
+        {
             check_port(target, start).await?;
         }
-        CheckKind::Tcp(talk) => {
+        CheckKind::Tcp(send_expect) => {
             let (stream, _) = connect(target, start).await?;
             stage.store(RESPONSE, Ordering::Relaxed);
-            converse(stream, talk, target, stage).await?;
+            converse(stream, send_expect, target, stage).await?;
         }
-        CheckKind::Tls(talk) => {
+        CheckKind::Tls(send_expect) => {
             let (stream, _) = connect(target, start).await?;
-            converse(secure(stream, target, stage).await?, talk, target, stage).await?;
+            converse(secure(stream, target, stage).await?, send_expect, target, stage).await?;
         }
         CheckKind::Http(check) => {
             http::run_check(reach(target, start, stage).await?.0, check, target).await?;
@@ -273,7 +275,7 @@ type Stream = Box<dyn Bytes>;
 async fn check_port(target: &Target, start: SourceAddress) -> Result<(), Failure> {
     match &target.address {
         Endpoint::Inet(address) => Ok(syn_probe(*address, origin(start)).await.map(drop)?),
-        // For a Unix socket there is only a complete connect.
+        // A Unix socket can only be checked by a full connect.
         Endpoint::Unix(_) | Endpoint::Named(_) => connect(target, start).await.map(drop),
     }
 }
@@ -320,8 +322,7 @@ async fn open(address: &Endpoint, start: SourceAddress) -> Result<(Stream, Addre
     }
 }
 
-/// Makes the TLS handshake, with the settings of the check, or else with those of the connections to this
-/// server.
+/// Performs the TLS handshake, with the settings of the check, or else with those of the connections to this server.
 async fn secure(stream: Stream, target: &Target, stage: &AtomicU8) -> Result<Stream, Failure> {
     Ok(Box::new(handshake(tls_session(target)?, stream, stage).await?))
 }
@@ -370,7 +371,7 @@ async fn handshake(ssl: Ssl, stream: Stream, stage: &AtomicU8) -> Result<SslStre
     Ok(stream)
 }
 
-/// The next bytes; 0 at the end.
+/// Reads the next bytes; returns 0 at the end of the stream.
 async fn read(stream: &mut Stream, buffer: &mut [u8]) -> Result<usize, Failure> {
     Ok(stream.read(buffer).await?)
 }
@@ -393,12 +394,12 @@ async fn close_gracefully(mut stream: Stream, goodbye: &[u8]) {
 
 async fn converse(
     mut stream: Stream,
-    talk: &SendExpect,
+    send_expect: &SendExpect,
     target: &Target,
     stage: &AtomicU8,
 ) -> Result<(), Failure> {
     let dialog = async {
-        exchange(&mut stream, talk).await?;
+        exchange(&mut stream, send_expect).await?;
         steps::run_steps(&mut stream, &target.check.steps, stage).await
     };
     let result = dialog.await;
@@ -406,30 +407,30 @@ async fn converse(
     result
 }
 
-async fn exchange(stream: &mut Stream, talk: &SendExpect) -> Result<(), Failure> {
-    send(stream, &talk.send).await?;
-    let mut answer = Vec::with_capacity(talk.expect.len());
-    while answer.len() < talk.expect.len() {
+async fn exchange(stream: &mut Stream, send_expect: &SendExpect) -> Result<(), Failure> {
+    send(stream, &send_expect.send).await?;
+    let mut response = Vec::with_capacity(send_expect.expect.len());
+    while response.len() < send_expect.expect.len() {
         let mut buffer = [0; READ_BYTES];
-        let room = (talk.expect.len() - answer.len()).min(READ_BYTES);
-        let count = read(stream, &mut buffer[..room]).await?;
-        answer.extend_from_slice(&buffer[..count]);
-        if count == 0 || !talk.expect.starts_with(&answer) {
-            return Err(unexpected(&answer, talk));
+        let wanted = (send_expect.expect.len() - response.len()).min(READ_BYTES);
+        let count = read(stream, &mut buffer[..wanted]).await?;
+        response.extend_from_slice(&buffer[..count]);
+        if count == 0 || !send_expect.expect.starts_with(&response) {
+            return Err(unexpected(&response, send_expect));
         }
     }
     Ok(())
 }
 
-fn unexpected(answer: &[u8], talk: &SendExpect) -> Failure {
-    let expected = printable(&talk.expect);
-    Failure::Server(match answer {
+fn unexpected(response: &[u8], send_expect: &SendExpect) -> Failure {
+    let expected = printable(&send_expect.expect);
+    Failure::Server(match response {
         [] => format!("the connection ended without \"{expected}\""),
-        _ => format!("answered \"{}\" instead of \"{expected}\"", printable(answer)),
+        _ => format!("answered \"{}\" instead of \"{expected}\"", printable(response)),
     })
 }
 
-/// A socket for datagrams to the server.
+/// Opens a UDP socket that is connected to the server.
 fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, Failure> {
     let Endpoint::Inet(address) = target.address else {
         return Err(Failure::Local("UDP checks do not support Unix sockets".to_owned()));
@@ -441,18 +442,18 @@ fn upstream(target: &Target, start: SourceAddress) -> Result<UdpSocket, Failure>
     Ok(UdpSocket::from_std(udp::Upstream::connect(address, origin)?.into())?)
 }
 
-async fn datagram(socket: &UdpSocket, talk: &SendExpect) -> Result<(), Failure> {
-    socket.send(&talk.send).await?;
+async fn datagram(socket: &UdpSocket, send_expect: &SendExpect) -> Result<(), Failure> {
+    socket.send(&send_expect.send).await?;
     let mut buffer = [0; READ_BYTES];
     let count = socket.recv(&mut buffer).await?;
-    let answer = &buffer[..count];
-    if answer.starts_with(&talk.expect) {
+    let response = &buffer[..count];
+    if response.starts_with(&send_expect.expect) {
         return Ok(());
     }
-    let shown = &answer[..count.min(talk.expect.len().max(1))];
+    let shown = &response[..count.min(send_expect.expect.len().max(1))];
     Err(match shown {
         [] => Failure::Server("answered with an empty datagram".to_owned()),
-        shown => unexpected(shown, talk),
+        shown => unexpected(shown, send_expect),
     })
 }
 

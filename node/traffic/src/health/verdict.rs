@@ -24,7 +24,7 @@ pub enum Outcome {
     MultiPrimary(Duration),
     /// The server works, but reports another role than the service needs; with that role.
     OtherRole(String),
-    /// The server serves its sessions, but accepts no more; with its response.
+    /// The server keeps its sessions but accepts no new ones; contains its response.
     Full(String),
     /// The server reports that it starts, loads or recovers; with its response.
     Starting(String),
@@ -32,7 +32,7 @@ pub enum Outcome {
     Failed(String),
     /// The server reports that it cannot serve, with its reason, so no further check has to confirm that.
     NotReady(String),
-    /// This node could not make the check (no descriptors, no ports), which says nothing about the server.
+    /// This node could not run the check (no descriptors, no ports), which says nothing about the server.
     Skipped(String),
 }
 
@@ -77,7 +77,7 @@ impl State {
     }
 }
 
-/// A change of the state.
+/// A change of a server's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flip {
     pub from: State,
@@ -86,18 +86,18 @@ pub struct Flip {
     pub reason: String,
     /// How many checks in a row had this outcome.
     pub row: u32,
-    /// How long the state before had lasted.
+    /// How long the previous state had lasted.
     pub lasted: Duration,
 }
 
-/// The latest checks in a row that found the same.
+/// The latest streak of checks with the same result.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Row {
     pub found: State,
     pub count: u32,
-    /// When the first of them ended.
+    /// When the first check of the streak ended.
     pub first: Time,
-    /// When the last of them began, and the one before it.
+    /// When the last check of the streak began, and the one before it.
     pub last: Time,
     pub before_last: Time,
 }
@@ -109,12 +109,12 @@ pub struct Verdict {
     since: Time,
     row: Row,
     reason: Option<Arc<str>>,
-    /// When the first response came after the last failure; `None`: the last check has failed.
+    /// The time of the first response after the last failure; `None` if the last check has failed.
     responds_since: Option<Time>,
     /// A check has passed since the server last failed or had another role.
     has_role: bool,
     is_multi_primary: bool,
-    /// This node could not make the last check.
+    /// Whether this node could not run the last check.
     is_unable: bool,
 }
 
@@ -215,7 +215,7 @@ impl Verdict {
         };
         let changes = self.state == State::Unknown || self.state.is_like(found) || self.row.count >= needed;
         match reason {
-            // Usually the same reason again.
+            // The reason is usually unchanged, so avoid an allocation.
             Some(reason) if self.reason.as_deref() != Some(&reason) => self.reason = Some(Arc::from(reason)),
             None if changes && found == State::Up => self.reason = None,
             _ => {}
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_check_decides_and_later_ones_need_a_row() {
+    fn the_first_check_decides_and_later_changes_need_consecutive_results() {
         let mut verdict = Verdict::default();
         assert_eq!(states(&mut verdict, [failed(), PASSED, failed(), PASSED]), [Down; 4]);
         assert!(verdict.is_uncertain() && verdict.reason().is_some(), "it is still down for that reason");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_reports_itself_counts_at_once() {
+    fn a_state_that_the_server_reports_counts_at_once() {
         let reports = [
             (Outcome::NotReady("not in the primary component".into()), Down),
             (Outcome::Starting("LOADING".into()), Starting),
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_check_that_this_node_could_not_make_says_nothing_of_the_server() {
+    fn a_skipped_check_does_not_change_the_state() {
         let mut verdict = Verdict::default();
         assert!(verdict.is_awaited());
         assert_eq!(states(&mut verdict, [Outcome::Skipped("no descriptors".into())]), [Unknown]);
@@ -328,10 +328,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// For any sequence of outcomes, the state changes exactly with the last outcome of a long enough
-        /// row.
+        /// For any sequence of outcomes, the state changes exactly with the last outcome of a long enough streak.
         #[test]
-        fn a_flip_comes_exactly_with_the_last_of_its_row(
+        fn the_state_changes_exactly_at_rise_or_fall(
             outcomes in prop::collection::vec(any::<bool>(), 1..200), rise in 1..5_u32, fall in 1..5_u32,
         ) {
             let mut verdict = Verdict::default();

@@ -89,7 +89,7 @@ impl Body {
         }
     }
 
-    /// Reads `input`. Returns how many of its bytes belong to this body, and what follows them.
+    /// Reads `input`. Returns how many of its bytes belong to this body, and the next state.
     pub(super) fn scan(&mut self, input: &[u8]) -> (usize, Result<Next, Fault>) {
         let mut at = 0;
         while at < input.len() {

@@ -16,12 +16,12 @@ const TEXT_MAX: usize = 64 * 1024;
 /// How much memory a connection may leave to the next one, bytes.
 const TEXT_KEPT: usize = 4 * 1024;
 
-/// A request, and its response as far as it came.
+/// A request, and the part of its response that has arrived.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Exchange {
     /// When the first byte of the request arrived.
     pub begun: Time,
-    /// When its head was complete.
+    /// When the head of the request was complete.
     pub request_head: Time,
     /// When the head of the response was complete.
     pub response_head: Option<Time>,
@@ -50,7 +50,7 @@ pub struct Exchanges {
 }
 
 impl Exchanges {
-    /// Sets the time for what happens next.
+    /// Sets the timestamp for the following events.
     pub fn set_time(&mut self, now: Time) {
         self.now = now;
     }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_is_found_in_any_case_and_long_words_are_cut() {
+    fn logged_headers_are_found_in_any_case_and_long_values_are_truncated() {
         let mut exchanges = Exchanges::default();
         exchanges.set_time(Time(5));
         exchanges.on_request_start();
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_asks_on_and_on_takes_no_more_memory_and_the_rest_is_counted() {
+    fn endless_pipelining_takes_bounded_memory_and_the_excess_is_counted() {
         let mut exchanges = Exchanges::default();
         (0..100_000).for_each(|_| exchanges.on_request_head(b"GET / HTTP/1.1\r\n\r\n"));
         assert_eq!(exchanges.missed(), 100_000 - WAITING_MAX as u64);

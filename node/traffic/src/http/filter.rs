@@ -135,12 +135,11 @@ impl Filter {
         }
     }
 
-    /// Takes bytes of the client, and appends what is to be sent to the server to `out`. All of `input` is
-    /// handled.
+    /// Processes bytes from the client, and appends the bytes for the server to `out`. All of `input` is handled.
     ///
     /// # Errors
-    /// The request is refused, and no response before it is outstanding. The client is to get
-    /// [`Refusal::response`], and both connections are to be closed. What is in `out` need not be sent.
+    /// The request is refused, and no response before it is outstanding. The client is to get [`Refusal::response`],
+    /// and both connections are to be closed. The contents of `out` need not be sent.
     pub fn request(&mut self, input: &[u8], out: &mut Output) -> Result<(), Refusal> {
         let mut at = 0;
         while at < input.len() {
@@ -186,7 +185,7 @@ impl Filter {
         self.request.section.held().len()
     }
 
-    /// Refuses an incomplete head, because there is no room for more of them.
+    /// Refuses an incomplete head, because the memory budget for heads is used up.
     ///
     /// # Errors
     /// Like [`Self::request`].
@@ -222,7 +221,7 @@ impl Filter {
         self.is_waiting() && !matches!(self.down, Down::Body(Body::UntilClose))
     }
 
-    /// Whether the next thing to come from the server is the head of a response.
+    /// Whether the next bytes from the server are the head of a response.
     #[must_use]
     pub fn awaits_response(&self) -> bool {
         self.down == Down::Head && self.is_waiting()

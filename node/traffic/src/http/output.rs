@@ -5,7 +5,7 @@ use std::ops::Range;
 /// How much memory for inserted bytes is kept when the output is cleared. One read of pipelined requests
 /// fits.
 const INSERTED_KEPT_MAX: usize = 64 * 1024;
-/// The same for the list of pieces, entries.
+/// The capacity of the list of segments that is kept, in entries.
 const SEGMENTS_KEPT_MAX: usize = 1024;
 
 /// One piece of the output.
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn neighbours_are_one_piece_and_empty_pieces_are_none() {
+    fn adjacent_segments_are_merged_and_empty_ones_dropped() {
         let mut out = Output::default();
         out.input(0..3);
         out.input(3..5);
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn an_input_that_goes_on_as_it_is_can_be_seen_as_such() {
+    fn unchanged_input_is_recognized() {
         let mut out = Output::default();
         out.input(0..4);
         assert!(out.is_all_of(4) && !out.is_all_of(5));

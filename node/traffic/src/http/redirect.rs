@@ -116,7 +116,7 @@ impl<'a> Request<'a> {
         Ok(Self { method, target: path(target)?, host, is_last })
     }
 
-    /// A GET must stay a GET, and any other method must stay what it is: hence two statuses.
+    /// Whether the redirect must preserve the method. GET and the other methods need different status codes for that.
     fn keeps_method(&self) -> bool {
         !matches!(self.method, b"GET" | b"HEAD")
     }

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_says_why_and_that_the_connection_ends() {
+    fn a_refusal_has_the_reason_and_closes_the_connection() {
         let refusal = Refusal::new(bad("no reason"), true);
         let text = String::from_utf8(refusal.response).expect("text");
         assert!(text.starts_with("HTTP/1.1 400 Bad Request\r\nConnection: close\r\n"), "{text}");

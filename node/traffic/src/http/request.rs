@@ -14,7 +14,7 @@ pub(super) const FIELDS_MAX: u16 = 128;
 /// 2.2).
 const LEADING_LINES_MAX: u8 = 4;
 
-/// The facts from the lines read so far.
+/// The state of a request head, from the lines read so far.
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each says whether a line of its own was there")]
 pub(super) struct RequestHead {

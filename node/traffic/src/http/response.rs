@@ -10,7 +10,7 @@ pub(super) const RESPONSE_HEAD_MAX: usize = 64 * 1024;
 /// The most field lines of a head.
 pub(super) const FIELDS_MAX: u16 = 256;
 
-/// The facts from the lines read so far.
+/// The state of a response head, from the lines read so far.
 #[derive(Debug, Default)]
 pub(super) struct ResponseHead {
     pub(super) status: u16,

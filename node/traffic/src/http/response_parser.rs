@@ -21,7 +21,7 @@ pub struct ResponseParser {
 /// The body of a response, without the lines between its chunks.
 #[derive(Debug)]
 pub struct ResponseBody {
-    /// `None`: it is over.
+    /// The rest of the body; `None` once it is complete.
     rest: Option<Body>,
     /// The body so far.
     pub text: Vec<u8>,
@@ -55,8 +55,8 @@ impl ResponseParser {
         }
     }
 
-    /// The body, once the status is known, with what `bytes`, the last input of [`Self::feed`], had of it. `is_head`: the
-    /// request was one of HEAD.
+    /// The response body, once the status is known, starting with its part of `bytes`, the last input of [`Self::feed`].
+    /// `is_head`: whether the request was a HEAD.
     ///
     /// # Errors
     /// The reason why the end of the body cannot be determined from the head.
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts_when_the_head_is_complete_and_interim_answers_do_not() {
+    fn the_status_is_known_after_the_head_and_interim_responses_are_skipped() {
         let whole = b"HTTP/1.1 103 Early Hints\r\nLink: x\r\n\r\nHTTP/1.1 503 Busy\r\nA: b\r\n\r\nbody";
         assert_eq!(fed(&[whole]), Ok(Some(503)));
         assert_eq!(fed(&whole.chunks(1).collect::<Vec<_>>()), Ok(Some(503)));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_answer_and_what_has_no_end_is_refused() {
+    fn invalid_and_endless_responses_are_refused() {
         assert!(fed(&[b"SSH-2.0-OpenSSH_9.2\r\n"]).is_err());
         assert!(fed(&[b"HTTP/1.1 101 Switching\r\n\r\n"]).is_err());
         assert!(fed(&[b"HTTP/2 200\r\n\r\n"]).is_err());

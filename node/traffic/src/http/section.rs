@@ -26,9 +26,9 @@ pub(super) trait Lines {
 /// The location of a complete section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Location {
-    /// In this input.
+    /// The section is in the current input.
     Input(Range<usize>),
-    /// In [`Section::held`].
+    /// The section is in [`Section::held`].
     Held,
 }
 

@@ -12,7 +12,7 @@ const EPOCH: WallTime = WallTime { year: 1970, month: 1, day: 1, hour: 0, minute
 /// Writes times.
 #[derive(Debug, Default)]
 pub(super) struct Dates {
-    /// A second, and its local time.
+    /// The last second that was converted, and its local time.
     last: Option<(i64, WallTime)>,
 }
 
@@ -29,20 +29,21 @@ impl Dates {
     pub(super) fn syslog(&mut self, ms: u64, out: &mut Vec<u8>) {
         let (WallTime { month, day, hour, minute, second, .. }, _) = self.local(ms);
         // Writing to memory cannot fail, here and below.
-        let _ = write!(out, "{} {day:2} {hour:02}:{minute:02}:{second:02}", name(month));
+        let _ = write!(out, "{} {day:2} {hour:02}:{minute:02}:{second:02}", month_name(month));
     }
 
     /// `22/Dec/2026:21:28:21.123`, as HAProxy has it.
     pub(super) fn haproxy(&mut self, ms: u64, out: &mut Vec<u8>) {
         let (WallTime { year, month, day, hour, minute, second, .. }, ms) = self.local(ms);
-        let _ = write!(out, "{day:02}/{}/{year:04}:{hour:02}:{minute:02}:{second:02}.{ms:03}", name(month));
+        let _ =
+            write!(out, "{day:02}/{}/{year:04}:{hour:02}:{minute:02}:{second:02}.{ms:03}", month_name(month));
     }
 
     /// `22/Dec/2026:21:28:21 +0100`, as web servers have it.
     pub(super) fn combined(&mut self, ms: u64, out: &mut Vec<u8>) {
         let (WallTime { year, month, day, hour, minute, second, offset }, _) = self.local(ms);
         let (sign, offset) = (if offset < 0 { '-' } else { '+' }, offset.abs());
-        let _ = write!(out, "{day:02}/{}/{year:04}:{hour:02}:{minute:02}:{second:02} ", name(month));
+        let _ = write!(out, "{day:02}/{}/{year:04}:{hour:02}:{minute:02}:{second:02} ", month_name(month));
         let _ = write!(out, "{sign}{:02}{:02}", offset / 60, offset % 60);
     }
 
@@ -55,7 +56,7 @@ impl Dates {
     }
 }
 
-fn name(month: u8) -> &'static str {
+fn month_name(month: u8) -> &'static str {
     MONTHS.get(usize::from(month).wrapping_sub(1)).unwrap_or(&MONTHS[0])
 }
 
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_format_has_its_own_time_and_they_are_the_same_moment() {
+    fn all_formats_show_the_same_moment() {
         let mut dates = Dates::default();
         let mut texts = [const { Vec::new() }; 4];
         let [syslog, haproxy, combined, rfc] = &mut texts;

@@ -1,4 +1,4 @@
-//! The way of records from a worker to the log's thread: batches that go there full and come back empty.
+//! Passes records from a worker to the log thread in batches, which return empty for reuse.
 
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -7,16 +7,16 @@ use std::thread::Thread;
 use super::record::{ClientText, Record, TextRange};
 use crate::plan::ServicePlan;
 
-/// Records of a batch.
-const RECORDS: usize = 512;
+/// The number of records in a batch.
+const BATCH_RECORDS: usize = 512;
 /// The capacity of a batch for text from clients, in bytes.
-const TEXT: usize = 96 * 1024;
-/// The most batches of a worker: 8,192 records, in some 4 MiB. They are allocated when they are needed.
-const BATCHES: usize = 16;
+const BATCH_TEXT_BYTES: usize = 96 * 1024;
+/// Maximum number of batches of a worker: 8,192 records, in some 4 MiB. They are allocated when they are needed.
+const BATCHES_MAX: usize = 16;
 /// While this many batches are at the log's thread, only full ones are sent.
 const IN_FLIGHT_MAX: usize = 2;
 
-/// Records, with what they refer to.
+/// Log records, with the services and texts that they refer to.
 pub(super) struct Batch {
     /// The worker whose records these are.
     pub(super) worker: usize,
@@ -27,12 +27,12 @@ pub(super) struct Batch {
 
 impl Batch {
     fn new(worker: usize) -> Self {
-        let (records, text) = (Vec::with_capacity(RECORDS), Vec::with_capacity(TEXT));
+        let (records, text) = (Vec::with_capacity(BATCH_RECORDS), Vec::with_capacity(BATCH_TEXT_BYTES));
         Self { worker, services: Vec::new(), records, text }
     }
 
-    fn has_room(&self, client_text: &ClientText<'_>) -> bool {
-        self.records.len() < RECORDS && self.text.len() + client_text.len() <= TEXT
+    fn can_hold(&self, client_text: &ClientText<'_>) -> bool {
+        self.records.len() < BATCH_RECORDS && self.text.len() + client_text.len() <= BATCH_TEXT_BYTES
     }
 
     fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
@@ -64,41 +64,41 @@ impl Batch {
     }
 }
 
-/// The worker's end.
+/// The worker's end of a queue.
 pub struct Queue {
     worker: usize,
     batch: Option<Box<Batch>>,
-    /// Empty ones.
+    /// The empty batches.
     #[expect(
         clippy::vec_box,
         reason = "they come from a channel and go into another, where a box is cheaper to move"
     )]
     spare: Vec<Box<Batch>>,
-    /// How many were allocated.
-    made: usize,
+    /// The number of batches that were allocated.
+    allocated: usize,
     full: SyncSender<Box<Batch>>,
     back: Receiver<Box<Batch>>,
     writer: Arc<OnceLock<Thread>>,
 }
 
-/// The end of the log's thread.
+/// The log thread's end of a queue.
 pub(super) struct Outlet {
     full: Receiver<Box<Batch>>,
     back: SyncSender<Box<Batch>>,
 }
 
-/// A way for the records of a worker. `writer` is known once the log's thread has started.
+/// Creates the queue for a worker's records. `writer` is set once the log thread has started.
 pub(super) fn queue(worker: usize, writer: Arc<OnceLock<Thread>>) -> (Queue, Outlet) {
-    let (full, outlet) = sync_channel(BATCHES);
-    let (emptied, back) = sync_channel(BATCHES);
-    let queue = Queue { worker, batch: None, spare: Vec::new(), made: 0, full, back, writer };
+    let (full, outlet) = sync_channel(BATCHES_MAX);
+    let (emptied, back) = sync_channel(BATCHES_MAX);
+    let queue = Queue { worker, batch: None, spare: Vec::new(), allocated: 0, full, back, writer };
     (queue, Outlet { full: outlet, back: emptied })
 }
 
 impl Queue {
     /// Adds a record, or counts it as lost if the log's thread is that far behind.
     pub fn push(&mut self, service: &Arc<ServicePlan>, record: &Record, client_text: &ClientText<'_>) {
-        if self.batch.as_ref().is_some_and(|batch| !batch.has_room(client_text)) {
+        if self.batch.as_ref().is_some_and(|batch| !batch.can_hold(client_text)) {
             self.send();
         }
         if self.batch.is_none() {
@@ -110,14 +110,14 @@ impl Queue {
         }
     }
 
-    /// Sends on what there is. To be called about ten times a second.
+    /// Sends the current batch to the log thread. Call this about ten times a second.
     pub fn tick(&mut self) {
         if self.batch.is_none() {
             return;
         }
         self.spare.extend(self.back.try_iter());
-        // With the one in use.
-        if self.made - self.spare.len() <= IN_FLIGHT_MAX {
+        // The count includes the batch in use.
+        if self.allocated - self.spare.len() <= IN_FLIGHT_MAX {
             self.send();
         }
     }
@@ -125,8 +125,8 @@ impl Queue {
     fn next(&mut self) -> Option<Box<Batch>> {
         self.spare.extend(self.back.try_iter());
         self.spare.pop().or_else(|| {
-            (self.made < BATCHES).then(|| {
-                self.made += 1;
+            (self.allocated < BATCHES_MAX).then(|| {
+                self.allocated += 1;
                 Box::new(Batch::new(self.worker))
             })
         })
@@ -134,8 +134,8 @@ impl Queue {
 
     fn send(&mut self) {
         let Some(batch) = self.batch.take() else { return };
-        // The channel has room for all batches. Sending fails only if there is no log thread, and then the
-        // records are not needed.
+        // The channel can hold all batches. Sending fails only if there is no log thread, and then the records are not
+        // needed.
         let _ = self.full.try_send(batch);
         if let Some(writer) = self.writer.get() {
             writer.unpark();

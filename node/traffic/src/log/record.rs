@@ -32,7 +32,7 @@ impl End {
     /// which.
     pub const RESET: Self = Self { by: By::Completion, phase: Phase::Data };
 
-    /// HAProxy's codes for it (section 8.5 of its manual).
+    /// HAProxy's termination state for this end (section 8.5 of its manual).
     pub(super) fn codes(self) -> [u8; 2] {
         let by = match self.by {
             By::Completion => b'-',
@@ -66,13 +66,13 @@ pub struct Spans {
     pub request: Option<Duration>,
     /// The time in the queue.
     pub queue: Option<Duration>,
-    /// The connects, with those that failed.
+    /// The time to connect, including failed attempts.
     pub connect: Option<Duration>,
     /// From the connect or the request to the server's first byte.
     pub response: Option<Duration>,
 }
 
-/// A record: see the module.
+/// The log record of one connection, request or flow.
 #[derive(Clone, Copy, Debug)]
 pub struct Record {
     pub kind: Kind,
@@ -130,7 +130,7 @@ impl<'a> ClientText<'a> {
         all.map(|value| &value[..value.len().min(LOGGED_VALUE_MAX)])
     }
 
-    /// How much text they take.
+    /// The total length of the values in bytes.
     pub(super) fn len(&self) -> usize {
         self.all().iter().map(|value| value.len()).sum()
     }

@@ -22,9 +22,9 @@ const SYSLOG: &str = "/dev/log";
 /// The most output that is buffered for a slow reader or a full disk, in bytes.
 const WAITING_MAX: usize = 512 * 1024;
 /// A writable pipe takes this many bytes at once (`PIPE_BUF`, pipe(7)), and so does the journal's socket.
-const PIECE: usize = 4096;
+const ATOMIC_WRITE_MAX: usize = 4096;
 /// How long to wait after an error.
-const RETRY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 enum Medium {
@@ -39,7 +39,7 @@ enum Medium {
 pub(super) struct Sink {
     pub(super) to: LogTo,
     medium: Option<Medium>,
-    /// Whole lines, each with its end.
+    /// Whole lines, each with its newline.
     waiting: Vec<u8>,
     /// The length of the complete lines that are written.
     written: usize,
@@ -73,24 +73,24 @@ impl Medium {
                 Self::Network(socket)
             }
             LogTo::File(path) => {
-                let file = appending(path, true)?;
+                let file = open_append(path, true)?;
                 let metadata = file.metadata()?;
                 Self::File(file, metadata)
             }
         })
     }
 
-    /// Writes the beginning of `bytes`, which are whole lines but for the first. Returns how much was taken.
+    /// Writes as much of `bytes` as possible, and returns the count. Only the first line may be partial.
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let line = || bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len());
         match self {
             Self::Stdout(file) => {
-                // Others write there, too, so it may block.
+                // Other writers share the descriptor, so it may be in blocking mode.
                 let mut polled = [PollFd::new(file, PollFlags::OUT)];
                 if poll(&mut polled, Some(&Timespec::default()))? == 0 || is_half_full_pipe(file) {
                     return Err(ErrorKind::WouldBlock.into());
                 }
-                file.write(piece(bytes))
+                file.write(atomic_chunk(bytes))
             }
             Self::Syslog(socket) => socket.send(&bytes[..line()]).map(|_| line() + 1),
             Self::Network(socket) => socket.send(&bytes[..line()]).map(|_| line() + 1),
@@ -108,20 +108,20 @@ impl Medium {
 
 /// As many whole lines as one write takes atomically, so that the node's own messages land between lines. Only a
 /// longer line is split.
-fn piece(bytes: &[u8]) -> &[u8] {
-    let most = &bytes[..bytes.len().min(PIECE)];
+fn atomic_chunk(bytes: &[u8]) -> &[u8] {
+    let most = &bytes[..bytes.len().min(ATOMIC_WRITE_MAX)];
     most.iter().rposition(|byte| *byte == b'\n').map_or(most, |end| &most[..=end])
 }
 
-/// The second half of a pipe is left to the node's own messages, which are dropped if they find no room. A socket
-/// has such a reserve anyway: it stops being writable for `poll` long before it is full.
+/// The second half of a pipe is left to the node's own messages, which are dropped if the pipe is full. A socket has
+/// such a reserve anyway: it stops being writable for `poll` long before it is full.
 fn is_half_full_pipe(file: &File) -> bool {
     let half = fcntl_getpipe_size(file).map(|size| size as u64 / 2);
     half.is_ok_and(|half| ioctl_fionread(file).is_ok_and(|queued| queued >= half))
 }
 
-/// A pipe without a reader is an error, and one with a slow one does not block.
-fn appending(path: &Path, create: bool) -> io::Result<File> {
+/// Opens a file for appending, without blocking. A pipe without a reader is an error.
+fn open_append(path: &Path, create: bool) -> io::Result<File> {
     let flags = rustix::fs::OFlags::NONBLOCK | rustix::fs::OFlags::NOCTTY;
     OpenOptions::new().append(true).create(create).custom_flags(flags.bits() as i32).open(path)
 }
@@ -132,7 +132,7 @@ impl Sink {
     }
 
     /// The buffer to append a line to, or `None` if it is full.
-    pub(super) fn room(&mut self) -> Option<&mut Vec<u8>> {
+    pub(super) fn line_buffer(&mut self) -> Option<&mut Vec<u8>> {
         (self.waiting.len() - self.written < WAITING_MAX).then_some(&mut self.waiting)
     }
 
@@ -140,21 +140,21 @@ impl Sink {
         self.waiting.len() == self.written
     }
 
-    /// Writes what can be written now. Returns whether anything was.
+    /// Writes as much as possible without blocking. Returns whether anything was written.
     ///
     /// # Errors
-    /// Nothing can, for a reason that does not pass by itself. It is tried again after a second.
+    /// The destination has failed. It is retried after a second.
     pub(super) fn flush(&mut self, now: Instant) -> io::Result<bool> {
         if self.is_empty() || self.retry.is_some_and(|retry| now < retry) {
             return Ok(false);
         }
         let outcome =
-            self.try_alone().and_then(|may_go_on| if may_go_on { self.write_all() } else { Ok(()) });
+            self.send_probe_line().and_then(|may_go_on| if may_go_on { self.write_all() } else { Ok(()) });
         if outcome.is_err() {
             self.was_refused = matches!(self.medium, Some(Medium::Network(_)));
             self.medium = None;
         }
-        self.retry = (outcome.is_err() || self.was_refused).then(|| now + RETRY);
+        self.retry = (outcome.is_err() || self.was_refused).then(|| now + RETRY_DELAY);
         if self.is_empty() {
             self.waiting.clear();
             self.waiting.shrink_to(WAITING_MAX / 8);
@@ -165,8 +165,9 @@ impl Sink {
         outcome.map(|()| some)
     }
 
-    /// Sends one line to an address in doubt, and looks the next time whether it was refused. Returns whether all may go on.
-    fn try_alone(&mut self) -> io::Result<bool> {
+    /// Sends one line to a syslog address that may be unreachable; the next call sees whether it was refused. Returns
+    /// whether the other lines may follow.
+    fn send_probe_line(&mut self) -> io::Result<bool> {
         if !self.was_refused {
             return Ok(true);
         }
@@ -221,14 +222,14 @@ impl Sink {
     }
 }
 
-/// Finds log files that this node cannot write. Those of `running` are open already, and not looked at.
+/// Reports log files that this node cannot write. The files of `running` are already open, and are not checked.
 #[must_use]
 pub fn check_files(config: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
     let known = |to: &LogTo| running.services.iter().any(|old| old.log.as_ref() == Some(to));
     let logged = config.services.iter().filter_map(|service| Some((service, service.log.as_ref()?)));
     let problems = logged.filter(|(_, to)| !known(to)).filter_map(|(service, to)| {
         let LogTo::File(path) = to else { return None };
-        let error = try_to_write(path).err()?;
+        let error = check_writable(path).err()?;
         let remedy = match error.kind() {
             ErrorKind::NotFound => "create the directory, and make it writable for the user that Cygnet runs as",
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
@@ -243,11 +244,11 @@ pub fn check_files(config: &ClusterConfig, running: &ClusterConfig) -> Vec<Probl
     problems.collect()
 }
 
-/// Leaves no file behind that was not there.
-fn try_to_write(path: &PathBuf) -> io::Result<()> {
+/// Checks that a file is writable, without leaving a new file behind.
+fn check_writable(path: &PathBuf) -> io::Result<()> {
     if path.exists() {
-        return match appending(path, false) {
-            // A pipe whose reader comes later.
+        return match open_append(path, false) {
+            // A pipe that has no reader yet.
             Err(error) if error.raw_os_error() == Some(rustix::io::Errno::NXIO.raw_os_error()) => Ok(()),
             opened => opened.map(drop),
         };
@@ -264,23 +265,23 @@ mod tests {
 
     fn sink(to: LogTo, lines: &str) -> Sink {
         let mut sink = Sink::new(to);
-        sink.room().unwrap().extend_from_slice(lines.as_bytes());
+        sink.line_buffer().unwrap().extend_from_slice(lines.as_bytes());
         sink
     }
 
     #[test]
-    fn a_line_whose_beginning_is_in_a_file_that_is_gone_is_whole_in_the_next_one() {
+    fn a_line_split_by_rotation_is_written_whole_to_the_next_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
         let mut sink = sink(LogTo::File(path.clone()), "first\nsecond\n");
-        // As far as the disk had room.
+        // Only a part was written before the disk was full.
         sink.advance("first\nsec".len());
         fs::write(&path, "first\nsec").unwrap();
         let (again, moved) = (sink.written, folder.path().join("log.1"));
         assert_eq!((again, sink.part), (6, 3));
         sink.flush(Instant::now()).unwrap();
         assert_eq!(fs::read_to_string(&path).unwrap(), "first\nsecond\n");
-        sink.room().unwrap().extend_from_slice(b"third\n");
+        sink.line_buffer().unwrap().extend_from_slice(b"third\n");
         sink.advance(2);
         fs::rename(&path, &moved).unwrap();
         sink.flush(Instant::now()).unwrap();
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_wait_while_nobody_listens_at_an_address() {
+    fn lines_are_buffered_while_the_syslog_server_is_down() {
         let port = UdpSocket::bind("127.0.0.1:0").unwrap();
         let address = port.local_addr().unwrap();
         drop(port);
@@ -317,7 +318,7 @@ mod tests {
         let start = Instant::now();
         let mut flush =
             |second: u64| sink.flush(start + Duration::from_secs(second)).map_err(|error| error.kind());
-        // That the first one was lost is only known with the second.
+        // The loss of the first line is only reported when the second is sent.
         assert_eq!(flush(0), Err(ErrorKind::ConnectionRefused));
         for second in (1..9).step_by(2) {
             assert_eq!(flush(second), Ok(false));

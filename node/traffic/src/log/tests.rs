@@ -63,7 +63,7 @@ fn written(service: &ServicePlan, format: LogFormat, record: &Record, client_tex
     line
 }
 
-/// The line without its time, which depends on where the machine is.
+/// The line without its timestamp, which depends on the time zone.
 fn timeless(line: &str) -> String {
     let (before, rest) = line.split_once('[').unwrap();
     format!("{before}[{}", &rest[rest.find(']').unwrap()..])
@@ -109,7 +109,7 @@ fn lines_of_requests_have_the_fields_of_haproxys_httplog() {
 }
 
 #[test]
-fn lines_of_web_servers_have_what_the_client_says_in_quotes() {
+fn combined_lines_quote_client_text() {
     let service = service(true);
     let client_text =
         ClientText { request: b"GET /a HTTP/1.1", agent: b"Mozilla/5.0 \"\\\x07\"", ..ClientText::default() };
@@ -118,7 +118,7 @@ fn lines_of_web_servers_have_what_the_client_says_in_quotes() {
 }
 
 #[test]
-fn json_says_all_that_is_known_and_any_text_comes_back() {
+fn json_lines_have_all_fields_and_any_text_round_trips() {
     let service = service(true);
     let client_text = ClientText {
         tls_name: b"www.example.org",
@@ -146,7 +146,7 @@ fn json_says_all_that_is_known_and_any_text_comes_back() {
 }
 
 #[test]
-fn a_worker_whose_records_nobody_takes_goes_on_and_counts_them() {
+fn a_worker_drops_and_counts_records_when_the_writer_stalls() {
     const RECORDS: u64 = 20_000;
     let service = service(true);
     // The thread was never started.
@@ -167,7 +167,7 @@ fn a_worker_whose_records_nobody_takes_goes_on_and_counts_them() {
 }
 
 #[test]
-fn each_service_that_has_lost_lines_says_so_whoever_wrote_last() {
+fn lost_lines_are_reported_for_each_service() {
     let folder = tempfile::tempdir().unwrap();
     let files = ["one", "two"].map(|name| folder.path().join(name));
     let (log, mut queues) = Log::new(files.len());

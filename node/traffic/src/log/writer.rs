@@ -20,7 +20,7 @@ use super::queue::{Batch, Outlet, Queue, queue};
 use super::sink::Sink;
 use crate::plan::ServicePlan;
 
-/// How long the thread sleeps while nothing comes. Workers wake it.
+/// How long the thread sleeps while there are no records. Workers wake it.
 const IDLE_SLEEP: Duration = Duration::from_secs(60);
 /// How long the thread sleeps while output is buffered for a slow reader, or lost lines are still to be
 /// reported.
@@ -52,7 +52,7 @@ pub struct Log {
 type Faults = Arc<Mutex<Vec<(LogTo, String)>>>;
 
 impl Log {
-    /// With a queue for each worker.
+    /// Creates the log, and a queue for each worker.
     #[must_use]
     pub fn new(workers: usize) -> (Self, Vec<Queue>) {
         let thread = Arc::new(OnceLock::new());
@@ -67,10 +67,10 @@ impl Log {
         self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Starts the thread, unless it runs.
+    /// Starts the thread, unless it is already running.
     ///
     /// # Errors
-    /// There can be no more threads.
+    /// The thread cannot be created.
     pub fn start(&self, context: impl FnOnce() -> WriterContext) -> io::Result<()> {
         let mut outlets = self.outlets.lock().unwrap_or_else(PoisonError::into_inner);
         if outlets.is_empty() {
@@ -90,7 +90,7 @@ impl Log {
         Ok(())
     }
 
-    /// Writes what is left, as far as that is possible in this time. To be called after the workers have ended.
+    /// Writes the remaining records, within `limit`. Call this after the workers have ended.
     pub fn stop(&self, limit: Duration) {
         self.ends.store(true, Ordering::Release);
         let ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -104,7 +104,7 @@ impl Log {
 /// A sink with its last error.
 struct Destination {
     sink: Sink,
-    /// Why nothing can be written.
+    /// The reason why the destination cannot be written.
     fault: Option<String>,
 }
 
@@ -130,7 +130,7 @@ impl Writer {
 
     fn run(mut self, outlets: &[Outlet], ends: &AtomicBool) {
         loop {
-            // Read first, so that all that came before it is written.
+            // Read the flag first, so that all records from before it was set are written.
             let is_last = ends.load(Ordering::Acquire);
             let mut came = false;
             for outlet in outlets {
@@ -214,7 +214,7 @@ impl Writer {
             // Parsers of HAProxy's lines expect files to look as a syslog daemon writes them.
             LogTo::File(_) => (format == LogFormat::Haproxy).then_some(("", Some(&self.host))),
         };
-        let Some(out) = sink.room() else { return false };
+        let Some(out) = sink.line_buffer() else { return false };
         if let Some((priority, host)) = head {
             out.extend_from_slice(priority.as_bytes());
             dates.syslog(at, out);

@@ -1,5 +1,5 @@
-//! The files of this node that a plan needs: certificates, keys, authorities. They are loaded once and used
-//! again by every plan with the same settings; a plan never runs without what it is configured to have.
+//! The files of this node that a plan needs: certificates, keys, authorities. They are loaded once and used again by
+//! every plan with the same settings; a plan never runs without its configured files.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
@@ -19,20 +19,20 @@ const HTTP_2: &str = "h2";
 /// A TLS context, or why there is none.
 pub type Ready<T> = Result<T, Arc<str>>;
 
-/// Something that a service needs and that could not be loaded.
+/// A file that a service needs and that could not be loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub service: Arc<str>,
     /// The server, if the fault is in TLS towards one; `None` also for TLS of the health checks.
     pub server: Option<Arc<str>>,
-    /// What is wrong, with the file, and what helps.
+    /// The cause, with the file and the remedy.
     pub text: String,
     /// Whether the version that was loaded before stays in use. Otherwise the service does not listen, or the
     /// server gets no connections.
     pub kept: bool,
 }
 
-/// What was loaded last, by service and by server.
+/// The contexts that were loaded last, by service and by server.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     pub(super) tickets: Option<Arc<Tickets>>,
@@ -40,7 +40,7 @@ pub(super) struct Files {
     pub(super) kept: Arc<KeptCertificates>,
     services: HashMap<String, (TlsListen, ServerContext)>,
     servers: HashMap<(String, String), (TlsConnect, ClientContext)>,
-    /// For the health checks, by service.
+    /// The contexts of the health checks, by service.
     checks: HashMap<String, (TlsConnect, ClientContext)>,
 }
 
@@ -163,7 +163,7 @@ impl Files {
 pub struct Refreshed {
     /// How many certificates and OCSP responses were read again, and are in use from now on.
     pub changed: usize,
-    /// What is wrong, each fault once.
+    /// The faults, without duplicates.
     pub faults: Vec<Fault>,
     /// The services with files that cannot be used as they are now, each with a reason. Their former versions
     /// stay in use, but would be missing after a restart.
@@ -226,8 +226,8 @@ fn as_offered(service: &Service) -> Option<TlsListen> {
     Some(settings)
 }
 
-/// TLS of a health check: its own settings, or else, if it uses TLS at all, any certificate is accepted. It
-/// checks whether a server works, not who it is; unless it has a password, which is not for everybody.
+/// The TLS settings of a health check. Without settings of its own, a check accepts any certificate, because it tests
+/// whether the server works, not its identity. A check that sends a password verifies the certificate.
 #[must_use]
 pub fn tls_of_check(check: &Check) -> Option<TlsConnect> {
     let (speaks, host) = match &check.kind {
@@ -236,7 +236,7 @@ pub fn tls_of_check(check: &Check) -> Option<TlsConnect> {
         CheckKind::Protocol(_) | CheckKind::Grpc(_) | CheckKind::Patroni(_) => (false, None),
         CheckKind::Tcp(_) | CheckKind::Udp(_) => return None,
     };
-    // Some servers answer only requests for one of their names.
+    // Some servers respond only to requests for one of their names.
     let name = host.map(without_port).map(str::to_owned);
     let any = || TlsConnect { insecure: check.password.is_none(), ..TlsConnect::default() };
     let settings = check.tls.clone().or_else(|| speaks.then(any))?;

@@ -1,10 +1,10 @@
-//! How long something takes, counted in fixed buckets.
+//! Histograms of durations, with fixed buckets.
 
 use std::time::Duration;
 
 use super::Counter;
 
-/// The upper ends of the buckets. What takes longer has one more.
+/// The upper bounds of the buckets. A last bucket counts the longer durations.
 pub const BOUNDS: [Duration; 16] = [
     Duration::from_micros(500),
     Duration::from_millis(1),
@@ -40,12 +40,12 @@ impl Histogram {
     }
 }
 
-/// The figures of all workers at one moment.
+/// The merged histogram of all workers at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Distribution {
-    /// How many there were in each bucket of [`BOUNDS`], and above the last one.
+    /// The number of samples in each bucket of [`BOUNDS`], and above the last one.
     pub counts: [u64; BOUNDS.len() + 1],
-    /// The sum of all.
+    /// The sum of all samples.
     pub total: Duration,
 }
 
@@ -69,14 +69,14 @@ impl Distribution {
         new
     }
 
-    /// Adds those of another service.
+    /// Adds the samples of another service.
     pub fn add(&mut self, other: &Self) {
         self.counts.iter_mut().zip(other.counts).for_each(|(sum, count)| *sum += count);
         self.total += other.total;
     }
 
-    /// The time that this part of all took at most, as Prometheus' `histogram_quantile` estimates it: evenly spread
-    /// within a bucket, and no more than the last bound. `None`: there were none.
+    /// Estimates a quantile like Prometheus' `histogram_quantile`: linearly within a bucket, and at most the last
+    /// bound. `None` if there are no samples.
     #[must_use]
     pub fn quantile(&self, part: f64) -> Option<Duration> {
         let count: u64 = self.counts.iter().sum();
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_figures_of_all_workers_are_one_spread() {
+    fn histograms_of_all_workers_are_merged() {
         let workers = [Histogram::default(), Histogram::default()];
         for (worker, span) in [(0, 0), (1, 500), (0, 501), (1, 700_000_000), (0, 2_000)] {
             workers[worker].add(Duration::from_micros(span));

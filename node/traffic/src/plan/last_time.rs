@@ -14,7 +14,7 @@ impl LastTime {
         self.0.store(now.0.max(1), Ordering::Relaxed);
     }
 
-    /// Whether it happened no longer than `age` ago.
+    /// Whether the event happened at most `age` ago.
     #[must_use]
     pub fn is_within(&self, age: Duration, now: Time) -> bool {
         let last = self.0.load(Ordering::Relaxed);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_list_permits_every_client_and_a_missing_one_none() {
+    fn an_unset_list_permits_all_and_a_missing_list_denies_all() {
         let acls = [Acl { name: "all".to_owned(), entries: Vec::new() }];
         let lists = Lists::new(&acls, None);
         assert!(lists.named(None).is_none());

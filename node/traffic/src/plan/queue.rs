@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Shown by a worker without waiting clients.
+/// The ticket that a worker publishes while it has no waiting clients.
 const NO_TICKET: u64 = u64::MAX;
 
 /// Wakes a worker.
@@ -36,7 +36,7 @@ struct ConnectionCount(AtomicU32);
 /// One worker's part of the queue.
 #[repr(align(128))]
 struct WorkerSlot {
-    /// The ticket of its first client.
+    /// The ticket of the worker's first client.
     first: AtomicU64,
     /// The worker was notified, and has not served the queue since.
     is_notified: AtomicBool,
@@ -85,14 +85,14 @@ impl Queue {
         self.waiting.fetch_sub(1, Ordering::SeqCst);
     }
 
-    /// Shows whose turn it is at this worker.
+    /// Publishes the ticket of this worker's first client.
     pub fn publish_head(&self, worker: usize, first: Option<u64>, waker: &Arc<dyn Wake>) {
         let slot = self.slot(worker);
         slot.waker.get_or_init(|| Arc::clone(waker));
         slot.first.store(first.unwrap_or(NO_TICKET), Ordering::SeqCst);
     }
 
-    /// Whether no other worker shows a client that came before this ticket.
+    /// Whether no other worker has a client with an earlier ticket.
     #[must_use]
     pub fn is_first(&self, worker: usize, ticket: u64) -> bool {
         let own = worker % self.slots.len();
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_worker_of_the_first_client_is_called_and_once() {
+    fn the_worker_of_the_first_client_is_notified_once() {
         let queue = Queue::new(3);
         let wakers: Vec<Arc<Wakeups>> = (0..3).map(|_| Arc::default()).collect();
         let publish_head = |worker: usize, first| {

@@ -1,4 +1,4 @@
-//! Makes plans from the configuration, and keeps what outlives them.
+//! Builds plans from the configuration, and keeps the state that outlives them.
 
 use std::collections::{HashMap, HashSet};
 use std::net::IpAddr;
@@ -30,10 +30,10 @@ pub type SourceOf<'a> = dyn Fn(&Service, &Server) -> Result<SourceAddress, Strin
 /// Returns the state that the operator has set for a server (service, server).
 pub type AdminOf<'a> = dyn Fn(&str, &str) -> Admin + 'a;
 
-/// The name of its service, its own name, its address and its state.
+/// A server as its service name, its own name, its address and its state.
 pub(super) type ServerInUse = (Arc<str>, Arc<str>, Endpoint, Arc<ServerState>);
 
-/// Makes plans, and keeps what must outlive them.
+/// Builds plans, and keeps the state that must outlive them.
 #[derive(Debug)]
 pub struct Registry {
     shards: usize,
@@ -123,8 +123,8 @@ impl Registry {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).countries.clone()
     }
 
-    /// The servers that have connections, including those that the plan has dropped.
-    /// Blocks while a plan is made.
+    /// The servers that have connections, including those that the plan has dropped. Blocks while a plan is being
+    /// built.
     #[must_use]
     pub fn servers_in_use(&self) -> Vec<ServerInUse> {
         let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
@@ -159,12 +159,12 @@ impl Registry {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.rotate_tickets()
     }
 
-    /// Makes the plan of `config`. A server keeps its connections, counters, blacklisting and limits if its
-    /// address is the same as before, also if it or its service has another name (for a slot of Pen: the name
-    /// is enough). They are dropped when a plan lacks the server and its last connection has ended.
+    /// Builds the plan of `config`. A server keeps its connections, counters, blacklisting and limits if its address is
+    /// the same as before, also if it or its service has another name (for a slot of Pen: the name is enough). They are
+    /// dropped when a plan lacks the server and its last connection has ended.
     ///
-    /// Reads the files of TLS settings that are new. What cannot be loaded is in the plan's faults: a service
-    /// continues with what was loaded before; if it never had it, it does not listen.
+    /// Reads the files of new TLS settings. Files that cannot be loaded are listed in the plan's faults. A service then
+    /// keeps its previous files or, if it has none, does not listen.
     pub fn plan(
         &self,
         config: &ClusterConfig,
@@ -189,7 +189,7 @@ impl Registry {
         Plan { generation, services, listeners, faults }
     }
 
-    /// Services that others route to are made first, because the routes need them. Two passes are enough: the
+    /// Services that others route to are built first, because the routes need them. Two passes are enough: the
     /// configuration makes sure that no route leads to a service with routes of its own.
     fn services(
         &self,
@@ -322,7 +322,7 @@ impl Kept {
         };
         let wanted: HashSet<ServerKey> = config.services.iter().flat_map(keys).collect();
         let services: HashSet<&str> = config.services.iter().map(|service| service.name.as_str()).collect();
-        // By their addresses: those whose names the configuration does not have.
+        // The servers whose names have left the configuration, by address.
         let mut former: HashMap<(Arc<str>, Endpoint), ServerKey> = HashMap::new();
         for key in self.servers.keys().filter(|key| !wanted.contains(*key)) {
             if let Some(address) = &key.2 {

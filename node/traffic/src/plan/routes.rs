@@ -1,4 +1,4 @@
-//! Routes TLS connections by the server name (SNI) that the client asks for.
+//! Routes TLS connections by the server name (SNI) that the client sends.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn no_server_no_turn() {
+    fn an_empty_schedule_selects_no_server() {
         assert_eq!(Schedule::new(std::iter::empty()).server(3), None);
     }
 

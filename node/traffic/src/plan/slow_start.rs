@@ -1,4 +1,4 @@
-//! Slow start: since when a server is back, and which part of its share of new connections it gets.
+//! Slow start: tracks when a server has returned, and ramps up its share of new connections.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -12,8 +12,8 @@ const AWAY: u64 = u64::MAX;
 /// The initial fraction: a server without any clients could not warm up.
 const FIRST: f64 = 0.01;
 
-/// When a server last became available, in nanoseconds of [`Time`]. A standby observes its servers too, so
-/// after a takeover a server that came back long ago gets its full share at once.
+/// When a server last became available, in nanoseconds of [`Time`]. A standby observes its servers too, so after a
+/// takeover a server that returned long ago gets its full share at once.
 #[derive(Debug)]
 pub struct SlowStart(AtomicU64);
 
@@ -34,8 +34,7 @@ impl SlowStart {
         }
     }
 
-    /// The part of its share that the server gets, above 0 and up to 1, if it has its whole share again after
-    /// `slow_start`.
+    /// The fraction of its normal share that the server gets, above 0 and at most 1, for a ramp of length `slow_start`.
     #[must_use]
     pub fn fraction(&self, now: Time, slow_start: Duration) -> f64 {
         match self.0.load(Ordering::Relaxed) {
@@ -60,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn the_part_grows_evenly_from_the_return_on() {
+    fn the_share_grows_linearly_after_a_return() {
         let (server, back) = (SlowStart::new(false), Time(5_000_000_000));
         near(server.fraction(back, MINUTE), 1.0);
         server.observe(back, false);

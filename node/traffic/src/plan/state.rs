@@ -1,5 +1,5 @@
-//! The state that changes while traffic runs: counters and the standing of servers. All of it is atomics,
-//! shared by the workers and by successive plans.
+//! The state that changes while traffic runs: counters and the availability of servers. All of it is atomics, shared by
+//! the workers and by successive plans.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -28,7 +28,7 @@ impl Counter {
     }
 }
 
-/// One worker's figures about a server, on cache lines of their own (128: the prefetcher fetches pairs).
+/// One worker's counters for a server, on cache lines of their own (128: the prefetcher fetches pairs).
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct ServerShard {
@@ -47,9 +47,9 @@ pub struct ServerShard {
 pub enum Admission {
     #[default]
     Open,
-    /// Only clients that no open server accepts.
+    /// The server gets only clients that no open server accepts.
     LastResort,
-    /// None until a health check has decided. Clients without another server wait for it.
+    /// The server gets no clients until a health check has decided. Clients without another server wait.
     Pending,
     Closed,
 }
@@ -64,7 +64,7 @@ pub enum Standing {
     Good,
     /// The blacklisting is over. The next client tries the server, and the others wait for the result.
     OnTrial,
-    /// A last resort until then.
+    /// The server is only a last resort until this time.
     Blacklisted(Time),
     LastResort,
     Pending,
@@ -117,7 +117,7 @@ fn nanos(duration: Duration) -> u64 {
 }
 
 impl ServerState {
-    /// `late`: its service was there before it.
+    /// `late`: whether the server was added to a running service.
     pub(super) fn new(queue: &Arc<Queue>, changed: &Arc<Notify>, shards: usize, late: bool) -> Arc<Self> {
         Arc::new(Self {
             queue: Arc::clone(queue),
@@ -184,7 +184,7 @@ impl ServerState {
         self.suspect.store(false, Ordering::Relaxed);
     }
 
-    /// The server's standing at `now`, if a failed server is blacklisted for `blacklist_time` (zero: only when the
+    /// The server's availability at `now`, if a failed server is blacklisted for `blacklist_time` (zero: only when the
     /// operator wants it).
     #[must_use]
     pub fn standing(&self, now: Time, blacklist_time: Duration) -> Standing {
@@ -217,9 +217,8 @@ impl ServerState {
         (stamp != 0).then(|| i64::try_from(stamp).unwrap_or(i64::MAX) - STAMP_ZERO as i64)
     }
 
-    /// Makes the caller's client the one that tries the server. The others skip it for `timeout`, so that a
-    /// server that is still dead delays one client, not all. False: another client was first, or the
-    /// blacklisting is not over.
+    /// Claims the trial of a server whose blacklisting has expired. The others skip it for `timeout`, so that a server
+    /// that is still dead delays one client, not all. False: another client was first, or the blacklisting is not over.
     #[must_use]
     pub fn begin_trial(&self, now: Time, timeout: Duration, blacklist_time: Duration) -> bool {
         let seen = self.stamp.load(Ordering::Relaxed);
@@ -229,7 +228,8 @@ impl ServerState {
         }
     }
 
-    /// Blacklists the server for `blacklist_time` after a failed connect. True if it was in good standing before.
+    /// Blacklists the server for `blacklist_time` after a failed connect. Returns true if it was not blacklisted
+    /// before.
     pub fn blacklist(&self, now: Time, blacklist_time: Duration) -> bool {
         if blacklist_time.is_zero() {
             return false;
@@ -258,13 +258,13 @@ impl ServerState {
         lifted
     }
 
-    /// The figures of one worker.
+    /// The counters of one worker.
     #[must_use]
     pub fn shard(&self, worker: usize) -> &ServerShard {
         &self.shards[worker % self.shards.len()]
     }
 
-    /// The sum of one figure over all workers.
+    /// The sum of one counter over all workers.
     #[must_use]
     pub fn sum(&self, figure: impl Fn(&ServerShard) -> &Counter) -> u64 {
         self.shards.iter().map(|shard| figure(shard).get()).sum()
@@ -319,7 +319,7 @@ impl Drop for Lease {
     }
 }
 
-/// One worker's figures about a service.
+/// One worker's counters for a service.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub struct ServiceShard {
@@ -333,17 +333,17 @@ pub struct ServiceShard {
     pub idle: Counter,
     /// Connections that ended by a reset or an error of either side.
     pub aborted: Counter,
-    /// Lines of its log that are lost.
+    /// The number of access log lines that were dropped.
     pub unlogged: Counter,
-    /// How long it took to connect to a server, with the connects that failed.
+    /// The time to connect to a server, including failed connects.
     pub connect: Histogram,
-    /// From the connect, or with HTTP from each request, to the server's first byte.
+    /// The time from the connect, or with HTTP from each request, to the server's first byte.
     pub first_byte: Histogram,
     /// How long connections lasted.
     pub duration: Histogram,
-    /// How they ended, by [`By`].
+    /// The number of ends for each cause, indexed by [`By`].
     pub ends: [Counter; By::ALL.len()],
-    /// How many connections in a row the client spoke first in, up to [`CLIENT_FIRST_STREAK`].
+    /// The number of consecutive connections in which the client sent first, up to [`CLIENT_FIRST_STREAK`].
     client_first: AtomicU32,
 }
 
@@ -392,7 +392,7 @@ pub struct ServiceState {
     /// How many lost log lines were reported in the log itself, and how many as events.
     pub lost_lines_logged: Counter,
     pub lost_lines_reported: Counter,
-    /// Limits these events.
+    /// Limits the events about lost log lines.
     pub log_reports: EventLimiter,
     /// Limits the events about connections without the configured source address.
     pub source_reports: EventLimiter,
@@ -458,7 +458,7 @@ impl ServiceState {
         self.current.store(server, Ordering::Relaxed);
     }
 
-    /// The figures of one worker.
+    /// The counters of one worker.
     #[must_use]
     pub fn shard(&self, worker: usize) -> &ServiceShard {
         &self.shards[worker % self.shards.len()]
@@ -470,7 +470,7 @@ impl ServiceState {
         Distribution::of(self.shards.iter().map(figure))
     }
 
-    /// The sum of one figure over all workers.
+    /// The sum of one counter over all workers.
     #[must_use]
     pub fn sum(&self, figure: impl Fn(&ServiceShard) -> &Counter) -> u64 {
         self.shards.iter().map(|shard| figure(shard).get()).sum()
@@ -554,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_blacklist_time_the_operator_still_has_a_server_left_alone() {
+    fn the_operator_can_blacklist_without_a_blacklist_time() {
         let (server, start) = (ServerState::new(&Queue::new(1), &Arc::default(), 1, false), Time(5));
         server.blacklist_for(start, 60 * SECOND, Duration::ZERO);
         let standing = |after| server.standing(start + after, Duration::ZERO);
@@ -563,7 +563,7 @@ mod tests {
     }
 
     #[test]
-    fn another_blacklist_time_moves_the_end_of_a_blacklisting_that_runs() {
+    fn a_new_blacklist_time_applies_to_a_current_blacklisting() {
         let server = ServerState::new(&Queue::new(1), &Arc::default(), 1, false);
         let start = Time(1_000);
         server.blacklist(start, 30 * SECOND);

@@ -30,7 +30,7 @@ fn at(port: u16) -> SocketAddr {
 }
 
 #[test]
-fn counters_live_on_with_the_same_service_name_and_address() {
+fn counters_survive_with_the_same_service_name_and_address() {
     let (registry, clients) = (Registry::new(2), ClientTable::new(64));
     let config = one_service(at(80), &[at(1), at(2)]);
     let first = plan_of(&registry, &config, &clients);
@@ -131,7 +131,7 @@ fn routed<'p>(plan: &'p Plan, name: &str) -> Option<&'p str> {
 }
 
 #[test]
-fn the_first_route_that_fits_a_name_counts_and_a_star_stands_for_one_label() {
+fn the_first_matching_route_wins_and_a_wildcard_matches_one_label() {
     let (registry, clients) = (Registry::new(1), ClientTable::new(64));
     let mut config = one_service(at(80), &[at(1)]);
     let route = |names: &[&str], service: &str| Route {
@@ -204,7 +204,7 @@ fn a_plan_has_the_lists_and_the_http_rules_of_its_configuration() {
 }
 
 #[test]
-fn clients_are_taken_to_speak_first_after_many_who_did_and_no_more_after_one_who_did_not() {
+fn client_speaks_first_is_learned_from_many_clients_and_reset_by_one() {
     let shard = ServiceShard::default();
     (0..63).for_each(|_| shard.record_first_sender(true));
     assert!(!shard.is_client_first());

@@ -1,4 +1,4 @@
-//! Warnings about a configuration that is valid and runs, but may not do what its author wants.
+//! Warnings about a configuration that is valid and runs, but is probably a mistake.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ const SUBJECTS: [&str; 10] = [
     "direct server return",
 ];
 
-/// The parts that the author may want to check again.
+/// Finds settings that are valid, but probably mistakes.
 #[must_use]
 pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
     let routed: BTreeSet<&str> =
@@ -39,7 +39,7 @@ pub fn warnings(config: &ClusterConfig) -> Vec<Problem> {
     warnings.chain(hooks_without_events(config)).collect()
 }
 
-/// Finds hooks that wait for events about something that is not there.
+/// Finds hooks whose `about` names a subject that does not exist.
 fn hooks_without_events(config: &ClusterConfig) -> Vec<Problem> {
     let vips = config.vips.iter().map(|vip| format!("vip {}", vip.name));
     let services = config.services.iter().map(|service| format!("service {}", service.name));
@@ -71,8 +71,8 @@ fn link_local_servers(service: &Service) -> Option<Problem> {
     Some(Problem::new(CLUSTER_FILE, key, what, remedy))
 }
 
-/// Whether clients probably make their TLS handshake with the server itself: the service listens on the
-/// server's port, or on one for TLS.
+/// Whether clients probably perform their TLS handshake with the server itself: the service listens on the server's
+/// port, or on one for TLS.
 fn is_passed_through(service: &Service) -> bool {
     let port = |at: &Endpoint| at.inet().map(|address| address.port());
     let servers: BTreeSet<u16> = service.servers.iter().filter_map(|server| port(&server.address)).collect();
@@ -97,7 +97,7 @@ mod tests {
     use crate::plan::tests::one_service;
 
     #[test]
-    fn a_server_that_needs_its_link_named_is_doubted() {
+    fn a_link_local_server_without_a_scope_gets_a_warning() {
         let doubted = |address: &str| {
             warnings(&one_service(([127, 0, 0, 1], 80).into(), &[address.parse().unwrap()])).len()
         };
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hook_for_events_about_nothing_is_doubted() {
+    fn a_hook_with_an_unknown_subject_gets_a_warning() {
         let mut config = one_service(([127, 0, 0, 1], 80).into(), &[]);
         let mut told = |about: &str| {
             config.hooks = vec![Hook { about: vec![about.to_owned()], ..Hook::new("chat") }];
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn tls_towards_a_server_is_doubted_where_clients_may_bring_their_own() {
+    fn server_tls_gets_a_warning_where_clients_may_use_passthrough() {
         let at = |port: u16| SocketAddr::from(([127, 0, 0, 1], port));
         let of = |listen, server, change: &dyn Fn(&mut ClusterConfig)| {
             let mut config = one_service(at(listen), &[at(server)]);

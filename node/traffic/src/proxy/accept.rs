@@ -34,11 +34,10 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const CAPACITY_PAUSE: Duration = Duration::from_millis(5);
 /// The shortest time between two events of a kind about the same listener.
 const EVENT_INTERVAL: Duration = Duration::from_secs(10);
-/// The most clients accepted from a listener in one turn, unless the settings say otherwise. A listener
-/// begins with one, and doubles that while more clients wait: a quiet one costs no call that returns nothing,
-/// and a crowd costs few turns.
+/// Maximum number of clients accepted from a listener in one turn, unless the settings say otherwise. A listener begins with
+/// one, and doubles that while more clients wait: an idle listener wastes no system call, and a burst takes few turns.
 pub(super) const ACCEPTS_PER_TURN: usize = 64;
-/// The most clients accepted from a listener that is being closed: its backlog, and clients that connect
+/// Maximum number of clients accepted from a listener that is being closed: its backlog, and clients that connect
 /// meanwhile.
 const LAST_CLIENTS_MAX: usize = 65_536;
 

@@ -26,8 +26,8 @@ impl Capacity {
         self.max.store(max.max(1), Ordering::Relaxed);
     }
 
-    /// A permit, if one is free. Workers that ask for the last one at the same moment may all be refused;
-    /// they ask again.
+    /// A permit, if one is free. Workers that request the last one at the same moment may all be refused, and then
+    /// retry.
     pub(super) fn acquire(self: &Arc<Self>) -> Option<Permit> {
         // The count may exceed `max` for a moment, by one per worker at most. It publishes nothing else, so
         // relaxed is enough.
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_limit_holds_when_many_threads_ask_at_once() {
+    fn the_limit_holds_when_many_threads_acquire_at_once() {
         const MAX: usize = 3;
         let (capacity, inside) = (Arc::new(Capacity::new(MAX)), Arc::new(AtomicUsize::new(0)));
         let reach = || {

@@ -31,7 +31,7 @@ pub(super) struct Client {
     pub(super) lifecycle: Lifecycle,
 }
 
-/// Facts about a client that were read from its first bytes.
+/// Information that was read from a client's first bytes.
 #[derive(Default)]
 struct Details {
     front: Option<SocketAddr>,

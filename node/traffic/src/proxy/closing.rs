@@ -1,4 +1,4 @@
-//! The last stage: the server's socket is closed, and the client gets time to receive what was sent to it.
+//! The last stage: the server's socket is closed, and the client gets time to receive the remaining output.
 //!
 //! close(2) with unread input sends a reset, and a reset destroys output that the client has not received yet. So the
 //! client's input is discarded until the client closes, or until it stops acknowledging bytes.
@@ -42,7 +42,7 @@ pub(super) struct Closing {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// Output waits for room in the socket. The timeout of the previous stage still runs.
+    /// Output waits for the socket to become writable. The timeout of the previous stage still runs.
     Flushing,
     /// The sending direction is shut down, and the client is expected to close.
     Lingering,

@@ -19,7 +19,7 @@ use super::worker::{Command, Worker};
 use crate::log::Queue;
 use crate::plan::{self, ServerState};
 
-/// The most connections to a removed server that are closed in one turn; each takes some 10 us.
+/// Maximum number of connections to a removed server that are closed in one turn; each takes some 10 us.
 const CLOSED_PER_TURN: usize = 256;
 
 /// The most waiting clients of one queue that are offered a server in one turn. Several are only tried without success

@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn where_ports_are_used_up_the_remedy_is_named_and_not_where_the_address_is_missing() {
+    fn the_remedy_is_named_for_exhausted_ports_but_not_for_a_missing_address() {
         let error = io::Error::from(io::ErrorKind::AddrNotAvailable);
         let at = |address: [u8; 4]| Some(SourceAddress::Fixed(address.into()));
         for start in [None, Some(SourceAddress::Kernel), at([127, 0, 0, 1])] {

@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_heads_share_their_room_and_ordinary_ones_need_none() {
+    fn only_long_heads_use_the_shared_budget() {
         let mut budget = HeadBudget { bytes: 0, max: 100 };
         let (mut first, mut second, mut third) = (0, 0, 0);
         assert!(budget.charge(&mut first, ORDINARY + 60));

@@ -18,7 +18,7 @@ use super::upstream::failure::Failure;
 use super::upstream::source::connect_from;
 use crate::plan::{Admin, Lease, Plan, ServerPlan, ServicePlan, SourceAddress};
 
-/// The most connects of a worker to the servers of one service in one tick, so that servers that close at
+/// Maximum number of connects of a worker to the servers of one service in one tick, so that servers that close at
 /// once are not flooded.
 const CONNECTS_PER_TICK: usize = 8;
 
@@ -164,7 +164,7 @@ impl Idler {
 /// drained.
 fn is_usable(service: &ServicePlan, position: usize, now: Time) -> bool {
     let server = &service.servers[position];
-    // One of Pen's slots that has no address.
+    // A Pen slot without an address.
     let is_unset = server.address.inet().is_some_and(|address| address.port() == 0);
     let is_skipped = service.standing(position, now).is_excluded();
     !is_unset && !is_skipped && server.admin == Admin::Ready && server.source.is_ok()
@@ -198,7 +198,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_shares_of_the_workers_come_to_all() {
+    fn the_shares_of_the_workers_add_up_to_the_total() {
         for (all, workers) in [(0, 3), (1, 3), (7, 3), (9, 3), (5, 1)] {
             assert_eq!((0..workers).map(|worker| share(all, worker, workers)).sum::<usize>(), all as usize);
         }

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn of_an_address_there_are_as_many_as_workers_and_of_a_unix_socket_one() {
+    fn each_worker_inherits_its_own_tcp_socket_and_all_share_a_unix_socket() {
         let null = || OwnedFd::from(std::fs::File::open("/dev/null").unwrap());
         let sockets = InheritedSockets::default();
         let tcp = ListenAt::tcp("192.0.2.1:80".parse().unwrap());

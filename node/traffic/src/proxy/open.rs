@@ -13,7 +13,7 @@ use super::slots::Key;
 use super::stage::Outcome;
 use super::udp::OpenFlow;
 
-/// The most connections that are ended in one turn; each takes some 10 us.
+/// Maximum number of connections that are ended in one turn; each takes some 10 us.
 const ENDED_PER_TURN: usize = 256;
 
 /// Selects the connections that match all fields that are set.
@@ -47,15 +47,15 @@ pub struct OpenConnection {
     /// The balancer in front that has named the client.
     pub front: Option<SocketAddr>,
     pub service: Arc<str>,
-    /// `None`: there is none yet.
+    /// The name of the server; `None` if none was chosen yet.
     pub server: Option<Arc<str>>,
     pub age: Duration,
-    /// Since bytes have moved.
+    /// The time since the last data.
     pub idle: Duration,
     /// Bytes so far.
     pub from_client: u64,
     pub to_client: u64,
-    /// The kernel forwards it; ages and bytes are 0 unless the kernel counts them.
+    /// Whether the kernel forwards the connection. Ages and bytes are then 0 unless the kernel counts them.
     pub by_kernel: bool,
     /// The id of the old process that still has the connection after an upgrade; `None` for this process.
     pub process: Option<u32>,

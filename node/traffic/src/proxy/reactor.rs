@@ -84,7 +84,7 @@ pub(super) struct Ready(u8);
 impl Ready {
     /// There may be something to read: bytes, the end, or an error.
     pub(super) const READ: Self = Self(1);
-    /// There may be room to write.
+    /// The socket may be writable.
     pub(super) const WRITE: Self = Self(2);
     /// The other side will send no more; all it has sent has arrived.
     pub(super) const READ_CLOSED: Self = Self(4);
@@ -286,7 +286,7 @@ mod tests {
     const NO_TICK: Duration = Duration::from_secs(3600);
 
     #[test]
-    fn ticks_come_by_themselves_one_after_the_other_and_no_sooner() {
+    fn ticks_are_periodic_and_never_early() {
         const PERIOD: Duration = Duration::from_millis(20);
         let begin = Instant::now();
         let mut reactor = Reactor::new(PERIOD).expect("a reactor");
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_survive_the_kernel() {
+    fn tokens_round_trip_through_epoll() {
         let mut slots = Slots::default();
         let first = slots.insert(());
         slots.remove(first);

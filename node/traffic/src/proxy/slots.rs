@@ -9,7 +9,7 @@ const CHUNK: usize = 64;
 /// How many bits of a generation are compared: see [`Key::to_bits`].
 const GENERATION_BITS: u32 = 28;
 
-/// A slot, and which of its entries is meant.
+/// A slot index, with the generation of its entry.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct Key {
     index: u32,
@@ -132,7 +132,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_key_finds_its_own_and_after_it_has_left_nobody(
+        fn a_key_finds_its_entry_and_nothing_after_removal(
             steps in prop::collection::vec((any::<bool>(), any::<usize>()), 0..600),
         ) {
             let (mut slots, mut there, mut gone) = (Slots::default(), HashMap::new(), Vec::new());

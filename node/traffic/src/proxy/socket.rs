@@ -91,7 +91,7 @@ impl Socket {
         self.ready = self.ready.without(Ready::READ);
     }
 
-    /// Records that there was no room to write.
+    /// Records that the socket's send buffer was full.
     pub(super) fn clear_writable(&mut self) {
         self.ready = self.ready.without(Ready::WRITE);
     }
@@ -99,7 +99,7 @@ impl Socket {
     /// Pauses input events while bytes that were read earlier still wait to be written (`is_congested`): a fast sender
     /// would wake the worker with each segment. Events resume when the known input has been read.
     pub(super) fn update_interest(&mut self, is_congested: bool, token: Token, reactor: &Reactor) {
-        // A full socket is never paused, because the worker needs the event that reports room to write.
+        // A full socket is never paused, because the worker needs the event that reports it as writable.
         let has_room = self.ready.any(Ready::WRITE);
         let paused = has_room && (is_congested || self.is_paused && self.ready.any(Ready::READ));
         if paused != self.is_paused && reactor.change_connection(&self.fd, token, paused).is_ok() {
@@ -268,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn the_second_send_and_no_sooner_switches_delays_off() {
+    fn nodelay_is_set_at_the_second_send() {
         let (mut socket, _other) = pair();
         for expected in [false, true, true] {
             socket.send(b"x", false).expect("room");
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_read_after_the_reported_end_is_the_last_unless_care_is_needed() {
+    fn a_short_read_after_a_hangup_usually_counts_as_end_of_stream() {
         for (ready, known) in [
             (Ready::READ_CLOSED, true),
             (Ready::default(), false),
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_that_a_write_has_found_is_no_end_for_who_reads_what_came_before_it() {
+    fn a_reset_found_by_a_write_is_not_read_as_a_clean_end() {
         let (mut socket, mut other) = pair();
         socket.send(b"unread", false).expect("room");
         other.write_all(b"last").expect("sent");

@@ -1,4 +1,4 @@
-//! The workers' figures, for status and metrics. Plain data; ages in milliseconds.
+//! The workers' counters, for status and metrics. Plain data; ages in milliseconds.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,17 +16,17 @@ use crate::plan::{Admin, Distribution, Plan, Role, ServicePlan};
 pub struct Stats {
     /// The generation of the plan in force.
     pub generation: u64,
-    /// In the order of the configuration.
+    /// The services, in the order of the configuration.
     pub services: Vec<ServiceStats>,
-    /// One per thread.
+    /// One entry for each worker thread.
     pub workers: Vec<WorkerStats>,
 }
 
-/// A service's figures since the start of the node.
+/// A service's counters since the start of the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServiceStats {
     pub name: String,
-    /// The addresses on which it listens.
+    /// The addresses on which the service listens.
     pub listen: Vec<String>,
     /// Clients accepted.
     pub accepted: u64,
@@ -40,13 +40,13 @@ pub struct ServiceStats {
     pub waiting: u32,
     /// Connections that ended by a reset or an error.
     pub aborted: u64,
-    /// Lines of its log that are lost.
+    /// The number of access log lines that were dropped.
     pub unlogged: u64,
-    /// In the order of the configuration.
+    /// The servers, in the order of the configuration.
     pub servers: Vec<ServerStats>,
 }
 
-/// A server's figures since the start of the node.
+/// A server's counters since the start of the node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerStats {
     pub name: String,
@@ -54,9 +54,9 @@ pub struct ServerStats {
     /// Whether the algorithm selects from this server: false for the emergency and the abuse server.
     pub regular: bool,
     pub weight: u16,
-    /// The limit on its connections; 0: none.
+    /// The server's connection limit; 0 for none.
     pub max: u32,
-    /// The source address of connections to it; `None`: none can be made, for the reason in `source_missing`.
+    /// The source address of connections to the server; `None` for the reason in `source_missing`.
     pub source: Option<IpAddr>,
     pub source_missing: Option<String>,
     /// Connections now, including those whose connect is in progress.
@@ -70,9 +70,9 @@ pub struct ServerStats {
     /// Bytes to clients.
     pub to_client: u64,
     pub drained: bool,
-    /// While it returns slowly: the part of its share of new connections that it gets, in percent.
+    /// During slow start: the percentage of its normal share of new connections that the server gets.
     pub starting: Option<u8>,
-    /// How long it stays blacklisted, ms. `None`: it is not, or the time is over.
+    /// The remaining time on the blacklist in ms; `None` if the server is not blacklisted.
     pub blacklisted_ms: Option<u64>,
 }
 
@@ -82,7 +82,7 @@ pub struct WorkerStats {
     pub connections: usize,
     /// Clients accepted since the start.
     pub accepted: u64,
-    /// The age of its last turn, ms. More than a second: it hangs.
+    /// The time since the worker's last loop iteration in ms. More than a second means that it hangs.
     pub turned_ms: u64,
 }
 
@@ -90,11 +90,11 @@ pub struct WorkerStats {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServiceTimings {
     pub service: String,
-    /// The connect to the server, with those that failed.
+    /// The time to connect to a server, including failed connects.
     pub connect: Distribution,
-    /// From the connect, or with HTTP from each request, to the server's first byte.
+    /// The time from the connect, or with HTTP from each request, to the server's first byte.
     pub first_byte: Distribution,
-    /// The connections that have ended.
+    /// The durations of the connections that have ended.
     pub duration: Distribution,
     /// The number of connections for each value of the log's `end` field.
     pub ends: Vec<(&'static str, u64)>,

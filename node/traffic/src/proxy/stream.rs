@@ -69,7 +69,7 @@ impl Stream {
         self.layer.as_mut()?.tls.as_mut()
     }
 
-    /// The number of bytes that wait for room in the socket.
+    /// The number of bytes that wait for the socket to become writable.
     pub(super) fn pending(&self) -> usize {
         self.layer.as_ref().map_or(0, |layer| layer.output.len() - layer.written)
     }
@@ -181,7 +181,7 @@ impl Stream {
     }
 }
 
-/// Decrypts the available input, as far as `plain` has room.
+/// Decrypts the available input, until `plain` is full.
 fn decrypt(
     session: &mut Session,
     scratch: &mut Scratch,

@@ -39,7 +39,7 @@ pub(super) enum Command {
     List(ConnectionFilter, usize, SyncSender<Vec<OpenConnection>>),
     /// Close the matching connections and flows, and return their number.
     CloseMatching(ConnectionFilter, SyncSender<usize>),
-    /// Copy the sockets on which it listens.
+    /// Copy the sockets on which the worker listens.
     Sockets(SyncSender<io::Result<Vec<(ListenAt, OwnedFd)>>>),
     /// Close the connection in this slot, and return whether there was one.
     Close(usize, SyncSender<bool>),
@@ -71,7 +71,7 @@ impl Clock {
 pub(super) struct Bounds {
     /// With this many connects in progress, no clients are accepted.
     pending: AtomicUsize,
-    /// The most clients accepted from a listener in one turn.
+    /// Maximum number of clients accepted from a listener in one turn.
     accepts: AtomicUsize,
 }
 
@@ -111,7 +111,7 @@ pub(super) struct Worker {
     deadline: AtomicU64,
 }
 
-/// A worker's own figures, on cache lines of their own.
+/// A worker's own counters, on cache lines of their own.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 pub(super) struct WorkerCounters {

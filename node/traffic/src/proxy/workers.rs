@@ -53,13 +53,13 @@ const WORKERS_MAX: usize = 1024;
 pub struct Settings {
     /// Threads, 1..=1024; 0 counts as 1.
     pub workers: usize,
-    /// The most connections over all workers; further clients wait in the kernel's queue. `None`: half of
+    /// Maximum number of connections over all workers; further clients wait in the kernel's queue. `None`: half of
     /// what the process may open (see `ulimit -n`), because a client takes two descriptors.
     pub connections_max: Option<usize>,
-    /// The most connects in progress over all workers; further clients wait in the kernel's queue. `None`: no
+    /// Maximum number of connects in progress over all workers; further clients wait in the kernel's queue. `None`: no
     /// limit but that on connections.
     pub pending_max: Option<usize>,
-    /// The most clients that a worker accepts from a listener in one turn. `None`: 64.
+    /// Maximum number of clients that a worker accepts from a listener in one turn. `None`: 64.
     pub accepts_max: Option<usize>,
     /// The length of a listening socket's queue. `None`: `net.core.somaxconn`.
     pub backlog: Option<i32>,
@@ -282,7 +282,7 @@ impl Workers {
         self.log.faults()
     }
 
-    /// The way into the log for connections that the kernel forwards. Only the first caller gets it.
+    /// The access log queue for connections that the kernel forwards. Only the first caller gets it.
     pub fn take_kernel_log(&self) -> Option<Queue> {
         self.kernel_log.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
@@ -318,7 +318,7 @@ impl Workers {
         self.threads.iter().map(move |thread| Time(turned(thread)))
     }
 
-    /// The current figures. Takes no lock that a connection needs.
+    /// The current counters. Takes no lock that a connection needs.
     #[must_use]
     pub fn stats(&self) -> Stats {
         let workers = self.threads.iter().map(|thread| &*thread.worker);
@@ -380,7 +380,7 @@ impl Workers {
     /// next datagram. Returns how many there were. Waits for the workers, at most a second for each.
     pub fn close_server(&self, server: &Arc<ServerState>) -> usize {
         let close = |thread: &Thread| {
-            // Unlike other questions this one must not be dropped: a worker with a full queue gets it, too.
+            // Unlike other queries, this one must not be dropped: a worker with a full queue gets it, too.
             let (sender, reply) = sync_channel(1);
             thread.send(Command::CloseServer(Arc::clone(server), sender));
             reply.recv_timeout(REPLY_TIMEOUT).unwrap_or(0)

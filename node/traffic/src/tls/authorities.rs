@@ -14,7 +14,7 @@ use super::error::ContextError;
 
 /// Authorities from a file (PEM), a directory of hashed names, or both.
 pub(super) struct Authorities {
-    /// Those of the file.
+    /// The certificates from the CA file.
     pub(super) members: Vec<X509>,
     directory: Option<PathBuf>,
 }
@@ -37,7 +37,7 @@ impl Authorities {
         Ok(store)
     }
 
-    /// All of them, to verify certificates with.
+    /// Builds a store of all CA certificates, for verification.
     pub(super) fn store(&self) -> Result<X509Store, ContextError> {
         let mut store = self.members()?;
         if let Some(directory) = &self.directory {

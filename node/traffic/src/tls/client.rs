@@ -24,7 +24,7 @@ pub struct ClientContext(Arc<Inner>);
 
 struct Inner {
     connect: TlsConnect,
-    /// What new connections use.
+    /// The context for new connections.
     loaded: ArcSwap<Loaded>,
     /// The problem that was reported last, while the files are bad. The lock is held while files are read.
     reported: Mutex<Option<Reported>>,
@@ -41,7 +41,7 @@ impl ClientContext {
     /// Reads and checks the files that `connect` names.
     ///
     /// # Errors
-    /// What is wrong with them, and what helps.
+    /// The files or settings cannot be used; the error has a remedy.
     pub fn new(connect: &TlsConnect) -> Result<Self, ContextError> {
         let loaded = Loaded::new(connect, Stamp::of(files(connect)))?;
         let (connect, loaded) = (connect.clone(), ArcSwap::from_pointee(loaded));

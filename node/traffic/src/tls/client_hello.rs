@@ -60,7 +60,7 @@ pub fn peek(bytes: &[u8]) -> Hello {
 pub(super) enum Message<'a> {
     Incomplete,
     NotTls,
-    /// Without its header; assembled if it spans several records.
+    /// The message without its header, reassembled if it spans several records.
     Whole(Cow<'a, [u8]>),
 }
 
@@ -177,7 +177,7 @@ impl<'a> Fields<'a> {
             match kind {
                 EXTENSION_SERVER_NAME if fields.name.is_none() => fields.name = Some(host(content)?),
                 EXTENSION_ALPN if fields.alpn.is_empty() => fields.alpn = protocols(content)?,
-                // Either of them twice.
+                // One of the two extensions is repeated.
                 EXTENSION_SERVER_NAME | EXTENSION_ALPN => return None,
                 _ => {}
             }

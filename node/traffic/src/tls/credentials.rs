@@ -42,7 +42,7 @@ pub(super) struct Paths {
 }
 
 impl Credentials {
-    /// Reads and checks them: the key must belong to the certificate, and the certificate must be valid now.
+    /// Reads and validates the files: the key must belong to the certificate, and the certificate must be valid now.
     pub(super) fn load(paths: &Paths) -> Result<Self, ContextError> {
         let path = &paths.certificate;
         let pem = match &paths.kept {

@@ -3,8 +3,7 @@
 
 /// Cipher suites of TLS 1.3, in order of preference.
 pub(super) const SUITES: &str = "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256:TLS_AES_256_GCM_SHA384";
-/// The same for a client that supports AES-128: between the two AES, AWS-LC would follow the client's
-/// preference.
+/// The suites for a client that supports AES-128: between the two AES, AWS-LC would follow the client's preference.
 #[cfg(feature = "fast-tls")]
 pub(super) const SUITES_WITHOUT_AES_256: &str = "TLS_AES_128_GCM_SHA256:TLS_CHACHA20_POLY1305_SHA256";
 /// Ciphers of TLS 1.2, in order of preference.

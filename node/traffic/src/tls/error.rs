@@ -15,10 +15,10 @@ use super::session::LEFT_MAX;
 /// Why a session has failed.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum TlsError {
-    /// The first bytes are something else.
+    /// The first bytes are not TLS.
     #[error("the peer does not speak TLS ({0})")]
     NotTls(String),
-    /// A ClientHello without an end.
+    /// The ClientHello exceeds the length limit.
     #[error("the ClientHello is longer than {HELLO_MAX} bytes")]
     HelloTooLong,
     /// The peer ended the session with an alert; its description (RFC 8446 section 6).
@@ -27,7 +27,7 @@ pub enum TlsError {
     /// The peer's certificate was rejected, or is missing.
     #[error("the peer's certificate: {0}")]
     Certificate(String),
-    /// The handshake failed: nothing in common, or a message against the protocol.
+    /// The handshake failed: no common parameters, or a protocol violation.
     #[error("handshake: {0}")]
     Handshake(String),
     /// A record that cannot be decrypted, or violates the protocol.
@@ -107,7 +107,7 @@ fn error_text(stack: &ErrorStack) -> String {
     }
 }
 
-/// Why a context cannot be made from its files and settings. Each message names a remedy.
+/// Why a context cannot be built from its files and settings. Each message names a remedy.
 #[derive(Debug, Error)]
 pub enum ContextError {
     /// A configured file is missing or cannot be read.

@@ -1,4 +1,4 @@
-//! Lifetimes of certificates, and when to warn of their end.
+//! Lifetimes of certificates, and when to warn of their expiry.
 
 use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::error::ErrorStack;
@@ -16,12 +16,12 @@ pub const SOON: i64 = 21 * DAY;
 /// Alert this many seconds before a certificate expires: that leaves a weekend to renew it by hand.
 pub const URGENT: i64 = 3 * DAY;
 
-/// Of a lifetime of less than nine weeks, warn when this part is left.
+/// For a lifetime below nine weeks: warn when one part in this many is left.
 const SOON_PART: i64 = 3;
-/// Of a short lifetime, alert when this part is left.
+/// For a short lifetime: alert when one part in this many is left.
 const URGENT_PART: i64 = 10;
 
-/// How near the end is.
+/// How close a certificate is to its expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -31,7 +31,7 @@ pub enum Stage {
     Soon,
     /// Within [`URGENT`].
     Urgent,
-    /// Expired: clients refuse it.
+    /// The certificate has expired, and clients refuse it.
     Ended,
 }
 
@@ -69,7 +69,7 @@ impl Lifetime {
         Ok(Self { begins: unix(certificate.not_before())?, ends: unix(certificate.not_after())? })
     }
 
-    /// How near the end is at `now`.
+    /// The stage of expiry at `now`.
     #[must_use]
     pub fn stage(&self, now: i64) -> Stage {
         let (life, left) = (self.ends.saturating_sub(self.begins), self.ends.saturating_sub(now));
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn a_root_under_a_signature_that_has_ended_is_not_needed_and_an_intermediate_is() {
+    fn an_expired_cross_signed_root_is_ignored_but_an_intermediate_is_not() {
         let life = |from: i64, until: i64| Wish { life: (from * DAY, until * DAY), authority: true };
         let (old, new) = (issue("Old Root", None, life(-900, -90)), issue("New Root", None, life(-800, 900)));
         let cross = issue_for("New Root", &new.key, Some(&old), life(-800, -90));

@@ -16,16 +16,16 @@ use super::error::ContextError;
 use super::expiry::Lifetime;
 use super::server::ServerContext;
 
-/// The stored certificates by name. Replaced as a whole; handshakes do not look here.
+/// The stored certificates by name. Replaced as a whole; handshakes do not read it.
 #[derive(Debug, Default)]
 pub struct KeptCertificates(watch::Sender<Arc<CertificateSet>>);
 
 /// A stored certificate, as a service finds it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kept {
-    /// The cluster stores none of that name.
+    /// The cluster stores no certificate of that name.
     Missing,
-    /// This node cannot decrypt it.
+    /// This node cannot decrypt the certificate.
     Locked,
     /// Certificate, chain and key.
     Open(PrivatePem),
@@ -79,12 +79,11 @@ pub struct Parts<'p> {
     pub chain: Option<(&'p Path, &'p [u8])>,
 }
 
-/// Combines them into one PEM text, after all checks that a service makes: the key belongs to the
-/// certificate, which is valid now, and the library accepts both. Comments and other text in the files are
-/// dropped.
+/// Combines certificate, chain and key into one PEM text, after all checks that a service makes: the key belongs to the
+/// certificate, which is valid now, and the library accepts both. Comments and other text in the files are dropped.
 ///
 /// # Errors
-/// What is wrong with which file, and what helps.
+/// A file cannot be used; the error names it, with a remedy.
 pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     let (path, pem) = parts.certificate;
     let certificates = parse(path, pem)?;
@@ -105,7 +104,7 @@ pub fn bundle(parts: &Parts<'_>) -> Result<PrivatePem, ContextError> {
     Ok(made)
 }
 
-/// Makes a context of it, as a service would.
+/// Builds a TLS context from the certificate, as a service would.
 fn try_out(path: &Path, pem: &PrivatePem) -> Result<(), ContextError> {
     let name = path.display().to_string();
     let kept = KeptCertificates::default();
@@ -118,19 +117,19 @@ fn try_out(path: &Path, pem: &PrivatePem) -> Result<(), ContextError> {
     })
 }
 
-/// The public facts of a certificate.
+/// The public properties of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// The names that it is valid for; without any, its subject's.
+    /// The names for which the certificate is valid, or else its subject's name.
     pub names: Vec<String>,
-    /// Its lifetime, limited by the chain that clients need.
+    /// The lifetime, limited by the chain that clients need.
     pub lifetime: Lifetime,
 }
 
-/// The public facts of a stored certificate.
+/// The public properties of a stored certificate.
 ///
 /// # Errors
-/// The library of this version cannot read it.
+/// This version's TLS library cannot parse the certificate.
 pub fn facts(pem: &PrivatePem) -> Result<Named, ContextError> {
     let certificates = parse(Path::new("the certificate"), pem.as_bytes())?;
     let chain = certificates[1..].iter().map(|member| &**member);
@@ -150,7 +149,7 @@ fn names(certificate: &X509) -> Vec<String> {
     if named.is_empty() { common_name(certificate).into_iter().collect() } else { named }
 }
 
-/// 4 or 16 octets.
+/// Formats an IP address of 4 or 16 octets.
 fn address(octets: &[u8]) -> Option<String> {
     let v4 = <[u8; 4]>::try_from(octets).map(std::net::IpAddr::from);
     let any = v4.or_else(|_| <[u8; 16]>::try_from(octets).map(std::net::IpAddr::from));

@@ -1,7 +1,7 @@
 //! The directory of certificates by server name: `NAME.crt` with `NAME.key`, `NAME.ca` and `NAME.ocsp`.
 //!
-//! The directory is read when the context is made, and at every reload and refresh; a handshake only looks a
-//! name up in memory. So no input of a client ever becomes a file name, and no handshake waits for a disk.
+//! The directory is read when the context is built, and at every reload and refresh; a handshake only looks a name up
+//! in memory. So no input of a client ever becomes a file name, and no handshake waits for a disk.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use super::client_hello::is_host_name;
 use super::error::ContextError;
 use super::server::Entry;
 
-/// The most certificates in a directory. Each needs a context of the library, about 20 KiB.
+/// Maximum number of certificates in a directory. Each needs a context of the library, about 20 KiB.
 pub(super) const NAMES_MAX: usize = 4096;
 /// The prefix of wildcard files: `_.example.org.crt` is for `*.example.org`.
 const WILDCARD: &str = "_.";
@@ -19,7 +19,7 @@ const WILDCARD: &str = "_.";
 #[derive(Clone, Default)]
 pub(super) struct Names {
     exact: HashMap<Box<str>, Arc<Entry>>,
-    /// By the part after the first label.
+    /// The wildcard certificates, by the part of the name after the first label.
     wildcards: HashMap<Box<str>, Arc<Entry>>,
 }
 

@@ -14,7 +14,7 @@ pub fn blocks(file: &[u8]) -> String {
         let end = format!("{DASHES}END {label}{DASHES}");
         tidy.extend([DASHES, "BEGIN ", label, DASHES, "\n"]);
         let Some((body, next)) = after.split_once(&end) else {
-            // The library reports best what is wrong with it.
+            // Leave a malformed block to the TLS library, which has the better error message.
             tidy.push_str(after);
             break;
         };
@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_editor_or_a_shell_makes_of_the_lines_is_undone() {
+    fn line_damage_by_editors_and_shells_is_repaired() {
         let indented = TWO.replace('\n', "\n\t  ");
         let copies = [
             TWO.to_owned(),
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn utf_16_is_read_with_and_without_its_mark() {
+    fn utf_16_is_read_with_and_without_a_bom() {
         for marked in [format!("\u{feff}{TWO}"), TWO.to_owned()] {
             assert_eq!(blocks(&utf16(&marked, u16::to_le_bytes)), TWO);
             assert_eq!(blocks(&utf16(&marked, u16::to_be_bytes)), TWO);
@@ -107,14 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn the_fields_of_a_key_with_a_passphrase_stay() {
+    fn the_headers_of_an_encrypted_key_are_kept() {
         let key = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nMIGH\n\
                    -----END RSA PRIVATE KEY-----\n";
         assert_eq!(blocks(key.replace('\n', "\r\n  ").as_bytes()), key);
     }
 
     #[test]
-    fn nothing_is_made_up() {
+    fn invalid_text_does_not_become_a_pem_block() {
         assert_eq!(blocks(b""), "");
         assert_eq!(blocks(&[0x30, 0x82, 1, 0, 0xff]), "");
         let cut = "-----BEGIN CERTIFICATE-----\nMIIB\n";

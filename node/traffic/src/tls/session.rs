@@ -84,7 +84,7 @@ impl Session {
     /// A session in the role of the server.
     ///
     /// # Errors
-    /// None today; the signature leaves room.
+    /// Never fails at present.
     pub fn accept(context: &ServerContext) -> Result<Self, TlsError> {
         Ok(Self::new(State::Hello(context.clone())))
     }
@@ -127,7 +127,7 @@ impl Session {
     /// output has to be sent, also after an error.
     ///
     /// # Errors
-    /// Why there is no session.
+    /// The handshake has failed.
     pub fn handshake(&mut self, scratch: &mut Scratch) -> Result<Handshake, TlsError> {
         self.check()?;
         if self.handshake_done {
@@ -193,9 +193,8 @@ impl Session {
         Ok(true)
     }
 
-    /// Decrypts into `plain`, as much as fits. Takes all of the scratch's input: what does not fit stays in
-    /// the session for the next call, which needs no new input. Call it until the result is not
-    /// [`ReadOutcome::Bytes`].
+    /// Decrypts into `plain`, as much as fits. Takes all of the scratch's input: the rest stays in the session for the
+    /// next call, which needs no new input. Call it until the result is not [`ReadOutcome::Bytes`].
     ///
     /// # Errors
     /// Why the session failed; bytes that were decrypted before are returned first.

@@ -37,7 +37,7 @@ impl Reported {
         Self(stamp, problem.to_string())
     }
 
-    /// The problem.
+    /// The text of the problem.
     pub(super) fn text(&self) -> &str {
         &self.1
     }

@@ -14,7 +14,7 @@ pub(super) struct Wire<'a> {
 }
 
 impl Wire<'_> {
-    /// Delays what was written after `mark`.
+    /// Delays the bytes that were written after `mark`.
     pub(super) fn hold_from(&mut self, mark: usize) {
         self.held.extend_from_slice(self.output.get(mark..).unwrap_or_default());
         self.output.truncate(mark);

@@ -12,7 +12,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index;
 
-/// What the library sends to a server called `name`.
+/// The ClientHello that the TLS library sends to a server called `name`.
 fn hello(name: &str) -> Vec<u8> {
     let context =
         ClientContext::new(&TlsConnect { insecure: true, ..TlsConnect::default() }).expect("a context");
@@ -26,12 +26,12 @@ fn hello(name: &str) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn any_bytes(bytes in vec(any::<u8>(), 0..400)) {
+    fn arbitrary_bytes_cause_no_panic(bytes in vec(any::<u8>(), 0..400)) {
         body::client_hello(&bytes);
     }
 
     #[test]
-    fn a_hello_with_damage(damage in vec((any::<Index>(), any::<u8>()), 1..6), end in any::<Index>()) {
+    fn a_damaged_hello_causes_no_panic(damage in vec((any::<Index>(), any::<u8>()), 1..6), end in any::<Index>()) {
         let mut bytes = hello("www.example.org");
         let is_hello = matches!(peek(&bytes), Hello::Hello { .. });
         prop_assert!(is_hello);

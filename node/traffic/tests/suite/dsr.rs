@@ -60,8 +60,8 @@ fn start(service: Arc<ServicePlan>, transport: Transport) -> dsr::Dsr {
 }
 
 #[test]
-fn answers_go_from_the_servers_straight_to_the_clients() {
-    if !in_namespace("dsr::answers_go_from_the_servers_straight_to_the_clients") {
+fn responses_go_from_the_servers_straight_to_the_clients() {
+    if !in_namespace("dsr::responses_go_from_the_servers_straight_to_the_clients") {
         return;
     }
     run("ip", "link set lo up");
@@ -96,7 +96,7 @@ fn answers_go_from_the_servers_straight_to_the_clients() {
 }
 
 #[test]
-fn an_interface_that_is_not_there_is_an_error_at_once() {
+fn a_missing_interface_is_an_error_at_once() {
     let service = Servers::new().plan("nobody");
     let settings = dsr::Settings {
         interface: "no-such-link".into(),

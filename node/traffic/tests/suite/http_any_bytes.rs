@@ -22,7 +22,7 @@ struct Request {
     body: Vec<u8>,
 }
 
-/// How its body is sent.
+/// The framing of a request's body.
 #[derive(Clone, Debug)]
 enum Framing {
     Length,
@@ -192,7 +192,7 @@ fn answers() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn a_plain_reader_finds_every_request_again_with_the_headers_that_the_rule_says(
+    fn a_reference_parser_finds_every_request_with_the_expected_headers(
         requests in vec(sent(), 1..8),
         rule in select(vec![Forwarded::Keep, Forwarded::Replace, Forwarded::Append, Forwarded::IfAbsent]),
         cuts in vec(1usize..300, 1..10),
@@ -216,12 +216,12 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_keep_the_filter_in_order(bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_keep_the_filter_consistent(bytes in vec(any::<u8>(), 0..300)) {
         body::http(&bytes);
     }
 
     #[test]
-    fn what_goes_on_is_understood_again_and_in_the_same_way(settings in any::<u8>(), bytes in damaged()) {
+    fn forwarded_output_parses_again_with_the_same_result(settings in any::<u8>(), bytes in damaged()) {
         body::again(settings, &bytes);
         body::redirect(&bytes, &[3, 50]);
     }

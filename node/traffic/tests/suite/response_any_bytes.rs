@@ -1,5 +1,5 @@
-//! Answers to health checks with any bytes, in any pieces, and any text as statuses. The body is shared with
-//! the fuzz target.
+//! Parses arbitrary health check responses in any fragmentation, and arbitrary text as status codes. The body is shared
+//! with the fuzz target.
 
 #[path = "../../../../fuzz/bodies/answer.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
@@ -37,17 +37,17 @@ fn nearly_an_answer() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn any_bytes_in_any_pieces_come_to_the_same(bytes in vec(any::<u8>(), 0..300)) {
+    fn arbitrary_bytes_parse_the_same_in_any_fragmentation(bytes in vec(any::<u8>(), 0..300)) {
         body::answer(&bytes);
     }
 
     #[test]
-    fn near_answers_in_any_pieces_come_to_the_same(bytes in nearly_an_answer(), cuts in vec(any::<u8>(), 1..9)) {
+    fn mutated_responses_parse_the_same_in_any_fragmentation(bytes in nearly_an_answer(), cuts in vec(any::<u8>(), 1..9)) {
         let _ = body::compare(&bytes, &cuts);
     }
 
     #[test]
-    fn an_answer_has_the_status_that_it_says(
+    fn the_status_of_a_response_is_parsed(
         status in 200..=599_u16, interim in 0..4_usize, fields in vec("[A-Za-z]{1,9}: [ -~]{0,20}", 0..9),
         cuts in vec(any::<u8>(), 1..9),
     ) {
@@ -57,7 +57,7 @@ proptest! {
     }
 
     #[test]
-    fn a_set_of_statuses_has_what_it_was_written_with(ranges in vec((200..=599_u16, 0..50_u16), 1..9)) {
+    fn a_status_set_contains_exactly_its_listed_codes(ranges in vec((200..=599_u16, 0..50_u16), 1..9)) {
         let ranges: Vec<_> = ranges.into_iter().map(|(first, more)| (first, (first + more).min(599))).collect();
         let text: Vec<String> = ranges.iter().map(|(first, last)| format!("{first}-{last}")).collect();
         let statuses = body::statuses(&text.join(",")).expect("it is one");
@@ -67,7 +67,7 @@ proptest! {
     }
 
     #[test]
-    fn near_sets_of_statuses_are_read_or_refused(text in "[0-9,\\- a]{0,20}") {
+    fn mutated_status_sets_are_parsed_or_refused(text in "[0-9,\\- a]{0,20}") {
         let _ = body::statuses(&text);
     }
 }

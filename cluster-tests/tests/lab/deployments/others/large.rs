@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 #[ignore = "make examples-check"]
-fn mail_is_taken_by_the_other_postfix_which_knows_the_client() -> Result<()> {
+fn postfix_fails_over_and_sees_the_client_address() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../../examples/mail/cluster.toml"),
         servers: r#"mkdir etc queue
@@ -51,7 +51,7 @@ END
 
 #[test]
 #[ignore = "make examples-check"]
-fn a_queue_is_declared_at_the_other_broker_when_one_dies() -> Result<()> {
+fn amqp_fails_over_when_a_broker_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../../examples/rabbitmq/cluster.toml"),
         servers: r#"echo 'loopback_users = none' > rabbit.conf
@@ -66,7 +66,7 @@ fn a_queue_is_declared_at_the_other_broker_when_one_dies() -> Result<()> {
 
 #[test]
 #[ignore = "make examples-check"]
-fn users_sign_on_and_messages_arrive_at_the_other_server_when_one_dies() -> Result<()> {
+fn radius_and_syslog_fail_over_when_a_server_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../../examples/radius-syslog/cluster.toml"),
         servers: r#"cat > radiusd.conf <<END
@@ -123,7 +123,7 @@ END
 
 #[test]
 #[ignore = "make examples-check"]
-fn a_desktop_is_offered_by_the_other_server_when_one_dies() -> Result<()> {
+fn rdp_fails_over_when_a_server_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../../examples/rdp/cluster.toml"),
         servers: r#"printf '[Globals]\nport=3389\nfork=true\nsecurity_layer=tls\ncertificate=%s\nkey_file=%s\n' "$PWD/crt" "$PWD/key" > ini
@@ -142,7 +142,7 @@ fn a_desktop_is_offered_by_the_other_server_when_one_dies() -> Result<()> {
 
 #[test]
 #[ignore = "make examples-check"]
-fn a_site_is_served_over_https_by_the_other_server_when_one_dies() -> Result<()> {
+fn https_fails_over_when_a_server_dies() -> Result<()> {
     let deployment = Deployment {
         example: include_str!("../../../../../examples/web/cluster.toml"),
         servers: r#"cat > conf <<'END'

@@ -106,7 +106,7 @@ fn an_outage_is_announced_once_and_a_blip_not_at_all() {
 }
 
 #[test]
-fn a_condition_that_moves_with_the_address_goes_on() {
+fn a_condition_that_moves_with_the_address_is_not_announced_again() {
     let mut pair = Pair::new();
     pair.nodes[1].sees.insert("web".to_owned());
     assert_eq!(pair.run(7), "+");
@@ -201,7 +201,7 @@ fn malformed_marks_are_ignored() {
 proptest! {
     /// The nodes die, restart and are upgraded in turn, but never both within ten seconds.
     #[test]
-    fn announcements_alternate_and_end_with_the_truth(steps in prop::collection::vec((0..4u8, 0..2usize, 1..15u32), 0..30)) {
+    fn announcements_alternate_and_end_with_the_current_state(steps in prop::collection::vec((0..4u8, 0..2usize, 1..15u32), 0..30)) {
         let mut pair = Pair::new();
         let mut is_down = false;
         for (step, id, seconds) in steps {

@@ -1,5 +1,4 @@
-//! The trial of new and changed health checks before a configuration is committed: its results, and what they decide.
-//! Pure.
+//! Evaluates the trial of new and changed health checks before a configuration is committed. Pure.
 
 use std::collections::BTreeMap;
 
@@ -20,11 +19,11 @@ pub struct TrialResult {
     pub server: String,
     /// The outcome of the new check.
     pub outcome: Outcome,
-    /// Whether it passes the running check, or accepts connections if there is none.
+    /// Whether the server passes the running check, or accepts connections if there is none.
     pub passes_now: bool,
 }
 
-/// Something that the operator should know about the check of a service.
+/// A result of the trial that the operator should see.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Finding {
     pub service: String,

@@ -145,7 +145,7 @@ fn candidates(
     let mut new = check(&manager.node.config, text)?.cluster;
     new.services.retain(|service| is_changed(service, &running.configured));
     let places = |name: &str| {
-        manager.names.places(name, &running.made_from.names).or_else(|| manager.names.found(name))
+        manager.names.addresses_of(name, &running.made_from.names).or_else(|| manager.names.found(name))
     };
     let plan = plan(manager, &resolved(&new, &places))?;
     let kept = manager.kept.watch().borrow().clone();

@@ -36,16 +36,16 @@ impl NameServer {
             request.set_edns(edns);
         }
         if !conf.use_vc
-            && let Some(response) = timeout(conf.timeout, self.over_udp(&request)).await??
+            && let Some(response) = timeout(conf.timeout, self.exchange_udp(&request)).await??
         {
             return Ok(response);
         }
-        timeout(conf.timeout, self.over_tcp(&request)).await?
+        timeout(conf.timeout, self.exchange_tcp(&request)).await?
     }
 
     /// `None`: the response is truncated.
-    async fn over_udp(self, request: &Message) -> io::Result<Option<Message>> {
-        let socket = UdpSocket::bind(self.local()).await?;
+    async fn exchange_udp(self, request: &Message) -> io::Result<Option<Message>> {
+        let socket = UdpSocket::bind(self.bind_address()).await?;
         socket.connect(self.address).await?;
         socket.send(&request.to_vec().map_err(io::Error::other)?).await?;
         let mut buffer = vec![0; DATAGRAM_MAX];
@@ -59,32 +59,32 @@ impl NameServer {
             if length == DATAGRAM_MAX || Header::from_bytes(datagram).is_ok_and(is_truncated) {
                 return Ok(None);
             }
-            if let Some(response) = response_to(request, datagram) {
+            if let Some(response) = parse_response(request, datagram) {
                 return Ok(Some(response));
             }
         }
     }
 
-    async fn over_tcp(self, request: &Message) -> io::Result<Message> {
+    async fn exchange_tcp(self, request: &Message) -> io::Result<Message> {
         let socket = if self.address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
-        socket.bind(self.local())?;
+        socket.bind(self.bind_address())?;
         let mut stream = socket.connect(self.address).await?;
         let bytes = request.to_vec().map_err(io::Error::other)?;
         let length = u16::try_from(bytes.len()).map_err(io::Error::other)?;
         stream.write_all(&[&length.to_be_bytes()[..], &bytes].concat()).await?;
         let mut buffer = vec![0; stream.read_u16().await?.into()];
         stream.read_exact(&mut buffer).await?;
-        response_to(request, &buffer).ok_or_else(|| io::Error::other("malformed response"))
+        parse_response(request, &buffer).ok_or_else(|| io::Error::other("malformed response"))
     }
 
-    fn local(self) -> SocketAddr {
+    fn bind_address(self) -> SocketAddr {
         let any =
             if self.address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
         SocketAddr::new(self.source.unwrap_or(any), 0)
     }
 }
 
-fn response_to(request: &Message, bytes: &[u8]) -> Option<Message> {
+fn parse_response(request: &Message, bytes: &[u8]) -> Option<Message> {
     Message::from_vec(bytes).ok().filter(|response| {
         // A server that refuses a query need not repeat it.
         let is_bare_error = response.queries.is_empty() && super::is_server_error(response);

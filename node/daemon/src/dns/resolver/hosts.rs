@@ -12,7 +12,7 @@ impl Hosts {
         Self::parse(&std::fs::read("/etc/hosts").unwrap_or_default())
     }
 
-    /// A line that makes no sense, or is not UTF-8, does not affect the others.
+    /// Parses the file, and skips lines that are malformed or not UTF-8.
     pub(super) fn parse(file: &[u8]) -> Self {
         let mut hosts = Self::default();
         for line in String::from_utf8_lossy(file).lines() {
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_is_read_as_people_save_it() {
+    fn a_hosts_file_is_parsed_however_it_was_saved() {
         let hosts = Hosts::parse(
             b"# Gr\xfc\xdfe\n10.0.0.9\tDB1.example  db1#db2\r\n10.0.0 db1\n  fd00::1 b\xe4d db1\n::ffff:10.0.0.2 db1",
         );

@@ -1,4 +1,4 @@
-//! A stub resolver that finds what the C library finds: `/etc/hosts` first, then the name servers in their order.
+//! A stub resolver with the same results as the C library: `/etc/hosts` first, then the name servers in order.
 //!
 //! `getaddrinfo` itself has no time to live, no SRV records, and no way to keep queries off a virtual address.
 //! Resolver libraries choose name servers by speed and have search rules of their own, so only the wire format is
@@ -39,7 +39,7 @@ pub(super) type SourceOf = Box<dyn Fn(IpAddr) -> Option<IpAddr> + Send + Sync>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     /// Sorted, so that all nodes number them alike; those of `/etc/hosts` in the order of the file.
-    pub(super) places: Vec<ResolvedAddress>,
+    pub(super) resolved: Vec<ResolvedAddress>,
     pub(super) ttl: Duration,
     /// True if the addresses are from this node's `/etc/hosts`.
     pub(super) is_own: bool,
@@ -103,9 +103,9 @@ impl Resolver {
         let lookup = Lookup { resolver: self, start: AtomicUsize::new(0) };
         let found = async {
             if name.starts_with('_') {
-                return lookup.services(name, before).await;
+                return lookup.resolve_srv(name, before).await;
             }
-            lookup.host(name, &self.conf.candidates(name)).await
+            lookup.resolve_host(name, &self.conf.candidates(name)).await
         };
         tokio::time::timeout(timeout, found).await.unwrap_or_else(|_| {
             let servers: Vec<String> = self.conf.nameservers.iter().map(|at| at.ip().to_string()).collect();
@@ -124,16 +124,20 @@ impl Resolver {
     }
 
     fn has_route(&self, found: &Found) -> bool {
-        found.places.iter().any(|place| (self.source)(place.address).is_some())
+        found.resolved.iter().any(|entry| (self.source)(entry.address).is_some())
     }
 
-    fn in_hosts(&self, name: &str) -> Option<Found> {
+    fn look_up_hosts_file(&self, name: &str) -> Option<Found> {
         let of_type = |kind: &RecordType| {
             let addresses = self.hosts.addresses(name).iter().copied();
             let fitting = addresses.filter(|address| address.is_ipv4() == (*kind == RecordType::A));
-            Found { places: fitting.map(ResolvedAddress::from).collect(), ttl: Duration::ZERO, is_own: true }
+            Found {
+                resolved: fitting.map(ResolvedAddress::from).collect(),
+                ttl: Duration::ZERO,
+                is_own: true,
+            }
         };
-        let families = self.record_types().iter().map(of_type).filter(|found| !found.places.is_empty());
+        let families = self.record_types().iter().map(of_type).filter(|found| !found.resolved.is_empty());
         families.min_by_key(|found| !self.has_route(found))
     }
 
@@ -147,14 +151,14 @@ impl Resolver {
 /// The lookup of one name, which may take many queries.
 struct Lookup<'r> {
     resolver: &'r Resolver,
-    /// The name server to begin with: one that has timed out does not delay the further queries too.
+    /// The index of the first name server to query, so that one that has timed out does not delay further queries.
     start: AtomicUsize,
 }
 
 impl Lookup<'_> {
     /// The addresses of `name` in `/etc/hosts`, or else those of the first candidate that has any.
-    async fn host(&self, name: &str, candidates: &[String]) -> Result<Found, Failure> {
-        if let Some(found) = self.resolver.in_hosts(name) {
+    async fn resolve_host(&self, name: &str, candidates: &[String]) -> Result<Found, Failure> {
+        if let Some(found) = self.resolver.look_up_hosts_file(name) {
             return Ok(found);
         }
         let (mut failure, mut is_searching) = (None::<Failure>, true);
@@ -178,9 +182,9 @@ impl Lookup<'_> {
     async fn addresses(&self, name: &str) -> Result<Found, Failure> {
         let mut result = Err(Failure::NoData(String::new()));
         for kind in self.resolver.record_types() {
-            let found = self.records(name, *kind).await.map(|(records, ttl)| {
+            let found = self.query_records(name, *kind).await.map(|(records, ttl)| {
                 let addresses = records.iter().filter_map(RData::ip_addr);
-                Found { places: sorted(addresses.map(ResolvedAddress::from).collect()), ttl, is_own: false }
+                Found { resolved: sorted(addresses.map(ResolvedAddress::from).collect()), ttl, is_own: false }
             });
             match found {
                 Ok(found) if self.resolver.has_route(&found) => return Ok(found),
@@ -194,8 +198,8 @@ impl Lookup<'_> {
     }
 
     /// The targets of SRV records, with one address each.
-    async fn services(&self, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
-        let (records, ttl) = self.records(name, RecordType::SRV).await?;
+    async fn resolve_srv(&self, name: &str, before: &ResolvedAddresses) -> Result<Found, Failure> {
+        let (records, ttl) = self.query_records(name, RecordType::SRV).await?;
         let records = records.iter().filter_map(|record| match record {
             // The root stands for "there is no such service" (RFC 2782).
             RData::SRV(srv) if !srv.target.is_root() => Some(srv),
@@ -206,12 +210,12 @@ impl Lookup<'_> {
             let reason = format!("it has {} SRV records, and {LARGE_POOL_MAX} is the limit", records.len());
             return Err(Failure::NoData(reason));
         }
-        let mut all = Found { places: Vec::new(), ttl, is_own: true };
+        let mut all = Found { resolved: Vec::new(), ttl, is_own: true };
         for some in records.chunks(CONCURRENT_TARGETS_MAX) {
-            for result in join_all(some.iter().map(|srv| self.target(srv, before))).await {
+            for result in join_all(some.iter().map(|srv| self.resolve_srv_target(srv, before))).await {
                 match result {
-                    Ok(Found { places, ttl, is_own }) => {
-                        all.places.extend(places);
+                    Ok(Found { resolved, ttl, is_own }) => {
+                        all.resolved.extend(resolved);
                         (all.ttl, all.is_own) = (all.ttl.min(ttl), all.is_own && is_own);
                     }
                     // The target may still be there, so the list would be incomplete.
@@ -220,27 +224,27 @@ impl Lookup<'_> {
                 }
             }
         }
-        Ok(Found { places: sorted(all.places), ..all })
+        Ok(Found { resolved: sorted(all.resolved), ..all })
     }
 
-    /// One address of an SRV record's target: the one in use, as long as the target has it.
-    async fn target(&self, srv: &SRV, before: &ResolvedAddresses) -> Result<Found, Failure> {
+    /// Resolves the target of an SRV record to one address, keeping the current one while it is still listed.
+    async fn resolve_srv_target(&self, srv: &SRV, before: &ResolvedAddresses) -> Result<Found, Failure> {
         let target = srv.target.to_lowercase().to_ascii().trim_end_matches('.').to_owned();
-        let found = self.host(&target, std::slice::from_ref(&target)).await?;
+        let found = self.resolve_host(&target, std::slice::from_ref(&target)).await?;
         let is_new =
-            |place: &&ResolvedAddress| before.iter().all(|(_, known)| known.address != place.address);
-        let place = found.places.iter().min_by_key(is_new).map(|place| ResolvedAddress {
+            |entry: &&ResolvedAddress| before.iter().all(|(_, known)| known.address != entry.address);
+        let entry = found.resolved.iter().min_by_key(is_new).map(|entry| ResolvedAddress {
             priority: srv.priority,
-            address: place.address,
+            address: entry.address,
             port: srv.port,
             weight: srv.weight,
             target: Some(target.into()),
         });
-        Ok(Found { places: place.into_iter().collect(), ..found })
+        Ok(Found { resolved: entry.into_iter().collect(), ..found })
     }
 
     /// The records at the end of a name's aliases, and the shortest time to live on the way.
-    async fn records(&self, name: &str, kind: RecordType) -> Result<(Vec<RData>, Duration), Failure> {
+    async fn query_records(&self, name: &str, kind: RecordType) -> Result<(Vec<RData>, Duration), Failure> {
         let mut owner =
             Name::from_ascii(format!("{name}.")).map_err(|error| Failure::NoName(error.to_string()))?;
         let (mut response, mut server) = self.query(&owner, kind).await?;
@@ -321,8 +325,8 @@ fn is_lame(response: &Message) -> bool {
         && !metadata.recursion_available
 }
 
-fn sorted(mut places: Vec<ResolvedAddress>) -> Vec<ResolvedAddress> {
-    places.sort();
-    places.dedup();
-    places
+fn sorted(mut resolved: Vec<ResolvedAddress>) -> Vec<ResolvedAddress> {
+    resolved.sort();
+    resolved.dedup();
+    resolved
 }

@@ -14,10 +14,10 @@ pub(super) struct ResolvConf {
     pub(super) nameservers: Vec<SocketAddr>,
     /// The timeout of one query to one name server.
     pub(super) timeout: Duration,
-    /// How often the list of name servers is gone through.
+    /// The number of passes over the list of name servers.
     pub(super) attempts: u8,
     pub(super) edns0: bool,
-    /// TCP instead of UDP.
+    /// Use TCP instead of UDP (`use-vc`).
     pub(super) use_vc: bool,
     search: Vec<String>,
     ndots: u8,
@@ -34,7 +34,7 @@ impl ResolvConf {
             conf.search = domains.split_ascii_whitespace().map(str::to_owned).collect();
         }
         let options = std::env::var("RES_OPTIONS").unwrap_or_default();
-        options.split_ascii_whitespace().for_each(|option| conf.set(option));
+        options.split_ascii_whitespace().for_each(|option| conf.set_option(option));
         conf
     }
 
@@ -52,10 +52,10 @@ impl ResolvConf {
         for (keyword, rest) in file.lines().filter_map(|line| line.split_once([' ', '\t'])) {
             let words: Vec<&str> = rest.split_ascii_whitespace().collect();
             match (keyword, &words[..]) {
-                ("nameserver", [address, ..]) => conf.nameservers.extend(nameserver(address)),
+                ("nameserver", [address, ..]) => conf.nameservers.extend(parse_nameserver(address)),
                 ("domain", [domain, ..]) => conf.search = vec![(*domain).to_owned()],
                 ("search", [_, ..]) => conf.search = words.into_iter().map(str::to_owned).collect(),
-                ("options", options) => options.iter().for_each(|option| conf.set(option)),
+                ("options", options) => options.iter().for_each(|option| conf.set_option(option)),
                 _ => {}
             }
         }
@@ -66,7 +66,7 @@ impl ResolvConf {
         conf
     }
 
-    fn set(&mut self, option: &str) {
+    fn set_option(&mut self, option: &str) {
         let (name, value) = option.split_once(':').unwrap_or((option, ""));
         let digits = value.chars().map_while(|c| u8::try_from(c.to_digit(10)?).ok());
         let number = digits.fold(0_u8, |number, digit| number.saturating_mul(10).saturating_add(digit));
@@ -106,7 +106,7 @@ impl ResolvConf {
 }
 
 /// An address, with IPv6 perhaps followed by `%` and an interface.
-fn nameserver(word: &str) -> Option<SocketAddr> {
+fn parse_nameserver(word: &str) -> Option<SocketAddr> {
     let Some((address, zone)) = word.split_once('%') else {
         return word.parse().ok().map(|address: IpAddr| SocketAddr::new(address.to_canonical(), PORT));
     };

@@ -1,4 +1,4 @@
-//! The resolver against name servers on the loopback that respond as a test says.
+//! Tests the resolver against scripted name servers on the loopback interface.
 
 use hickory_proto::op::OpCode;
 use hickory_proto::rr::Record;
@@ -13,7 +13,7 @@ enum Server {
     /// Has these lines of `NAME DATA`: an address, an alias, or `PORT:TARGET` of an SRV record. `SERVFAIL` fails the
     /// name.
     Zone(&'static str),
-    /// The same, 100 ms later.
+    /// Responds with these records after 100 ms.
     Slow(&'static str),
     Code(ResponseCode),
     Lame,
@@ -93,14 +93,16 @@ async fn resolve(resolver: &Resolver, name: &str, before: &ResolvedAddresses) ->
 /// The addresses, or the kind of failure.
 async fn shown(resolver: &Resolver, name: &str) -> String {
     match resolve(resolver, name, &ResolvedAddresses::default()).await {
-        Ok(found) => found.places.iter().map(|place| place.address.to_string()).collect::<Vec<_>>().join(" "),
+        Ok(found) => {
+            found.resolved.iter().map(|entry| entry.address.to_string()).collect::<Vec<_>>().join(" ")
+        }
         Err(failure) if failure.is_temporary() => "try again".to_owned(),
         Err(_) => "unknown".to_owned(),
     }
 }
 
 #[tokio::test]
-async fn the_second_name_server_counts_only_when_the_first_one_fails() {
+async fn the_second_name_server_is_used_only_when_the_first_fails() {
     for (first, expected) in [
         (Server::Slow("db.test 10.0.0.1"), "10.0.0.1"),
         (Server::Slow(""), "unknown"),
@@ -119,7 +121,7 @@ async fn the_second_name_server_counts_only_when_the_first_one_fails() {
 }
 
 #[tokio::test]
-async fn a_failing_name_server_does_not_say_that_a_name_is_gone() {
+async fn a_name_server_failure_is_not_treated_as_a_missing_name() {
     let refusing = resolver("", &[Server::Code(ResponseCode::Refused)]).await;
     assert_eq!(shown(&refusing, "db.test").await, "try again");
     let searching =
@@ -129,13 +131,13 @@ async fn a_failing_name_server_does_not_say_that_a_name_is_gone() {
 }
 
 #[tokio::test]
-async fn the_first_search_domain_with_an_address_of_any_family_counts() {
+async fn the_first_search_domain_with_an_address_of_any_family_wins() {
     let zone = Server::Zone("db SERVFAIL\ndb.a fd00::1\ndb.b 10.0.0.2");
     assert_eq!(shown(&resolver("search a b\noptions ndots:0", &[zone]).await, "db").await, "fd00::1");
 }
 
 #[tokio::test]
-async fn the_family_goes_by_the_setting_and_the_routes() {
+async fn the_address_family_follows_the_setting_and_the_routes() {
     const ZONE: &str =
         "both 10.0.0.1\nboth fd00::1\nfour 10.0.0.4\nfar 192.0.2.1\nfar fd00::2\nlost 192.0.2.2";
     let file: String =
@@ -157,19 +159,19 @@ async fn the_family_goes_by_the_setting_and_the_routes() {
 }
 
 #[tokio::test]
-async fn aliases_are_followed_but_not_in_a_circle() {
+async fn aliases_are_followed_and_loops_are_detected() {
     let resolver = resolver("", &[Server::Zone("a b\nb c\nc 10.0.0.1\nx y\ny x")]).await;
     assert_eq!([shown(&resolver, "a").await, shown(&resolver, "x").await], ["10.0.0.1", "unknown"]);
 }
 
 #[tokio::test]
-async fn a_target_stays_at_its_address_and_one_that_is_gone_takes_no_other_along() {
+async fn an_srv_target_keeps_its_address_and_a_missing_one_does_not_affect_others() {
     let zone = "_a._tcp.test 80:M1.test\n_a._tcp.test 80:gone.test\nm1.test 10.0.0.1\nm1.test 10.0.0.2\n\
                 _b._tcp.test 80:m1.test\n_b._tcp.test 80:sick.test\nsick.test SERVFAIL";
     let resolver = resolver("", &[Server::Zone(zone)]).await;
-    let place =
+    let entry =
         ResolvedAddress { port: 80, target: Some("m1.test".into()), ..IpAddr::from([10, 0, 0, 2]).into() };
-    let before = ResolvedAddresses::default().renewed(std::slice::from_ref(&place), |_| false);
-    assert_eq!(resolve(&resolver, "_a._tcp.test", &before).await.unwrap().places, [place]);
+    let before = ResolvedAddresses::default().renewed(std::slice::from_ref(&entry), |_| false);
+    assert_eq!(resolve(&resolver, "_a._tcp.test", &before).await.unwrap().resolved, [entry]);
     assert_eq!(shown(&resolver, "_b._tcp.test").await, "try again");
 }

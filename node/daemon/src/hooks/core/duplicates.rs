@@ -3,23 +3,23 @@
 use cygnet_ha::events::Event;
 use cygnet_ha::state::{Chronicle, Remembered};
 
-/// Two nodes notice the same thing within this time, ms: the longest usual row of checks, and clocks that differ a
-/// little.
-const SAME_WITHIN_MS: u64 = 60_000;
+/// The time within which two nodes notice the same change, in ms: the longest usual series of checks, plus some clock
+/// skew.
+const DUPLICATE_WINDOW_MS: u64 = 60_000;
 
 /// The kinds of events that every node records for the same server.
-const SHARED: [&str; 2] = ["server-down", "server-up"];
+const PER_NODE_KINDS: [&str; 2] = ["server-down", "server-up"];
 
 /// Whether another node has recorded the same event before, at least as often as this one. All nodes get the same
 /// result.
 pub(super) fn is_duplicate(chronicle: &Chronicle, recorded: &Remembered) -> bool {
-    let Some(about) = server(&recorded.event) else { return false };
+    let Some(about) = server_name(&recorded.event) else { return false };
     let is_same = |other: &&std::sync::Arc<Remembered>| {
-        let is_near = recorded.event.unix_ms.abs_diff(other.event.unix_ms) <= SAME_WITHIN_MS;
+        let is_near = recorded.event.unix_ms.abs_diff(other.event.unix_ms) <= DUPLICATE_WINDOW_MS;
         other.number <= recorded.number
             && is_near
             && (&other.event.subject, &other.event.kind) == (&recorded.event.subject, &recorded.event.kind)
-            && server(&other.event) == Some(about)
+            && server_name(&other.event) == Some(about)
     };
     let mut by_node = std::collections::BTreeMap::<u64, usize>::new();
     chronicle.after(0).filter(is_same).for_each(|other| *by_node.entry(other.node).or_default() += 1);
@@ -27,9 +27,9 @@ pub(super) fn is_duplicate(chronicle: &Chronicle, recorded: &Remembered) -> bool
     by_node.into_values().any(|others| others >= own)
 }
 
-/// The server of such an event: the second word of its text, after `server`.
-fn server(event: &Event) -> Option<&str> {
-    let is_shared = SHARED.contains(&event.kind.as_str());
+/// The name of the server in a server event: the word after `server` in its text.
+fn server_name(event: &Event) -> Option<&str> {
+    let is_shared = PER_NODE_KINDS.contains(&event.kind.as_str());
     let mut words = event.what.split(' ').filter(|_| is_shared);
     (words.next() == Some("server")).then(|| words.next()).flatten()
 }

@@ -1,8 +1,9 @@
 //! Hooks that follow the holder of a virtual address (`latest_only` with `active`), such as one that moves the address
 //! in a cloud.
 //!
-//! The order of events cannot say whose run must be the last: after a split, the node that keeps the address has no
-//! new event. So only the holder runs such a hook, outside of the hook's queue, until its own run is the last one:
+//! The order of events does not determine which run must be the last: after a split, the node that keeps the address
+//! has no new event. So only the holder runs such a hook, outside of the hook's queue, until its own run is the last
+//! one:
 //!
 //! | the holder sees | it runs the hook |
 //! |---|---|
@@ -28,15 +29,15 @@ use crate::hooks::types::{Claim, Claims};
 
 /// The first repetition while another node is silent.
 pub(super) const REPEAT_FIRST: Duration = Duration::from_secs(5);
-/// An address that is held this long without an event is older than the hook, or than this process.
-const EVENT_WITHIN: Duration = Duration::from_millis(500);
+/// An address that is held for this long without an event was taken before the hook or this process existed.
+const EVENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of runs at once. Up to 255 addresses may move together, and each run is a process.
 const RUNS_MAX: usize = 16;
 
 /// For each other node, [`Claims::origin`] and [`Claim::steps`].
 type Marks = BTreeMap<u64, (u64, u64)>;
 
-/// The state that the next process continues with after an orderly end.
+/// The state that the next process continues with after a clean shutdown.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct StoredFollowers {
     origin: u64,
@@ -69,12 +70,12 @@ struct Follower {
     event: Option<Event>,
     held_since: Option<Time>,
     due: Option<Due>,
-    /// The start of the run in progress, with what it was due for.
+    /// The start time and the cause of the run in progress.
     running: Option<(Time, Due)>,
     last_ended: Time,
-    /// The other nodes' runs that were known when the last own one began.
+    /// The runs of other nodes that were known when this node's last run began.
     seen: Marks,
-    /// Another speaker advertised the address at the last update.
+    /// Whether another router advertised the address at the last update.
     contested: bool,
     retry: Retry,
 }
@@ -96,7 +97,7 @@ pub(super) struct Followers {
 }
 
 impl Followers {
-    /// `stored`: `None` unless the old process has ended in order.
+    /// `stored` is `None` unless the old process has shut down cleanly.
     pub(super) fn new(own: (u64, u64), stored: Option<StoredFollowers>) -> Self {
         let StoredFollowers { origin, steps, settled } =
             stored.unwrap_or_else(|| StoredFollowers { origin: own.1, ..StoredFollowers::default() });
@@ -121,11 +122,11 @@ impl Followers {
     }
 
     /// Processes a local event. Returns whether it changes a role that a hook follows.
-    pub(super) fn happened(&mut self, event: &Event, now: Time) -> bool {
+    pub(super) fn on_local_event(&mut self, event: &Event, now: Time) -> bool {
         let Some(role) = role_of(event) else { return false };
         let mut is_followed = false;
         for (_, follower) in self.all.iter_mut().filter(|((_, subject), _)| *subject == event.subject) {
-            follower.enter((role == Role::Active).then(|| event.clone()), None, now);
+            follower.enter_role((role == Role::Active).then(|| event.clone()), None, now);
             is_followed = true;
         }
         is_followed
@@ -160,9 +161,9 @@ impl Followers {
                 continue;
             };
             let held_since = *follower.held_since.get_or_insert(now);
-            if follower.event.is_none() && now.since(held_since) >= EVENT_WITHIN {
-                let event = holding(&follower.vip, view.unix_ms);
-                follower.enter(Some(event), Some("this node holds the address already"), now);
+            if follower.event.is_none() && now.since(held_since) >= EVENT_TIMEOUT {
+                let event = synthetic_active_event(&follower.vip, view.unix_ms);
+                follower.enter_role(Some(event), Some("this node holds the address already"), now);
                 follower.held_since = Some(held_since);
             }
             let rival_has_left = std::mem::replace(&mut follower.contested, contested) && !contested;
@@ -181,16 +182,17 @@ impl Followers {
 
     /// Begins the runs that are due. `must_wait` gets the name of a hook and the subject of an address.
     pub(super) fn begin(&mut self, must_wait: impl Fn(&str, &str) -> bool, now: Time) -> Vec<Run> {
-        let room = RUNS_MAX.saturating_sub(self.all.values().filter(|one| one.running.is_some()).count());
+        let free_slots =
+            RUNS_MAX.saturating_sub(self.all.values().filter(|one| one.running.is_some()).count());
         let ready = self.all.iter_mut().filter(|((hook, subject), _)| !must_wait(hook, subject));
         let begin = |(_, follower): (_, &mut Follower)| {
             let run = follower.begin(self.own, &mut self.repetitions, now)?;
-            let marks = self.others.iter().map(|(id, claims)| (*id, mark(claims, &follower.vip)));
+            let marks = self.others.iter().map(|(id, claims)| (*id, claim_mark(claims, &follower.vip)));
             follower.seen = marks.collect();
             *self.steps.entry(follower.vip.clone()).or_default() += 1;
             Some(run)
         };
-        ready.filter_map(begin).take(room).collect()
+        ready.filter_map(begin).take(free_slots).collect()
     }
 
     pub(super) fn ended(&mut self, run: &Run, result: Result<(), Failure>, now: Time) -> Option<Action> {
@@ -270,7 +272,7 @@ impl Follower {
     }
 
     /// Applies a new role of this node. `event` is set if it has become the holder.
-    fn enter(&mut self, event: Option<Event>, because: Option<&str>, now: Time) {
+    fn enter_role(&mut self, event: Option<Event>, because: Option<&str>, now: Time) {
         self.retry.restart();
         if event.is_none() {
             self.retry.failing = None;
@@ -281,18 +283,18 @@ impl Follower {
         (self.event, self.held_since) = (event, None);
     }
 
-    /// Makes a run due without a new event, if this node is the holder.
+    /// Schedules a run without a new event, if this node is the holder.
     fn repeat(&mut self, because: &str, now: Time) {
         if self.event.is_some() && self.due.is_none() {
             self.due = Some(Due { since: now, because: Some(because.to_owned()), repetition: None });
         }
     }
 
-    /// Whether another node has finished a run that was not known when the last own one began.
+    /// Whether another node has finished a run that was not known when this node's last run began.
     fn is_overtaken(&self, others: &BTreeMap<u64, Claims>) -> bool {
         others.iter().any(|(id, claims)| {
             let is_open = claims.vips.get(&self.vip).is_some_and(|claim| claim.open);
-            !is_open && self.seen.get(id) != Some(&mark(claims, &self.vip))
+            !is_open && self.seen.get(id) != Some(&claim_mark(claims, &self.vip))
         })
     }
 
@@ -334,19 +336,19 @@ impl Follower {
     }
 }
 
-fn mark(claims: &Claims, vip: &str) -> (u64, u64) {
+fn claim_mark(claims: &Claims, vip: &str) -> (u64, u64) {
     (claims.origin, claims.vips.get(vip).map_or(0, |claim| claim.steps))
 }
 
-/// Whether a node's last report says that it ends in order, with no run in progress.
+/// Whether a peer's last report shows a clean stop with no run in progress.
 fn has_stopped(peer: &Peer) -> bool {
     let claims =
         peer.report.as_ref().filter(|report| report.stopping).and_then(|report| report.claims.as_ref());
     claims.is_some_and(|claims| claims.vips.values().all(|claim| !claim.open))
 }
 
-/// Stands for the event of a move that this process has not seen.
-fn holding(vip: &str, unix_ms: u64) -> Event {
+/// A synthetic event for a move that this process has not seen.
+fn synthetic_active_event(vip: &str, unix_ms: u64) -> Event {
     let (kind, what) = (Role::Active.word().to_owned(), Role::Active.word().to_owned());
     Event {
         sequence: 0,

@@ -1,4 +1,4 @@
-//! The events for which one hook is still to run, the next one first.
+//! The queue of pending events of one hook.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ const LOST_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Identifies an event: the node, the incarnation of its process, and the sequence number.
 pub(in crate::hooks) type Id = (u64, u64, u64);
 
-/// An event for which a hook is still to run.
+/// A pending event of a hook.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct Waiting {
     /// The event's number in the shared history; `None`: it is not committed yet.
@@ -56,7 +56,7 @@ impl Waiting {
     }
 }
 
-/// A queue between two processes.
+/// The saved form of a queue, for the next process.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct StoredQueue {
     from: u64,
@@ -68,9 +68,9 @@ pub(super) struct StoredQueue {
 /// The node that is to run the hook for an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Runner {
-    /// This node runs its hook.
+    /// This node runs the hook.
     Local,
-    /// A connected peer runs it.
+    /// A connected peer runs the hook.
     Peer,
     /// Not decided yet.
     Undecided,
@@ -135,7 +135,7 @@ impl Queue {
     /// Applies new settings. `number` is that of the newest committed event, `last` that of the newest local one.
     pub(super) fn configure(&mut self, hook: &Hook, node: u64, number: u64, last: u64) {
         if (&self.hook.events, &self.hook.about, self.hook.local) != (&hook.events, &hook.about, hook.local) {
-            // Other events may count now, which were passed over here.
+            // The new settings may match events that were skipped before.
             (self.from, self.began) = (number, last);
             self.waiting
                 .retain(|waiting| hook.wants(&waiting.event) && (!hook.local || waiting.node == node));
@@ -155,7 +155,7 @@ impl Queue {
     }
 
     /// Queues a new local event. Returns whether anything has changed.
-    pub(super) fn happened_here(&mut self, own: (u64, u64), event: &Event, now: Time) -> bool {
+    pub(super) fn on_local_event(&mut self, own: (u64, u64), event: &Event, now: Time) -> bool {
         event.sequence > self.began && self.push(own, event, now)
     }
 
@@ -174,13 +174,13 @@ impl Queue {
         let is_wanted = self.hook.wants(event);
         if is_wanted {
             self.waiting.push_back(Waiting { number: None, node, life, event: event.clone(), since: now });
-            self.make_room();
+            self.evict_excess();
         }
         is_wanted || role.is_some()
     }
 
-    /// Notes a role for those of these addresses that have had no event since the hook began.
-    pub(super) fn assume(&mut self, role: Role, vips: &[String]) {
+    /// Assumes a role for those of the addresses that have had no event since the hook was added.
+    pub(super) fn assume_role(&mut self, role: Role, vips: &[String]) {
         for vip in vips.iter().filter(|_| self.hook.local) {
             self.roles.entry(subject_of(vip)).or_insert(role);
         }
@@ -217,7 +217,7 @@ impl Queue {
         let waiting =
             Waiting { number: Some(*number), node: *node, life: *life, event: event.clone(), since };
         self.waiting.insert(at, waiting);
-        self.make_room();
+        self.evict_excess();
         true
     }
 
@@ -238,7 +238,7 @@ impl Queue {
         self.waiting.len() != before
     }
 
-    fn make_room(&mut self) {
+    fn evict_excess(&mut self) {
         if self.waiting.len() <= WAITING_MAX {
             return;
         }
@@ -257,7 +257,7 @@ impl Queue {
     }
 
     /// Moves the events of this node to the front.
-    pub(super) fn prefer(&mut self, own: (u64, u64)) {
+    pub(super) fn prioritize(&mut self, own: (u64, u64)) {
         self.waiting.make_contiguous().sort_by_key(|waiting| !waiting.is_of(own));
     }
 
@@ -266,13 +266,12 @@ impl Queue {
         self.waiting.front().filter(|_| self.running.is_none())
     }
 
-    /// For how long an event has been in this node's queue.
-    pub(super) fn waits(&self, waiting: &Waiting, now: Time) -> Duration {
+    /// How long an event has been in this node's queue.
+    pub(super) fn time_queued(&self, waiting: &Waiting, now: Time) -> Duration {
         now.since(waiting.since)
     }
 
-    /// Whether the first event needs no run from this queue: a newer one has made it pointless, or the hook follows
-    /// the holder.
+    /// Whether the first event needs no run from this queue: a newer one supersedes it, or the hook follows the holder.
     pub(super) fn is_outdated(&self) -> bool {
         let first = self.waiting.front().filter(|_| self.hook.latest_only);
         first.is_some_and(|first| {
@@ -281,12 +280,12 @@ impl Queue {
         })
     }
 
-    /// Passes over the first event.
+    /// Skips the first event.
     pub(super) fn skip(&mut self) {
         self.waiting.pop_front();
     }
 
-    /// Begins with the first event, if its pause is over.
+    /// Starts the run for the first event, if its retry delay is over.
     pub(super) fn begin(&mut self, now: Time) -> Option<Run> {
         let first = self.waiting.front().filter(|_| self.running.is_none())?;
         if self.tried.replace(first.id()) != Some(first.id()) {
@@ -336,7 +335,7 @@ impl Queue {
             .filter(|id| self.retry.is_retrying() && self.waiting.iter().any(|waiting| waiting.id() == *id))
     }
 
-    /// The hook has succeeded on another node, or in a test.
+    /// Clears the failure, because the hook has succeeded on another node or in a test.
     pub(super) fn has_recovered(&mut self) {
         if self.retried().is_none() {
             self.retry.failing = None;

@@ -1,4 +1,4 @@
-//! Failed runs of a hook: when the next attempt is due, and what is recorded of them.
+//! Schedules the retries of failed hook runs, and reports the failures.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use cygnet_ha::time::Time;
 use super::{Action, Run};
 
 /// The pause after the first failure. It doubles with each further one.
-const PAUSE_FIRST: Duration = Duration::from_secs(1);
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The longest pause, unless the server requests more.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
 /// The longest `Retry-After` that is honoured, so that one bad response cannot silence a hook for good.
@@ -43,19 +43,19 @@ pub(super) struct Retry {
     /// Failed attempts for the current event.
     failures: u32,
     again: Time,
-    /// From `Retry-After`. It outlasts the event, because the server means all requests.
+    /// The time from `Retry-After`. It also applies to later events, because the server means all requests.
     not_before: Time,
     /// Since when runs have been failing, and the last reason.
     pub(super) failing: Option<(Time, String)>,
 }
 
 impl Retry {
-    /// The next run is a first attempt.
+    /// Resets the attempt counter for a new event.
     pub(super) fn restart(&mut self) {
         (self.failures, self.again) = (0, Time::ZERO);
     }
 
-    /// Ends the pause, unless the server has requested it.
+    /// Ends the retry delay, unless the server has requested it.
     pub(super) fn expedite(&mut self) {
         self.again = Time::ZERO;
     }
@@ -64,7 +64,7 @@ impl Retry {
         self.failures > 0
     }
 
-    /// The rest of the pause.
+    /// The remaining retry delay.
     pub(super) fn pause(&self, now: Time) -> Duration {
         self.again.max(self.not_before).since(now)
     }
@@ -89,7 +89,7 @@ impl Retry {
         self.failing = Some((since, why.clone()));
         let requested = retry_after.unwrap_or_default().min(RETRY_AFTER_MAX);
         self.not_before = now + requested;
-        let pause = PAUSE_FIRST.saturating_mul(1 << (run.attempt - 1).min(6)).min(PAUSE_MAX);
+        let pause = FIRST_RETRY_DELAY.saturating_mul(1 << (run.attempt - 1).min(6)).min(PAUSE_MAX);
         if age.is_none_or(|age| age + pause.max(requested) > run.hook.retry_for) {
             let what = format!("has failed, and is not tried again for this event: {why}");
             return Some(record(Severity::Alert, "hook-given-up", what));

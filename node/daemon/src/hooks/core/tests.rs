@@ -294,7 +294,7 @@ impl World {
 }
 
 #[test]
-fn each_of_100_moves_is_reported_once_and_in_order_while_the_nodes_hear_each_other() {
+fn each_of_100_moves_is_reported_once_and_in_order_while_the_nodes_are_connected() {
     for seed in 0..30 {
         let mut world = World::new(seed, seed % 2 == 0, hook(false));
         world.failures = seed % 3 * 10;
@@ -312,7 +312,7 @@ fn each_of_100_moves_is_reported_once_and_in_order_while_the_nodes_hear_each_oth
 }
 
 #[test]
-fn none_of_100_moves_is_lost_whatever_dies_or_is_parted() {
+fn none_of_100_moves_is_lost_in_crashes_and_splits() {
     for seed in 0..100 {
         let mut world = World::new(seed, seed % 2 == 0, hook(false));
         world.failures = 10;
@@ -350,7 +350,7 @@ fn none_of_100_moves_is_lost_whatever_dies_or_is_parted() {
 }
 
 #[test]
-fn the_survivor_runs_its_own_hook_at_once_and_then_what_the_dead_node_has_begun() {
+fn the_survivor_runs_its_own_hook_first_and_then_the_dead_nodes_pending_one() {
     let mut world = World::new(1, false, hook(false));
     world.happen(0);
     world.run(8);
@@ -374,7 +374,7 @@ fn the_survivor_runs_its_own_hook_at_once_and_then_what_the_dead_node_has_begun(
 }
 
 #[test]
-fn a_node_that_was_away_for_long_does_not_tell_old_news() {
+fn a_node_that_was_away_for_long_skips_old_events() {
     for (hours, attempts) in [(0, 2), (2, 1)] {
         let mut world = World::new(1, true, hook(false));
         world.kill(1);
@@ -389,7 +389,7 @@ fn a_node_that_was_away_for_long_does_not_tell_old_news() {
 }
 
 #[test]
-fn a_hook_that_needs_only_the_latest_does_not_wait_for_what_is_outdated() {
+fn latest_only_skips_outdated_events() {
     let mut world = World::new(1, false, hook(true));
     world.happen(0);
     world.run(8);
@@ -403,7 +403,7 @@ fn a_hook_that_needs_only_the_latest_does_not_wait_for_what_is_outdated() {
 }
 
 #[test]
-fn a_hook_that_fails_is_tried_again_with_growing_pauses_until_the_event_is_too_old() {
+fn a_failing_hook_is_retried_with_backoff_until_the_event_is_too_old() {
     let settings = Hook { retry_for: Duration::from_secs(600), ..hook(false) };
     let mut world = World::new(3, false, settings);
     world.failures = 100;
@@ -421,7 +421,7 @@ fn a_hook_that_fails_is_tried_again_with_growing_pauses_until_the_event_is_too_o
 }
 
 #[test]
-fn no_node_says_that_a_hook_fails_after_another_one_is_done_with_it() {
+fn a_hook_is_not_reported_as_failing_after_another_node_completed_it() {
     let mut world = World::new(6, false, hook(true));
     let fails = |world: &World| {
         let of = |node: &Node| {
@@ -440,7 +440,7 @@ fn no_node_says_that_a_hook_fails_after_another_one_is_done_with_it() {
 }
 
 #[test]
-fn what_waits_is_bounded_and_the_loss_is_reported_by_one_node() {
+fn the_queue_is_bounded_and_one_node_reports_the_loss() {
     let mut world = World::new(4, false, hook(false));
     world.failures = 100;
     for _ in 0..queue::WAITING_MAX + 44 {
@@ -454,7 +454,7 @@ fn what_waits_is_bounded_and_the_loss_is_reported_by_one_node() {
 }
 
 #[test]
-fn a_new_hook_begins_with_what_comes_and_one_that_wants_other_events_too() {
+fn a_new_hook_or_a_changed_event_list_starts_with_new_events() {
     let mut world = World::new(5, false, hook(false));
     world.happen(0);
     world.calm_down();

@@ -1,4 +1,4 @@
-//! Why an address cannot be listened on, and who prevents it.
+//! Explains why an address cannot be listened on, and finds the program that occupies it.
 
 use std::io::ErrorKind;
 use std::sync::Arc;

@@ -93,7 +93,7 @@ fn problem(last: u16) -> ListenProblem {
 }
 
 #[test]
-fn nothing_is_judged_before_the_first_configuration() {
+fn nothing_is_evaluated_before_the_first_configuration() {
     let replicated = Replicated::default();
     assert!(matches!(evaluate(&node(), &replicated, &Running::default()), Verdict::Known));
     let (ready, reason) = Running::default().readiness(None);
@@ -102,7 +102,7 @@ fn nothing_is_judged_before_the_first_configuration() {
 }
 
 #[test]
-fn a_version_is_judged_once_and_a_drain_is_no_reason_to_judge_it_again() {
+fn a_version_is_evaluated_once_even_after_a_drain() {
     let mut log = Log::new();
     let running = running(&log.put(TWO_ADDRESSES));
     let drained = log.drain();
@@ -111,7 +111,7 @@ fn a_version_is_judged_once_and_a_drain_is_no_reason_to_judge_it_again() {
 }
 
 #[test]
-fn a_version_that_does_not_run_here_is_judged_again_and_the_next_one_gets_its_chance() {
+fn a_rejected_version_is_evaluated_again_and_so_is_the_next_one() {
     let mut log = Log::new();
     let mut running = running(&log.put(TWO_ADDRESSES));
     let bad = log.put(VIRTUAL_SOURCE);
@@ -134,7 +134,7 @@ fn another_text_under_the_same_number_is_another_configuration() {
 }
 
 #[test]
-fn a_version_runs_when_the_file_that_it_lacked_is_there() {
+fn a_version_runs_once_its_missing_file_appears() {
     let folder = tempfile::tempdir().unwrap();
     let key = folder.path().join("vrrp.key");
     let vip = VIRTUAL_SOURCE.replace("10.0.0.1", "10.0.0.100");
@@ -151,7 +151,7 @@ fn a_version_runs_when_the_file_that_it_lacked_is_there() {
 }
 
 #[test]
-fn a_section_for_an_address_that_comes_later_or_has_gone_keeps_no_node_from_serving() {
+fn an_unused_vip_section_does_not_stop_the_node_from_serving() {
     let node = parse_node(&format!("{NODE}[vip.mail]\ninterface = \"eth1\"\n"), "node.toml").unwrap();
     let replicated = Log::new().put(TWO_ADDRESSES);
     assert_eq!(runs(evaluate(&node, &replicated, &Running::default())).cluster.services.len(), 1);
@@ -159,7 +159,7 @@ fn a_section_for_an_address_that_comes_later_or_has_gone_keeps_no_node_from_serv
 }
 
 #[test]
-fn a_node_whose_first_configuration_does_not_run_is_not_ready_and_says_so() {
+fn a_node_whose_first_configuration_fails_reports_not_ready() {
     let mut log = Log::new();
     let made_from = log.put(VIRTUAL_SOURCE);
     let running = Running { made_from, problem: Some("no".to_owned()), ..Running::default() };
@@ -180,7 +180,7 @@ fn a_node_is_ready_while_one_listener_is_open_and_no_worker_hangs() {
 }
 
 #[test]
-fn a_listen_problem_is_news_once() {
+fn a_listen_problem_is_reported_once() {
     let (first, second) = (problem(80), problem(81));
     assert_eq!(added(&[], std::slice::from_ref(&first)), [&first]);
     assert!(added(std::slice::from_ref(&first), std::slice::from_ref(&first)).is_empty());
@@ -189,7 +189,7 @@ fn a_listen_problem_is_news_once() {
 }
 
 #[test]
-fn a_source_is_lost_when_it_was_there_or_when_the_reason_is_another() {
+fn a_missing_source_is_reported_when_it_disappears_or_the_reason_changes() {
     let sources = |source: Result<&str, &str>| {
         let source =
             source.map(|address| SourceAddress::Fixed(address.parse().unwrap())).map_err(str::to_owned);
@@ -204,7 +204,7 @@ fn a_source_is_lost_when_it_was_there_or_when_the_reason_is_another() {
 }
 
 #[test]
-fn a_worker_without_progress_in_three_checks_hangs_and_a_pause_of_all_does_not_count() {
+fn a_worker_hangs_after_three_checks_without_progress_unless_all_paused() {
     let mut watchdog = Watchdog::default();
     watchdog.observe([Time(1), Time(1)]);
     for turn in 2..5 {

@@ -47,7 +47,7 @@ fn an_empty_list_permits() {
 }
 
 #[test]
-fn the_first_entry_that_fits_decides() {
+fn the_first_matching_entry_decides() {
     let entries = [
         v4(false, "192.0.2.1", "255.255.255.255"),
         v4(true, "192.0.2.0", "255.255.255.0"),
@@ -59,7 +59,7 @@ fn the_first_entry_that_fits_decides() {
 }
 
 #[test]
-fn if_none_fits_the_opposite_of_the_last_entry_holds_whatever_its_family() {
+fn without_a_match_the_opposite_of_the_last_entry_applies() {
     let clients = &["192.0.2.1", "192.0.2.2", "2001:db8::1"];
     let one = v4(true, "192.0.2.1", "255.255.255.255");
     assert_eq!(permitted(std::slice::from_ref(&one), clients), ["192.0.2.1"]);
@@ -75,7 +75,7 @@ fn an_ipv4_entry_with_bits_outside_its_mask_matches_no_client() {
 }
 
 #[test]
-fn prefixes_cut_both_addresses() {
+fn a_prefix_masks_both_the_entry_and_the_client() {
     let clients = &["2001:db8::9", "2001:db9::9", "fe80::1"];
     assert_eq!(permitted(&[v6(true, "2001:db8::1", 32)], clients), ["2001:db8::9"]);
     assert_eq!(permitted(&[v6(true, "2001:db8::1", 31)], clients), ["2001:db8::9", "2001:db9::9"]);
@@ -157,7 +157,7 @@ fn entry() -> impl Strategy<Value = AclEntry> {
 
 proptest! {
     #[test]
-    fn a_compiled_list_says_what_a_walk_through_its_entries_says(
+    fn a_compiled_list_matches_a_linear_search(
         entries in vec(entry(), 0..40),
         v4 in vec(narrow_v4(), 10),
         v6 in vec(narrow_v6(), 10),
@@ -171,7 +171,7 @@ proptest! {
 }
 
 #[test]
-fn thousands_of_networks_are_as_many_searches_as_they_have_masks() {
+fn thousands_of_networks_need_one_search_per_mask() {
     let networks = (0..20_000u32).map(|index| {
         let mask = u32::MAX << (index % 12);
         let who =

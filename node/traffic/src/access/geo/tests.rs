@@ -109,7 +109,7 @@ fn country(countries: &Countries, address: &str) -> Option<String> {
 }
 
 #[test]
-fn addresses_are_in_the_smallest_network_that_holds_them() {
+fn the_longest_prefix_decides_the_country() {
     let networks =
         [network("10.0.0.0/8", "SE"), network("10.1.0.0/16", "no"), network("2001:db8::/32", "DE")];
     let countries = Countries::from_bytes("x", database(&networks)).expect("a database");
@@ -126,7 +126,7 @@ fn addresses_are_in_the_smallest_network_that_holds_them() {
 }
 
 #[test]
-fn other_makers_name_the_country_elsewhere() {
+fn other_vendors_database_layouts_are_supported() {
     let networks = [network("10.0.0.0/8", "SE"), network("11.0.0.0/8", "NO")];
     let lite =
         |code: &str| map(&[("asn", text("AS1")), ("country", text("Sweden")), ("country_code", text(code))]);
@@ -142,13 +142,13 @@ fn other_makers_name_the_country_elsewhere() {
 }
 
 #[test]
-fn names_of_countries_alone_are_no_countries() {
+fn a_database_without_country_codes_is_refused() {
     let bytes = database_of("names", &[network("10.0.0.0/8", "SE")], |_| map(&[("country", text("Sweden"))]));
     assert!(Countries::from_bytes("x", bytes).is_err());
 }
 
 #[test]
-fn what_cannot_be_used_is_named_with_its_remedy() {
+fn an_unusable_database_is_reported_with_a_remedy() {
     let folder = tempfile::tempdir().expect("a folder");
     let absent = folder.path().join("absent.mmdb");
     let message = Countries::open(&absent, None).expect_err("absent").to_string();

@@ -69,7 +69,7 @@ impl Bench {
         choice.next(&self.service, &self.clients, NOW, unix)
     }
 
-    /// Makes a connection that ends at once, and returns its server.
+    /// Opens a connection that ends at once, and returns its server.
     fn connect(&self, peer: SocketAddr, unix: u32) -> usize {
         let mut choice = self.begin(peer, unix);
         let Pick { server, mut lease, .. } = self.next(&mut choice, unix).unwrap();
@@ -112,7 +112,7 @@ fn connections_that_a_client_opens_at_once_go_to_one_server() {
 }
 
 #[test]
-fn a_server_that_answers_again_is_reported_and_a_second_attempt_is_a_failover() {
+fn a_recovered_server_is_reported_and_a_second_attempt_counts_as_a_failover() {
     let bench = bench(|_| {});
     let mut choice = bench.begin(client(1), UNIX);
     let first = bench.next(&mut choice, UNIX).unwrap();
@@ -230,7 +230,7 @@ fn a_stubborn_service_tries_one_server_for_a_connection() {
 }
 
 #[test]
-fn a_drained_server_keeps_its_clients_but_prolongs_nothing() {
+fn a_drained_server_keeps_its_sticky_clients_without_refreshing_them() {
     let bench = bench(|service| {
         sticky(service);
         service.servers[1].name = "drained".into();
@@ -243,7 +243,7 @@ fn a_drained_server_keeps_its_clients_but_prolongs_nothing() {
 }
 
 #[test]
-fn a_client_of_a_server_that_is_away_gets_another_one_and_stays_there() {
+fn a_client_of_an_unavailable_server_sticks_to_a_new_one() {
     for is_stubborn in [false, true] {
         let bench = bench(|service| {
             sticky(service);
@@ -268,7 +268,7 @@ fn pen(service: &mut Service) {
 }
 
 #[test]
-fn with_pens_rules_an_attempt_is_a_bond() {
+fn with_pens_rules_an_attempt_makes_the_client_sticky() {
     let bench = bench(pen);
     let mut choice = bench.begin(client(1), UNIX);
     assert_eq!(bench.next(&mut choice, UNIX).unwrap().server, 1);
@@ -278,7 +278,7 @@ fn with_pens_rules_an_attempt_is_a_bond() {
 }
 
 #[test]
-fn with_pens_rules_a_client_of_the_emergency_server_is_chosen_for_anew() {
+fn with_pens_rules_a_client_of_the_emergency_server_is_balanced_again() {
     let bench = bench(pen);
     assert_eq!(bench.connect(client(1), UNIX), 1);
     let (tries, _) = bench.tries(client(1));
@@ -289,7 +289,7 @@ fn with_pens_rules_a_client_of_the_emergency_server_is_chosen_for_anew() {
 }
 
 #[test]
-fn with_pens_rules_each_blacklisting_that_begins_is_news() {
+fn with_pens_rules_each_new_blacklisting_is_reported() {
     let bench = bench(pen);
     let rest = bench.service.settings.blacklist;
     let is_news = |now| Choice::failed(&bench.service, 0, now);

@@ -124,7 +124,7 @@ fn a_client_gets_its_last_server_with_every_algorithm_but_round_robin() {
 }
 
 #[test]
-fn a_last_server_that_is_not_a_regular_one_counts_for_nothing() {
+fn a_last_server_that_is_not_a_regular_one_is_ignored() {
     let bench = bench(
         2,
         RULES,
@@ -135,7 +135,7 @@ fn a_last_server_that_is_not_a_regular_one_counts_for_nothing() {
 }
 
 #[test]
-fn a_blacklisted_last_server_refuses_and_the_next_number_follows() {
+fn a_blacklisted_last_server_is_skipped_for_the_next_one() {
     let bench = plain(3, RULES);
     bench.blacklist(1);
     assert_eq!(bench.tries(&known(1)), [2, 0], "the last one is at its own turn again, and still refuses");
@@ -148,7 +148,7 @@ fn failover_goes_round_up_to_and_including_the_initial_server() {
 }
 
 #[test]
-fn the_first_switch_that_is_on_decides() {
+fn the_first_enabled_algorithm_decides() {
     let all = PenRules { prio: true, weight: true, hash: true, round_robin: true };
     let change = |service: &mut Service| {
         for (server, (prio, weight)) in service.servers.iter_mut().zip([(5, 1), (-1, 2), (7, 9), (-1, 1)]) {
@@ -171,7 +171,7 @@ fn the_first_switch_that_is_on_decides() {
 }
 
 #[test]
-fn weight_divides_without_a_remainder_and_leaves_weight_0_out() {
+fn weight_uses_integer_division_and_skips_weight_0() {
     let bench = bench(
         3,
         PenRules { weight: true, ..RULES },
@@ -192,7 +192,7 @@ fn weight_divides_without_a_remainder_and_leaves_weight_0_out() {
 }
 
 #[test]
-fn the_hash_is_the_number_in_little_endian_memory() {
+fn the_hash_is_the_little_endian_address() {
     let cases: &[(&str, usize, bool, usize)] = &[
         ("1.2.3.4:9", 7, false, 0x0403_0201 % 7),
         ("255.255.255.255:9", 10, false, 5),
@@ -208,7 +208,7 @@ fn the_hash_is_the_number_in_little_endian_memory() {
 }
 
 #[test]
-fn hash_does_not_look_whether_the_server_is_there() {
+fn hash_does_not_check_that_the_server_exists() {
     let bench = plain(3, PenRules { hash: true, ..RULES });
     let client = Client { peer: SocketAddr::from(([1, 0, 0, 0], 1)), ..stranger() };
     bench.blacklist(1);
@@ -275,7 +275,7 @@ fn a_stubborn_pen_tries_the_initial_server_and_no_other() {
 }
 
 #[test]
-fn hard_is_for_clients_whose_last_server_it_is_and_only_above_max() {
+fn hard_applies_only_to_returning_clients_above_max() {
     // (max, hard, connections, whether a new client is accepted, whether a client of this server is)
     let cases: &[(u32, u32, usize, bool, bool)] = &[
         (0, 0, 9, true, true),
@@ -356,7 +356,7 @@ fn no_server_at_all_is_no_panic() {
 }
 
 #[test]
-fn current_is_the_server_that_was_sent_to_last() {
+fn current_is_the_last_chosen_server() {
     let bench = plain(3, RULES);
     bench.first(&known(2), 1);
     assert_eq!(bench.service.state.current(), 2);
@@ -447,7 +447,7 @@ fn naive(
 
 proptest! {
     #[test]
-    fn every_order_is_that_of_the_naive_rules(
+    fn the_order_matches_a_naive_implementation(
         mut all in prop::collection::vec(circumstances(), 2..8),
         [prio, weight, hash, round_robin, stubborn, permitted] in any::<[bool; 6]>(),
         [has_emergency, has_abuse] in any::<[bool; 2]>(),

@@ -1,4 +1,4 @@
-//! Tests of the slow start: which part of its share a server gets that has come back.
+//! Tests of slow start: the share of clients that a returning server gets.
 
 use super::tests::{client, config, plan};
 use super::*;
@@ -45,7 +45,7 @@ const ALL: [Algorithm; 4] = [
 ];
 
 #[test]
-fn a_server_that_returns_gets_its_share_gradually_by_every_algorithm() {
+fn a_returning_server_ramps_up_with_every_algorithm() {
     for algorithm in ALL {
         for last in [false, true] {
             let plan = plan(&slowly(3, algorithm), &[]);
@@ -60,7 +60,7 @@ fn a_server_that_returns_gets_its_share_gradually_by_every_algorithm() {
 }
 
 #[test]
-fn servers_that_return_together_share_evenly_and_one_alone_gets_everybody() {
+fn servers_that_return_together_share_evenly_and_a_lone_one_gets_all_clients() {
     for algorithm in ALL {
         let plan = plan(&slowly(3, algorithm), &[]);
         returned(&plan, &[0, 1, 2]);
@@ -76,7 +76,7 @@ fn servers_that_return_together_share_evenly_and_one_alone_gets_everybody() {
 }
 
 #[test]
-fn nobody_is_refused_because_the_others_are_full() {
+fn slow_start_refuses_no_client_when_the_other_servers_are_full() {
     for algorithm in ALL {
         let mut config = slowly(3, algorithm);
         (config.services[0].servers[0].max, config.services[0].servers[2].max) = (1, 1);
@@ -87,7 +87,7 @@ fn nobody_is_refused_because_the_others_are_full() {
 }
 
 #[test]
-fn a_balancer_that_starts_or_takes_over_gives_all_their_share() {
+fn there_is_no_slow_start_after_startup_or_a_takeover() {
     let plan = plan(&slowly(3, Algorithm::RoundRobin), &[]);
     assert_eq!(shares(&plan, BACK, false), [1_000; 3], "it has just started");
     // A standby has observed the server's return long ago.

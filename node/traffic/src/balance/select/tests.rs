@@ -198,7 +198,7 @@ fn a_server_whose_checks_fail_gets_no_clients_though_the_others_are_full_or_refu
 }
 
 #[test]
-fn when_a_blacklisting_is_over_one_client_tries_and_the_others_wait_for_it() {
+fn one_client_tries_a_server_whose_blacklisting_has_expired() {
     let plan = plan(&config(2, Algorithm::RoundRobin), &[]);
     let service = &plan.services[0];
     service.servers[0].state.blacklist(NOW, REST);
@@ -223,7 +223,7 @@ fn a_server_without_a_source_is_never_chosen_and_the_reason_is_reported() {
 }
 
 #[test]
-fn full_servers_are_passed_over_and_the_refusal_says_so() {
+fn full_servers_are_skipped_and_the_refusal_names_them() {
     for algorithm in [Algorithm::RoundRobin, Algorithm::LeastConnections] {
         let mut config = config(2, algorithm);
         config.services[0].servers[0].max = 2;
@@ -239,7 +239,7 @@ fn full_servers_are_passed_over_and_the_refusal_says_so() {
 }
 
 #[test]
-fn no_servers_no_panic() {
+fn an_empty_service_does_not_panic() {
     for algorithm in [Algorithm::RoundRobin, Algorithm::LeastConnections] {
         let plan = plan(&config(0, algorithm), &[]);
         let why = pick(&plan.services[0], Some(4), &Tried::default(), NOW).unwrap_err();
@@ -369,7 +369,7 @@ proptest! {
 }
 
 #[test]
-fn the_lowest_priority_that_can_serve_serves_and_equals_share() {
+fn the_lowest_available_priority_serves_and_equal_ones_share() {
     let mut config = config(5, Algorithm::Priority);
     for (server, priority) in config.services[0].servers.iter_mut().zip([5, -1, 5, -1, 7]) {
         server.priority = priority;
@@ -421,7 +421,7 @@ fn a_hashed_client_has_one_server_on_all_nodes_and_moves_only_when_that_goes() {
 }
 
 #[test]
-fn the_port_counts_for_the_hash_where_it_is_wanted() {
+fn the_hash_includes_the_port_if_configured() {
     let plan = plan(&config(4, Algorithm::SourceHash { with_port: true }), &[]);
     let servers = hashed(&plan, |n| SocketAddr::from(([10, 1, 1, 1], n)));
     for server in 0..4 {
@@ -431,7 +431,7 @@ fn the_port_counts_for_the_hash_where_it_is_wanted() {
 }
 
 #[test]
-fn hard_is_the_limit_for_clients_of_a_server() {
+fn hard_is_the_limit_for_sticky_clients() {
     let mut config = config(1, Algorithm::RoundRobin);
     (config.services[0].servers[0].max, config.services[0].servers[0].hard) = (1, 2);
     let plan = plan(&config, &[]);

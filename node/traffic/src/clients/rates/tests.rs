@@ -45,12 +45,12 @@ fn all_addresses_of_a_64_prefix_are_one_client() {
 }
 
 #[test]
-fn what_other_nodes_have_counted_counts_here_until_its_time_is_over() {
+fn counts_of_other_nodes_apply_until_they_expire() {
     let rates = Rates::default();
-    rates.tell(client(1), 7, RATE, at(9_000));
+    rates.record_remote(client(1), 7, RATE, at(9_000));
     assert_eq!(admitted(&rates, client(1), 9_000, 50), 3);
     assert_eq!(rates.busiest(RATE, at(9_000), 9), [], "this node tells what it has counted itself");
-    rates.tell(client(1), 10, RATE, at(9_500));
+    rates.record_remote(client(1), 10, RATE, at(9_500));
     assert_eq!(admitted(&rates, client(1), 10_000, 50), 0);
     assert_eq!(admitted(&rates, client(1), 30_000, 50), 10);
 }
@@ -68,18 +68,18 @@ fn the_busiest_clients_are_found_among_any_number() {
 }
 
 #[test]
-fn more_clients_than_are_counted_take_no_more_memory_and_let_nobody_wait() {
+fn excess_clients_need_no_more_memory_and_never_block() {
     let rates = Rates::default();
-    let mut all = (0..2 * COUNTED_MAX as u32).map(|number| IpAddr::from(number.to_be_bytes()));
+    let mut all = (0..2 * TRACKED_CLIENTS_MAX as u32).map(|number| IpAddr::from(number.to_be_bytes()));
     assert!(all.all(|who| rates.admit(who, RATE, at(0))));
-    assert_eq!(rates.buckets.len(), COUNTED_MAX / super::super::bucket::SLOTS);
+    assert_eq!(rates.buckets.len(), TRACKED_CLIENTS_MAX / super::super::bucket::SLOTS);
 }
 
 proptest! {
     /// In no period of that length does a client get more than twice its limit. The connections of the
     /// previous window are assumed to be spread evenly, but may all have been at its end.
     #[test]
-    fn a_client_never_gets_twice_what_it_may(steps in proptest::collection::vec((0u64..3_000, 1usize..20), 1..60)) {
+    fn a_client_never_gets_twice_its_rate(steps in proptest::collection::vec((0u64..3_000, 1usize..20), 1..60)) {
         let (rates, mut now, mut past) = (Rates::default(), 0, Vec::<(u64, usize)>::new());
         for (wait, tries) in steps {
             now += wait;

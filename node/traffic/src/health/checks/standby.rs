@@ -5,12 +5,12 @@
 
 use cygnet_ha::time::Time;
 
-use super::{Checks, FIRST_WITHIN, Flip, Key, State, Target};
+use super::{Checks, FIRST_CHECK_SPREAD, Flip, Key, State, Target};
 
 /// The active node's report about a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ActiveReport {
-    /// Nothing that this node could rely on, or this node serves clients itself.
+    /// There is no reliable report, or this node serves clients itself.
     Nothing,
     Up,
     Down,
@@ -19,7 +19,7 @@ pub enum ActiveReport {
 }
 
 impl Target {
-    /// Whether both nodes are sure of the same.
+    /// Whether this node and the active node have the same stable verdict.
     pub(super) fn agrees_with_active(&self) -> bool {
         let agrees =
             self.report == if self.verdict.state().serves() { ActiveReport::Up } else { ActiveReport::Down };
@@ -47,7 +47,7 @@ impl Checks {
             match report {
                 _ if !is_news || target.agrees_with_active() => {}
                 ActiveReport::Nothing => self.resume(key, target, now),
-                // Checks in a row must keep their distance.
+                // Consecutive checks must stay one interval apart.
                 _ if target.verdict.is_uncertain() => {}
                 _ => self.schedule_by(key, target, now),
             }
@@ -59,8 +59,8 @@ impl Checks {
     /// Returns all servers to the full check rate. A server has failed only from this node, so the routes to
     /// the others may be broken too.
     pub(super) fn resume_all(&mut self, now: Time) {
-        // If it has, each of them fails, and one pass over all is enough.
-        if self.resumed_at.is_some_and(|ended| now.since(ended) < FIRST_WITHIN) {
+        // If the network has failed, every server fails, and one pass over all of them is enough.
+        if self.resumed_at.is_some_and(|ended| now.since(ended) < FIRST_CHECK_SPREAD) {
             return;
         }
         self.resumed_at = Some(now);
@@ -72,7 +72,7 @@ impl Checks {
     /// Returns a server to the full check rate: its next check follows the last after the usual interval, or
     /// soon if that has passed.
     fn resume(&mut self, key: &Key, target: &mut Target, now: Time) {
-        let soon = now + self.part_of(FIRST_WITHIN);
+        let soon = now + self.random_fraction(FIRST_CHECK_SPREAD);
         self.schedule_by(key, target, soon.max(target.began + target.check.interval));
     }
 

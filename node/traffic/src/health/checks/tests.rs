@@ -30,11 +30,11 @@ fn turn(checks: &mut Checks, now: &mut Time) -> Vec<Ticket> {
 }
 
 #[test]
-fn a_server_is_asked_soon_and_then_at_most_an_interval_after_the_last_time() {
+fn a_server_is_checked_soon_and_then_at_least_once_per_interval() {
     let (mut checks, mut now) = (Checks::new(7), Time(5));
     checks.configure(now, [wanted(1, 80, &check(2 * SECOND))]);
     let first = turn(&mut checks, &mut now);
-    assert!(first.len() == 1 && now.since(Time(5)) <= FIRST_WITHIN);
+    assert!(first.len() == 1 && now.since(Time(5)) <= FIRST_CHECK_SPREAD);
     assert_eq!(checks.next(), None, "one at a time");
     assert!(
         checks
@@ -51,7 +51,7 @@ fn a_server_is_asked_soon_and_then_at_most_an_interval_after_the_last_time() {
 }
 
 #[test]
-fn servers_and_nodes_do_not_march_in_step() {
+fn checks_are_jittered_across_servers_and_nodes() {
     let moments = |seed| {
         let (mut checks, mut now) = (Checks::new(seed), Time::ZERO);
         checks.configure(now, (0..50).map(|n| wanted(n, 80, &check(SECOND))));
@@ -70,7 +70,7 @@ fn servers_and_nodes_do_not_march_in_step() {
 }
 
 #[test]
-fn a_server_that_wavers_is_asked_faster() {
+fn a_server_about_to_change_state_is_checked_faster() {
     let (mut checks, mut now) = (Checks::new(7), Time::ZERO);
     let fast = Check { fast_interval: Some(SECOND / 10), ..(*check(10 * SECOND)).clone() };
     checks.configure(now, [wanted(1, 80, &Arc::new(fast))]);
@@ -91,14 +91,14 @@ fn a_server_that_wavers_is_asked_faster() {
 }
 
 #[test]
-fn extra_checks_find_a_return_soon_and_do_not_shorten_the_way_down() {
+fn extra_checks_speed_up_recovery_but_not_failure() {
     let (mut checks, mut now) = (Checks::new(7), Time::ZERO);
     checks.configure(now, [wanted(1, 80, &check(2 * SECOND))]);
     let first = turn(&mut checks, &mut now);
     checks.result(now, &first[0], PASSED);
     let start = now;
     while checks.state("web", "s1") == Some(State::Up) {
-        assert!(!checks.weigh(now, &key_of("web", "s1"), Some(Suspicion::Suspect)));
+        assert!(!checks.update_suspicion(now, &key_of("web", "s1"), Some(Suspicion::Suspect)));
         let before = now;
         let tickets = turn(&mut checks, &mut now);
         assert!(now.since(before) <= RECHECK_INTERVAL);
@@ -108,20 +108,20 @@ fn extra_checks_find_a_return_soon_and_do_not_shorten_the_way_down() {
 }
 
 #[test]
-fn checks_that_begin_after_a_doubt_clear_it() {
+fn checks_that_begin_after_a_suspicion_clear_it() {
     for (suspicion, needed) in [(Suspicion::Suspect, 1), (Suspicion::Blacklisted, 2)] {
         let (mut checks, mut now, key) = (Checks::new(7), Time::ZERO, key_of("web", "s1"));
         checks.configure(now, [wanted(1, 80, &check(SECOND))]);
         let earlier = turn(&mut checks, &mut now);
         now = now + SECOND / 100;
-        checks.weigh(now, &key, Some(suspicion));
+        checks.update_suspicion(now, &key, Some(suspicion));
         checks.result(now, &earlier[0], PASSED);
         for _ in 0..needed {
-            assert!(!checks.weigh(now, &key, Some(suspicion)), "{suspicion:?}");
+            assert!(!checks.update_suspicion(now, &key, Some(suspicion)), "{suspicion:?}");
             let tickets = turn(&mut checks, &mut now);
             checks.result(now, &tickets[0], PASSED);
         }
-        assert!(checks.weigh(now, &key, Some(suspicion)), "{suspicion:?}");
+        assert!(checks.update_suspicion(now, &key, Some(suspicion)), "{suspicion:?}");
     }
 }
 
@@ -145,7 +145,7 @@ fn a_late_result_of_a_server_that_has_moved_is_ignored() {
 }
 
 #[test]
-fn no_more_than_the_bound_is_in_flight_and_everybody_gets_a_turn() {
+fn concurrent_checks_are_bounded_and_every_server_gets_a_turn() {
     let (mut checks, mut now) = (Checks::new(7), Time::ZERO);
     let servers = 3 * PROBES_AT_ONCE;
     checks.configure(now, (0..servers).map(|n| wanted(n, 80, &check(SECOND))));
@@ -187,7 +187,7 @@ proptest! {
     /// For any sequence of events: each server has one check that is due or in progress, never both or
     /// neither; the number of checks in progress is right; the queue has each server once, and no others.
     #[test]
-    fn nobody_is_lost_and_nobody_is_asked_twice(steps in prop::collection::vec(step(), 1..120)) {
+    fn no_server_is_skipped_or_checked_twice(steps in prop::collection::vec(step(), 1..120)) {
         let (mut checks, mut now) = (Checks::new(3), Time::ZERO);
         let mut out: Vec<Ticket> = Vec::new();
         for step in steps {
@@ -240,7 +240,7 @@ fn a_server_that_the_former_process_found_down_starts_down_and_recovers_by_its_c
 }
 
 #[test]
-fn a_node_that_is_cut_off_knows_it_within_four_seconds_after_the_others_fell_silent() {
+fn an_isolated_node_notices_within_four_seconds() {
     const SERVERS: usize = 3;
     for seed in 0..50 {
         let (mut checks, mut now) = (Checks::new(seed), Time::ZERO);
@@ -254,7 +254,7 @@ fn a_node_that_is_cut_off_knows_it_within_four_seconds_after_the_others_fell_sil
         checks.set_alone(silent, true);
         while checks.not_up().len() < SERVERS {
             for ticket in turn(&mut checks, &mut now) {
-                // It has no answer within a second.
+                // The check gets no response within a second.
                 checks.result(now + SECOND, &ticket, failed());
             }
         }
@@ -278,7 +278,7 @@ fn seconds_to_next(checks: &Checks, now: Time) -> u64 {
 }
 
 #[test]
-fn a_standby_asks_a_third_as_often_until_the_active_node_is_silent() {
+fn a_standby_checks_a_third_as_often_until_the_active_node_is_silent() {
     let (mut checks, now) = standby(1);
     assert!((27..=30).contains(&seconds_to_next(&checks, now)));
     checks.follow(now + SECOND, |_| ActiveReport::Nothing);
@@ -297,7 +297,7 @@ fn a_server_that_is_dead_for_both_is_down_on_the_standby_as_soon_as_on_the_activ
 }
 
 #[test]
-fn a_server_that_only_the_active_node_has_lost_stays_up_and_is_asked_at_the_full_rate() {
+fn a_server_that_only_the_active_node_has_lost_stays_up_and_is_checked_at_full_rate() {
     let (mut checks, now) = standby(1);
     assert_eq!(checks.follow(now, |_| ActiveReport::Down), []);
     let tickets = checks.start(now);
@@ -308,9 +308,9 @@ fn a_server_that_only_the_active_node_has_lost_stays_up_and_is_asked_at_the_full
 }
 
 #[test]
-fn a_standby_that_loses_one_server_asks_the_others_soon() {
+fn a_standby_that_loses_one_server_checks_the_others_soon() {
     let (mut checks, mut now) = standby(20);
     let first = turn(&mut checks, &mut now);
     checks.result(now, &first[0], failed());
-    assert_eq!(checks.start(now + FIRST_WITHIN).len(), 19);
+    assert_eq!(checks.start(now + FIRST_CHECK_SPREAD).len(), 19);
 }

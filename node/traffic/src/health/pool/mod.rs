@@ -28,7 +28,7 @@ use crate::plan::{self, Admission};
 pub use primary::Claim;
 
 /// Failed checks in a row that prove a failure, also where `fall` is 1.
-const PROOF: u32 = 2;
+const FAILURES_FOR_PROOF: u32 = 2;
 
 /// The state of a server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +38,13 @@ pub enum Health {
     Up,
     /// No check has ended yet.
     Unchecked,
-    /// It serves its sessions, and refuses further ones.
+    /// The server keeps its sessions, but refuses new ones.
     Full,
-    /// It starts, loads or recovers.
+    /// The server is starting, loading or recovering.
     Starting,
-    /// It is healthy, but has another role than the service needs.
+    /// The server is healthy, but has another role than the service needs.
     OtherRole,
-    /// It reports to be the primary, while another primary has the clients.
+    /// The server reports to be a primary, while another primary has the clients.
     SecondPrimary,
     Down,
     Drained,
@@ -62,7 +62,7 @@ impl Health {
         Self::Drained,
     ];
 
-    /// The word in JSON and in metrics.
+    /// The name of the state in JSON and in metrics.
     #[must_use]
     pub fn word(self) -> &'static str {
         match self {
@@ -107,7 +107,7 @@ pub enum Cause {
     Operator,
 }
 
-/// The state of a server, and what follows from it.
+/// The state of a server, and its effect on clients and sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decision {
     pub health: Health,
@@ -122,11 +122,11 @@ pub struct Decision {
 pub struct Rules {
     role: Role,
     has_one_writer: bool,
-    /// Failed servers are a last resort while none serves.
+    /// Whether failed servers are a last resort while no server is up.
     tries_failed: bool,
     has_check: bool,
     closes: bool,
-    /// The servers are an order of failover, which a full server must not set off.
+    /// Whether the servers form a failover order, in which a full server must not trigger a failover.
     is_ordered: bool,
 }
 
@@ -148,7 +148,7 @@ impl Rules {
     }
 }
 
-/// All that this node knows of one server.
+/// The inputs for the decision about one server.
 #[derive(Clone, Debug)]
 pub struct Member<'a> {
     pub name: &'a Arc<str>,
@@ -157,22 +157,22 @@ pub struct Member<'a> {
     pub is_drained: bool,
     pub has_route: bool,
     pub is_blacklisted: bool,
-    /// The verdict of its health check or, without one, of the connect test. `None`: it cannot be tested.
+    /// The verdict of the health check or, without one, of the connect test; `None` if the server cannot be tested.
     pub verdict: Option<&'a Verdict>,
-    /// The last connect test was refused, so the host is alive, and may still serve its sessions.
+    /// Whether the last connect test was refused, so that the host is alive and may still serve its sessions.
     pub refuses: bool,
-    /// The last check of another living node has passed.
+    /// Whether the last check on another live node has passed.
     pub passes_elsewhere: bool,
 }
 
-/// Whether other nodes can confirm what this one finds.
+/// The connectivity to the other nodes, which decides whether they can confirm this node's results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Link {
-    /// Another node has been heard since then, or there is none.
+    /// Another node has been connected since this time, or the cluster has no other node.
     Whole(Time),
-    /// This process has just started, and has not heard another node yet.
+    /// This process has just started, and no other node has connected yet.
     Awaited,
-    /// No other node is heard, so this one may be cut off.
+    /// No other node is connected, so this one may be cut off.
     Lost,
 }
 
@@ -180,9 +180,9 @@ pub enum Link {
 #[derive(Clone, Debug)]
 pub struct Peers<'a> {
     pub link: Link,
-    /// The primaries that they have chosen for this service.
+    /// The primaries that the other nodes have chosen for this service.
     pub claims: Vec<&'a Claim>,
-    /// The clients of the service go to another node.
+    /// Whether another node gets the clients of the service.
     pub stands_by: bool,
 }
 
@@ -207,14 +207,14 @@ impl Member<'_> {
             return false;
         };
         let row = verdict.row();
-        // The network must have worked during the failed checks. That it works again says nothing about them.
+        // The network must have worked during the failed checks. That it works now proves nothing.
         let responded_meanwhile = |other: &Verdict| {
             other.responds_since().is_some_and(|since| since <= row.before_last)
                 && other.row().last > row.first
         };
         let was_connected = matches!(link, Link::Whole(since) if since <= row.before_last)
             || all.iter().filter_map(|other| other.verdict).any(responded_meanwhile);
-        row.found == State::Down && row.count >= PROOF && !self.passes_elsewhere && was_connected
+        row.found == State::Down && row.count >= FAILURES_FOR_PROOF && !self.passes_elsewhere && was_connected
     }
 }
 
@@ -287,14 +287,14 @@ impl Pool {
     }
 }
 
-/// What the admission of one server depends on beside the server itself.
+/// The service-wide inputs for the admission of a server.
 struct Group {
     rules: Rules,
     /// The first tier with a server that is not out.
     tier: Option<u32>,
     /// Whether a server that is not drained serves, or may turn out to.
     has_server: bool,
-    /// Readers go to the primary, for lack of a replica.
+    /// Whether readers go to the primary, because there is no replica.
     falls_back: bool,
 }
 
@@ -303,7 +303,7 @@ impl Group {
         let Self { rules, .. } = self;
         let is_alone = member.kind == plan::Role::Abuse || !(self.has_server || self.falls_back);
         let desperate = |may: bool| if may { Admission::LastResort } else { Admission::Closed };
-        // Without a check nothing says that the server is meant to be out.
+        // Without a check, there is no evidence that the server is meant to be out of service.
         let if_failed = desperate(!rules.has_check || (rules.tries_failed && is_alone));
         let needs_role = rules.role != Role::Any;
         let (health, admission) = match member.state() {
@@ -311,7 +311,7 @@ impl Group {
             State::Unknown if needs_role && member.verdict.is_some_and(Verdict::is_awaited) => {
                 (Health::Unchecked, Admission::Pending)
             }
-            // This node cannot make the check, so it will never learn the role.
+            // This node cannot run the check, so it will never learn the role.
             State::Unknown if needs_role => (Health::Down, Admission::Closed),
             State::Unknown => (Health::Unchecked, Admission::Open),
             State::Full if needs_role && !member.verdict.is_some_and(Verdict::has_role) => {

@@ -1,7 +1,8 @@
-//! Keeps the clients of a service for the primary at one server.
+//! Keeps all clients of a primary service on one server.
 //!
-//! The server that has served keeps them until it reports another role, restarts, or has provably failed. Nodes exchange their
-//! choice as a [`Claim`], and follow the newest one. That needs no quorum: the survivor of a pair must be able to follow a promotion.
+//! The current primary keeps the clients until it reports another role, restarts, or has provably failed. Nodes exchange their
+//! choice as a [`Claim`], and follow the newest one. That needs no quorum: the survivor of a pair must be able to follow a
+//! promotion.
 
 use std::cmp::Reverse;
 
@@ -15,13 +16,13 @@ use crate::plan::{Admission, Role};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub server: String,
-    /// When a node with clients found it to be the only primary, ms since 1970. 0 for a guess between several, and for the choice of
-    /// a standby: any claim that rests on more replaces these.
+    /// When a node with clients found the server to be the only primary, in ms since 1970. It is 0 for a guess among several
+    /// primaries and for a standby's choice, so that any better founded claim replaces these.
     pub since_ms: u64,
 }
 
 impl Claim {
-    /// Orders claims, the same on all nodes.
+    /// The sort key of claims, which is the same on all nodes.
     fn rank(&self) -> (u64, Reverse<&str>) {
         (self.since_ms, Reverse(&self.server))
     }
@@ -42,8 +43,9 @@ pub(super) fn restrict(
         election.elect(claim, unix_ms);
     }
     let writer = claim.as_ref().and_then(|claim| election.member(claim)).filter(|_| !may_change);
-    let fallback = writer.or_else(|| election.only_possible());
-    // Only the holder knows which of several primaries has served. A standby that does not hear it must not take its address.
+    let fallback = writer.or_else(|| election.only_candidate());
+    // Only the holder knows which of several primaries has served. A standby that is not connected to it must not take its
+    // address.
     let is_blind =
         election.is_isolated() && election.eligible().filter(|member| member.is_primary()).count() > 1;
     for (member, decision) in members.iter().zip(decisions).filter(|(member, _)| member.kind != Role::Abuse) {
@@ -54,7 +56,8 @@ pub(super) fn restrict(
                     (Health::SecondPrimary, Cause::Primary, Admission::Closed);
             }
             Some(_) if is(writer) && member.state().serves() => {
-                (decision.admission, decision.cause) = (Admission::Open, decision.cause.unless_backup());
+                (decision.admission, decision.cause) =
+                    (Admission::Open, decision.cause.admit_even_if_backup());
             }
             // A check that fails for all servers may be wrong, but writes still go to one server.
             _ if is(fallback) && !member.state().serves() => {}
@@ -63,13 +66,15 @@ pub(super) fn restrict(
                 if member.is_rival_of(writer) {
                     (decision.health, decision.cause) = (Health::SecondPrimary, Cause::Primary);
                 } else if member.state().serves() || member.state() == State::Unknown {
-                    // It may be a primary with sessions, and the writer may be about to be found dead.
+                    // The server may be a primary with sessions, and the current writer may be about to be found dead.
                     decision.ends_sessions = false;
                 }
             }
-            // The election is about to be decided, unless another node still reaches the writer, or may.
+            // The election is about to be decided, unless another node still reaches the writer, or might.
             _ if member.is_primary()
-                && !writer.is_some_and(|writer| writer.passes_elsewhere || election.bars(member, writer)) =>
+                && !writer.is_some_and(|writer| {
+                    writer.passes_elsewhere || election.must_not_prefer(member, writer)
+                }) =>
             {
                 decision.admission = Admission::Pending;
             }
@@ -84,8 +89,8 @@ pub(super) fn restrict(
 }
 
 impl Cause {
-    /// The primary serves, whichever tier it has.
-    fn unless_backup(self) -> Self {
+    /// Admits the primary even if it is a backup server.
+    fn admit_even_if_backup(self) -> Self {
         if self == Self::Backup { Self::Check } else { self }
     }
 }
@@ -129,7 +134,7 @@ impl<'a> Election<'a> {
     }
 
     /// The only server that does not report another role.
-    fn only_possible(&self) -> Option<&'a Member<'a>> {
+    fn only_candidate(&self) -> Option<&'a Member<'a>> {
         let mut possible = self.eligible().filter(|member| member.state() != State::OtherRole);
         possible.next().filter(|_| possible.next().is_none())
     }
@@ -146,14 +151,15 @@ impl<'a> Election<'a> {
         }
     }
 
-    /// Whether this node stands by, and hears no other one.
+    /// Whether this node is a standby that is connected to no other node.
     fn is_isolated(&self) -> bool {
         self.peers.stands_by && !matches!(self.peers.link, Link::Whole(_))
     }
 
-    /// Whether this node must not prefer `member` to a writer that it has lost. A standby that does not hear the holder cannot know
-    /// whether the writer still serves there, and would take the address to a server that was a second primary all along.
-    fn bars(&self, member: &Member<'_>, writer: &Member<'_>) -> bool {
+    /// Whether this node must not prefer `member` to a writer that it has lost. A standby that is not connected to the holder
+    /// cannot know whether the writer still serves there, and would take the address to a server that was a second primary all
+    /// along.
+    fn must_not_prefer(&self, member: &Member<'_>, writer: &Member<'_>) -> bool {
         let rows = writer.verdict.map(Verdict::row).zip(member.verdict.map(Verdict::row));
         self.is_isolated()
             && rows.is_some_and(|(lost, own)| lost.found == State::Down && own.first < lost.first)
@@ -194,7 +200,9 @@ impl<'a> Election<'a> {
                 own.found.serves() && own.last > failed.first && failed.last > own.first
             })
         };
-        let is_free = |member: &&Member<'_>| !incumbent.is_some_and(|incumbent| self.bars(member, incumbent));
+        let is_free = |member: &&Member<'_>| {
+            !incumbent.is_some_and(|incumbent| self.must_not_prefer(member, incumbent))
+        };
         let first = candidates()
             .filter(follows)
             .filter(is_free)

@@ -212,7 +212,7 @@ fn the_primary_that_has_served_keeps_the_clients() {
 }
 
 #[test]
-fn a_dead_primary_is_succeeded_and_is_a_second_one_when_it_returns() {
+fn a_dead_primary_is_replaced_and_returns_as_a_second_primary() {
     let mut node = Node::new(PRIMARY, 2);
     node.check("UR DU DU");
     assert_eq!(
@@ -282,7 +282,7 @@ fn a_standby_that_is_split_off_does_not_offer_a_second_primary() {
 }
 
 #[test]
-fn nodes_of_galera_may_all_be_written_to() {
+fn all_galera_nodes_accept_writers() {
     let mut node = Node::new(Rules { is_ordered: true, ..PRIMARY }, 3);
     assert_eq!(node.check("MMM MMM").admissions(), [Open; 3]);
     assert_eq!((node.check("FMM").admissions(), node.ending()), (vec![Open; 3], String::new()));

@@ -47,9 +47,9 @@ pub(super) async fn run_check(
     let mut builder = Builder::new();
     builder.enable_push(false).max_header_list_size(HEADERS_MAX);
     let (client, mut connection) = builder.handshake::<_, Bytes>(stream).await?;
-    let answer = tokio::select! {
+    let reply = tokio::select! {
         biased;
-        answer = exchange(client, request, grpc::request(service).into()) => answer?,
+        reply = exchange(client, request, grpc::request(service).into()) => reply?,
         ended = &mut connection => {
             ended?;
             return Err(io::Error::from(io::ErrorKind::ConnectionReset).into());
@@ -57,11 +57,11 @@ pub(super) async fn run_check(
     };
     // The connection sends GOAWAY by itself, now that its last request handle is dropped.
     tokio::spawn(timeout(CLOSE_TIMEOUT, connection));
-    // Without a message they come at once.
-    let find = |name| answer.trailers.get(name).or_else(|| answer.headers.get(name));
+    // A response without a message has its status in the headers instead of the trailers.
+    let find = |name| reply.trailers.get(name).or_else(|| reply.headers.get(name));
     let code = find("grpc-status").and_then(|code| code.to_str().ok());
-    let words = find("grpc-message").map_or(&[][..], |words| words.as_bytes());
-    Ok(grpc::on_response(service, code, words, &answer.message)?)
+    let status_message = find("grpc-message").map_or(&[][..], |status_message| status_message.as_bytes());
+    Ok(grpc::on_response(service, code, status_message, &reply.message)?)
 }
 
 async fn exchange(

@@ -8,14 +8,14 @@ use super::{CLOSE_TIMEOUT, DISCARD_MAX, Failure, READ_BYTES, Stream, Target, clo
 use crate::health::protocol::{patroni, printable};
 use crate::http::{ResponseBody, ResponseParser};
 
-/// The most of a body that is judged, bytes.
+/// Maximum number of body bytes that a check examines.
 const BODY_MAX: usize = 64 * 1024;
 
 /// A response whose head has been read.
 struct Response {
     stream: Stream,
     status: u16,
-    /// An error if its framing is malformed, which matters only to a check that needs the body.
+    /// An error if the body's framing is malformed, which matters only to a check that reads the body.
     body: Result<ResponseBody, &'static str>,
 }
 
@@ -46,12 +46,12 @@ fn malformed(reason: &str) -> Failure {
 
 pub(super) async fn run_check(stream: Stream, check: &HttpCheck, target: &Target) -> Result<(), Failure> {
     let mut response = request(stream, check, target).await?;
-    let verdict = judge(&mut response, check).await;
+    let verdict = evaluate_response(&mut response, check).await;
     tokio::spawn(response.finish());
     verdict
 }
 
-async fn judge(response: &mut Response, check: &HttpCheck) -> Result<(), Failure> {
+async fn evaluate_response(response: &mut Response, check: &HttpCheck) -> Result<(), Failure> {
     if !check.expect.has(response.status) {
         return Err(Failure::Server(format!("HTTP {} instead of {}", response.status, check.expect)));
     }

@@ -31,7 +31,7 @@ struct Backoff {
     reason: String,
 }
 
-/// The permit of the one conversation that may outlast its check by long.
+/// The permit for the one dialog per server that may continue long after its check has timed out.
 pub(super) struct OverrunPermit(CheckMemory);
 
 impl Drop for OverrunPermit {
@@ -61,7 +61,7 @@ impl CheckMemory {
         self.lock().redis = history;
     }
 
-    /// A server that fails may come back empty, or as another program.
+    /// Forgets a Redis server's history: after a failure it may return empty, or as another program.
     pub(super) fn forget_redis(&self) {
         self.set_redis(RedisHistory::default());
     }

@@ -1,4 +1,4 @@
-//! The later steps of a conversation that the configuration describes.
+//! Runs the `steps` of a send/expect check.
 
 use std::sync::atomic::{AtomicU8, Ordering};
 
@@ -33,14 +33,14 @@ pub(super) async fn run_steps(
             let count = read(stream, &mut buffer).await?;
             received.extend_from_slice(&buffer[..count]);
             if count == 0 || received.len() > RESPONSE_MAX {
-                return Err(without(expect, &received, stage.load(Ordering::Relaxed) - RESPONSE));
+                return Err(expectation_failure(expect, &received, stage.load(Ordering::Relaxed) - RESPONSE));
             }
         }
     }
     Ok(())
 }
 
-fn without(expected: &[u8], received: &[u8], step: u8) -> Failure {
+fn expectation_failure(expected: &[u8], received: &[u8], step: u8) -> Failure {
     let [expected, received] = [expected, received].map(printable);
     Failure::Server(match received.as_str() {
         "" => format!("the connection ended without \"{expected}\" in step {step}"),

@@ -1,4 +1,4 @@
-//! Checks of real servers, each of which makes one mistake, or none.
+//! Checks against local servers that each have one fault, or none.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -15,7 +15,7 @@ use crate::tls::tests::pki::Pki;
 
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// Longer than a busy machine takes for something immediate.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TEST_TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT: Duration = Duration::from_millis(200);
 
 fn target(address: SocketAddr, kind: CheckKind, limit: Duration) -> Target {
@@ -27,7 +27,7 @@ fn http() -> CheckKind {
     CheckKind::Http(HttpCheck { path: "/health?full=1".into(), ..HttpCheck::default() })
 }
 
-fn talk(send: &str, expect: &str) -> SendExpect {
+fn send_expect(send: &str, expect: &str) -> SendExpect {
     SendExpect { send: send.into(), expect: expect.into() }
 }
 
@@ -44,14 +44,14 @@ async fn listening() -> (TcpListener, SocketAddr) {
     (listener, address)
 }
 
-/// A server for one connection: reads up to `until`, answers, and waits for the end. Returns what it has
+/// A server for one connection: reads up to `until`, responds, and waits for the close. Returns the bytes that it has
 /// read.
 async fn serving(
-    answer: impl Into<Vec<u8>>,
+    response: impl Into<Vec<u8>>,
     until: &'static str,
 ) -> (SocketAddr, JoinHandle<(String, io::Result<usize>)>) {
     let (listener, address) = listening().await;
-    let answer = answer.into();
+    let response = response.into();
     let served = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let (mut received, mut buffer) = (Vec::new(), [0; 4096]);
@@ -61,16 +61,16 @@ async fn serving(
             received.extend_from_slice(&buffer[..count]);
         }
         // The other side may be gone before all is written.
-        let _ = stream.write_all(&answer).await;
+        let _ = stream.write_all(&response).await;
         (String::from_utf8_lossy(&received).into_owned(), stream.read(&mut buffer).await)
     });
     (address, served)
 }
 
 #[tokio::test]
-async fn an_answer_with_an_expected_status_passes_and_the_connection_ends_in_order() {
+async fn an_expected_status_passes_and_the_connection_closes_cleanly() {
     let (address, served) = serving("HTTP/1.1 204 No Content\r\n\r\n", "\r\n\r\n").await;
-    let outcome = probe(&target(address, http(), PATIENCE)).await;
+    let outcome = probe(&target(address, http(), TEST_TIMEOUT)).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     let (request, end) = served.await.unwrap();
     let expected = format!("GET /health?full=1 HTTP/1.1\r\nHost: {address}\r\n");
@@ -82,10 +82,10 @@ async fn an_answer_with_an_expected_status_passes_and_the_connection_ends_in_ord
 async fn a_server_that_writes_after_the_verdict_is_not_reset() {
     let head = |status| format!("HTTP/1.1 {status} X\r\nContent-Length: 2\r\n\r\n");
     for (kind, first) in
-        [(http(), head(200)), (http(), head(503)), (CheckKind::Tcp(talk("?", "2")), "220".into())]
+        [(http(), head(200)), (http(), head(503)), (CheckKind::Tcp(send_expect("?", "2")), "220".into())]
     {
         let (listener, address) = listening().await;
-        let checked = tokio::spawn(async move { probe(&target(address, kind, PATIENCE)).await });
+        let checked = tokio::spawn(async move { probe(&target(address, kind, TEST_TIMEOUT)).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(first.as_bytes()).await.unwrap();
         checked.await.unwrap();
@@ -119,31 +119,31 @@ async fn a_greeting_that_has_begun_is_awaited_beyond_the_timeout() {
 }
 
 #[tokio::test]
-async fn another_status_fails_with_both_in_the_reason() {
+async fn an_unexpected_status_fails_and_the_reason_has_both_statuses() {
     let (address, _served) = serving("HTTP/1.1 503 Busy\r\n\r\n", "\r\n\r\n").await;
-    let outcome = probe(&target(address, http(), PATIENCE)).await;
+    let outcome = probe(&target(address, http(), TEST_TIMEOUT)).await;
     assert_eq!(failed(outcome), "HTTP 503 instead of 200-399");
 }
 
 #[tokio::test]
-async fn a_closed_port_is_refused_and_a_silent_server_is_not_waited_for() {
+async fn a_closed_port_fails_and_a_silent_server_times_out() {
     let (listener, address) = listening().await;
     let silent = probe(&target(address, http(), SHORT)).await;
     assert_eq!(failed(silent), "no answer within 200ms");
-    let connects = probe(&target(address, CheckKind::Tcp(SendExpect::default()), PATIENCE)).await;
+    let connects = probe(&target(address, CheckKind::Tcp(SendExpect::default()), TEST_TIMEOUT)).await;
     assert!(matches!(connects, Outcome::Passed(_)), "{connects:?}");
     drop(listener);
     // Bound, so that no other program gets the port, but not listening.
     let closed = tokio::net::TcpSocket::new_v4().unwrap();
     closed.bind((HERE, 0).into()).unwrap();
-    let refused = probe(&target(closed.local_addr().unwrap(), http(), PATIENCE)).await;
+    let refused = probe(&target(closed.local_addr().unwrap(), http(), TEST_TIMEOUT)).await;
     assert_eq!(failed(refused), "connection refused");
 }
 
 #[tokio::test]
-async fn a_server_that_is_asked_nothing_never_hears_of_it() {
+async fn a_plain_tcp_check_is_invisible_to_the_application() {
     let (listener, address) = listening().await;
-    let asked = target(address, CheckKind::Tcp(SendExpect::default()), PATIENCE);
+    let asked = target(address, CheckKind::Tcp(SendExpect::default()), TEST_TIMEOUT);
     let asked = Target { proxy_protocol: true, ..asked };
     let mut late = 0;
     for _ in 0..300 {
@@ -163,7 +163,7 @@ async fn a_server_that_is_asked_nothing_never_hears_of_it() {
 }
 
 #[tokio::test]
-async fn half_an_answer_is_none_whether_the_server_goes_or_stays() {
+async fn an_incomplete_response_fails_on_close_and_on_timeout() {
     let (listener, address) = listening().await;
     tokio::spawn(async move {
         loop {
@@ -174,14 +174,14 @@ async fn half_an_answer_is_none_whether_the_server_goes_or_stays() {
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    let gone = failed(probe(&target(address, http(), PATIENCE)).await);
+    let gone = failed(probe(&target(address, http(), TEST_TIMEOUT)).await);
     assert_eq!(gone, "the connection ended before the response headers were complete");
     let (address, _served) = serving("HTTP/1.1 200 OK\r\nContent-Le", "\r\n\r\n").await;
     assert_eq!(failed(probe(&target(address, http(), SHORT)).await), "no answer within 200ms");
 }
 
 #[tokio::test]
-async fn a_head_without_end_is_read_up_to_its_bound_only() {
+async fn an_endless_head_is_read_only_up_to_the_limit() {
     let (listener, address) = listening().await;
     let served = tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
@@ -193,7 +193,7 @@ async fn a_head_without_end_is_read_up_to_its_bound_only() {
         }
         written
     });
-    let reason = failed(probe(&target(address, http(), PATIENCE)).await);
+    let reason = failed(probe(&target(address, http(), TEST_TIMEOUT)).await);
     assert!(reason.contains("too long"), "{reason}");
     // Our bound, and what fits into the two sockets' buffers.
     assert!(served.await.unwrap() < 16 << 20);
@@ -202,25 +202,27 @@ async fn a_head_without_end_is_read_up_to_its_bound_only() {
 #[tokio::test]
 async fn a_banner_must_begin_as_expected() {
     let (address, served) = serving("+PONG\r\nmore", "PING\r\n").await;
-    let outcome = probe(&target(address, CheckKind::Tcp(talk("PING\r\n", "+PONG")), PATIENCE)).await;
+    let outcome =
+        probe(&target(address, CheckKind::Tcp(send_expect("PING\r\n", "+PONG")), TEST_TIMEOUT)).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     assert_eq!(served.await.unwrap().0, "PING\r\n");
     let (address, _served) = serving("-LOADING", "PING\r\n").await;
-    let outcome = probe(&target(address, CheckKind::Tcp(talk("PING\r\n", "+PONG")), PATIENCE)).await;
+    let outcome =
+        probe(&target(address, CheckKind::Tcp(send_expect("PING\r\n", "+PONG")), TEST_TIMEOUT)).await;
     assert_eq!(failed(outcome), "answered \"-LOAD\" instead of \"+PONG\"");
 }
 
 #[tokio::test]
-async fn a_conversation_goes_on_step_by_step_and_its_failure_names_the_step() {
-    // Answers each line with the next of these, in two pieces, and what follows the last with the end.
-    let serve = async |answers: &'static [&'static str]| {
+async fn steps_run_in_order_and_a_failure_names_the_step() {
+    // Responds to each line with the next of these, in two pieces, and closes after the last one.
+    let serve = async |responses: &'static [&'static str]| {
         let (listener, address) = listening().await;
         let served = tokio::spawn(async move {
             let (stream, _) = listener.accept().await.unwrap();
             let mut stream = tokio::io::BufReader::new(stream);
             let mut received = String::new();
-            for answer in answers {
-                let (first, rest) = answer.split_at(answer.len() / 2);
+            for response in responses {
+                let (first, rest) = response.split_at(response.len() / 2);
                 stream.write_all(first.as_bytes()).await.unwrap();
                 tokio::task::yield_now().await;
                 stream.write_all(rest.as_bytes()).await.unwrap();
@@ -232,32 +234,35 @@ async fn a_conversation_goes_on_step_by_step_and_its_failure_names_the_step() {
         });
         (address, served)
     };
-    let steps = vec![talk("EHLO a\r\n", "250 "), talk("QUIT\r\n", "221")];
+    let steps = vec![send_expect("EHLO a\r\n", "250 "), send_expect("QUIT\r\n", "221")];
     let run_check = async |address, limit| {
-        let target = target(address, CheckKind::Tcp(talk("", "220")), limit);
+        let target = target(address, CheckKind::Tcp(send_expect("", "220")), limit);
         let check = Arc::new(Check { steps: steps.clone(), ..(*target.check).clone() });
         probe(&Target { check, ..target }).await
     };
     let (address, served) = serve(&["220 mx\r\n", "250-mx\r\n250 OK\r\n", "221 bye\r\n"]).await;
-    let outcome = run_check(address, PATIENCE).await;
+    let outcome = run_check(address, TEST_TIMEOUT).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     assert_eq!(served.await.unwrap(), "EHLO a\r\nQUIT\r\n");
     let (address, _served) = serve(&["220 mx\r\n", "250 OK\r\n"]).await;
-    assert_eq!(failed(run_check(address, PATIENCE).await), "the connection ended without \"221\" in step 2");
+    assert_eq!(
+        failed(run_check(address, TEST_TIMEOUT).await),
+        "the connection ended without \"221\" in step 2"
+    );
     let (address, _served) = serve(&["220 mx\r\n", "550 no\r\n"]).await;
     assert_eq!(failed(run_check(address, SHORT).await), "no \"250 \" in step 1 within 200ms");
     let (address, _served) = serve(&["421 no\r\n"]).await;
-    assert_eq!(failed(run_check(address, PATIENCE).await), "answered \"421\" instead of \"220\"");
+    assert_eq!(failed(run_check(address, TEST_TIMEOUT).await), "answered \"421\" instead of \"220\"");
 }
 
 #[tokio::test]
-async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() {
+async fn a_server_that_is_slow_to_close_passes_at_once_and_gets_a_goodbye() {
     let mut shortest = Duration::MAX;
     // A busy machine may delay some of them.
     for _ in 0..5 {
         let (listener, address) = listening().await;
         let asked = CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3));
-        let checked = tokio::spawn(async move { probe(&target(address, asked, PATIENCE)).await });
+        let checked = tokio::spawn(async move { probe(&target(address, asked, TEST_TIMEOUT)).await });
         let (mut stream, _) = listener.accept().await.unwrap();
         stream.write_all(b"+OK\r\n").await.unwrap();
         let Outcome::Passed(took) = checked.await.unwrap() else { panic!("it has answered") };
@@ -270,7 +275,7 @@ async fn a_server_that_is_slow_to_hang_up_is_well_at_once_and_hears_a_goodbye() 
 }
 
 #[tokio::test]
-async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same() {
+async fn a_late_response_fails_and_the_server_still_gets_a_goodbye() {
     let (listener, address) = listening().await;
     let asked = CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Pop3));
     let outcome = probe(&target(address, asked, SHORT)).await;
@@ -282,9 +287,9 @@ async fn a_server_that_answers_too_late_fails_and_hears_a_goodbye_all_the_same()
     assert_eq!(&received, b"QUIT\r\n");
 }
 
-/// RabbitMQ writes a line about each client that says anything.
+/// RabbitMQ logs each client that sends anything.
 #[tokio::test]
-async fn a_broker_of_amqp_hears_nothing_and_has_to_hang_up() {
+async fn an_amqp_check_sends_nothing_and_waits_for_the_broker_to_close() {
     let asked = |address, limit| {
         target(address, CheckKind::Protocol(ProtocolCheck::new(ServerProtocol::Amqp)), limit)
     };
@@ -298,26 +303,26 @@ async fn a_broker_of_amqp_hears_nothing_and_has_to_hang_up() {
             }
             received
         });
-        let outcome = probe(&asked(address, PATIENCE)).await;
+        let outcome = probe(&asked(address, TEST_TIMEOUT)).await;
         assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
         assert_eq!(served.await.unwrap().unwrap(), 0, "an end without a word");
     }
     let (address, _served) = serving("220 mx ESMTP\r\n", "").await;
-    let reason = failed(probe(&asked(address, PATIENCE)).await);
+    let reason = failed(probe(&asked(address, TEST_TIMEOUT)).await);
     assert_eq!(reason, "answered \"220 mx ESMTP\", which is not AMQP");
     let (_hangs, address) = listening().await;
     assert_eq!(failed(probe(&asked(address, SHORT)).await), "no answer within 200ms");
 }
 
 #[tokio::test]
-async fn a_server_that_wants_to_know_its_clients_is_told_that_none_comes_with_the_check() {
+async fn a_check_sends_a_proxy_header_without_a_client() {
     const HEADER: &str = "\r\n\r\n\0\r\nQUIT\n\x20\0\0\0";
-    for (kind, until, answer, asked) in [
-        (CheckKind::Tcp(talk("", "220 mx")), HEADER, "220 mx ready\r\n", ""),
+    for (kind, until, response, asked) in [
+        (CheckKind::Tcp(send_expect("", "220 mx")), HEADER, "220 mx ready\r\n", ""),
         (http(), "close\r\n\r\n", "HTTP/1.1 200 OK\r\n\r\n", "GET /health"),
     ] {
-        let (address, served) = serving(answer, until).await;
-        let outcome = probe(&Target { proxy_protocol: true, ..target(address, kind, PATIENCE) }).await;
+        let (address, served) = serving(response, until).await;
+        let outcome = probe(&Target { proxy_protocol: true, ..target(address, kind, TEST_TIMEOUT) }).await;
         assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
         let received = served.await.unwrap().0;
         assert!(received.strip_prefix(HEADER).is_some_and(|after| after.starts_with(asked)), "{received:?}");
@@ -325,10 +330,10 @@ async fn a_server_that_wants_to_know_its_clients_is_told_that_none_comes_with_th
 }
 
 #[tokio::test]
-async fn a_datagram_must_be_answered_as_expected() {
+async fn a_udp_check_needs_the_expected_response() {
     let server = UdpSocket::bind((HERE, 0)).await.unwrap();
     let address = server.local_addr().unwrap();
-    let run_check = |expect| target(address, CheckKind::Udp(talk("ping", expect)), PATIENCE);
+    let run_check = |expect| target(address, CheckKind::Udp(send_expect("ping", expect)), TEST_TIMEOUT);
     let echo = tokio::spawn(async move {
         let mut buffer = [0; 100];
         for _ in 0..3 {
@@ -344,21 +349,21 @@ async fn a_datagram_must_be_answered_as_expected() {
     assert_eq!(failed(probe(&run_check("pong")).await), "connection refused", "the kernel says so by ICMP");
     let silent = UdpSocket::bind((HERE, 0)).await.unwrap();
     let address = silent.local_addr().unwrap();
-    let outcome = probe(&target(address, CheckKind::Udp(talk("ping", "")), SHORT)).await;
+    let outcome = probe(&target(address, CheckKind::Udp(send_expect("ping", "")), SHORT)).await;
     assert_eq!(failed(outcome), "no answer within 200ms");
 }
 
 #[tokio::test]
-async fn what_this_node_cannot_do_is_not_the_servers_fault() {
+async fn a_local_error_is_not_a_server_failure() {
     let (_listener, address) = listening().await;
     let foreign = Ok(SourceAddress::Fixed(IpAddr::from([192, 0, 2, 1])));
-    let asked = Target { start: foreign, ..target(address, http(), PATIENCE) };
+    let asked = Target { start: foreign, ..target(address, http(), TEST_TIMEOUT) };
     assert!(matches!(probe(&asked).await, Outcome::Skipped(_)));
-    let nowhere = Target { start: Err("no source address".into()), ..target(address, http(), PATIENCE) };
+    let nowhere = Target { start: Err("no source address".into()), ..target(address, http(), TEST_TIMEOUT) };
     assert_eq!(failed(probe(&nowhere).await), "no source address");
 }
 
-/// A TLS server with a certificate of `pki` that answers every request with 200.
+/// A TLS server with a certificate of `pki` that responds to every request with 200.
 async fn tls_server(pki: &Pki) -> SocketAddr {
     let mut acceptor = SslAcceptor::mozilla_intermediate(SslMethod::tls()).unwrap();
     let listen = pki.listen("server.test");
@@ -383,13 +388,13 @@ async fn tls_server(pki: &Pki) -> SocketAddr {
 }
 
 #[tokio::test]
-async fn over_tls_the_certificate_must_be_the_one_that_connections_want() {
+async fn a_tls_check_verifies_the_certificate_like_client_connections() {
     let (pki, stranger) = (Pki::new(), Pki::new());
     let address = tls_server(&pki).await;
     let run_check = |kind, name: &str, authorities: &Pki| {
         let (name, authorities) = (Some(name.to_owned()), Some(authorities.path("root.pem")));
         let context = ClientContext::new(&TlsConnect { name, authorities, ..TlsConnect::default() }).unwrap();
-        Target { tls: Some(Ok(context)), ..target(address, kind, PATIENCE) }
+        Target { tls: Some(Ok(context)), ..target(address, kind, TEST_TIMEOUT) }
     };
     let good = run_check(http(), "server.test", &pki);
     assert_eq!(http::authority(&good), "server.test");
@@ -412,11 +417,11 @@ async fn over_tls_the_certificate_must_be_the_one_that_connections_want() {
 }
 
 #[tokio::test]
-async fn a_web_server_gets_the_password() {
+async fn an_http_check_sends_the_password() {
     let kind = CheckKind::Http(HttpCheck { user: Some("cygnet".into()), ..HttpCheck::default() });
     let password = || Some(Password::of_file(b"s3cret").unwrap());
     let (address, served) = serving("HTTP/1.1 200 OK\r\n\r\n", "\r\n\r\n").await;
-    let outcome = probe(&Target { password: password(), ..target(address, kind, PATIENCE) }).await;
+    let outcome = probe(&Target { password: password(), ..target(address, kind, TEST_TIMEOUT) }).await;
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
     let request = served.await.unwrap().0;
     assert!(request.contains("\r\nAuthorization: Basic Y3lnbmV0OnMzY3JldA==\r\n"), "{request}");

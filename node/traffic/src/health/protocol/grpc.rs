@@ -1,26 +1,26 @@
-//! The standard question for the health of a server of gRPC (`grpc.health.v1.Health/Check`), and its responses. HTTP/2 below it
-//! is a library's ([`probe`](crate::health::probe)).
+//! The standard gRPC health request (`grpc.health.v1.Health/Check`) and its responses. A library provides HTTP/2
+//! ([`probe`](crate::health::probe)).
 
 use super::{Unhealthy, quoted};
 
 /// The path of the standard health service.
 pub(in crate::health) const PATH: &str = "/grpc.health.v1.Health/Check";
-/// The field `service` of the question, and the field `status` of the response (protocol buffers).
+/// The field `service` of the request, and the field `status` of the response (protocol buffers).
 const SERVICE: u8 = 0x0a;
 const STATUS: u8 = 0x08;
-/// Codes of gRPC.
+/// gRPC status codes.
 const NOT_FOUND: &str = "5";
 const RESOURCE_EXHAUSTED: &str = "8";
 const UNIMPLEMENTED: &str = "12";
 const UNAVAILABLE: &str = "14";
 
-/// The question, after a mark (not compressed) and its length. The name of a service has at most 255 bytes.
+/// Encodes the request, prefixed with the compression flag (0) and its length. A service name has at most 255 bytes.
 pub(in crate::health) fn request(service: Option<&str>) -> Vec<u8> {
     let name = service.unwrap_or_default().as_bytes();
     let mut message = Vec::new();
     if !name.is_empty() {
         message.push(SERVICE);
-        // Seven bits a byte.
+        // A protobuf varint has seven bits in each byte.
         let length = u8::try_from(name.len()).unwrap_or(u8::MAX);
         if length < 0x80 {
             message.push(length);
@@ -76,14 +76,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_has_its_length_and_the_name_of_the_service() {
+    fn a_request_has_its_length_and_the_service_name() {
         assert_eq!(request(None), [0, 0, 0, 0, 0]);
         assert_eq!(request(Some("shop")), *b"\0\0\0\0\x06\x0a\x04shop");
         assert_eq!(request(Some(&"x".repeat(200)))[..8], [0, 0, 0, 0, 203, 0x0a, 200, 1]);
     }
 
     #[test]
-    fn only_serving_is_well_and_not_serving_counts_at_once() {
+    fn only_serving_passes_and_not_serving_fails_at_once() {
         let status = |status: u8| on_response(None, Some("0"), b"", &[0, 0, 0, 0, 2, STATUS, status]);
         assert_eq!(status(1), Ok(()));
         assert_eq!(status(2), Err(Unhealthy::NotReady("says NOT_SERVING".into())));

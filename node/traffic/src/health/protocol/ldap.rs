@@ -4,7 +4,7 @@ use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Step, Unhealthy, wrong_protocol};
 
-/// Message 2, an unbind.
+/// An UnbindRequest with message ID 2.
 pub(super) const GOODBYE: &[u8] = &[0x30, 5, 2, 1, 2, 0x42, 0];
 const SEQUENCE: u8 = 0x30;
 const INTEGER: u8 = 2;
@@ -12,28 +12,29 @@ const ENUMERATED: u8 = 10;
 const BIND_REQUEST: u8 = 0x60;
 const BIND_RESPONSE: u8 = 0x61;
 const OCTETS: u8 = 4;
-/// The choice of a login by a password.
+/// The tag for simple (password) authentication.
 const SIMPLE: u8 = 0x80;
 
-/// An element with its length, which has one byte, or a mark and two.
-fn tagged(tag: u8, contents: &[u8]) -> Vec<u8> {
+/// Encodes a BER element, with a length in the short form or in the two-byte long form.
+fn encode_element(tag: u8, contents: &[u8]) -> Vec<u8> {
     let length = u16::try_from(contents.len()).unwrap_or_default();
     let [high, low] = length.to_be_bytes();
     let head = if length < 0x80 { vec![tag, low] } else { vec![tag, 0x82, high, low] };
     [head.as_slice(), contents].concat()
 }
 
-/// Message 1, a bind of version 3.
+/// Encodes a version 3 BindRequest with message ID 1.
 pub(super) fn bind(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
     let name = settings.user.as_deref().unwrap_or_default();
     let password = session.password.as_ref().map_or(&[][..], |password| password.as_bytes());
-    let who = [tagged(OCTETS, name.as_bytes()), tagged(SIMPLE, password)].concat();
-    let bind = tagged(BIND_REQUEST, &[&[INTEGER, 1, 3], who.as_slice()].concat());
-    tagged(SEQUENCE, &[&[INTEGER, 1, 1], bind.as_slice()].concat())
+    let who = [encode_element(OCTETS, name.as_bytes()), encode_element(SIMPLE, password)].concat();
+    let bind = encode_element(BIND_REQUEST, &[&[INTEGER, 1, 3], who.as_slice()].concat());
+    encode_element(SEQUENCE, &[&[INTEGER, 1, 1], bind.as_slice()].concat())
 }
 
-/// Splits an element off (X.690): its tag, its contents, and what follows. `None`: it is not complete.
-fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+/// Splits off a BER element (X.690), and returns its tag, its contents and the remaining bytes; `None` if it is
+/// incomplete.
+fn split_element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[tag, length], rest) = bytes.split_first_chunk()?;
     let (length, rest) = match length {
         0..=0x7f => (usize::from(length), rest),
@@ -50,11 +51,11 @@ pub(super) fn on_response(session: &Session, response: &[u8]) -> Next {
     if response.first().is_some_and(|tag| *tag != SEQUENCE) {
         return Err(wrong_protocol("LDAP", response));
     }
-    let Some((_, message, _)) = element(response) else { return Ok(Step::More) };
+    let Some((_, message, _)) = split_element(response) else { return Ok(Step::More) };
     let code = || {
-        let (_, _, operation) = element(message).filter(|(tag, ..)| *tag == INTEGER)?;
-        let (_, result, _) = element(operation).filter(|(tag, ..)| *tag == BIND_RESPONSE)?;
-        let (_, code, _) = element(result).filter(|(tag, ..)| *tag == ENUMERATED)?;
+        let (_, _, operation) = split_element(message).filter(|(tag, ..)| *tag == INTEGER)?;
+        let (_, result, _) = split_element(operation).filter(|(tag, ..)| *tag == BIND_RESPONSE)?;
+        let (_, code, _) = split_element(result).filter(|(tag, ..)| *tag == ENUMERATED)?;
         code.last().copied()
     };
     match code() {

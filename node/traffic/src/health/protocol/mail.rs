@@ -6,7 +6,8 @@ use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Stage, Step, Unhealthy, quoted, wrong_protocol};
 
-/// Takes the greeting, or the reply to `EHLO` or `HELO`: lines that begin with a code, the last one with a blank after it.
+/// Handles the greeting, or the reply to `EHLO` or `HELO`: lines that begin with a code, the last one with a blank after
+/// it.
 pub(super) fn smtp(settings: &ProtocolCheck, session: &Session, stage: Stage, response: &[u8]) -> Next {
     let Some(whole) = response.strip_suffix(b"\n") else { return Ok(Step::More) };
     let last = whole.rsplit(|byte| *byte == b'\n').next().unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Checks that speak a server's own protocol: the requests, the meaning of the responses, and an orderly
 //! logout that leaves no error in the server's log.
 //!
-//! Bytes come in, bytes go out: [`probe`](super::probe) moves them, in a stream or as datagrams.
+//! The checks do no I/O: [`probe`](super::probe) moves their bytes, in a stream or as datagrams.
 
 mod dns;
 pub(super) mod grpc;
@@ -40,19 +40,19 @@ pub(super) enum Step {
     More,
     /// Send this request; its response belongs to this stage.
     Send(Vec<u8>, Stage),
-    /// Send this, make a TLS handshake, and go on with [`Dialog::secured`].
+    /// Send these bytes, perform a TLS handshake, and continue with [`Dialog::secured`].
     Secure(Vec<u8>),
-    /// Make a key of the password, and give it to [`Dialog::stretched`].
+    /// Derive a key from the password, and pass it to [`Dialog::stretched`].
     Stretch(Stretch),
     /// The check has passed.
     Healthy(Healthy),
 }
 
-/// How a server has passed.
+/// The ways in which a server can pass a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Healthy {
     Serving,
-    /// The server is one of several writers by design.
+    /// The server is one of several primaries in a multi-primary cluster.
     MultiPrimary,
 }
 
@@ -79,7 +79,7 @@ impl Unhealthy {
     }
 }
 
-/// Which response is awaited.
+/// The response that the check is waiting for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Stage {
     /// The greeting, or the response to the first request.
@@ -93,7 +93,7 @@ pub(super) enum Stage {
     Role,
     /// The server's settings for replication.
     Settings,
-    /// The state of its replication, or of its zone.
+    /// The state of the server's replication, or of its DNS zone.
     Status,
 }
 
@@ -101,7 +101,7 @@ pub(super) enum Stage {
 #[derive(Debug, Default)]
 pub(super) struct Session {
     pub(super) password: Option<Password>,
-    /// TLS is to begin within the protocol, and has not yet.
+    /// Whether TLS is still to be negotiated within the protocol.
     pub(super) wants_tls: bool,
     /// The connection is encrypted.
     pub(super) is_private: bool,
@@ -114,7 +114,7 @@ pub(super) struct Session {
     pub(super) redis: RedisHistory,
 }
 
-/// One conversation with one server.
+/// The state of one check of one server.
 #[derive(Debug)]
 pub(super) struct Dialog<'c> {
     settings: &'c ProtocolCheck,
@@ -148,7 +148,7 @@ impl<'c> Dialog<'c> {
         }
     }
 
-    /// Takes the next bytes from the server.
+    /// Processes the next bytes from the server.
     ///
     /// # Errors
     /// The server has not passed.
@@ -210,7 +210,7 @@ impl<'c> Dialog<'c> {
     /// Takes the key of [`Step::Stretch`], and returns the next request.
     ///
     /// # Errors
-    /// The library refuses.
+    /// The crypto library has failed.
     pub(super) fn stretched(&mut self, key: &[u8; 32]) -> Result<Vec<u8>, ErrorStack> {
         postgresql::proof(&mut self.session, key)
     }
@@ -233,7 +233,7 @@ impl<'c> Dialog<'c> {
             && self.received.starts_with(b"220-")
     }
 
-    /// The bytes that end the session at this point, whatever the verdict.
+    /// The bytes that end the session cleanly at this point, for any verdict.
     pub(super) fn goodbye(&self) -> &'static [u8] {
         match self.settings.protocol {
             ServerProtocol::MySql if self.session.mysql.is_logged_in => mysql::GOODBYE,
@@ -251,12 +251,12 @@ impl<'c> Dialog<'c> {
     }
 }
 
-/// The library could not do its part of a login.
+/// The result for a crypto library error during a login.
 fn library_failure(error: &ErrorStack) -> Unhealthy {
     Unhealthy::Failed(format!("this node cannot compute the login: {error}"))
 }
 
-/// Foreign bytes for a reason. Only characters that a terminal would not print as they are get an escape.
+/// Formats a server's bytes for a reason, and escapes the characters that a terminal would not print literally.
 pub(super) fn printable(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     let mut shown = String::new();
@@ -278,7 +278,7 @@ fn quoted(response: &[u8]) -> String {
 }
 
 fn wrong_protocol(protocol: &str, response: &[u8]) -> Unhealthy {
-    /// Enough to recognize another protocol, bytes.
+    /// The number of bytes that are enough to recognize another protocol.
     const SAMPLE: usize = 64;
     Unhealthy::Failed(format!(
         "answered \"{}\", which is not {protocol}",

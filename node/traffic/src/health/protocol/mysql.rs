@@ -38,9 +38,9 @@ const FULL: [u16; 4] = [1040, 1135, 1203, 1226];
 const NOT_READY: [u16; 3] = [1047, 1053, 3032];
 /// ER_LOCK_WAIT_TIMEOUT: with `wsrep_sync_wait`, a node without its cluster fails even `SHOW`.
 const LOCK_WAIT_TIMEOUT: u16 = 1205;
-/// The value of `wsrep_local_state` of a node that is in step.
+/// The value of `wsrep_local_state` for a synced node.
 const SYNCED: &[u8] = b"4";
-/// The usual ways to log in, of MariaDB and MySQL.
+/// The default authentication plugins of MariaDB and of MySQL.
 const NATIVE: &[u8] = b"mysql_native_password";
 const CACHING: &[u8] = b"caching_sha2_password";
 /// The length of a challenge without its final zero.
@@ -49,7 +49,7 @@ const CHALLENGE: usize = 20;
 /// The state of one conversation.
 #[derive(Debug, Default)]
 pub(in crate::health) struct State {
-    /// The server's random bytes for the proof.
+    /// The server's random challenge for the authentication.
     challenge: Vec<u8>,
     /// The authentication plugin of the first attempt.
     plugin: Vec<u8>,
@@ -60,25 +60,25 @@ pub(in crate::health) struct State {
 }
 
 /// Fails the check, and completes the login without the password.
-fn give_up(session: &mut Session, reason: String) {
+fn fail_and_finish_login(session: &mut Session, reason: String) {
     session.password = None;
     session.mysql.failure.get_or_insert(reason);
 }
 
-/// Splits a packet off: its number, its contents, and what follows.
-fn packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+/// Splits off a packet, and returns its sequence number, its payload and the remaining bytes.
+fn split_packet(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
     let (&[a, b, c, number], rest) = bytes.split_first_chunk()?;
     let (contents, rest) = rest.split_at_checked(u32::from_le_bytes([a, b, c, 0]) as usize)?;
     Some((number, contents, rest))
 }
 
-fn packed(number: u8, contents: &[u8]) -> Vec<u8> {
+fn encode_packet(number: u8, contents: &[u8]) -> Vec<u8> {
     let length = u32::try_from(contents.len()).unwrap_or_default().to_le_bytes();
     [&length[..3], &[number], contents].concat()
 }
 
 fn query(sql: &str, stage: Stage) -> Next {
-    Ok(Step::Send(packed(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
+    Ok(Step::Send(encode_packet(0, &[&[QUERY], sql.as_bytes()].concat()), stage))
 }
 
 pub(super) fn on_response(
@@ -92,7 +92,7 @@ pub(super) fn on_response(
         return Err(wrong_protocol("MySQL", response));
     }
     if !matches!(stage, Stage::First | Stage::Login) {
-        return result(settings, &mut session.mysql, stage, response);
+        return on_result(settings, &mut session.mysql, stage, response);
     }
     let next = log_in(settings, session, stage, response);
     match &session.mysql.failure {
@@ -102,15 +102,16 @@ pub(super) fn on_response(
 }
 
 fn log_in(settings: &ProtocolCheck, session: &mut Session, stage: Stage, response: &[u8]) -> Next {
-    let Some((number, contents, rest)) = packet(response) else { return Ok(Step::More) };
-    let say = |contents: &[u8]| Ok(Step::Send(packed(number.wrapping_add(1), contents), Stage::Login));
+    let Some((number, contents, rest)) = split_packet(response) else { return Ok(Step::More) };
+    let reply =
+        |contents: &[u8]| Ok(Step::Send(encode_packet(number.wrapping_add(1), contents), Stage::Login));
     match (stage, contents) {
-        (_, [0xff, error @ ..]) => Err(refused(error)),
+        (_, [0xff, error @ ..]) => Err(parse_error(error)),
         (Stage::First, [10, greeting @ ..]) => {
             read_greeting(session, greeting);
             match session.wants_tls {
-                true => Ok(Step::Secure(packed(1, &capabilities(true)))),
-                false => say(&handshake_response(settings, session, false)),
+                true => Ok(Step::Secure(encode_packet(1, &capabilities(true)))),
+                false => reply(&handshake_response(settings, session, false)),
             }
         }
         (Stage::Login, [0, ..]) => {
@@ -122,14 +123,16 @@ fn log_in(settings: &ProtocolCheck, session: &mut Session, stage: Stage, respons
             let mut parts = switch.splitn(2, |byte| *byte == 0);
             let (plugin, challenge) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
             session.mysql.challenge = challenge.iter().copied().take(CHALLENGE).collect();
-            say(&proof(plugin, session))
+            reply(&auth_response(plugin, session))
         }
         // Fast authentication from the plugin's cache has succeeded; the OK packet follows.
         (Stage::Login, [1, 3]) => log_in(settings, session, stage, rest),
         // The account is not in the cache, so the server needs the password itself.
-        (Stage::Login, [1, 4]) if session.is_private => say(&with_end(session)),
-        (Stage::Login, [1, 4]) => say(&[2]),
-        (Stage::Login, [1, key @ ..]) => say(&sealed(session, key).map_err(|error| library_failure(&error))?),
+        (Stage::Login, [1, 4]) if session.is_private => reply(&nul_terminated_password(session)),
+        (Stage::Login, [1, 4]) => reply(&[2]),
+        (Stage::Login, [1, key @ ..]) => {
+            reply(&encrypt_password(session, key).map_err(|error| library_failure(&error))?)
+        }
         (_, other) => Err(wrong_protocol("MySQL", other)),
     }
 }
@@ -146,7 +149,7 @@ fn read_greeting(session: &mut Session, greeting: &[u8]) {
     session.mysql.plugin = plugin.filter(|name| *name == CACHING).unwrap_or(NATIVE).to_vec();
     if session.wants_tls && part(13..15).try_into().map_or(0, u16::from_le_bytes) & TLS == 0 {
         session.wants_tls = false;
-        give_up(session, "does not speak TLS".to_owned());
+        fail_and_finish_login(session, "does not speak TLS".to_owned());
     }
 }
 
@@ -158,7 +161,7 @@ fn capabilities(with_tls: bool) -> Vec<u8> {
 
 fn handshake_response(settings: &ProtocolCheck, session: &mut Session, with_tls: bool) -> Vec<u8> {
     let plugin = session.mysql.plugin.clone();
-    let proof = if session.password.is_some() { proof(&plugin, session) } else { Vec::new() };
+    let proof = if session.password.is_some() { auth_response(&plugin, session) } else { Vec::new() };
     let mut packet = capabilities(with_tls);
     packet.extend(settings.user.as_deref().unwrap_or_default().bytes().chain([0]));
     packet.push(u8::try_from(proof.len()).unwrap_or_default());
@@ -170,13 +173,13 @@ fn handshake_response(settings: &ProtocolCheck, session: &mut Session, with_tls:
 /// The login after the TLS handshake. `distrust`: why the server's certificate was not accepted.
 pub(super) fn secured(settings: &ProtocolCheck, session: &mut Session, distrust: Option<String>) -> Vec<u8> {
     if let Some(reason) = distrust {
-        give_up(session, reason);
+        fail_and_finish_login(session, reason);
     }
-    packed(2, &handshake_response(settings, session, true))
+    encode_packet(2, &handshake_response(settings, session, true))
 }
 
-/// Proves that the client knows the password. Without one, returns what the plugin takes for a well-formed attempt.
-fn proof(plugin: &[u8], session: &mut Session) -> Vec<u8> {
+/// Computes the authentication response. Without a password, returns a well-formed attempt for the plugin.
+fn auth_response(plugin: &[u8], session: &mut Session) -> Vec<u8> {
     let xor = |one: &[u8], other: &[u8]| one.iter().zip(other).map(|(one, other)| one ^ other).collect();
     let challenge = session.mysql.challenge.as_slice();
     match (plugin, &session.password) {
@@ -196,30 +199,31 @@ fn proof(plugin: &[u8], session: &mut Session) -> Vec<u8> {
                 quoted(other),
                 "mysql_native_password or caching_sha2_password"
             );
-            give_up(session, reason);
+            fail_and_finish_login(session, reason);
             // A signature of another length would count as a broken handshake.
             vec![0; if other == b"client_ed25519" { 64 } else { 1 }]
         }
     }
 }
 
-fn with_end(session: &Session) -> Vec<u8> {
+fn nul_terminated_password(session: &Session) -> Vec<u8> {
     [session.password.as_ref().map_or(&[][..], |password| password.as_bytes()), &[0]].concat()
 }
 
-/// The password for the owner of this key alone (PEM).
-fn sealed(session: &Session, key: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+/// Encrypts the password with the server's public key (PEM).
+fn encrypt_password(session: &Session, key: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     let key = Rsa::public_key_from_pem(key)?;
-    let mixed = with_end(session).into_iter().zip(session.mysql.challenge.iter().cycle());
+    let mixed = nul_terminated_password(session).into_iter().zip(session.mysql.challenge.iter().cycle());
     let mixed: Vec<u8> = mixed.map(|(letter, challenge)| letter ^ challenge).collect();
-    let mut sealed = vec![0; key.size() as usize];
-    let length = key.public_encrypt(&mixed, &mut sealed, Padding::PKCS1_OAEP)?;
-    sealed.truncate(length);
-    Ok(sealed)
+    let mut encrypted = vec![0; key.size() as usize];
+    let length = key.public_encrypt(&mixed, &mut encrypted, Padding::PKCS1_OAEP)?;
+    encrypted.truncate(length);
+    Ok(encrypted)
 }
 
-/// Number, then since the login a mark and a state of six bytes, then text.
-fn refused(error: &[u8]) -> Unhealthy {
+/// Evaluates an error packet: the error code, then after the login a marker with the SQL state (six bytes), then the
+/// message.
+fn parse_error(error: &[u8]) -> Unhealthy {
     let Some((code, text)) = error.split_first_chunk() else { return wrong_protocol("MySQL", error) };
     let code = u16::from_le_bytes(*code);
     let text = if text.starts_with(b"#") { text.get(6..).unwrap_or_default() } else { text };
@@ -233,20 +237,21 @@ fn refused(error: &[u8]) -> Unhealthy {
 
 type Row<'a> = Vec<&'a [u8]>;
 
-/// A result set has the number of columns, their descriptions, an end, the rows, and an end. `None`: it is not complete.
+/// Parses a result set: the column count, the column definitions, an EOF packet, the rows, and another EOF packet.
+/// `None` if it is incomplete.
 ///
 /// # Errors
 /// The contents of the server's error packet.
-fn rows(mut response: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
+fn parse_rows(mut response: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
     let mut rows: Option<Vec<Row<'_>>> = None;
-    while let Some((number, contents, rest)) = packet(response) {
+    while let Some((number, contents, rest)) = split_packet(response) {
         match (contents, &mut rows) {
             ([0xff, error @ ..], _) => return Err(error),
             // A proxy acknowledges a statement that it ignores.
             ([0, ..], None) if number == 1 => return Ok(Some(Vec::new())),
             ([0xfe, ..], None) => rows = Some(Vec::new()),
             ([0xfe, ..], Some(_)) => return Ok(rows),
-            (row, Some(rows)) => rows.push(columns(row)),
+            (row, Some(rows)) => rows.push(parse_columns(row)),
             (_, None) => {}
         }
         response = rest;
@@ -255,7 +260,7 @@ fn rows(mut response: &[u8]) -> Result<Option<Vec<Row<'_>>>, &[u8]> {
 }
 
 /// Splits a row into its length-encoded strings; NULL is empty.
-fn columns(mut row: &[u8]) -> Row<'_> {
+fn parse_columns(mut row: &[u8]) -> Row<'_> {
     let column = || {
         let (length, rest) = match row {
             [0xfb, rest @ ..] => (0, rest),
@@ -271,29 +276,29 @@ fn columns(mut row: &[u8]) -> Row<'_> {
 }
 
 /// The value of a variable in the result of `SHOW`.
-fn variable<'a>(rows: &[Row<'a>], name: &str) -> Option<&'a [u8]> {
+fn find_variable<'a>(rows: &[Row<'a>], name: &str) -> Option<&'a [u8]> {
     rows.iter().find_map(|row| match row[..] {
         [key, value] if key.eq_ignore_ascii_case(name.as_bytes()) => Some(value),
         _ => None,
     })
 }
 
-fn result(settings: &ProtocolCheck, state: &mut State, stage: Stage, response: &[u8]) -> Next {
-    let rows = match rows(response) {
+fn on_result(settings: &ProtocolCheck, state: &mut State, stage: Stage, response: &[u8]) -> Next {
+    let rows = match parse_rows(response) {
         Ok(Some(rows)) => rows,
         Ok(None) => return Ok(Step::More),
         Err(error) => {
             let is_timeout = error.starts_with(&LOCK_WAIT_TIMEOUT.to_le_bytes());
-            return match refused(error) {
-                // Not every server of this protocol has the statement.
+            return match parse_error(error) {
+                // Not every MySQL-compatible server supports the statement.
                 Unhealthy::Failed(_) if stage == Stage::Settings && !is_timeout => PASSED,
                 unhealthy => Err(unhealthy),
             };
         }
     };
     match stage {
-        Stage::Settings => judge_settings(state, &rows),
-        Stage::Status => judge_galera(state, &rows),
+        Stage::Settings => evaluate_settings(state, &rows),
+        Stage::Status => evaluate_galera(state, &rows),
         _ => {
             let read_only = rows.first().and_then(|row| row.first());
             let read_only = read_only.ok_or_else(|| Unhealthy::Failed("returns no row".to_owned()))?;
@@ -304,10 +309,10 @@ fn result(settings: &ProtocolCheck, state: &mut State, stage: Stage, response: &
     }
 }
 
-fn judge_settings(state: &State, rows: &[Row<'_>]) -> Next {
-    let has_provider = !matches!(variable(rows, "wsrep_provider"), None | Some(b"" | b"none"));
-    if has_provider && variable(rows, "wsrep_on") != Some(b"OFF") {
-        return match variable(rows, "wsrep_reject_queries") {
+fn evaluate_settings(state: &State, rows: &[Row<'_>]) -> Next {
+    let has_provider = !matches!(find_variable(rows, "wsrep_provider"), None | Some(b"" | b"none"));
+    if has_provider && find_variable(rows, "wsrep_on") != Some(b"OFF") {
+        return match find_variable(rows, "wsrep_reject_queries") {
             None | Some(b"NONE") => query(STATUS, Stage::Status),
             Some(mode) => {
                 Err(Unhealthy::NotReady(format!("rejects queries (wsrep_reject_queries = {})", quoted(mode))))
@@ -315,14 +320,14 @@ fn judge_settings(state: &State, rows: &[Row<'_>]) -> Next {
         };
     }
     // Group replication makes a member read-only until it is online.
-    match variable(rows, "group_replication_single_primary_mode") {
-        Some(b"OFF") => Ok(member(state)),
+    match find_variable(rows, "group_replication_single_primary_mode") {
+        Some(b"OFF") => Ok(pass_multi_primary(state)),
         _ => PASSED,
     }
 }
 
-fn judge_galera(state: &State, rows: &[Row<'_>]) -> Next {
-    let value = |name| variable(rows, name).unwrap_or_default();
+fn evaluate_galera(state: &State, rows: &[Row<'_>]) -> Next {
+    let value = |name| find_variable(rows, name).unwrap_or_default();
     let component = value("wsrep_cluster_status");
     if !component.eq_ignore_ascii_case(b"Primary") {
         return Err(Unhealthy::NotReady(format!("has lost its Galera cluster ({})", quoted(component))));
@@ -334,10 +339,10 @@ fn judge_galera(state: &State, rows: &[Row<'_>]) -> Next {
     if value("wsrep_ready") != b"ON" {
         return Err(Unhealthy::NotReady("rejects queries (wsrep_ready = OFF)".to_owned()));
     }
-    Ok(member(state))
+    Ok(pass_multi_primary(state))
 }
 
-/// Passes a member of a cluster in which each member may write.
-fn member(state: &State) -> Step {
+/// The passing result for a member of a multi-primary cluster.
+fn pass_multi_primary(state: &State) -> Step {
     Step::Healthy(if state.is_writable { Healthy::MultiPrimary } else { Healthy::Serving })
 }

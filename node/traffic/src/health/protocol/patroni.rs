@@ -44,7 +44,7 @@ pub(in crate::health) fn judge(wanted: Role, status: u16, body: &[u8]) -> Result
             return Err(Unhealthy::Starting(reason()));
         }
         "stopping" | "stopped" | "crashed" => return Err(Unhealthy::NotReady(reason())),
-        // Such as `unknown`, after one failed query.
+        // For example `unknown`, which Patroni reports after one failed query.
         _ => return Err(Unhealthy::Failed(reason())),
     }
     // Patroni 4 has renamed the role.

@@ -16,9 +16,9 @@ const ACCESS_REJECT: u8 = 3;
 /// Message-Authenticator, an attribute of 18 bytes. A server ignores a request without it.
 const SIGNATURE: [u8; 2] = [80, 18];
 const DIGEST: usize = 16;
-/// Code, identifier, length, authenticator.
+/// The length of the header: code, identifier, length and authenticator.
 const HEAD: usize = 4 + DIGEST;
-/// The whole question: its head and that attribute.
+/// The length of the request: the header and the Message-Authenticator attribute.
 const LENGTH: u8 = 38;
 
 fn md5(parts: &[&[u8]]) -> Result<[u8; DIGEST], ErrorStack> {
@@ -35,7 +35,7 @@ fn authenticator(session: &Session) -> Result<[u8; DIGEST], ErrorStack> {
     md5(&[session.nonce.as_bytes()])
 }
 
-fn signed(session: &Session) -> Result<Vec<u8>, ErrorStack> {
+fn signed_request(session: &Session) -> Result<Vec<u8>, ErrorStack> {
     let authenticator = authenticator(session)?;
     let mut request = [&[STATUS_SERVER, authenticator[0], 0, LENGTH], authenticator.as_slice()].concat();
     request.extend(SIGNATURE);
@@ -50,7 +50,7 @@ fn signed(session: &Session) -> Result<Vec<u8>, ErrorStack> {
 /// Empty if the TLS library refuses MD5. Judging the response then fails in the same way, and reports the
 /// error.
 pub(super) fn request(session: &Session) -> Vec<u8> {
-    signed(session).unwrap_or_default()
+    signed_request(session).unwrap_or_default()
 }
 
 pub(super) fn on_response(session: &Session, response: &[u8]) -> Next {

@@ -1,4 +1,4 @@
-//! Redis and its successors (RESP, <https://redis.io/docs/latest/develop/reference/protocol-spec/>).
+//! Checks Redis and compatible servers (RESP, <https://redis.io/docs/latest/develop/reference/protocol-spec/>).
 //!
 //! No single command shows that a server can serve: `ROLE` works while it loads, and `PING` on a replica that has never had data.
 //!
@@ -23,14 +23,14 @@ const TOO_MANY_CLIENTS: &[u8] = b"ERR max number of clients";
 /// The findings of earlier checks of a server, since the last one that failed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::health) struct RedisHistory {
-    /// The replica was seen with a link to its primary. Decides where the account may not run `INFO`.
+    /// Whether the replica was seen with a link to its primary. Used if the account may not run `INFO`.
     has_synced: bool,
     /// The server has refused `ROLE`. A proxy such as twemproxy would log each further attempt.
     lacks_role: bool,
 }
 
 /// An array of bulk strings: proxies take no inline commands.
-fn command(arguments: &[&[u8]]) -> Vec<u8> {
+fn encode_command(arguments: &[&[u8]]) -> Vec<u8> {
     let mut command = format!("*{}\r\n", arguments.len()).into_bytes();
     for word in arguments {
         command.extend(format!("${}\r\n", word.len()).bytes());
@@ -40,24 +40,24 @@ fn command(arguments: &[&[u8]]) -> Vec<u8> {
 }
 
 fn send(arguments: &[&[u8]], stage: Stage) -> Next {
-    Ok(Step::Send(command(arguments), stage))
+    Ok(Step::Send(encode_command(arguments), stage))
 }
 
 /// The first command after the login.
-fn opening(role: Role) -> (&'static [&'static [u8]], Stage) {
+fn first_command(role: Role) -> (&'static [&'static [u8]], Stage) {
     if role == Role::Any { (PING, Stage::Query) } else { (ROLE, Stage::Role) }
 }
 
 pub(super) fn first(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
     match (&session.password, &settings.user) {
-        (Some(password), Some(user)) => command(&[b"AUTH", user.as_bytes(), password.as_bytes()]),
-        (Some(password), None) => command(&[b"AUTH", password.as_bytes()]),
-        (None, _) => command(opening(settings.role).0),
+        (Some(password), Some(user)) => encode_command(&[b"AUTH", user.as_bytes(), password.as_bytes()]),
+        (Some(password), None) => encode_command(&[b"AUTH", password.as_bytes()]),
+        (None, _) => encode_command(first_command(settings.role).0),
     }
 }
 
 /// The strings and numbers of a reply, with nested arrays flattened. `None`: it is not complete.
-fn values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
+fn parse_values(mut rest: &[u8]) -> Option<Vec<&[u8]>> {
     let (mut values, mut missing) = (Vec::new(), 1_usize);
     while missing > 0 {
         let end = memmem::find(rest, b"\r\n")?;
@@ -80,7 +80,7 @@ pub(super) fn on_response(role: Role, session: &mut Session, stage: Stage, respo
     if !matches!(response.first(), Some(b'+' | b'-' | b'*' | b'$')) {
         return Err(wrong_protocol("Redis", response));
     }
-    let Some(values) = values(response) else { return Ok(Step::More) };
+    let Some(values) = parse_values(response) else { return Ok(Step::More) };
     let text = values.first().copied().unwrap_or_default();
     let is_error = response.starts_with(b"-");
     if is_error && text.starts_with(TOO_MANY_CLIENTS) {
@@ -88,20 +88,20 @@ pub(super) fn on_response(role: Role, session: &mut Session, stage: Stage, respo
     }
     let stage = match stage {
         Stage::First if session.password.is_some() => Stage::Login,
-        Stage::First => opening(role).1,
+        Stage::First => first_command(role).1,
         later => later,
     };
     match (stage, is_error) {
-        (Stage::Login, false) => send(opening(role).0, opening(role).1),
+        (Stage::Login, false) => send(first_command(role).0, first_command(role).1),
         // Some servers quote the arguments of a command that they do not know, so only the first word is shown.
         (Stage::Login, true) => {
             let word = text.split(|byte| !byte.is_ascii_uppercase()).next().unwrap_or_default();
             Err(Unhealthy::Failed(format!("refuses the login ({})", quoted(word))))
         }
-        (Stage::Role, false) => judge_role(role, session, &values),
+        (Stage::Role, false) => evaluate_role(role, session, &values),
         (Stage::Role, true) if role == Role::Any => lacks_role(session),
-        (Stage::Status, _) => judge_link(role, session, text),
-        (_, true) => refused(role, stage, text),
+        (Stage::Status, _) => evaluate_link(role, session, text),
+        (_, true) => on_error(role, stage, text),
         (_, false) if role == Role::Any && !session.redis.lacks_role => send(ROLE, Stage::Role),
         (_, false) => PASSED,
     }
@@ -114,7 +114,7 @@ pub(super) fn lacks_role(session: &mut Session) -> Next {
 }
 
 /// A replica replies with `slave`, its primary's host and port, the state of the link, and an offset.
-fn judge_role(wanted: Role, session: &mut Session, reply: &[&[u8]]) -> Next {
+fn evaluate_role(wanted: Role, session: &mut Session, reply: &[&[u8]]) -> Next {
     match reply {
         [b"master", ..] => {
             session.redis.has_synced = false;
@@ -137,7 +137,7 @@ fn judge_role(wanted: Role, session: &mut Session, reply: &[&[u8]]) -> Next {
 }
 
 /// `ROLE` has the offset -1 whenever the link is down. Only `INFO` shows whether it was ever up.
-fn judge_link(wanted: Role, session: &Session, info: &[u8]) -> Next {
+fn evaluate_link(wanted: Role, session: &Session, info: &[u8]) -> Next {
     let has = |field: &[u8]| memmem::find(info, field).is_some();
     let (has_synced, remedy) = match has(b"role:") {
         true => (!has(b"master_link_down_since_seconds:-1"), ""),
@@ -153,7 +153,7 @@ fn after_role(wanted: Role) -> Next {
     if wanted == Role::Any { PASSED } else { send(PING, Stage::Query) }
 }
 
-fn refused(role: Role, stage: Stage, error: &[u8]) -> Next {
+fn on_error(role: Role, stage: Stage, error: &[u8]) -> Next {
     match error.split(|byte| *byte == b' ').next().unwrap_or_default() {
         b"LOADING" | b"MASTERDOWN" => Err(Unhealthy::Starting(quoted(error))),
         // A server that requires a password is alive.

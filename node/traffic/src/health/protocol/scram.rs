@@ -17,10 +17,10 @@ use crate::health::password::Password;
 pub(super) const NAME: &str = "SCRAM-SHA-256";
 /// `n,,` in base64: no channel binding.
 const NO_BINDING: &str = "c=biws";
-/// The most iterations that a server may require. 4096 are usual, and this many take a tenth of a second.
+/// Maximum number of iterations that a server may require. 4096 are usual, and this many take a tenth of a second.
 const ROUNDS_MAX: u32 = 200_000;
 
-/// A password to be made into a key: milliseconds of work, and the same each time for one server.
+/// The input of a key derivation, which takes milliseconds and has the same result each time for one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::health) struct Stretch {
     password: Password,
@@ -29,7 +29,7 @@ pub(in crate::health) struct Stretch {
 }
 
 impl Stretch {
-    /// Does the work.
+    /// Derives the key with PBKDF2.
     pub(in crate::health) fn run(&self) -> Result<[u8; 32], ErrorStack> {
         let mut key = [0; 32];
         // SASLprep (RFC 4013). PostgreSQL takes the bytes as they are where it fails.
@@ -46,7 +46,7 @@ impl Stretch {
 pub(in crate::health) struct Scram {
     /// The messages of both sides so far, without proofs (`AuthMessage` in RFC 5802).
     transcript: String,
-    /// How the server has to prove itself.
+    /// The signature that the server must send.
     expected: Vec<u8>,
 }
 
@@ -55,7 +55,7 @@ fn hmac(key: &[u8], text: &[u8]) -> Result<Vec<u8>, ErrorStack> {
     Signer::new(MessageDigest::sha256(), &key)?.sign_oneshot_to_vec(text)
 }
 
-fn wrong(what: &str) -> Unhealthy {
+fn protocol_error(what: &str) -> Unhealthy {
     Unhealthy::Failed(format!("{NAME} authentication failed: {what}"))
 }
 
@@ -71,17 +71,17 @@ impl Scram {
         format!("n,,{}", self.transcript)
     }
 
-    /// Takes the server's first message.
+    /// Processes the server-first message.
     pub(super) fn challenged(&mut self, text: &[u8], password: &Password) -> Result<Stretch, Unhealthy> {
-        let text = str::from_utf8(text).map_err(|_| wrong("the server's message is not text"))?;
+        let text = str::from_utf8(text).map_err(|_| protocol_error("the server's message is not text"))?;
         let own = field(&self.transcript, "r").unwrap_or_default();
         let nonce = field(text, "r").filter(|nonce| nonce.starts_with(own) && nonce.len() > own.len());
-        let nonce = nonce.ok_or_else(|| wrong("the server's nonce does not match"))?;
+        let nonce = nonce.ok_or_else(|| protocol_error("the server's nonce does not match"))?;
         let salt = field(text, "s").and_then(|salt| decode_block(salt).ok()).filter(|salt| !salt.is_empty());
-        let salt = salt.ok_or_else(|| wrong("the server sends no salt"))?;
+        let salt = salt.ok_or_else(|| protocol_error("the server sends no salt"))?;
         let rounds = field(text, "i").and_then(|rounds| rounds.parse().ok()).unwrap_or(0);
         if !(1..=ROUNDS_MAX).contains(&rounds) {
-            return Err(wrong(&format!(
+            return Err(protocol_error(&format!(
                 "the server requires {rounds} iterations, and the limit is {ROUNDS_MAX}"
             )));
         }
@@ -99,12 +99,12 @@ impl Scram {
         Ok(format!("{NO_BINDING},r={nonce},p={}", encode_block(&proof)))
     }
 
-    /// Takes the server's proof.
+    /// Verifies the server's signature.
     pub(super) fn proven(&self, text: &[u8]) -> Result<(), Unhealthy> {
         let proof = str::from_utf8(text).ok().and_then(|text| decode_block(field(text, "v")?).ok());
         match proof {
             Some(proof) if proof.len() == self.expected.len() && memcmp::eq(&proof, &self.expected) => Ok(()),
-            _ => Err(wrong("the server does not prove that it knows the password")),
+            _ => Err(protocol_error("the server does not prove that it knows the password")),
         }
     }
 }
@@ -115,7 +115,7 @@ mod tests {
 
     /// The example of RFC 7677 section 3, whose user has a name.
     #[test]
-    fn the_example_of_the_standard_comes_out() {
+    fn the_rfc_example_is_reproduced() {
         let password = Password::of_file(b"pencil").unwrap();
         let mut scram = Scram::default();
         assert_eq!(scram.first("rOprNGfwEbeRWgbNEkqO"), "n,,n=,r=rOprNGfwEbeRWgbNEkqO");
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_cannot_ask_for_any_amount_of_work_nor_for_another_number() {
+    fn excessive_iterations_and_a_foreign_nonce_are_refused() {
         let password = Password::of_file(b"pencil").unwrap();
         let ask = |challenge: &str| {
             let mut scram = Scram::default();

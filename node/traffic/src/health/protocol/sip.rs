@@ -6,7 +6,7 @@ use cygnet_config::model::ProtocolCheck;
 
 use super::{Next, PASSED, Session, Step, Unhealthy, quoted, wrong_protocol};
 
-/// Stands for both sides of a Unix socket.
+/// The placeholder host for both ends of a Unix socket.
 const NO_ADDRESS: &str = "cygnet.invalid";
 
 /// Each request is a new transaction (section 8.1.1.7): a server takes a known `branch` for a retransmission, and responds to the
@@ -17,7 +17,7 @@ pub(super) fn options(settings: &ProtocolCheck, session: &Session) -> Vec<u8> {
         (false, false) => "TCP",
         (false, true) => "TLS",
     };
-    // Without the scope of a link-local address.
+    // Omit the scope of a link-local address.
     let written = |address: SocketAddr| SocketAddr::new(address.ip(), address.port()).to_string();
     let (own, server) = match session.addresses {
         Some((own, server)) => (written(own), written(server)),

@@ -38,37 +38,37 @@ fn in_role(protocol: ServerProtocol, role: Role) -> ProtocolCheck {
     ProtocolCheck { role, ..settings(protocol) }
 }
 
-/// Plays the responses of a server, in pieces of `size` bytes; returns all that the check has said, and its end.
-fn play(settings: &ProtocolCheck, answers: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<(), Unhealthy>) {
+/// Plays the responses of a server, in pieces of `size` bytes; returns the check's requests and its result.
+fn play(settings: &ProtocolCheck, responses: &[&[u8]], size: usize) -> (Vec<Vec<u8>>, Result<(), Unhealthy>) {
     let mut dialog = Dialog::new(settings, Session::default());
-    let mut said = vec![dialog.first()];
-    for response in answers {
+    let mut sent = vec![dialog.first()];
+    for response in responses {
         for piece in response.chunks(size) {
             match dialog.take(piece) {
                 Ok(Step::More) => {}
-                Ok(Step::Send(bytes, _)) => said.push(bytes),
-                Ok(Step::Secure(request)) => said.extend([request, dialog.secured(None)]),
-                Ok(Step::Stretch(work)) => said.push(dialog.stretched(&work.run().unwrap()).unwrap()),
+                Ok(Step::Send(bytes, _)) => sent.push(bytes),
+                Ok(Step::Secure(request)) => sent.extend([request, dialog.secured(None)]),
+                Ok(Step::Stretch(work)) => sent.push(dialog.stretched(&work.run().unwrap()).unwrap()),
                 Ok(Step::Healthy(_)) => {
-                    said.push(dialog.goodbye().to_vec());
-                    return (said, Ok(()));
+                    sent.push(dialog.goodbye().to_vec());
+                    return (sent, Ok(()));
                 }
                 Err(unhealthy) => {
-                    said.push(dialog.goodbye().to_vec());
-                    return (said, Err(unhealthy));
+                    sent.push(dialog.goodbye().to_vec());
+                    return (sent, Err(unhealthy));
                 }
             }
         }
     }
-    panic!("{settings:?} waits for more after {answers:?}")
+    panic!("{settings:?} waits for more after {responses:?}")
 }
 
 /// The end of a conversation, which must not depend on how the responses are cut into pieces.
-fn end(settings: &ProtocolCheck, answers: &[&[u8]]) -> Result<(), Unhealthy> {
-    let (said, whole) = play(settings, answers, usize::MAX);
-    let (said_in_pieces, in_pieces) = play(settings, answers, 1);
-    // The reason quotes what has come so far.
-    assert_eq!((said, whole.is_ok()), (said_in_pieces, in_pieces.is_ok()));
+fn end(settings: &ProtocolCheck, responses: &[&[u8]]) -> Result<(), Unhealthy> {
+    let (sent, whole) = play(settings, responses, usize::MAX);
+    let (said_in_pieces, in_pieces) = play(settings, responses, 1);
+    // The reason quotes the bytes received so far.
+    assert_eq!((sent, whole.is_ok()), (said_in_pieces, in_pieces.is_ok()));
     whole
 }
 
@@ -77,25 +77,25 @@ fn not_ready(reason: &str) -> Result<(), Unhealthy> {
 }
 
 #[test]
-fn a_server_of_mysql_gets_a_login_and_a_goodbye() {
+fn a_mysql_check_logs_in_and_quits() {
     let settings = ProtocolCheck { user: Some("cygnet".into()), ..settings(ServerProtocol::MySql) };
     let greeting = packet(0, GREETING);
-    let (said, end_of) = play(&settings, &[&greeting, ACCEPTED, &read_only(b"1"), &no_galera()], usize::MAX);
+    let (sent, end_of) = play(&settings, &[&greeting, ACCEPTED, &read_only(b"1"), &no_galera()], usize::MAX);
     assert_eq!(end_of, Ok(()));
-    assert_eq!(said[0], b"", "the server speaks first");
-    assert_eq!(said[1][3], 1, "the number after that of the greeting");
-    assert!(said[1].ends_with(b"cygnet\0\0mysql_native_password\0"), "{:?}", said[1]);
-    assert_eq!(said[2], b"\x1a\0\0\0\x03SELECT @@global.read_only");
-    assert_eq!(said[4], [1, 0, 0, 0, 1]);
+    assert_eq!(sent[0], b"", "the server speaks first");
+    assert_eq!(sent[1][3], 1, "the number after that of the greeting");
+    assert!(sent[1].ends_with(b"cygnet\0\0mysql_native_password\0"), "{:?}", sent[1]);
+    assert_eq!(sent[2], b"\x1a\0\0\0\x03SELECT @@global.read_only");
+    assert_eq!(sent[4], [1, 0, 0, 0, 1]);
     // An account with the plugin of MySQL 8.
     let switch = packet(2, b"\xfecaching_sha2_password\0abcdefghijklmnopqrst\0");
-    let (said, _) =
+    let (sent, _) =
         play(&settings, &[&greeting, &switch, ACCEPTED, &read_only(b"0"), &no_galera()], usize::MAX);
-    assert_eq!(said[2], [1, 0, 0, 3, 0]);
+    assert_eq!(sent[2], [1, 0, 0, 3, 0]);
 }
 
 #[test]
-fn roles_are_told_apart() {
+fn primary_and_replica_are_distinguished() {
     let mysql = |role, value: &[u8]| {
         let settings = ProtocolCheck { user: Some("cygnet".into()), ..in_role(ServerProtocol::MySql, role) };
         end(&settings, &[&packet(0, GREETING), ACCEPTED, &read_only(value), &no_galera()])
@@ -127,7 +127,7 @@ fn roles_are_told_apart() {
 }
 
 #[test]
-fn a_server_that_cannot_serve_says_so() {
+fn a_server_that_reports_an_error_fails() {
     let mysql = ProtocolCheck { user: Some("cygnet".into()), ..settings(ServerProtocol::MySql) };
     let galera = packet(1, b"\xff\x17\x04#08S01WSREP has not yet prepared node for use");
     let reason = "error 1047: WSREP has not yet prepared node for use";
@@ -163,7 +163,7 @@ fn a_server_that_cannot_serve_says_so() {
 }
 
 #[test]
-fn a_server_that_serves_others_is_well() {
+fn a_server_that_refuses_only_the_check_passes() {
     let password = message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0");
     assert_eq!(end(&settings(ServerProtocol::PostgreSql), &[&password]), Ok(()));
     let stranger = message(b'E', b"SFATAL\0C28000\0Mno pg_hba.conf entry\0\0");
@@ -183,7 +183,7 @@ fn a_server_that_serves_others_is_well() {
 }
 
 #[test]
-fn a_name_server_is_asked_in_both_ways() {
+fn dns_is_checked_over_udp_and_tcp() {
     let named = |datagrams| ProtocolCheck {
         datagrams,
         query: Some("www.example.org".into()),
@@ -212,8 +212,8 @@ fn a_name_server_is_asked_in_both_ways() {
 fn a_mail_server_gets_a_valid_name_and_a_goodbye_after_a_refusal_too() {
     let requests = |ehlo: Option<&str>, replies: &[&[u8]]| {
         let settings = ProtocolCheck { ehlo: ehlo.map(str::to_owned), ..settings(ServerProtocol::Smtp) };
-        let (said, end) = play(&settings, replies, usize::MAX);
-        (String::from_utf8(said.concat()).unwrap(), end.is_ok())
+        let (sent, end) = play(&settings, replies, usize::MAX);
+        (String::from_utf8(sent.concat()).unwrap(), end.is_ok())
     };
     let greeting = b"220 mx\r\n";
     assert_eq!(requests(None, &[b"554 no\r\n"]), ("QUIT\r\n".into(), false));
@@ -226,7 +226,7 @@ fn a_mail_server_gets_a_valid_name_and_a_goodbye_after_a_refusal_too() {
 }
 
 #[test]
-fn a_reason_keeps_quotes_and_escapes_what_a_terminal_would_obey() {
+fn a_reason_keeps_quotes_and_escapes_control_characters() {
     assert_eq!(
         quoted("user \"o'ß\" \x1b[0m\u{9b}\u{202e}\nmore".as_bytes()),
         r#"user "o'ß" \u{1b}[0m\u{9b}\u{202e}"#
@@ -236,16 +236,16 @@ fn a_reason_keeps_quotes_and_escapes_what_a_terminal_would_obey() {
 
 /// The question as FreeRADIUS 3.2 has accepted it, and its responses from the ports for logins and for accounting.
 #[test]
-fn a_server_of_radius_answers_whoever_knows_its_secret() {
+fn a_radius_check_needs_the_shared_secret() {
     const QUESTION: &[u8] = b"\x0c\x90\x00\x26\x90\x01\x50\x98\x3c\xd2\x4f\xb0\xd6\x96\x3f\x7d\x28\xe1\x7f\x72\x50\x12\xf6\x83\x03\x5b\x8f\xef\x49\x0a\x86\x54\x65\xcd\x62\xce\xc5\xc5";
-    const ANSWERS: [&[u8]; 2] = [
+    const RESPONSES: [&[u8]; 2] = [
         b"\x02\x90\x00\x14\x08\xc6\xd0\xa9\x77\xb7\x30\xbf\x3a\x24\x87\x41\x23\x1a\xaa\x15",
         b"\x05\x90\x00\x14\x6d\x16\x71\xc5\x99\xe5\xf9\x81\x46\x05\xc6\x48\xaf\x3b\xb0\xd6",
     ];
     let settings = settings(ServerProtocol::Radius);
     let take = |login, response: &[u8]| Dialog::new(&settings, login).take(response);
     assert_eq!(Dialog::new(&settings, with_password(false)).first(), QUESTION);
-    for response in ANSWERS {
+    for response in RESPONSES {
         assert_eq!(take(with_password(false), response), PASSED);
         assert_eq!(take(with_password(false), &response[..19]), Ok(Step::More));
         let other = Session { password: Some(Password::of_file(b"other").unwrap()), ..with_password(false) };
@@ -261,9 +261,9 @@ fn with_password(wants_tls: bool) -> Session {
     Session { password, wants_tls, nonce: "abc".into(), ..Session::default() }
 }
 
-/// What a check says to a server of MySQL 8, whose proof is that of this password and this challenge.
+/// The exchange with a MySQL 8 server, for a known password and challenge.
 #[test]
-fn a_login_by_caching_sha2_passes_the_password_only_to_the_owner_of_the_key() {
+fn caching_sha2_encrypts_the_password_with_the_servers_key() {
     const PROOF: [u8; 32] = [
         0xec, 0x0d, 0x56, 0xd2, 0xd1, 0x21, 0x99, 0xec, 0x87, 0x0c, 0x42, 0x4a, 0x5d, 0x68, 0x53, 0x7e, 0xf7,
         0x2e, 0xa8, 0x4d, 0xe9, 0x45, 0x7f, 0x79, 0xa7, 0x16, 0x17, 0xdf, 0xd0, 0xd4, 0xc1, 0x3b,
@@ -291,10 +291,10 @@ fn a_login_by_caching_sha2_passes_the_password_only_to_the_owner_of_the_key() {
 }
 
 #[test]
-fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
+fn a_tls_login_begins_with_an_ssl_request_without_the_user_name() {
     let settings = ProtocolCheck { user: Some("cygnet".into()), ..settings(ServerProtocol::MySql) };
     let mut dialog = Dialog::new(&settings, with_password(true));
-    // What a server can do: the fourth bit of this byte stands for TLS.
+    // The server's capabilities: the fourth bit of this byte means TLS.
     let able = [&GREETING[..31], &[0xff], &GREETING[32..]].concat();
     let Ok(Step::Secure(first)) = dialog.take(&packet(0, &able)) else { panic!("the server speaks TLS") };
     let then = dialog.secured(None);
@@ -322,9 +322,9 @@ fn a_login_over_tls_begins_with_the_wish_for_it_and_without_a_name() {
     assert!(begin(b"SR\0\0\0\x08\0\0\0\0").is_err(), "what comes before the handshake is nobody's");
 }
 
-/// Whoever stands between gets no password, and no server can have it shown.
+/// A man in the middle gets no password, and no server can make it appear in a reason.
 #[test]
-fn a_password_is_not_given_away() {
+fn the_password_is_not_leaked() {
     let settings = ProtocolCheck::new(ServerProtocol::PostgreSql);
     let clear = Dialog::new(&settings, with_password(false)).take(&message(b'R', &[0, 0, 0, 3]));
     assert!(matches!(clear, Err(Unhealthy::Failed(why)) if why.contains("[service.check.tls]")));
@@ -358,7 +358,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_answers_are_taken_without_a_panic_and_within_the_limit(
+    fn arbitrary_responses_cause_no_panic_and_stay_within_the_limit(
         at in 0..ServerProtocol::ALL.len(), pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..20),
         datagrams: bool, login: bool, wants_tls: bool,
     ) {

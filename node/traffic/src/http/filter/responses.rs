@@ -24,8 +24,7 @@ impl From<Fault> for Stop {
 }
 
 impl Filter {
-    /// Takes bytes of the server, and appends what is to be sent to the client to `out`. All of `input` is
-    /// handled.
+    /// Processes bytes from the server, and appends the bytes for the client to `out`. All of `input` is handled.
     ///
     /// # Errors
     /// The server's response is invalid, or it is the turn of a request that was refused. The client is to get
@@ -73,7 +72,7 @@ impl Filter {
         (self.plan.strict && is_first).then(|| self.refuse_response(fault))
     }
 
-    /// Counts what was added to the output since it had this length.
+    /// Counts the bytes that were added to the output since it had the length `before`.
     fn count_response_bytes(&mut self, before: usize, out: &Output) {
         if let Some(exchanges) = &mut self.exchanges {
             exchanges.on_response_bytes(out.len() - before);

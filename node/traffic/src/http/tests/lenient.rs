@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn every_request_that_is_understood_gets_the_headers_where_there_are_none() {
+fn every_parsed_request_gets_the_missing_headers() {
     let mut exchange = Exchange::lenient();
     exchange.client(
         "get / HTTP/1.0\nA: b\n\nPUT / HTTP/1.1\r\nX-Forwarded-For: 6.6.6.6\r\nContent-Length: 2\r\n\r\nok",
@@ -36,7 +36,7 @@ fn another_protocol_does_not_wait_for_the_end_of_a_head() {
 }
 
 #[test]
-fn a_conflict_goes_on_unchanged_and_so_does_everything_after_it() {
+fn conflicting_framing_and_all_that_follows_pass_unchanged() {
     for conflict in [
         "POST / HTTP/1.1\r\nContent-Length: 4\r\nTransfer-Encoding: chunked\r\n\r\n",
         "POST / HTTP/1.1\r\nTransfer-Encoding: xchunked\r\n\r\n",
@@ -68,7 +68,7 @@ fn a_malformed_chunk_is_forwarded_unchanged() {
 }
 
 #[test]
-fn answers_that_are_not_understood_do_not_end_the_rewriting_of_requests() {
+fn unparsable_responses_do_not_stop_request_rewriting() {
     let get = "GET / HTTP/1.1\r\n\r\n";
     let mut exchange = Exchange::lenient();
     exchange.client(get).server("<html>").client(get).server("</html>").goes_on();
@@ -79,7 +79,7 @@ fn answers_that_are_not_understood_do_not_end_the_rewriting_of_requests() {
 }
 
 #[test]
-fn nothing_that_is_held_is_lost_at_the_end() {
+fn buffered_bytes_are_flushed_at_the_end() {
     let mut exchange = Exchange::lenient();
     exchange.client("GET / HTT").client_ends();
     assert_eq!(exchange.at_server(), "GET / HTT");

@@ -1,8 +1,8 @@
-//! The same page over HTTPS.
+//! Tests of the redirect to HTTPS.
 
 use super::super::Redirects;
 
-/// What a client gets for these bytes, in pieces of this length, and whether the connection goes on.
+/// The response to these bytes, fed in pieces of this length, and whether the connection stays open.
 fn answer(text: &str, length: usize) -> (String, bool) {
     let (mut redirects, mut out) = (Redirects::default(), Vec::new());
     let goes_on = text.as_bytes().chunks(length).all(|piece| redirects.respond(piece, &mut out));
@@ -25,7 +25,7 @@ fn leads(text: &str, status: u16, location: &str, goes_on: bool) {
 }
 
 #[test]
-fn the_host_and_the_target_stay_and_the_port_goes() {
+fn a_redirect_keeps_host_and_target_and_drops_the_port() {
     for (host, stays) in [
         ("a.test", "a.test"),
         ("A.test:80", "A.test"),
@@ -43,7 +43,7 @@ fn the_host_and_the_target_stay_and_the_port_goes() {
 }
 
 #[test]
-fn a_get_stays_a_get_and_a_post_a_post() {
+fn a_redirect_preserves_the_method() {
     leads("HEAD / HTTP/1.1\r\nHost: a\r\n\r\n", 301, "https://a/", true);
     leads("DELETE /x HTTP/1.1\r\nHost: a\r\n\r\n", 308, "https://a/x", true);
     leads("\r\nPOST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n", 308, "https://a/", true);

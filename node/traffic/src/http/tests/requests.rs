@@ -1,4 +1,4 @@
-//! Which headers requests get, and where they end.
+//! Tests of the headers that requests get, and of their framing.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn with(forwarded: Forwarded) -> Exchange {
 }
 
 #[test]
-fn every_request_of_a_kept_connection_gets_the_headers() {
+fn every_request_of_a_keep_alive_connection_gets_the_headers() {
     let mut exchange = Exchange::strict();
     for path in ["/a", "/b", "/c"] {
         exchange.client(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n"));
@@ -22,7 +22,7 @@ fn every_request_of_a_kept_connection_gets_the_headers() {
 }
 
 #[test]
-fn pipelined_requests_each_get_them_and_bodies_pass_as_they_are() {
+fn pipelined_requests_get_the_headers_and_bodies_pass_unchanged() {
     let mut exchange = Exchange::strict();
     exchange.client(
         "POST /1 HTTP/1.1\r\nHost: h\r\nContent-Length: 18\r\n\r\nGET / HTTP/1.1\r\n\r\n\
@@ -39,7 +39,7 @@ fn pipelined_requests_each_get_them_and_bodies_pass_as_they_are() {
 }
 
 #[test]
-fn only_our_lines_are_copied_when_a_head_comes_in_one_piece() {
+fn only_inserted_lines_are_copied_when_a_head_arrives_in_one_piece() {
     let input = b"GET / HTTP/1.1\r\nHost: h\r\n\r\n";
     let mut exchange = Exchange::strict();
     exchange.filter.request(input, &mut exchange.out).expect("in order");
@@ -51,7 +51,7 @@ fn only_our_lines_are_copied_when_a_head_comes_in_one_piece() {
 }
 
 #[test]
-fn each_rule_does_to_forged_headers_what_the_page_says() {
+fn each_forwarded_mode_treats_forged_headers_as_documented() {
     let forged = "GET / HTTP/1.1\r\nX-Forwarded-For: 6.6.6.6\r\nHost: h\r\nx-forwarded-proto: https\r\n\
                   X_Forwarded_For: 6.6.6.6\r\nX-FORWARDED-FOR: 7.7.7.7\r\n\r\n";
     let plain = "GET / HTTP/1.1\r\nHost: h\r\n\r\n";
@@ -122,7 +122,7 @@ fn an_upgrade_to_http2_is_not_passed_on_and_the_connection_stays_http1() {
 }
 
 #[test]
-fn an_empty_line_before_a_request_is_overlooked() {
+fn an_empty_line_before_a_request_is_ignored() {
     let mut exchange = with(Forwarded::Keep);
     exchange.client("\r\n\r\nGET / HTTP/1.1\r\nHost: h\r\n\r\n").client("\r").client("\n").client_ends();
     exchange.goes_on();
@@ -130,14 +130,14 @@ fn an_empty_line_before_a_request_is_overlooked() {
 }
 
 #[test]
-fn old_clients_need_no_host() {
+fn http_1_0_needs_no_host_header() {
     let mut exchange = Exchange::strict();
     exchange.client("GET / HTTP/1.0\r\n\r\nGET / HTTP/1.0\r\n\r\n").goes_on();
     assert_eq!(exchange.at_server(), format!("GET / HTTP/1.0\r\n{OWN}\r\n").repeat(2));
 }
 
 #[test]
-fn a_target_may_name_the_host_that_is_in_host() {
+fn an_absolute_target_may_repeat_the_host_header() {
     for (target, host) in
         [("http://H:80/x", "h"), ("https://h", "h:443"), ("http://h:8080?x", "H:8080"), ("*", "h"), ("/", "")]
     {
@@ -148,7 +148,7 @@ fn a_target_may_name_the_host_that_is_in_host() {
 }
 
 #[test]
-fn what_is_held_is_given_back_and_heads_have_a_limit() {
+fn buffers_are_released_and_heads_are_limited() {
     use super::super::request::REQUEST_HEAD_MAX;
     let start = "GET / HTTP/1.1\r\nHost: h\r\nA: ";
     let fill = |length: usize| format!("{start}{}\r\n\r\n", "a".repeat(length - start.len() - 4));

@@ -1,4 +1,4 @@
-//! Where answers end, and which headers they get.
+//! Tests of the framing of responses, and of the headers that they get.
 
 use super::*;
 
@@ -30,7 +30,7 @@ fn hsts_is_set_once_and_only_over_tls() {
 }
 
 #[test]
-fn interim_answers_pass_and_are_not_the_answer() {
+fn interim_responses_pass_and_are_not_final() {
     let interim = "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: a\r\n\r\n";
     let mut exchange = hsts(true);
     exchange
@@ -54,7 +54,7 @@ fn a_body_after_100_continue_is_forwarded() {
 }
 
 #[test]
-fn what_follows_from_the_request_and_the_head_decides_where_an_answer_ends() {
+fn the_request_method_and_the_head_decide_where_a_response_ends() {
     let head = "HEAD / HTTP/1.1\r\nHost: h\r\n\r\n";
     let next = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\nlast";
     for (request, answer) in [
@@ -109,7 +109,7 @@ fn a_tunnel_is_copied_both_ways() {
 }
 
 #[test]
-fn a_tunnel_that_the_server_does_not_want_is_none() {
+fn a_refused_tunnel_stays_http() {
     for request in [
         "GET / HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\nConnection: upgrade\r\n\r\n",
         "CONNECT h:22 HTTP/1.1\r\nHost: h:22\r\n\r\n",
@@ -126,7 +126,7 @@ fn a_tunnel_that_the_server_does_not_want_is_none() {
 }
 
 #[test]
-fn answers_that_are_not_in_order_are_not_passed_on() {
+fn malformed_responses_are_not_forwarded() {
     for answer in [
         "SSH-2.0-x\r\n",
         "HTTP/2 200\r\n\r\n",
@@ -156,7 +156,7 @@ fn answers_that_are_not_in_order_are_not_passed_on() {
 }
 
 #[test]
-fn an_answer_that_breaks_off_is_not_followed_by_another() {
+fn a_truncated_response_is_not_followed_by_another() {
     let mut exchange = asked(GET);
     exchange.server("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nabcdef");
     let refusal = exchange.refusal.as_ref().expect("refused");
@@ -168,7 +168,7 @@ fn an_answer_that_breaks_off_is_not_followed_by_another() {
 }
 
 #[test]
-fn a_server_that_closes_before_a_refusal_was_due_hastens_it() {
+fn a_pending_refusal_is_sent_when_the_server_closes() {
     let mut exchange = asked(&format!("{GET}nonsense\r\n"));
     exchange.server_ends();
     assert_eq!(exchange.status(), Some(400));

@@ -164,7 +164,7 @@ fn meanings() -> Vec<Row> {
 }
 
 #[test]
-fn none_of_these_goes_on() {
+fn smuggling_attempts_are_not_forwarded() {
     for (what, request, status) in table() {
         let mut exchange = Exchange::strict();
         exchange.client(&request);
@@ -178,7 +178,7 @@ fn none_of_these_goes_on() {
 }
 
 #[test]
-fn they_are_not_forwarded_byte_by_byte_either() {
+fn smuggling_attempts_are_not_forwarded_byte_by_byte() {
     for (what, request, status) in table() {
         let mut exchange = Exchange::strict();
         request.as_bytes().iter().for_each(|byte| {
@@ -189,7 +189,7 @@ fn they_are_not_forwarded_byte_by_byte_either() {
 }
 
 #[test]
-fn none_of_these_is_forwarded_behind_another_request_whose_answer_stays_whole() {
+fn pipelined_smuggling_attempts_are_refused_after_the_earlier_response() {
     for (what, request, status) in table() {
         let mut exchange = Exchange::strict();
         exchange.client(format!("GET /first HTTP/1.1\r\n{HOST}\r\n{request}"));
@@ -206,7 +206,7 @@ fn none_of_these_is_forwarded_behind_another_request_whose_answer_stays_whole() 
 }
 
 #[test]
-fn chunks_that_are_not_in_order_end_the_connection_at_the_wrong_byte() {
+fn malformed_chunks_end_the_connection_at_the_invalid_byte() {
     let head = format!("POST / HTTP/1.1\r\n{HOST}Transfer-Encoding: chunked\r\n\r\n");
     let huge = format!("{}4\r\n", "0".repeat(16));
     let long = format!("4;{}\r\n", "x".repeat(300));
@@ -244,7 +244,7 @@ fn chunks_that_are_not_in_order_end_the_connection_at_the_wrong_byte() {
 }
 
 #[test]
-fn trailers_hold_nothing_that_belongs_to_the_head() {
+fn trailers_cannot_carry_head_fields() {
     let head = format!("POST / HTTP/1.1\r\n{HOST}Transfer-Encoding: chunked\r\n\r\n");
     for (trailer, status) in [
         ("Content-Length: 4\r\n\r\n", 400),
@@ -267,7 +267,7 @@ fn trailers_hold_nothing_that_belongs_to_the_head() {
 }
 
 #[test]
-fn a_client_does_not_choose_the_meaning_of_its_next_bytes() {
+fn a_client_cannot_switch_protocols_on_its_own() {
     let mut exchange = Exchange::strict();
     let upgrade = format!("GET / HTTP/1.1\r\n{HOST}Connection: Upgrade\r\nUpgrade: websocket\r\n\r\n");
     exchange.client(format!("{upgrade}GET /hidden HTTP/1.1\r\n{HOST}\r\n")).goes_on();
@@ -284,7 +284,7 @@ fn a_client_does_not_choose_the_meaning_of_its_next_bytes() {
 }
 
 #[test]
-fn a_body_that_is_not_in_order_is_answered_once_and_only_if_nothing_else_was() {
+fn a_malformed_body_gets_one_error_response_unless_a_response_has_begun() {
     let head = format!("POST / HTTP/1.1\r\n{HOST}Transfer-Encoding: chunked\r\n\r\n");
     let answer = "HTTP/1.1 413 Too much\r\nContent-Length: 2\r\n\r\nno";
     for (cut, answered) in [(0, false), (30, true), (answer.len(), true)] {
@@ -306,7 +306,7 @@ fn a_client_that_stops_within_a_head_gets_an_error_and_the_server_gets_nothing()
 }
 
 #[test]
-fn a_pipeline_that_changes_its_kind_without_end_is_refused() {
+fn a_pipeline_with_endlessly_changing_request_kinds_is_refused() {
     let mut exchange = Exchange::strict();
     let pair = format!("GET / HTTP/1.1\r\n{HOST}\r\nHEAD / HTTP/1.1\r\n{HOST}\r\n");
     exchange.client(pair.repeat(1000)).goes_on();

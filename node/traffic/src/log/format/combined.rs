@@ -13,7 +13,7 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     };
     dates.combined(line.begun, out);
     out.extend_from_slice(b"] ");
-    quoted(line.client_text.request, out);
+    write_quoted(line.client_text.request, out);
     let status = match (record.status, record.end.by) {
         // There was no response. Parsers want a number; these are the ones that web servers use.
         (0, By::Client | By::ClientTimeout) => 499,
@@ -21,12 +21,12 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         (status, _) => status,
     };
     let _ = write!(out, " {status} {} ", record.to_client);
-    quoted(line.client_text.referer, out);
+    write_quoted(line.client_text.referer, out);
     out.push(b' ');
-    quoted(line.client_text.agent, out);
+    write_quoted(line.client_text.agent, out);
 }
 
-fn quoted(word: &[u8], out: &mut Vec<u8>) {
+fn write_quoted(word: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     escaped(if word.is_empty() { b"-" } else { word }, b"\"\\", "\\x", out);
     out.push(b'"');

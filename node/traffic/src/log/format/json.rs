@@ -1,4 +1,4 @@
-//! One object of JSON a line, in ASCII.
+//! The JSON log format: one ASCII object on each line.
 
 use std::io::Write;
 use std::time::Duration;
@@ -23,15 +23,15 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
         false => write!(out, ",\"client\":\"{ip}\",\"client_port\":{}", record.client.port()),
     };
     if let Some(server) = line.server() {
-        text("server", server.name.as_bytes(), out);
-        text("server_address", server.address.to_string().as_bytes(), out);
+        write_string("server", server.name.as_bytes(), out);
+        write_string("server_address", server.address.to_string().as_bytes(), out);
     }
     let spans = record.spans;
-    span("request_ms", spans.request, out);
-    span("queue_ms", spans.queue, out);
-    span("connect_ms", spans.connect, out);
-    span("first_byte_ms", spans.response, out);
-    span("total_ms", Some(record.lasted()), out);
+    write_span("request_ms", spans.request, out);
+    write_span("queue_ms", spans.queue, out);
+    write_span("connect_ms", spans.connect, out);
+    write_span("first_byte_ms", spans.response, out);
+    write_span("total_ms", Some(record.lasted()), out);
     let is_forwarded = matches!(record.kind, Kind::Forwarded { .. });
     let [by, phase] = record.end.codes().map(char::from);
     let _ = write!(
@@ -50,40 +50,40 @@ pub(super) fn line(line: &Line<'_>, dates: &mut Dates, out: &mut Vec<u8>) {
     if service.settings.transport == Transport::Udp {
         out.extend_from_slice(b",\"transport\":\"udp\"");
     }
-    text("tls", record.tls.as_bytes(), out);
-    text("tls_name", client_text.tls_name, out);
+    write_string("tls", record.tls.as_bytes(), out);
+    write_string("tls_name", client_text.tls_name, out);
     if service.http.is_some() {
-        request(client_text.request, out);
+        write_request(client_text.request, out);
         if record.status > 0 {
             let _ = write!(out, ",\"status\":{}", record.status);
         }
-        text("host", client_text.host, out);
-        text("referer", client_text.referer, out);
-        text("user_agent", client_text.agent, out);
+        write_string("host", client_text.host, out);
+        write_string("referer", client_text.referer, out);
+        write_string("user_agent", client_text.agent, out);
     }
     out.push(b'}');
 }
 
-fn request(line: &[u8], out: &mut Vec<u8>) {
+fn write_request(line: &[u8], out: &mut Vec<u8>) {
     let mut parts = line.splitn(3, |byte| *byte == b' ');
     for key in ["method", "path", "protocol"] {
-        text(key, parts.next().unwrap_or_default(), out);
+        write_string(key, parts.next().unwrap_or_default(), out);
     }
 }
 
-fn span(key: &str, span: Option<Duration>, out: &mut Vec<u8>) {
+fn write_span(key: &str, span: Option<Duration>, out: &mut Vec<u8>) {
     if let Some(span) = span {
         let _ = write!(out, ",\"{key}\":{}.{:03}", span.as_millis(), span.subsec_micros() % 1000);
     }
 }
 
 /// Appends a key with a string value, unless the value is empty. Invalid UTF-8 becomes U+FFFD.
-fn text(key: &str, word: &[u8], out: &mut Vec<u8>) {
-    if word.is_empty() {
+fn write_string(key: &str, value: &[u8], out: &mut Vec<u8>) {
+    if value.is_empty() {
         return;
     }
     let _ = write!(out, ",\"{key}\":\"");
-    for chunk in word.utf8_chunks() {
+    for chunk in value.utf8_chunks() {
         for c in chunk.valid().chars() {
             match c {
                 '"' | '\\' => out.extend_from_slice(&[b'\\', c as u8]),

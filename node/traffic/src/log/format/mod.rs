@@ -13,10 +13,10 @@ use super::date::Dates;
 use super::record::{ClientText, Record};
 use crate::plan::{ServerPlan, ServicePlan};
 
-/// How many connections there are.
+/// Connection counts at the time of a log line.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Load {
-    /// Through this node.
+    /// The connections through this node.
     pub(super) node: u64,
     /// Connections of the service, including those in the queue.
     pub(super) service: u64,
@@ -24,7 +24,7 @@ pub(super) struct Load {
     pub(super) waiting: u64,
 }
 
-/// All that a line is made of.
+/// The data for one log line.
 pub(super) struct Line<'a> {
     pub(super) service: &'a ServicePlan,
     pub(super) record: &'a Record,
@@ -43,7 +43,7 @@ impl Line<'_> {
         !self.record.tls.is_empty()
     }
 
-    /// Writes the line, without its end.
+    /// Writes the line, without the newline.
     pub(super) fn write(&self, format: LogFormat, dates: &mut Dates, out: &mut Vec<u8>) {
         match format {
             LogFormat::Json => json::line(self, dates, out),

@@ -139,7 +139,7 @@ fn a_renewed_certificate_is_found_and_a_bad_one_is_reported_once() {
 }
 
 #[test]
-fn a_server_without_its_authorities_is_not_connected_to() {
+fn a_server_without_its_ca_file_gets_no_connections() {
     let mut bench = Bench::new("web.crt");
     bench.config.services[0].tls = None;
     let authorities = bench.directory.path().join("ca.crt");
@@ -158,7 +158,7 @@ fn a_server_without_its_authorities_is_not_connected_to() {
 }
 
 #[test]
-fn a_renewed_certificate_towards_servers_is_shown_to_them_and_its_end_is_known() {
+fn a_renewed_client_certificate_is_presented_and_its_expiry_is_known() {
     let pki = Pki::new();
     let renew = |name: &str| pki.store_together("client.pem", &pki.leaf(name));
     let client = renew("first");
@@ -232,7 +232,7 @@ fn a_check_names_each_missing_file_with_the_key_that_names_it() {
 }
 
 #[test]
-fn checks_over_tls_have_their_own_settings_else_the_servers_else_take_any_certificate() {
+fn tls_checks_use_their_own_settings_then_the_servers_then_no_verification() {
     let mut bench = Bench::new("web.crt");
     let named =
         |name: &str| TlsConnect { name: Some(name.to_owned()), insecure: true, ..TlsConnect::default() };
@@ -256,7 +256,7 @@ fn checks_over_tls_have_their_own_settings_else_the_servers_else_take_any_certif
 }
 
 #[test]
-fn the_authorities_of_a_check_are_missed_before_it_runs_and_read_when_they_are_there() {
+fn a_missing_ca_file_of_a_check_is_reported_and_loaded_when_it_appears() {
     let mut bench = Bench::new("web.crt");
     let authorities = bench.directory.path().join("ca.crt");
     let settings = TlsConnect { authorities: Some(authorities), ..TlsConnect::default() };

@@ -58,17 +58,17 @@ struct Neighbour {
     /// The time of the last ARP reply.
     last_reply: Time,
     last_request: Option<Time>,
-    /// Bytes that were sent to it and not counted yet.
+    /// Bytes that were sent to the server and are not counted yet.
     bytes: u64,
 }
 
-/// The state machine.
+/// The state machine of direct server return.
 pub(super) struct Core {
     served: Served,
     mac: Mac,
     servers: Vec<Neighbour>,
     table: Table,
-    /// When the first announcement was due, and how many were made.
+    /// When the first announcement was due, and how many were sent.
     announced: Option<(Time, usize)>,
 }
 

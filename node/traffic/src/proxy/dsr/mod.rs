@@ -67,13 +67,13 @@ pub struct Stats {
     pub received: u64,
     /// Frames that were forwarded to servers or sent as replies.
     pub sent: u64,
-    /// Frames that were too long, or for which the interface had no room.
+    /// Frames that were dropped because they were too long, or the interface's queue was full.
     pub lost: u64,
     /// Servers that can get clients now.
     pub reachable: usize,
 }
 
-/// The running service. Dropping it ends it.
+/// A running DSR service, which stops when it is dropped.
 #[derive(Debug)]
 pub struct Dsr {
     shared: Arc<Shared>,

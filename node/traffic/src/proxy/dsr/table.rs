@@ -46,8 +46,8 @@ impl Table {
     }
 }
 
-/// How many slots each server gets: [`SLOTS`] in proportion to the weights. What the division leaves goes to
-/// the largest remainders, the lower address first.
+/// How many slots each server gets: [`SLOTS`] in proportion to the weights. The remaining slots go to the largest
+/// remainders, the lower address first.
 fn quotas(servers: &[(u8, Ipv4Addr, u64)]) -> Vec<usize> {
     let total: u64 = servers.iter().map(|(.., weight)| weight).sum();
     let share = |weight: u64| weight * SLOTS as u64;
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_server_there_is_nothing() {
+    fn a_table_without_servers_selects_none() {
         for weights in [&[][..], &[None, None]] {
             assert_eq!(table(weights).server(7), None);
         }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hash_is_made_of_all_bytes() {
+    fn the_hash_uses_all_bytes() {
         assert_eq!(hash(Ipv4Addr::new(1, 2, 4, 8), None), 15);
         assert_eq!(hash(Ipv4Addr::new(1, 2, 4, 8), Some(0x1020)), 0x3f);
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use crate::proxy::slots::Key;
 
-/// The most handshakes in progress in a worker. Each takes some 30 KiB in OpenSSL, so 120 MiB in all.
+/// Maximum number of handshakes in progress in a worker. Each takes some 30 KiB in OpenSSL, so 120 MiB in all.
 pub(in crate::proxy) const HANDSHAKES_MAX: usize = 4096;
 
 #[derive(Debug, Default)]

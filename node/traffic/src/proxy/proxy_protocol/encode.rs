@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv4_client_is_named_with_the_address_that_it_connected_to() {
+    fn an_ipv4_header_has_the_client_and_destination_addresses() {
         let expected = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x0c\
             \xc0\x00\x02\x07\xc6\x33\x64\x09\xc3\x50\x01\xbb";
         assert_eq!(encoded("192.0.2.7:50000", "198.51.100.9:443"), expected);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_client_is_named_with_the_address_that_it_connected_to() {
+    fn an_ipv6_header_has_the_client_and_destination_addresses() {
         let expected = b"\r\n\r\n\0\r\nQUIT\n\x21\x21\x00\x24\
             \x20\x01\x0d\xb8\0\0\0\0\0\0\0\0\0\0\0\x07\x20\x01\x0d\xb8\0\0\0\0\0\0\0\0\0\0\0\x09\xc3\x50\x01\xbb";
         assert_eq!(encoded("[2001:db8::7]:50000", "[2001:db8::9]:443"), expected);
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn version_1_is_a_line() {
+    fn version_1_is_a_text_line() {
         let encoded = |client: &str, destination: &str| {
             let bytes = client_header(true, client.parse().unwrap(), Some(destination.parse().unwrap()));
             String::from_utf8(bytes).unwrap()

@@ -177,21 +177,21 @@ mod tests {
     }
 
     #[test]
-    fn a_balancer_may_speak_for_itself() {
+    fn a_header_may_have_no_client_address() {
         assert_eq!(parse(b"PROXY UNKNOWN ffff::1 whatever\r\nx"), Parsed::Complete(32, None));
         assert_eq!(parse(b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\x02??x"), Parsed::Complete(18, None));
         assert_eq!(parse(b"\r\n\r\n\0\r\nQUIT\n\x21\x31\0\0"), Parsed::Complete(16, None), "a Unix socket");
     }
 
     #[test]
-    fn what_a_balancer_adds_is_passed_over() {
+    fn extra_fields_are_skipped() {
         let with_more =
             b"\r\n\r\n\0\r\nQUIT\n\x21\x11\x00\x11\xc0\0\x02\x07\xc6\x33\x64\x09\xc3\x50\x01\xbb\x04\0\x02??";
         assert_eq!(parse(with_more), Parsed::Complete(33, addresses("192.0.2.7:50000", "198.51.100.9:443")));
     }
 
     #[test]
-    fn anything_else_is_told_apart_at_its_first_wrong_byte() {
+    fn other_input_is_rejected_at_its_first_invalid_byte() {
         for other in ["GET / HTTP/1.1\r\n", "PROXX", "\r\n\r\nx", "\u{16}\u{3}\u{1}"] {
             assert_eq!(parse(other.as_bytes()), Parsed::Missing, "{other:?}");
         }
@@ -215,7 +215,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic_or_read_beyond_them(
+        fn arbitrary_bytes_cause_no_panic_and_no_overread(
             begin in prop::sample::select(vec![&b""[..], b"PROXY ", b"PROXY TCP4 ", b"\r\n\r\n\0\r\nQUIT\n"]),
             rest in prop::collection::vec(any::<u8>(), 0..200),
         ) {

@@ -167,7 +167,7 @@ impl Half {
         self.eof
     }
 
-    /// The destination was finished down.
+    /// Records that the destination was shut down.
     pub(super) fn finish(&mut self) {
         self.finished = true;
     }
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn a_direction_whose_pipe_was_taken_for_its_silence_needs_one_large_read_for_the_next() {
+    fn an_idle_direction_regains_a_pipe_after_one_large_read() {
         for (size, expected) in [(BUFFER / 2, true), (BUFFER / 2 - 1, false)] {
             let mut half = Half::default();
             half.set_pipe(true);

@@ -1,5 +1,4 @@
-//! PipePool for bulk transfers: bytes are spliced through them from socket to socket, without a copy to user
-//! space.
+//! A pool of pipes for bulk transfers: bytes are spliced from socket to socket, without a copy to user space.
 //!
 //! A worker has few pipes. A direction borrows one after several reads in a row that nearly filled the buffer
 //! (half.rs), and gives it back when it carries little or was idle for a tick. A direction that gets none
@@ -14,7 +13,7 @@ use crate::proxy::socket::Socket;
 
 /// The wanted size of a pipe. The kernel may allow less (`fs.pipe-max-size`, `fs.pipe-user-pages-soft`).
 const PIPE_BYTES: usize = 1 << 20;
-/// The most pipes over all workers; each takes two descriptors.
+/// Maximum number of pipes over all workers; each takes two descriptors.
 pub(in crate::proxy) const PIPES_MAX: usize = 64;
 const FLAGS: SpliceFlags = SpliceFlags::MOVE.union(SpliceFlags::NONBLOCK);
 

@@ -46,9 +46,9 @@ async fn without_a_server_the_status_is_sent_over_tls_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_ends_without_an_answer_is_a_502_for_the_first_request_and_a_close_for_later_ones() {
+async fn a_close_without_a_response_is_a_502_for_the_first_request_and_a_close_for_later_ones() {
     for with_reset in [false, true] {
-        // Answers the first request to `/1`, and nothing else.
+        // Responds to the first request for `/1`, and to nothing else.
         let server = backend(move |mut stream: TcpStream| async move {
             let mut buffer = [0; 1000];
             while let Ok(count @ 1..) = stream.read(&mut buffer).await {
@@ -85,7 +85,7 @@ async fn a_server_that_ends_without_an_answer_is_a_502_for_the_first_request_and
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_sent_to_https_request_by_request() {
+async fn each_request_is_redirected_to_https() {
     let mut stand = Stand::new(&[]);
     stand.service().http = Some(Http { redirect: Some(Redirect::Https), ..Http::default() });
     stand.apply();
@@ -104,7 +104,7 @@ async fn clients_are_sent_to_https_request_by_request() {
         stream.read_exact(&mut answer).await.unwrap();
         assert_eq!(String::from_utf8(answer).unwrap(), expected);
     }
-    // More answers than any buffer holds, for a client that reads only after its last request.
+    // More responses than any buffer holds, for a client that reads only after its last request.
     let many = 100_000;
     let asking = stream.into_split();
     let (mut from, mut to) = asking;
@@ -122,7 +122,7 @@ async fn clients_are_sent_to_https_request_by_request() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_speaks_first_is_heard_at_once_behind_a_lenient_service() {
+async fn a_lenient_service_relays_a_server_greeting_at_once() {
     let greeting = |mut stream: TcpStream| async move {
         stream.write_all(b"220 mail\r\n").await.unwrap();
         let _ = stream.read_u8().await;

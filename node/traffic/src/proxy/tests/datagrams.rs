@@ -16,7 +16,7 @@ fn peer() -> UdpSocket {
     socket
 }
 
-/// A server that answers each datagram with the address that it came from, and its content.
+/// A server that responds to each datagram with its source address and its content.
 fn echo() -> SocketAddr {
     let socket = UdpSocket::bind((LOOPBACK, 0)).unwrap();
     let address = socket.local_addr().unwrap();
@@ -88,7 +88,7 @@ async fn a_new_plan_keeps_flows_and_a_plan_without_the_address_closes_it() {
 }
 
 #[tokio::test]
-async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in_a_cluster() {
+async fn a_missing_source_is_ignored_only_with_pens_rules() {
     let mut stand = stand(&[echo()], None);
     stand.source = NOWHERE;
     stand.apply();
@@ -113,7 +113,7 @@ async fn connections_and_datagrams_are_served_at_the_same_address() {
 }
 
 #[tokio::test]
-async fn a_crowd_beyond_the_limit_on_flows_is_served_too() {
+async fn clients_beyond_the_flow_limit_are_served_too() {
     let stand = stand(&[echo()], Some(4));
     // All sockets stay open: the port of a closed one, and its flow, could be given to the next one.
     let clients: Vec<UdpSocket> = (0..CLIENTS).map(|_| peer()).collect();
@@ -126,7 +126,7 @@ async fn a_crowd_beyond_the_limit_on_flows_is_served_too() {
 }
 
 #[tokio::test]
-async fn an_address_that_is_taken_is_an_error_and_a_unix_socket_too() {
+async fn an_address_in_use_and_a_unix_socket_are_errors() {
     let mut stand = Stand::new(&[echo()]);
     let taken = UdpSocket::bind(stand.listen).unwrap();
     stand.service().transport = Transport::Udp;

@@ -109,7 +109,7 @@ async fn the_end_of_a_tls_client_that_comes_with_its_last_bytes_reaches_the_serv
     }
 }
 
-/// A server that answers over TLS, and closes without a close_notify.
+/// A server that responds over TLS, and closes without a close_notify.
 fn hasty_tls_server(certificate: &std::path::Path) -> SocketAddr {
     let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
     acceptor.set_certificate_chain_file(certificate).unwrap();
@@ -169,7 +169,7 @@ async fn an_answer_before_the_end_of_its_request_arrives_though_the_server_reset
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_whole_answer_on_its_way_arrives_though_its_connection_is_cut() {
+async fn a_complete_response_in_flight_arrives_although_its_connection_is_closed() {
     /// More than the client's kernel takes in, and less than ours keeps for it.
     const ANSWER: usize = 500_000;
     /// The state of a socket whose end is still to be sent (FIN-WAIT-1).
@@ -188,7 +188,7 @@ async fn a_whole_answer_on_its_way_arrives_though_its_connection_is_cut() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_much_on_its_way_when_the_answer_comes_early_is_not_reset() {
+async fn an_early_response_does_not_reset_a_client_that_is_still_sending() {
     /// By then the buffers have grown.
     const TAKEN: usize = 8 << 20;
     /// Less than the two seconds that a client has to read its end.
@@ -246,7 +246,7 @@ async fn a_client_that_resets_while_its_server_does_not_read_is_no_longer_counte
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn urgent_data_in_a_stream_take_nothing_else_along() {
+async fn urgent_data_causes_no_loss_of_other_bytes() {
     const AFTER: usize = 100_000;
     let (server, mut seen) = recorder().await;
     let stand = Stand::running(&[server]);

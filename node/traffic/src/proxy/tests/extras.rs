@@ -68,7 +68,7 @@ async fn unix_sockets_serve_on_both_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_one_side_is_the_end_of_both_where_that_is_wanted() {
+async fn fast_close_ends_both_directions() {
     let patient = |mut stream: TcpStream| async move {
         stream.write_all(b"all").await.unwrap();
         stream.shutdown().await.unwrap();
@@ -141,7 +141,7 @@ impl Observer for Seen {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_observer_sees_what_clients_say_and_what_it_came_to() {
+async fn an_observer_sees_the_client_data_and_the_totals() {
     let seen = Arc::new(Seen::default());
     let mut stand = Stand::new(&[named("s0").await]);
     stand.registry = Registry::new(2).observed_by(Arc::clone(&seen) as Arc<dyn Observer>);
@@ -157,7 +157,7 @@ async fn an_observer_sees_what_clients_say_and_what_it_came_to() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_without_servers_can_have_a_page() {
+async fn a_dummy_service_serves_a_page() {
     let mut stand = Stand::new(&[]);
     stand.service().dummy = true;
     stand.apply();
@@ -206,7 +206,7 @@ async fn idlers_are_counted_when_they_are_connected_and_follow_the_plan() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_refuses_an_idler_is_left_alone_and_the_others_get_it() {
+async fn a_server_that_refuses_an_idler_is_blacklisted_and_the_others_get_it() {
     let mut stand = Stand::new(&[nobody(), holder().await]);
     stand.service().idlers = 4;
     stand.apply();

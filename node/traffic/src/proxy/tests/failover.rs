@@ -9,7 +9,7 @@ use crate::observer::Observer;
 use crate::plan::Admission;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_refuses_is_passed_over_and_left_alone_for_its_time() {
+async fn a_refusing_server_is_skipped_and_blacklisted() {
     let dead = nobody();
     let mut stand = Stand::new(&[dead, named("good").await]);
     stand.service().blacklist = Duration::from_millis(1_500);
@@ -35,7 +35,7 @@ async fn a_server_that_refuses_is_passed_over_and_left_alone_for_its_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_drained_server_and_a_new_one_begin_slowly_and_the_first_ones_do_not() {
+async fn slow_start_applies_to_undrained_and_added_servers_but_not_initial_ones() {
     let mut stand = Stand::new(&[named("s0").await, named("s1").await]);
     stand.service().slow_start = Some(Duration::from_secs(3_600));
     let starting = |stand: &Stand| stand.stats().servers.iter().map(|at| at.starting).collect::<Vec<_>>();
@@ -72,7 +72,7 @@ async fn a_client_without_another_server_waits_for_one_that_restarts() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn retries_end_with_their_time_and_when_the_server_is_known_to_be_down() {
+async fn retries_end_at_their_timeout_or_when_the_server_is_down() {
     for (retry, admission) in
         [(Duration::from_millis(300), Admission::Open), (Duration::from_secs(3_600), Admission::LastResort)]
     {
@@ -118,7 +118,7 @@ fn paused() -> (SocketAddr, Vec<Socket>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_does_not_answer_is_passed_over_after_the_connect_timeout() {
+async fn an_unresponsive_server_is_skipped_after_the_connect_timeout() {
     let (silent, _sockets) = paused();
     let mut stand = Stand::new(&[silent, named("good").await]);
     stand.service().connect_timeout = Duration::from_millis(200);
@@ -132,7 +132,7 @@ async fn a_server_that_does_not_answer_is_passed_over_after_the_connect_timeout(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_front_end_tells_of_failures_in_its_own_words() {
+async fn a_front_end_can_word_failure_messages_itself() {
     let (silent, _sockets) = paused();
     let mut stand = Stand::new(&[nobody(), silent, named("good").await]);
     stand.registry = Registry::new(2).observed_by(Arc::new(Laconic));
@@ -184,7 +184,7 @@ async fn when_all_fail_the_client_is_reset_and_a_server_that_returns_serves_at_o
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_was_away_gets_nobody_before_a_check_where_a_wrong_server_does_harm() {
+async fn with_when_none_refuse_a_returning_server_gets_no_client_before_a_check() {
     let server = nobody();
     let mut stand = Stand::new(&[server]);
     stand.service().when_none = WhenNone::Refuse;
@@ -344,7 +344,7 @@ async fn a_client_whose_server_died_is_remembered_with_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_to_a_server_that_is_left_are_reset_and_no_others() {
+async fn closing_a_server_resets_only_its_connections() {
     /// More connections than a worker closes in one turn.
     const CLIENTS: usize = 1200;
     let stand = Stand::running(&[holding("s0").await, holding("s1").await]);

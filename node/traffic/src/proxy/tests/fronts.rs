@@ -1,4 +1,4 @@
-//! Balancers in front, which name their clients.
+//! Tests of `accept_proxy`: balancers in front that send a PROXY header.
 
 use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
@@ -44,7 +44,7 @@ async fn talk(mut stream: TcpStream, bytes: &[u8]) -> io::Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_client_that_a_front_names_is_the_client() {
+async fn the_client_address_comes_from_the_proxy_header() {
     let mut stand = behind_a_front(polite().await).await;
     stand.server(0).proxy_protocol = true;
     stand.server(0).proxy_v1 = true;
@@ -77,7 +77,7 @@ async fn the_client_that_a_front_names_is_the_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_else_is_believed_and_a_front_has_to_name_its_client() {
+async fn the_header_is_required_from_listed_balancers_and_refused_from_others() {
     let mut stand = behind_a_front(polite().await).await;
     stand.apply();
     assert_eq!(talk(stand.connect().await, b"hello").await.unwrap(), "220 hello", "an ordinary client");

@@ -28,7 +28,7 @@ fn resetting() -> SocketAddr {
     })
 }
 
-/// The same over TLS, without a close_notify.
+/// A server that closes abruptly over TLS, without a close_notify.
 fn abrupt(certificate: &std::path::Path) -> SocketAddr {
     let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
     acceptor.set_certificate_chain_file(certificate).unwrap();
@@ -110,7 +110,7 @@ async fn a_client_gets_the_bytes_that_its_server_sent_before_a_reset() {
     assert!(got as u64 == stand.server_stats(0).to_client, "{got} bytes");
 }
 
-/// Answers one request with two bytes, and closes.
+/// Responds to one request with two bytes, and closes.
 async fn brief(mut stream: TcpStream) {
     stream.read_exact(&mut [0; REQUEST.len()]).await.unwrap();
     stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok").await.unwrap();

@@ -44,7 +44,7 @@ pub(super) fn certificate() -> (TempDir, PathBuf) {
     (folder, path)
 }
 
-/// A client that asks for this name; blocking.
+/// A blocking TLS client that sends this server name.
 pub(super) fn client(at: SocketAddr, name: &str) -> SslStream<std::net::TcpStream> {
     let mut connector = SslConnector::builder(SslMethod::tls_client()).unwrap();
     connector.set_verify(SslVerifyMode::NONE);
@@ -88,7 +88,7 @@ fn tls_backend(certificate: PathBuf) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tls_ends_here_and_bytes_pass_both_ways_with_their_ends() {
+async fn tls_is_terminated_and_data_and_closes_pass_both_ways() {
     let (_folder, path) = certificate();
     let mut stand = Stand::new(&[backend(echo).await]);
     stand.service().tls = Some(TlsListen::new(path));
@@ -121,7 +121,7 @@ async fn tls_ends_here_and_bytes_pass_both_ways_with_their_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_only_begins_its_handshake_costs_no_server_anything() {
+async fn an_unfinished_handshake_opens_no_server_connection() {
     let (_folder, path) = certificate();
     let mut stand = Stand::new(&[named("s0").await]);
     stand.service().tls = Some(TlsListen::new(path));
@@ -169,7 +169,7 @@ async fn a_server_must_have_the_certificate_that_is_expected_of_it() {
     assert_eq!(stand.events_with("TLS: the peer's certificate"), 1);
 }
 
-/// Answers each request head with its own text, for ever.
+/// Echoes each request head, forever.
 async fn mirror(mut stream: TcpStream) {
     let mut head = Vec::new();
     while let Ok(byte) = stream.read_u8().await {
@@ -184,7 +184,7 @@ async fn mirror(mut stream: TcpStream) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_request_of_a_kept_connection_gets_its_headers_and_a_forged_one_is_replaced() {
+async fn every_keep_alive_request_gets_its_headers_and_forged_ones_are_replaced() {
     let (_folder, path) = certificate();
     let mut stand = Stand::new(&[backend(mirror).await]);
     stand.service().tls = Some(TlsListen::new(path));
@@ -242,7 +242,7 @@ async fn a_request_that_could_be_smuggled_is_refused_and_reaches_no_server() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_plain_request_where_names_are_looked_for_is_edited_like_any_other() {
+async fn a_plain_request_to_a_service_with_routes_gets_its_headers() {
     let echo = |mut stream: TcpStream| async move {
         let mut request = vec![0; 200];
         let count = stream.read(&mut request).await.unwrap();
@@ -266,7 +266,7 @@ async fn a_plain_request_where_names_are_looked_for_is_edited_like_any_other() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tls_is_routed_by_name_without_being_ended_and_the_rest_is_served_here() {
+async fn tls_is_routed_by_sni_without_termination_and_the_rest_is_served_locally() {
     let (_folder, path) = certificate();
     let through = tls_backend(path.clone());
     let home = |mut stream: TcpStream| async move {
@@ -322,7 +322,7 @@ async fn a_client_of_http_1_0_goes_on_without_alpn_and_other_protocols_are_refus
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn where_there_are_only_routes_whoever_asks_for_another_name_is_refused_cleanly() {
+async fn an_unknown_name_is_refused_cleanly_by_a_service_with_only_routes() {
     let (_folder, path) = certificate();
     let through = tls_backend(path);
     let mut stand = Stand::new(&[]);

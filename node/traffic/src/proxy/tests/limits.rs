@@ -62,7 +62,7 @@ async fn a_stop_without_connections_takes_no_time() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_worker_shows_that_it_turns() {
+async fn a_worker_reports_its_progress() {
     let stand = Stand::running(&[]);
     assert_eq!(stand.workers.stats().workers.len(), 2);
     // Longer than the limit below, so that a worker whose loop ran only at its start would fail.

@@ -15,7 +15,7 @@ fn lines(file: &Path) -> Vec<serde_json::Value> {
         .collect()
 }
 
-/// Waits for so many lines.
+/// Waits until the file has `count` lines.
 async fn written(file: &Path, count: usize) -> Vec<serde_json::Value> {
     until(&format!("line {count}"), || lines(file).len() >= count).await;
     lines(file)
@@ -28,7 +28,7 @@ fn logged(servers: &[SocketAddr], file: &Path) -> Stand {
 }
 
 #[tokio::test]
-async fn a_line_says_who_came_to_which_server_and_how_it_ended() {
+async fn a_log_line_has_client_server_and_termination_cause() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("web.log");
     let mut stand = logged(&[nobody(), named("here").await], &file);
@@ -46,10 +46,10 @@ async fn a_line_says_who_came_to_which_server_and_how_it_ended() {
 }
 
 #[tokio::test]
-async fn who_hangs_up_and_who_fails_is_named() {
+async fn the_log_names_the_side_that_closed_or_failed() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("web.log");
-    // It resets the connection when it is told to, and waits otherwise.
+    // The server resets the connection on request, and otherwise waits.
     let server = backend(|mut stream| async move {
         if stream.read_u8().await.is_ok_and(|byte| byte == b'!') {
             stream.write_all(b"half").await.unwrap();
@@ -80,7 +80,7 @@ async fn who_hangs_up_and_who_fails_is_named() {
     assert_eq!((&line["end"], &line["state"]), (&"operator".into(), &"KD".into()), "{line}");
 }
 
-/// Reads requests, and answers each with 200 and two bytes. `/bye`: it hangs up instead.
+/// Responds to each request with 200 and two bytes, but closes on `/bye`.
 async fn web(mut stream: TcpStream) {
     let (mut seen, mut buffer) = (Vec::new(), [0; 4096]);
     while let Ok(count @ 1..) = stream.read(&mut buffer).await {
@@ -122,7 +122,7 @@ async fn each_request_of_a_connection_has_a_line_of_its_own() {
         assert_eq!(line["id"], two[0]["id"]);
     }
     drop(client);
-    // A server that hangs up, and a client that says something else.
+    // A server that closes, and a client that does not speak HTTP.
     assert!(request(&mut stand.connect().await, "/bye").await.starts_with("HTTP/1.1 502"));
     let line = written(&file, 3).await.remove(2);
     assert_eq!(
@@ -142,7 +142,7 @@ async fn each_request_of_a_connection_has_a_line_of_its_own() {
 }
 
 #[tokio::test]
-async fn an_answer_that_the_server_breaks_off_is_no_success() {
+async fn a_truncated_response_is_not_logged_as_a_success() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("web.log");
     let server = backend(|mut stream| async move {
@@ -170,7 +170,7 @@ async fn an_answer_that_the_server_breaks_off_is_no_success() {
 }
 
 #[tokio::test]
-async fn a_request_for_which_there_is_no_server_is_named() {
+async fn a_request_without_a_server_is_logged() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("web.log");
     let mut stand = logged(&[nobody()], &file);
@@ -211,7 +211,7 @@ async fn a_flow_of_datagrams_has_a_line_when_it_ends() {
 }
 
 #[tokio::test]
-async fn a_file_that_was_moved_is_opened_anew_and_a_full_disk_delays_nobody() {
+async fn a_rotated_file_is_reopened_and_a_full_disk_delays_no_client() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("web.log");
     let mut stand = logged(&[named("here").await], &file);

@@ -141,7 +141,7 @@ impl Stand {
         socket.connect(self.listen).await.unwrap()
     }
 
-    /// The name of the server that answers a new connection.
+    /// The name of the server that responds on a new connection.
     async fn ask(&self) -> io::Result<String> {
         ask(TcpStream::connect(self.listen).await?).await
     }
@@ -203,7 +203,7 @@ where
     address
 }
 
-/// A server that answers each byte with its name and closes.
+/// A server that responds to a byte with its name, and closes.
 async fn named(name: &'static str) -> SocketAddr {
     backend(move |stream| tell(stream, name)).await
 }
@@ -214,7 +214,7 @@ async fn tell(mut stream: TcpStream, name: &'static str) {
     }
 }
 
-/// An address at which nobody listens.
+/// An address at which nothing listens.
 fn nobody() -> SocketAddr {
     own_address()
 }

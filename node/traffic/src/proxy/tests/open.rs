@@ -7,7 +7,7 @@ use super::*;
 use crate::proxy::ConnectionFilter;
 
 #[tokio::test]
-async fn connections_are_found_by_client_service_and_server_and_only_those_that_are_meant_end() {
+async fn connections_are_listed_and_closed_by_client_service_and_server() {
     let server = backend(|mut stream| async move { drop(stream.read_to_end(&mut Vec::new()).await) });
     let stand = Stand::running(&[server.await]);
     let mut stays = stand.connect().await;

@@ -13,7 +13,7 @@ pub(super) const PEN: Algorithm =
     Algorithm::Pen(PenRules { round_robin: true, hash: false, weight: false, prio: false });
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in_a_cluster() {
+async fn a_missing_source_is_ignored_only_with_pens_rules() {
     let mut stand = Stand::new(&[named("s0").await]);
     stand.source = NOWHERE;
     stand.apply();
@@ -29,7 +29,7 @@ async fn a_source_that_is_not_there_is_done_without_with_pens_rules_and_never_in
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_pens_rules_clients_are_probed_in_any_case() {
+async fn pens_rules_always_enable_client_keepalive() {
     let mut stand = Stand::new(&[named("s0").await]);
     (stand.service().algorithm, stand.service().quirks) = (PEN, Quirks::PEN);
     stand.apply();

@@ -54,7 +54,7 @@ async fn clients_are_served_in_the_order_in_which_they_came() {
     for _ in 0..8 {
         clients.push(stand.waiting().await);
     }
-    // Two workers have them.
+    // The clients are spread over two workers.
     for (n, mut next) in clients.into_iter().enumerate() {
         drop(served);
         assert_eq!(next.read_u8().await.unwrap(), b'x', "client {n}");
@@ -65,7 +65,7 @@ async fn clients_are_served_in_the_order_in_which_they_came() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_leaves_is_forgotten_and_one_too_many_is_refused() {
+async fn a_client_that_leaves_is_dequeued_and_a_full_queue_refuses() {
     let stand = full(1, 2).await;
     stand.apply();
     let mut first = stand.connect().await;
@@ -75,7 +75,7 @@ async fn a_client_that_leaves_is_forgotten_and_one_too_many_is_refused() {
     assert_eq!(stand.events_with("the queue is full (`queue`)"), 1);
     drop(leaves);
     until("it is forgotten", || stand.stats().waiting == 1).await;
-    // Half a connection is enough for one that has asked something.
+    // A half-closed client stays in the queue if it has sent a request.
     stays.write_all(b"?").await.unwrap();
     stays.shutdown().await.unwrap();
     let another = stand.waiting().await;
@@ -86,7 +86,7 @@ async fn a_client_that_leaves_is_forgotten_and_one_too_many_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_time_in_the_queue_has_an_end_and_http_says_so() {
+async fn the_queue_times_out_with_an_http_error() {
     let mut stand = full(1, 10).await;
     stand.service().queue_timeout = Duration::from_millis(300);
     stand.apply();
@@ -136,7 +136,7 @@ async fn the_limit_of_a_service_counts_for_all_its_servers_together() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_whose_own_server_is_down_waits_at_rest_for_another_one() {
+async fn a_sticky_client_whose_server_is_down_waits_idly_for_another_one() {
     let mut stand = Stand::new(&[greeting().await, greeting().await]);
     stand.service().sticky = Some(Duration::from_secs(600));
     stand.service().queue = 5;
@@ -167,7 +167,7 @@ async fn a_client_whose_own_server_is_down_waits_at_rest_for_another_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_crowd_is_served_without_loss_and_never_more_at_once_than_allowed() {
+async fn many_clients_are_served_without_loss_and_within_the_limit() {
     static NOW: AtomicUsize = AtomicUsize::new(0);
     static MOST: AtomicUsize = AtomicUsize::new(0);
     let busy = || {

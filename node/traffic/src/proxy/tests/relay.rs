@@ -53,7 +53,7 @@ async fn bytes_of_many_connections_pass_unchanged_and_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_has_sent_its_end_still_gets_the_answer() {
+async fn a_half_closed_client_still_gets_the_response() {
     let late = |mut stream: TcpStream| async move {
         let mut request = Vec::new();
         stream.read_to_end(&mut request).await.unwrap();
@@ -70,7 +70,7 @@ async fn a_client_that_has_sent_its_end_still_gets_the_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_server_that_has_sent_its_end_still_gets_the_rest() {
+async fn a_half_closed_server_still_gets_the_rest() {
     let (sender, mut received) = tokio::sync::mpsc::channel(1);
     let early = move |mut stream: TcpStream| {
         let sender = sender.clone();
@@ -145,7 +145,7 @@ async fn a_slow_reader_slows_its_sender_down_and_loses_nothing() {
     };
     let stand = Stand::running(&[backend(flood).await]);
     let mut stream = stand.connect().await;
-    // Nobody reads, so the sender must stop.
+    // The receiver does not read, so the sender must stop.
     let mut last = (0, Instant::now());
     until("the sender stands still", || {
         let now = sent.load(Ordering::Relaxed);

@@ -13,7 +13,7 @@ fn packet(device: &str) -> Vec<u8> {
     [&[0x10, 12 + length], b"\0\x04MQTT\x04\x02\0\x3c\0".as_slice(), &[length], device.as_bytes()].concat()
 }
 
-/// A broker that answers a whole packet with its name.
+/// A broker that responds to a complete packet with its name.
 async fn broker(name: &'static str) -> SocketAddr {
     backend(move |mut stream: TcpStream| async move {
         let mut head = [0; 2];
@@ -36,7 +36,7 @@ async fn brokers() -> Stand {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_device_finds_its_broker_again_from_another_address() {
+async fn an_mqtt_client_finds_its_broker_again_from_another_address() {
     let stand = brokers().await;
     stand.apply();
     let ask = async |last: u8, device: &str| {
@@ -59,7 +59,7 @@ async fn a_device_finds_its_broker_again_from_another_address() {
         used.insert(first);
     }
     assert_eq!(used.len(), 3, "devices behind one address share the brokers");
-    // Those without a name go by their address.
+    // Clients without an identifier are sticky by address.
     let nameless = ask(9, "").await;
     for _ in 0..3 {
         assert_eq!(ask(9, "").await, nameless);
@@ -88,7 +88,7 @@ async fn the_name_is_found_within_tls_too() {
         assert_eq!([ask("a").await, ask("b").await, ask("c").await], first);
     }
     assert_eq!(stand.clients.len(), 3);
-    // The name of the server for which they ask is another such name.
+    // The TLS server name also works as an identifier.
     stand.service().sticky_by = StickyBy::TlsName;
     stand.apply();
     let first = ask("a").await;

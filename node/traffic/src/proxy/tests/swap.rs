@@ -89,7 +89,7 @@ async fn an_address_may_pass_to_another_service_without_closing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn those_who_wait_in_the_queue_of_a_closing_listener_are_served() {
+async fn clients_in_the_backlog_of_a_closing_listener_are_served() {
     let server = backend(|mut stream: TcpStream| async move {
         while let Ok(byte) = stream.read_u8().await {
             let _ = stream.write_all(&[byte]).await;
@@ -138,7 +138,7 @@ async fn an_address_that_cannot_be_listened_on_is_reported_and_tried_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_listener_may_wait_on_an_address_that_is_not_there() {
+async fn a_listener_can_bind_to_an_absent_address() {
     let at = |address: &str| Endpoint::Inet(address.parse().unwrap());
     let mut stand = Stand::new(&[named("s0").await]);
     stand.service().listen.push(at("192.0.2.199:8080"));

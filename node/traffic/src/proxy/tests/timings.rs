@@ -1,4 +1,4 @@
-//! What is counted of the connections of each service: how long they take, and how they end.
+//! Tests of the counters for the durations and the ends of connections.
 
 use cygnet_config::model::Http;
 
@@ -20,7 +20,7 @@ fn above(spread: &Distribution, bound: Duration) -> u64 {
 }
 
 #[tokio::test]
-async fn each_step_is_counted_and_who_ended_it() {
+async fn each_phase_and_the_closing_side_are_counted() {
     const SLOW: Duration = Duration::from_millis(25);
     let server = backend(|mut stream| async move {
         if stream.read_u8().await.is_ok_and(|byte| byte == b'!') {
@@ -124,7 +124,7 @@ async fn a_client_that_gives_up_is_no_failure_of_the_server() {
 }
 
 #[tokio::test]
-async fn a_timeout_is_that_of_the_side_whose_turn_it_is() {
+async fn a_timeout_is_attributed_to_the_side_that_should_send() {
     for (request, word) in [(REQUEST, "server-timeout"), (HALF_A_REQUEST, "client-timeout")] {
         let mut stand = before_a_slow_server(true, b"", false).await;
         stand.service().idle_timeout = Some(Duration::from_millis(300));

@@ -141,9 +141,8 @@ impl Udp {
         Ok(id)
     }
 
-    /// Ends a flow to make room for another: the oldest one of the listener that has the most, so that a
-    /// crowd at one service ends no quiet flow of another. Listeners whose oldest flow expects nothing more
-    /// come first.
+    /// Evicts a flow for a new one: the oldest of the listener that has the most, so that a flood at one service ends
+    /// no idle flow of another. Listeners whose oldest flow expects no more responses are preferred.
     fn recycle(&mut self, now: Time) {
         let oldest = self.listeners.iter().enumerate().filter_map(|(index, listening)| {
             let flows = &listening.as_ref()?.flows;

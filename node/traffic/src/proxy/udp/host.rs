@@ -102,7 +102,7 @@ impl Engine {
         self.udp.ready(Token::from_bits(token), &WorkerHost::of(&self.local), self.local.now);
     }
 
-    /// Sends and receives what the turn has brought, and counts the flows.
+    /// Sends and receives the datagrams of this turn, and counts the flows.
     pub(in crate::proxy) fn end_datagrams(&mut self) {
         self.follow_plan();
         self.udp.end_turn(&WorkerHost::of(&self.local), self.local.now);

@@ -8,11 +8,11 @@
 //! Datagrams of one flow that arrive close together are moved as a train (GRO, GSO): those of clients always,
 //! those of servers when several arrived at once. Each remains the datagram that it was.
 //!
-//! A flow is a client's address and port at one listener. On a wildcard listener, the destination address is
-//! part of the flow too, and responses are sent from it. A flow keeps its server and its socket for its whole
-//! life, so a response can only reach the client whose datagrams went out through this socket. Sockets are
-//! used again for later flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of
-//! flows per worker is limited; an old one makes room for a new one (`flows.rs`).
+//! A flow is a client's address and port at one listener. On a wildcard listener, the destination address is part of
+//! the flow too, and responses are sent from it. A flow keeps its server and its socket for its whole life, so a
+//! response can only reach the client whose datagrams went out through this socket. Sockets are used again for later
+//! flows, after a quarantine in which nothing arrived (`quarantine.rs`). The number of flows per worker is limited; a
+//! new one evicts an old one (`flows.rs`).
 //!
 //! If a server refuses a datagram (ICMP), the flow ends. The client's next datagram opens a new one, to
 //! another server if this one has never responded to the flow.
@@ -41,18 +41,18 @@ use crate::plan::{Lease, ServerState, ServicePlan};
 
 pub(super) use self::host::Receiver;
 
-/// The most flows over all workers, unless the settings say otherwise. The kernel has 28,232 ports for each
+/// Maximum number of flows over all workers, unless the settings say otherwise. The kernel has 28,232 ports for each
 /// source address, and takes longer to find a free one the fewer are left.
 const FLOWS_DEFAULT: usize = 16_384;
-/// The most sockets in quarantine over all workers: enough for 80,000 new flows a second with the shortest
+/// Maximum number of sockets in quarantine over all workers: enough for 80,000 new flows a second with the shortest
 /// quarantine. Together with the flows they leave some thousand ports to others.
 const QUARANTINED_MAX: usize = 8192;
 /// The most idle flows that end in one tick; each takes 1 us.
 const EXPIRED_PER_TICK: usize = 2048;
-/// The most responses that are read from one socket in one turn, because the other sockets wait.
+/// Maximum number of responses that are read from one socket in one turn, because the other sockets wait.
 const RESPONSES_PER_TURN: usize = 16;
 
-/// How long a client waits for the response to its only question, as resolvers do.
+/// How long a client waits for the response to a single request, as resolvers do.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// After this many responses from one socket in one turn, its server is assumed to send bursts of datagrams.
 const TRAIN: usize = 4;
@@ -94,7 +94,7 @@ pub(super) trait Host {
     fn source_replaced(&self, service: &ServicePlan, error: &io::Error, now: Time);
 }
 
-/// A flow: see the module.
+/// A UDP flow, as described in the module documentation.
 #[derive(Debug)]
 struct Flow {
     socket: SocketId,
@@ -447,7 +447,7 @@ fn expired(listening: &Listening, now: Time) -> Option<FlowId> {
     (now.since(seen) >= limit + table::GRAIN).then_some(flow)
 }
 
-/// Whether the error is temporary: no input is there, or no room for output. The flow continues.
+/// Whether the error is temporary: there is no input, or the send buffer is full. The flow continues.
 fn is_transient(error: &io::Error) -> bool {
     /// ENOBUFS, ENOMEM, EMSGSIZE: only this datagram is lost.
     const LOST: [i32; 3] = [105, 12, 90];

@@ -1,14 +1,14 @@
 //! Quarantine of sockets between two flows. Without sockets and clock: the caller has both.
 //!
-//! A socket stays connected to its server and keeps its port, and can serve the next flow to the same server
-//! without a system call. If a server answers late, to a client whose flow has ended, the response arrives at
-//! the same port, and must not reach another client there. Hence the rules, each of which has a test:
+//! A socket stays connected to its server and keeps its port, and can serve the next flow to the same server without a
+//! system call. If a server responds late, to a client whose flow has ended, the response arrives at the same port, and
+//! must not reach another client there. Hence the rules, each of which has a test:
 //!
-//! - While a socket is in quarantine, nobody else has its port, and everything that arrives is discarded.
+//! - While a socket is in quarantine, no other socket has its port, and everything that arrives is discarded.
 //! - It is used again only after nothing arrived for the whole quarantine. An arrival starts a new one.
 //! - The quarantine is long ([`QUARANTINE`]), counted from the last datagram of the flow. It is short
-//!   ([`QUARANTINE_SETTLED`]) only when sockets are scarce, and only after a flow in which each question had
-//!   its response: nothing more is expected then.
+//!   ([`QUARANTINE_SETTLED`]) only when sockets are scarce, and only after a flow in which each request had its
+//!   response: nothing more is expected then.
 //! - If there are too many, the one that has been in quarantine for the longest time is closed.
 
 use std::collections::VecDeque;
@@ -18,10 +18,10 @@ use std::time::Duration;
 use cygnet_ha::time::Time;
 use cygnet_netlink::udp::Origin;
 
-/// How long a port is unused after the last datagram: as long as a resolver waits for its response
-/// (resolv.conf(5)), and hundreds of times what a response takes.
+/// How long a port is unused after the last datagram: as long as a resolver waits for its response (resolv.conf(5)),
+/// and hundreds of times the usual response time.
 pub(super) const QUARANTINE: Duration = Duration::from_secs(5);
-/// The same after one question and one response, when sockets are scarce. Another answer could only be a
+/// The quarantine after exactly one request and one response, when sockets are scarce. Another response could only be a
 /// duplicate, and duplicates arrive close together.
 pub(super) const QUARANTINE_SETTLED: Duration = Duration::from_millis(50);
 /// How long a socket is kept that no flow needs. A server that still sends to it then gets an ICMP error.
@@ -38,7 +38,7 @@ pub(super) struct SocketId(pub(super) u32);
 pub(super) struct Peer {
     /// The server.
     pub(super) target: SocketAddr,
-    /// The source of datagrams to it.
+    /// The source address of the datagrams.
     pub(super) origin: Origin,
 }
 
@@ -46,18 +46,18 @@ pub(super) struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Quarantined {
     pub(super) id: SocketId,
-    /// When its flow ended.
+    /// When the socket's flow ended.
     pub(super) since: Time,
     /// Nothing was sent or received later than this.
     pub(super) silent_since: Time,
-    /// Whether the flow was one question and one response.
+    /// Whether the flow was one request and one response.
     pub(super) is_settled: bool,
 }
 
 #[derive(Debug)]
 struct Pool {
     peer: Peer,
-    /// Both in the order of their entry.
+    /// Both queues are in the order of entry.
     settled: VecDeque<Quarantined>,
     others: VecDeque<Quarantined>,
 }
@@ -77,7 +77,7 @@ pub(super) struct Quarantine {
 }
 
 impl Quarantine {
-    /// `most` is the limit on their number.
+    /// `most` is the limit on the number of sockets in quarantine.
     pub(super) fn new(most: usize) -> Self {
         Self { pools: Vec::new(), count: 0, most }
     }
@@ -100,7 +100,7 @@ impl Quarantine {
 
     /// Takes out a socket whose quarantine is over. The caller has to make sure that nothing is in its queue.
     pub(super) fn take(&mut self, peer: &Peer, now: Time) -> Option<Quarantined> {
-        // Half of them are kept for those that need a long quarantine.
+        // Half of the sockets are reserved for those that need a long quarantine.
         let is_scarce = self.count * 2 >= self.most;
         let pool = self.pools.iter_mut().find(|pool| pool.peer == *peer)?;
         let short = if is_scarce { QUARANTINE_SETTLED } else { QUARANTINE };

@@ -15,13 +15,13 @@ pub(super) use super::quarantine::{Peer, SocketId};
 use super::quarantine::{Quarantine, Quarantined};
 use super::table::FlowId;
 
-/// How long a socket is used for one flow after the other. A new one picks up changed routes.
+/// How long a socket is reused for successive flows. A new socket picks up changed routes.
 pub(super) const SERVE: Duration = Duration::from_secs(60);
-/// The most sockets that are closed in one tick; each takes some 2.5 us.
+/// Maximum number of sockets that are closed in one tick; each takes some 2.5 us.
 const CLOSED_PER_TICK: usize = 400;
-/// The most datagrams that are discarded at once: more than a receive buffer of the default size holds.
+/// Maximum number of datagrams that are discarded at once: more than a receive buffer of the default size holds.
 const DISCARD_MAX: usize = 1024;
-/// The most sockets in quarantine that are checked for a new flow before a new one is opened. A check fails
+/// Maximum number of sockets in quarantine that are checked for a new flow before a new one is opened. A check fails
 /// if something arrived late.
 const REUSE_ATTEMPTS_MAX: usize = 4;
 
@@ -35,7 +35,7 @@ pub(super) enum AfterFlow {
     Quarantine {
         /// Nothing was sent or received later than this.
         silent_since: Time,
-        /// Whether the flow was one question and one response.
+        /// Whether the flow was one request and one response.
         is_settled: bool,
     },
     /// Close the socket.
@@ -48,7 +48,7 @@ struct Slot {
     peer: Peer,
     opened: Time,
     owner: Option<Owner>,
-    /// The turn in which it last had input.
+    /// The last turn in which the socket had input.
     turn: u64,
     /// Whether something arrived in quarantine.
     has_late_input: bool,
@@ -103,7 +103,7 @@ impl Sockets {
     /// Receives the server's next datagram, or several coalesced ones. Returns the total length and, if
     /// coalesced, that of each datagram.
     ///
-    /// Errors are those of the socket; `WouldBlock` if there is none.
+    /// Returns `WouldBlock` if no datagram is waiting.
     pub(super) fn receive(&self, id: SocketId, room: &mut [u8]) -> io::Result<(usize, Option<NonZeroU16>)> {
         let slot = self.get(id).ok_or(io::ErrorKind::WouldBlock)?;
         if slot.coalesces {
@@ -125,7 +125,7 @@ impl Sockets {
         self.get_mut(id).is_some_and(|slot| std::mem::replace(&mut slot.turn, turn) + 1 == turn)
     }
 
-    /// Handles the end of its flow.
+    /// Quarantines or closes a socket whose flow has ended.
     pub(super) fn retire(&mut self, id: SocketId, after: AfterFlow, now: Time) {
         let Some(slot) = self.get_mut(id) else { return };
         slot.owner = None;

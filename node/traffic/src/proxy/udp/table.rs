@@ -20,7 +20,7 @@ const NONE: u32 = u32::MAX;
 pub(super) struct Key {
     /// The client's address and port.
     pub(super) client: SocketAddr,
-    /// The address of this node that the client asked, where the listener has several.
+    /// The local address to which the client sent, if the listener has several.
     pub(super) to: Option<SocketAddr>,
 }
 
@@ -88,7 +88,7 @@ impl<T> FlowTable<T> {
         self.entry(id.0).map(|entry| (&entry.key, &entry.value))
     }
 
-    /// The same, and marks the flow as used now.
+    /// Returns a flow, and marks it as used now.
     pub(super) fn touch(&mut self, id: FlowId, now: Time) -> Option<(&Key, &mut T)> {
         let entry = self.entry(id.0)?;
         if now.since(entry.seen) >= GRAIN {
@@ -167,7 +167,7 @@ impl<T> FlowTable<T> {
         self.entries.get_mut(at as usize)?.as_mut()
     }
 
-    /// Makes it the newest.
+    /// Links a flow in as the most recently used.
     fn link(&mut self, at: u32, now: Time) {
         let older = self.newest;
         if let Some(entry) = self.entry_mut(at) {
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_asks_two_addresses_has_two_flows() {
+    fn a_client_that_uses_two_addresses_has_two_flows() {
         let mut table = FlowTable::default();
         let one = Key { to: Some("192.0.2.8:0".parse().unwrap()), ..key(1) };
         let other = Key { to: Some("192.0.2.9:0".parse().unwrap()), ..key(1) };
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_that_is_heard_of_is_not_the_oldest_any_more() {
+    fn activity_refreshes_a_flow() {
         let mut table = FlowTable::default();
         let first = table.insert(key(1), at(0), ()).unwrap();
         let second = table.insert(key(2), at(10), ()).unwrap();
@@ -269,7 +269,7 @@ mod tests {
     proptest! {
         /// Compares with a plain list whose last element is the newest.
         #[test]
-        fn the_order_is_that_of_the_last_word(steps in prop::collection::vec(step(), 0..200)) {
+        fn flows_are_ordered_by_last_activity(steps in prop::collection::vec(step(), 0..200)) {
             let (mut table, mut model) = (FlowTable::default(), Vec::<u16>::new());
             for (step, now) in steps.into_iter().zip((0..).step_by(100)) {
                 match step {

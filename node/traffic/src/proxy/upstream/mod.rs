@@ -181,7 +181,7 @@ impl Upstream {
         }
     }
 
-    /// Leaves the queue if a server has room now. Returns `None` if the client stays in the queue.
+    /// Leaves the queue if a server has a free slot. Returns `None` if the client stays in the queue.
     pub(super) fn try_dequeue(
         &mut self,
         downstream: &mut Downstream<'_>,
@@ -421,7 +421,7 @@ impl Attempt {
         Ok(())
     }
 
-    /// A new socket has room for the whole header, so a short write counts as a failure.
+    /// A new socket can take the whole header, so a short write counts as a failure.
     fn send_proxy_header(&mut self, server: &ServerPlan, downstream: &Downstream<'_>) -> Result<(), Failure> {
         let destination = match downstream.original_destination {
             Some(destination) => Some(destination),

@@ -1,4 +1,4 @@
-//! Files: which are accepted, which are refused and why, and what happens when they change.
+//! Tests of certificate files: which are accepted or refused, and how they are reloaded.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -39,7 +39,7 @@ fn the_chain_is_sent_in_order_whatever_file_holds_it() {
 }
 
 #[test]
-fn of_two_certificates_for_one_key_the_one_that_counts_is_shown() {
+fn the_right_one_of_two_certificates_for_a_key_is_presented() {
     let pki = Pki::new();
     let (key, ended) = (key(), Wish { life: (-9 * DAY, -DAY), ..LEAF });
     let [old, new] = [("old.test", ended), ("new.test", LEAF)]
@@ -53,7 +53,7 @@ fn of_two_certificates_for_one_key_the_one_that_counts_is_shown() {
 // AWS-LC supports only named curves.
 #[cfg(not(feature = "fast-tls"))]
 #[test]
-fn a_curve_that_is_spelled_out_is_refused_unless_clients_know_the_very_certificate() {
+fn explicit_curve_parameters_are_refused_unless_clients_trust_that_certificate() {
     use openssl::ec::{Asn1Flag, EcGroup, EcKey};
 
     let pki = Pki::new();
@@ -242,7 +242,7 @@ fn an_unreadable_file_is_reported_with_the_user_that_must_read_it() {
 }
 
 #[test]
-fn client_certificates_are_asked_for_or_required() {
+fn client_certificates_are_optional_or_required() {
     let (pki, strangers) = (Pki::new(), Pki::new());
     let alice = |pki: &Pki| pki.store_together("alice.pem", &pki.leaf("alice"));
     let connect = |certificate| TlsConnect {
@@ -267,7 +267,7 @@ fn client_certificates_are_asked_for_or_required() {
 }
 
 #[test]
-fn a_protocol_above_tls_is_chosen_by_our_order_and_passed_on() {
+fn alpn_follows_our_preference_and_is_passed_on() {
     let pki = Pki::new();
     let listen = TlsListen { alpn: vec!["h2".to_owned(), "http/1.1".to_owned()], ..pki.listen("a.test") };
     let context = server(&listen);
@@ -283,7 +283,7 @@ fn a_protocol_above_tls_is_chosen_by_our_order_and_passed_on() {
 }
 
 #[test]
-fn a_client_without_a_name_to_check_is_refused_unless_it_may_trust_anyone() {
+fn a_client_context_needs_a_name_unless_it_is_insecure() {
     let pki = Pki::new();
     let trusting = client(pki.path("root.pem"));
     assert!(matches!(super::Session::connect(&trusting, None), Err(TlsError::NoName)));

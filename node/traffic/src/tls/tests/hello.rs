@@ -70,7 +70,7 @@ fn a_name_and_protocols_are_found_between_unknown_extensions() {
 }
 
 #[test]
-fn the_library_s_own_hello_is_understood() {
+fn the_tls_librarys_hello_is_parsed() {
     let pki = Pki::new();
     let mut client = End::new(Session::connect(&client(pki.path("root.pem")), Some("a.test")).unwrap());
     client.handshake(&[]).unwrap();
@@ -78,7 +78,7 @@ fn the_library_s_own_hello_is_understood() {
 }
 
 #[test]
-fn no_extensions_are_a_hello_as_well() {
+fn a_hello_without_extensions_is_parsed() {
     let mut bytes = message(&[]);
     assert_eq!(peek(&records(&bytes, &[])), hello(None, &[]));
     bytes.truncate(bytes.len() - 2); // not even an empty list: TLS 1.2 and older
@@ -87,7 +87,7 @@ fn no_extensions_are_a_hello_as_well() {
 }
 
 #[test]
-fn a_name_that_is_no_host_name_is_none() {
+fn an_invalid_host_name_is_ignored() {
     for name in
         [&b"../../etc/passwd"[..], b"a b", b"", b".", b"a..b", b"-\0-", "f\u{fc}r.example".as_bytes(), b"a/b"]
     {
@@ -101,7 +101,7 @@ fn a_name_that_is_no_host_name_is_none() {
 }
 
 #[test]
-fn each_extension_may_stand_there_once() {
+fn a_duplicate_extension_is_refused() {
     let twice = message(&[server_name(b"a.test"), server_name(b"b.test")]);
     assert_eq!(peek(&records(&twice, &[])), Hello::NotTls);
     let twice = message(&[alpn(&[b"h2"]), alpn(&[b"h2"])]);
@@ -121,7 +121,7 @@ fn other_protocols_are_recognized_by_their_first_octets() {
 }
 
 #[test]
-fn a_hello_longer_than_the_bound_is_refused_as_soon_as_it_says_so() {
+fn an_oversized_hello_is_refused_from_its_length_field() {
     let length = (HELLO_MAX as u32).to_be_bytes();
     assert_eq!(peek(&[22, 3, 1, 0, 4, 1, length[1], length[2], length[3]]), Hello::NotTls);
 }

@@ -31,7 +31,7 @@ fn keep(kept: &KeptCertificates, pem: Option<PrivatePem>) {
 }
 
 #[test]
-fn a_service_shows_what_is_kept_with_its_chain_and_a_replaced_one_at_the_next_look() {
+fn a_stored_certificate_is_served_with_its_chain_and_reloaded_when_replaced() {
     let (pki, kept) = (Pki::new(), Arc::new(KeptCertificates::default()));
     let listen = TlsListen::new(Certificate::Cluster("shop".to_owned()));
     let keys = Arc::new(TicketKeys::random().unwrap());
@@ -63,7 +63,7 @@ fn a_service_shows_what_is_kept_with_its_chain_and_a_replaced_one_at_the_next_lo
 }
 
 #[test]
-fn what_no_service_could_use_is_refused_with_its_file_and_what_helps() {
+fn an_unusable_certificate_is_refused_with_its_file_and_a_remedy() {
     let pki = Pki::new();
     let [certificate, own, chain] = texts(&pki, &pki.leaf("a.test"));
     let refused = |certificate: &[u8], key: Option<&[u8]>, words: &[&str]| {

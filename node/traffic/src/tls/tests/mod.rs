@@ -114,7 +114,7 @@ fn shake(client: &mut End, server: &mut End) -> Outcomes {
     (here.map(|_| ()), there.map(|_| ()))
 }
 
-/// The same where the client offers this protocol above TLS.
+/// A handshake in which the client offers this ALPN protocol.
 pub(crate) fn offering(
     client: &ClientContext,
     server: &ServerContext,

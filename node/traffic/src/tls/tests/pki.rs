@@ -65,7 +65,7 @@ pub(crate) fn issue(common: &str, by: Option<&Pair>, wish: Wish) -> Pair {
     issue_for(common, &key(), by, wish)
 }
 
-/// The same, for an existing key.
+/// Issues a certificate for an existing key.
 pub(crate) fn issue_for(common: &str, key: &PKey<Private>, by: Option<&Pair>, wish: Wish) -> Pair {
     let mut builder = X509Builder::new().unwrap();
     builder.set_version(2).unwrap();

@@ -67,7 +67,7 @@ fn the_last_flight_of_tls_1_2_does_not_wait() {
 }
 
 #[test]
-fn a_close_comes_behind_tickets_that_waited() {
+fn close_notify_follows_delayed_tickets() {
     let pki = Pki::new();
     let (mut client, mut server) =
         agreed(&client(pki.path("root.pem")), &server(&pki.listen("a.test")), "a.test");
@@ -80,7 +80,7 @@ fn a_close_comes_behind_tickets_that_waited() {
 }
 
 #[test]
-fn data_before_a_close_comes_first_and_the_close_is_said_again_and_again() {
+fn data_is_read_before_the_close_and_the_close_is_reported_repeatedly() {
     let pki = Pki::new();
     let (mut client, mut server) =
         agreed(&client(pki.path("root.pem")), &server(&pki.listen("a.test")), "a.test");
@@ -107,7 +107,7 @@ fn many_records_make_one_output() {
 }
 
 #[test]
-fn what_a_short_read_leaves_stays_in_its_session_and_not_in_the_scratch() {
+fn unread_plaintext_stays_in_the_session_and_not_in_the_scratch_buffer() {
     let pki = Pki::new();
     let (mut client, mut server) =
         agreed(&client(pki.path("root.pem")), &server(&pki.listen("a.test")), "a.test");
@@ -128,7 +128,7 @@ fn what_a_short_read_leaves_stays_in_its_session_and_not_in_the_scratch() {
 }
 
 #[test]
-fn a_session_that_is_fed_and_not_read_ends_at_its_bound() {
+fn unread_input_of_a_session_is_bounded() {
     let pki = Pki::new();
     let (mut client, mut server) =
         agreed(&client(pki.path("root.pem")), &server(&pki.listen("a.test")), "a.test");
@@ -147,7 +147,7 @@ fn a_session_that_is_fed_and_not_read_ends_at_its_bound() {
 }
 
 #[test]
-fn a_changed_record_is_an_error_after_what_came_before_it() {
+fn a_tampered_record_fails_after_the_earlier_data() {
     let pki = Pki::new();
     let (mut client, mut server) =
         agreed(&client(pki.path("root.pem")), &server(&pki.listen("a.test")), "a.test");
@@ -178,7 +178,7 @@ fn data_before_the_handshake_is_refused_and_not_sent_in_clear() {
 }
 
 #[test]
-fn a_client_that_speaks_http_is_named_as_such() {
+fn plain_http_is_detected() {
     let pki = Pki::new();
     let context = server(&pki.listen("a.test"));
     for words in [&b"GET / HTTP/1.1\r\nHost: a.test\r\n\r\n"[..], b"SSH-2.0-OpenSSH_9.2\r\n", &[0; 100]] {
@@ -189,7 +189,7 @@ fn a_client_that_speaks_http_is_named_as_such() {
 }
 
 #[test]
-fn a_hello_without_an_end_is_bounded() {
+fn an_endless_hello_is_bounded() {
     let pki = Pki::new();
     let mut server = End::new(Session::accept(&server(&pki.listen("a.test"))).unwrap());
     // Records of one octet each: the message announces 16,000 octets, and never ends.
@@ -256,7 +256,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, ..ProptestConfig::default() })]
 
     #[test]
-    fn however_the_wire_is_cut_every_byte_arrives_once_and_in_order(
+    fn any_fragmentation_delivers_every_byte_once_and_in_order(
         tls13 in any::<bool>(),
         cuts in proptest::collection::vec(1_usize..3_000, 1..20),
         lengths in proptest::collection::vec(0_usize..60_000, 1..6),
@@ -294,7 +294,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_from_a_client_do_more_than_end_its_session(bytes in proptest::collection::vec(any::<u8>(), 0..600), at in 0_usize..400) {
+    fn arbitrary_client_bytes_at_most_end_the_session(bytes in proptest::collection::vec(any::<u8>(), 0..600), at in 0_usize..400) {
         let pki = Pki::new();
         let context = server(&pki.listen("a.test"));
         // Random bytes alone, and within a ClientHello.
@@ -312,7 +312,7 @@ proptest! {
 }
 
 #[test]
-fn a_server_that_the_client_does_not_trust_hears_it() {
+fn an_untrusted_server_gets_an_alert() {
     let (pki, other) = (Pki::new(), Pki::new());
     let (mut client, mut server) =
         ends(&client(other.path("root.pem")), &server(&pki.listen("a.test")), "a.test");

@@ -17,7 +17,7 @@ fn openssl(pki: &Pki, arguments: &[&str]) {
     assert!(run.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&run.stderr));
 }
 
-/// A responder's answer about `leaf`: `V`alid or `R`evoked.
+/// An OCSP response for `leaf`: `V`alid or `R`evoked.
 fn response(pki: &Pki, leaf: &Pair, status: &str) -> Vec<u8> {
     pki.write("leaf.pem", &leaf.certificate.to_pem().unwrap());
     pki.write("authority.key", &pki.authority.key.private_key_to_pem_pkcs8().unwrap());
@@ -34,7 +34,7 @@ fn response(pki: &Pki, leaf: &Pair, status: &str) -> Vec<u8> {
     fs::read(pki.path("response")).unwrap()
 }
 
-/// The response that a client gets if it asks for one.
+/// The OCSP response that a client gets if it requests one.
 fn stapled(context: &ServerContext, name: &str) -> Option<Vec<u8>> {
     let (there, here) = UnixStream::pair().unwrap();
     let context = context.clone();
@@ -76,7 +76,7 @@ fn service(pki: &Pki) -> (Pair, TlsListen, PathBuf) {
 }
 
 #[test]
-fn a_response_is_handed_out_as_soon_as_its_file_is_there_and_as_long() {
+fn an_ocsp_response_is_stapled_while_its_file_exists() {
     let pki = Pki::new();
     let (leaf, listen, file) = service(&pki);
     let context = server(&listen);
@@ -91,7 +91,7 @@ fn a_response_is_handed_out_as_soon_as_its_file_is_there_and_as_long() {
 }
 
 #[test]
-fn a_name_of_the_directory_has_a_response_of_its_own() {
+fn each_name_of_the_directory_has_its_own_ocsp_response() {
     let pki = Pki::new();
     let (_, listen, _) = service(&pki);
     let leaf = pki.leaf("b.test");
@@ -107,7 +107,7 @@ fn a_name_of_the_directory_has_a_response_of_its_own() {
 const GENERALIZED_TIME: [u8; 2] = [0x18, 15];
 
 #[test]
-fn a_response_that_no_client_would_take_is_named_and_not_handed_out() {
+fn an_invalid_ocsp_response_is_reported_and_not_stapled() {
     let pki = Pki::new();
     let (leaf, listen, file) = service(&pki);
     let context = server(&listen);

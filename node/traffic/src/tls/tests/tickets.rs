@@ -48,7 +48,7 @@ impl Resuming {
         self.attempt(server, name).unwrap()
     }
 
-    /// The same, or why the server has refused the client.
+    /// Connects, and returns whether the session was resumed, or why the server refused the client.
     fn attempt(&self, server: &ServerContext, name: &str) -> Result<bool, TlsError> {
         let (there, here) = std::os::unix::net::UnixStream::pair().unwrap();
         let context = server.clone();
@@ -119,7 +119,7 @@ fn a_session_outlives_one_rotation_and_its_ticket_is_renewed_but_not_two() {
 }
 
 #[test]
-fn nodes_with_the_same_keys_and_files_take_each_other_s_sessions() {
+fn nodes_with_the_same_keys_and_files_resume_each_others_sessions() {
     let pki = Pki::new();
     let listen = pki.listen("a.test");
     let (ours, theirs) = (TicketKeys::random().unwrap(), Arc::new(TicketKeys::random().unwrap()));
@@ -193,7 +193,7 @@ fn hashed(pki: &Pki, directory: &str, authority: &Pair) -> PathBuf {
 }
 
 #[test]
-fn an_authority_that_is_taken_out_of_its_directory_is_not_believed_any_more() {
+fn a_ca_removed_from_its_directory_is_no_longer_trusted() {
     let pki = Pki::new();
     let alice = issue("alice", Some(&pki.root), LEAF);
     let stranger = issue(&pki.root_name(), None, Wish { authority: true, ..LEAF });
@@ -233,9 +233,9 @@ enum Brief {
 }
 
 #[test]
-fn a_client_that_keeps_coming_back_is_let_in_until_its_certificate_or_authority_ends_and_then_with_a_new_one()
-{
-    /// In seconds. With one, a session might start in its last second, and no test could see that it ends.
+fn resumption_ends_when_the_client_certificate_or_its_ca_expires() {
+    /// The lifetime in seconds. With just one, a session might start in its last second, and no test could see it
+    /// expire.
     const LIFE: i64 = 2;
     let pki = Pki::new();
     let listen = pki.listen("a.test");
@@ -288,7 +288,7 @@ fn current(tickets: &Tickets) -> TicketKey {
 }
 
 #[test]
-fn a_node_seals_with_the_key_of_the_cluster_where_there_is_one_and_with_its_own_otherwise() {
+fn tickets_use_the_cluster_key_if_there_is_one_and_else_the_nodes_own() {
     let key = || TicketKey::random().unwrap();
     let tickets = Tickets::random().unwrap();
     let own = current(&tickets);

@@ -70,7 +70,7 @@ impl Peer {
         peer
     }
 
-    /// What the process has printed when it ends.
+    /// Waits for the process to end, and returns its output.
     pub(crate) fn output(mut self) -> String {
         let mut output = String::new();
         let stdout = self.0.stdout.as_mut().expect("piped");
@@ -108,7 +108,7 @@ fn has_link() -> bool {
 }
 
 fn serve(address: u8, name: &str) {
-    // The service's address must not appear in ARP: neither in answers nor in the server's own requests.
+    // The service's address must not appear in ARP: neither in replies nor in the server's own requests.
     std::fs::write("/proc/sys/net/ipv4/conf/all/arp_ignore", "1").expect("may");
     std::fs::write("/proc/sys/net/ipv4/conf/all/arp_announce", "2").expect("may");
     run("ip", &format!("address add {SERVICE}/32 dev lo"));
@@ -131,8 +131,7 @@ fn serve(address: u8, name: &str) {
     }
 }
 
-/// Prints for each of the client's addresses which server has answered, over TCP and UDP, and the tarpit's
-/// answer.
+/// Prints for each of the client's addresses which server has responded, over TCP and UDP, and the tarpit's response.
 fn ask() {
     for n in CLIENTS {
         run("ip", &format!("address add 192.0.2.{n}/24 dev eth0"));
@@ -190,7 +189,7 @@ pub(crate) fn in_namespace(test: &str) -> bool {
     false
 }
 
-/// The servers that have answered, by the client's last byte.
+/// The servers that have responded, by the client's last byte.
 pub(crate) fn answers(output: &str) -> BTreeSet<(u8, String)> {
     let answer = |line: &str| {
         let (client, server) = line.split_once(' ')?;

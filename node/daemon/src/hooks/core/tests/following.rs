@@ -91,7 +91,7 @@ impl Pair {
 }
 
 #[test]
-fn the_cloud_ends_at_the_holder_after_any_splits_crashes_upgrades_and_late_runs() {
+fn the_last_run_is_on_the_holder_after_any_splits_crashes_upgrades_and_late_runs() {
     for seed in 0..150 {
         let mut pair = Pair::new(seed);
         pair.failures = 30;
@@ -137,7 +137,7 @@ fn a_switchover_costs_one_run_and_an_upgrade_none() {
 }
 
 #[test]
-fn two_holders_that_hear_each_other_do_not_take_turns() {
+fn two_connected_holders_do_not_alternate_runs() {
     let mut pair = Pair::new(1);
     pair.hold(1, true);
     pair.run(60);
@@ -148,7 +148,7 @@ fn two_holders_that_hear_each_other_do_not_take_turns() {
 }
 
 #[test]
-fn a_test_on_the_standby_is_undone() {
+fn the_holder_runs_again_after_a_test_on_the_standby() {
     let mut pair = Pair::new(1);
     let now = pair.nodes[1].now;
     pair.nodes[1].core.tested("h", true, now);

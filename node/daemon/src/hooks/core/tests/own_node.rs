@@ -1,4 +1,4 @@
-//! One core by itself: local hooks, stops, `Retry-After`, and what a full queue keeps.
+//! Tests of a single core: local hooks, stops, `Retry-After`, and full queues.
 
 use cygnet_config::parse_cluster;
 

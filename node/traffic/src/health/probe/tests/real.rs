@@ -30,7 +30,7 @@ impl Drop for Server {
     }
 }
 
-/// A script with the place, the port and the password of a server.
+/// A script, with the directory, the port and the password of a server filled in.
 fn script(text: &str, directory: &Path, port: u16) -> Command {
     let mut command = Command::new("sh");
     let log = fs::File::options().create(true).append(true).open(directory.join("log")).unwrap();
@@ -86,7 +86,7 @@ impl Server {
         role: Role,
     ) -> Outcome {
         let asked = ProtocolCheck { user: Some(user.to_owned()), role, ..ProtocolCheck::new(protocol) };
-        let mut target = target(self.address, CheckKind::Protocol(asked), PATIENCE);
+        let mut target = target(self.address, CheckKind::Protocol(asked), TEST_TIMEOUT);
         target.password = password.map(|password| Password::of_file(password.as_bytes()).unwrap());
         if let Some(tls) = tls {
             target.tls = Some(Ok(ClientContext::new(tls).unwrap()));
@@ -95,7 +95,7 @@ impl Server {
         probe(&target).await
     }
 
-    /// Waits until the server has told all that it wants to tell; what it has told since `before`.
+    /// Waits until the server's log is quiet, and returns what was added since `before`.
     async fn told_since(&self, before: &str) -> String {
         tokio::time::sleep(SHORT * 2).await;
         self.log()[before.len()..].to_owned()
@@ -106,14 +106,14 @@ fn passed(outcome: &Outcome) {
     assert!(matches!(outcome, Outcome::Passed(_)), "{outcome:?}");
 }
 
-/// A server that takes connections and says nothing: it is stopped while it is asked.
+/// Checks a server that accepts connections but never responds, because it is stopped.
 async fn hangs(server: &Server, protocol: ServerProtocol) {
     let signal = |name: &str| {
         let sent = Command::new("kill").args([name, &server.process.id().to_string()]).status();
         assert!(sent.unwrap().success());
     };
     signal("-STOP");
-    // One of its threads may still be running on another processor.
+    // One of the server's threads may still be running on another CPU.
     let threads = format!("/proc/{}/task", server.process.id());
     let runs = |thread: fs::DirEntry| {
         fs::read_to_string(thread.path().join("stat")).is_ok_and(|stat| !stat.contains(") T "))
@@ -136,7 +136,7 @@ fn trusting(server: &Server) -> TlsConnect {
 }
 
 #[tokio::test]
-async fn mariadb_lets_a_check_in_with_its_password() {
+async fn a_check_logs_in_to_mariadb_with_its_password() {
     let prepare = format!(
         "{CERTIFICATE}; mariadb-install-db --no-defaults --user=root --datadir=$DIR/data \
          --auth-root-authentication-method=normal
@@ -169,7 +169,7 @@ async fn mariadb_lets_a_check_in_with_its_password() {
 }
 
 #[tokio::test]
-async fn postgresql_lets_a_check_in_with_its_password() {
+async fn a_check_logs_in_to_postgresql_with_its_password() {
     let prepare = format!(
         "{CERTIFICATE}; chown -R postgres $DIR; cd $DIR; printf '%s\\n' \"$PASSWORD\" > pw
          as='setpriv --reuid=postgres --regid=postgres --clear-groups'; bin=/usr/lib/postgresql/15/bin
@@ -208,7 +208,7 @@ async fn postgresql_lets_a_check_in_with_its_password() {
 }
 
 #[tokio::test]
-async fn redis_lets_a_check_in_with_its_password() {
+async fn a_check_logs_in_to_redis_with_its_password() {
     let run = "printf 'user cygnet on >%s +ping +role\\nuser default off\\n' secret > $DIR/acl
                exec redis-server --bind 127.0.0.1 --port $PORT --save '' --dir $DIR --aclfile $DIR/acl";
     let server = Server::start("/usr/bin/redis-server", "true", run).await;
@@ -223,7 +223,7 @@ async fn redis_lets_a_check_in_with_its_password() {
 }
 
 #[tokio::test]
-async fn openldap_lets_a_check_in_with_its_password() {
+async fn a_check_logs_in_to_openldap_with_its_password() {
     let prepare = r#"mkdir $DIR/db; cat > $DIR/conf <<END
 modulepath /usr/lib/ldap
 moduleload back_mdb
@@ -263,7 +263,7 @@ server.wait_for_termination()
 END"#;
 
 #[tokio::test]
-async fn a_server_of_grpc_tells_its_health_and_that_of_a_service() {
+async fn a_grpc_check_gets_the_health_of_the_server_and_of_a_service() {
     for secure in [false, true] {
         let run = format!("TLS={}; {GRPC}", if secure { "yes" } else { "no" });
         let program = "/usr/lib/python3/dist-packages/grpc/__init__.py";
@@ -274,15 +274,15 @@ async fn a_server_of_grpc_tells_its_health_and_that_of_a_service() {
             probe(&Target { tls: tls.clone(), ..target(server.address, kind, limit) }).await
         };
         let before = server.told_since("").await;
-        passed(&run_check(None, PATIENCE).await);
-        let shop = run_check(Some("shop"), PATIENCE).await;
+        passed(&run_check(None, TEST_TIMEOUT).await);
+        let shop = run_check(Some("shop"), TEST_TIMEOUT).await;
         assert_eq!(shop, Outcome::NotReady("says NOT_SERVING".to_owned()));
-        let other = failed(run_check(Some("other"), PATIENCE).await);
+        let other = failed(run_check(Some("other"), TEST_TIMEOUT).await);
         assert_eq!(other, "does not know the service \"other\"");
         assert_eq!(server.told_since(&before).await, "", "it has a line about checks");
     }
     let (address, _served) = serving("HTTP/1.1 400 Bad Request\r\n\r\n", "\r\n\r\n").await;
-    let outcome = probe(&target(address, CheckKind::Grpc(None), PATIENCE)).await;
+    let outcome = probe(&target(address, CheckKind::Grpc(None), TEST_TIMEOUT)).await;
     assert_eq!(failed(outcome), "does not speak HTTP/2 as gRPC requires");
     let (_silent, address) = listening().await;
     assert_eq!(failed(probe(&target(address, CheckKind::Grpc(None), SHORT)).await), "no answer within 200ms");

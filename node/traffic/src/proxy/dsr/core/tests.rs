@@ -27,14 +27,14 @@ fn served() -> Served {
     Served { address: SERVICE, port: Some(80), transport: Transport::Tcp, with_port: false }
 }
 
-/// A core with these servers, none of which has answered yet.
+/// A core with these servers, none of which has replied yet.
 fn core(servers: &[u8]) -> Core {
     let mut core = Core::new(served(), OWN);
     core.set_servers(&targets(servers));
     core
 }
 
-/// A core whose servers have all answered.
+/// A core whose servers have all replied to ARP.
 fn ready(servers: &[u8]) -> Core {
     let mut core = core(servers);
     servers.iter().for_each(|n| hear(&mut core, *n, at(0)));
@@ -118,7 +118,7 @@ fn an_arp_request_for_the_service_gets_our_hardware_address() {
 }
 
 #[test]
-fn what_does_not_ask_for_the_service_is_not_answered() {
+fn arp_requests_for_other_addresses_are_ignored() {
     let mut core = core(&[1]);
     for mut frame in [
         arp_frame(Operation::Request, (ROUTER, CLIENT), server(1)),
@@ -131,7 +131,7 @@ fn what_does_not_ask_for_the_service_is_not_answered() {
 }
 
 #[test]
-fn servers_are_asked_every_second_until_they_answer_and_every_minute_afterwards() {
+fn servers_get_arp_requests_every_second_until_they_reply_and_then_every_minute() {
     let mut core = core(&[1, 2]);
     let last_request = |core: &mut Core, seconds| {
         let requests = core.tick(at(seconds));
@@ -153,7 +153,7 @@ fn servers_are_asked_every_second_until_they_answer_and_every_minute_afterwards(
 }
 
 #[test]
-fn a_request_is_a_probe_that_nobody_remembers() {
+fn an_arp_request_is_a_probe_that_updates_no_cache() {
     let request = core(&[7]).tick(at(0))[0];
     let (header, payload) = ethernet::Header::parse(&request).expect("a frame");
     assert_eq!((header.destination, header.source), (Mac::BROADCAST, OWN));
@@ -223,7 +223,7 @@ fn all_fragments_reach_the_same_server() {
 }
 
 #[test]
-fn what_is_not_for_the_service_is_dropped() {
+fn frames_for_other_destinations_are_dropped() {
     let mut core = ready(&[1]);
     let mut to_another = syn_from(CLIENT);
     ethernet::Header { destination: mac(9), source: ROUTER, ethertype: ethernet::IPV4 }
@@ -250,7 +250,7 @@ fn tarpit(address: Ipv4Addr) -> bool {
 }
 
 #[test]
-fn the_tarpit_says_yes_to_a_first_segment_and_nothing_more() {
+fn the_tarpit_replies_only_to_a_syn() {
     let mut core = ready(&[1]);
     let pit = server(200);
     let mut asks = arp_frame(Operation::Request, (ROUTER, CLIENT), pit);
@@ -294,7 +294,7 @@ fn the_tarpit_takes_no_servers_address() {
 proptest! {
     /// Random bytes after the beginnings that get furthest.
     #[test]
-    fn any_frame_ends_and_an_answer_is_no_longer_than_the_question(
+    fn any_frame_is_handled_and_a_reply_is_no_longer_than_the_request(
         kind in 0..4, mut frame in prop::collection::vec(any::<u8>(), 0..120), port: u16,
     ) {
         let mut core = ready(&[1, 2]);
@@ -314,7 +314,7 @@ proptest! {
 }
 
 #[test]
-fn a_node_that_begins_to_serve_says_so_at_once_and_once_more() {
+fn a_node_that_begins_to_serve_sends_two_announcements() {
     let mut core = ready(&[11]);
     let expected = arp::gratuitous_request(OWN, SERVICE);
     assert_eq!(core.announcement(at(5)), Some(expected));

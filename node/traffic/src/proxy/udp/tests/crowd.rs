@@ -65,10 +65,10 @@ fn new_clients_replace_those_that_were_idle_longest() {
 }
 
 #[test]
-fn a_crowd_at_one_service_takes_no_quiet_flow_of_another() {
+fn a_flood_at_one_service_evicts_no_idle_flow_of_another() {
     const MAX: usize = 8;
-    // The number of quiet flows, and whether the others get answers. Without answers a crowd can only be
-    // recognized by its number of flows.
+    // The number of quiet flows, and whether the others get responses. Without responses a flood can only be recognized
+    // by its number of flows.
     for (quiet, answered) in [(1, true), (1, false), (6, true)] {
         let server = peer();
         let mut stand = Stand::new(&[address(&server)], MAX);
@@ -121,7 +121,7 @@ fn descriptors_are_shared_with_the_connections() {
 }
 
 #[test]
-fn trains_both_ways_arrive_as_the_datagrams_that_they_are() {
+fn batched_datagrams_keep_their_boundaries_in_both_directions() {
     use cygnet_netlink::udp::{Origin, Train, Upstream};
     const DATAGRAM: u16 = 700;
     // The server's socket can send trains, and so can the client's.
@@ -135,7 +135,7 @@ fn trains_both_ways_arrive_as_the_datagrams_that_they_are() {
         let train = Train::new(&bytes, std::num::NonZeroU16::new(DATAGRAM));
         client.send(train).expect("sent");
         let (mut asked, mut answered, start) = (Vec::new(), Vec::new(), Instant::now());
-        // The server answers each train with two, so that its socket is recognized as one that sends many.
+        // The server responds to each batch with two, so that its socket is recognized as one that sends many.
         while answered.len() < 2 * train.count() {
             assert!(start.elapsed() < DEADLINE, "{} asked, {} answered", asked.len(), answered.len());
             stand.turn();

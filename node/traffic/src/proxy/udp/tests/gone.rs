@@ -40,7 +40,7 @@ fn a_refused_datagram_ends_the_flow_and_an_only_server_is_tried_again() {
 }
 
 #[test]
-fn a_server_that_refuses_a_new_flow_is_left_alone_and_the_others_get_its_clients() {
+fn a_server_that_refuses_a_new_flow_is_blacklisted() {
     for (algorithm, sticky) in [
         (Algorithm::LeastConnections, None),
         (Algorithm::Priority, None),
@@ -62,7 +62,7 @@ fn a_server_that_refuses_a_new_flow_is_left_alone_and_the_others_get_its_clients
 }
 
 #[test]
-fn a_refusal_after_an_answer_is_no_reason_to_leave_a_server_alone_and_with_pens_rules_none_is() {
+fn a_refusal_does_not_blacklist_after_a_response_or_with_pens_rules() {
     for (quirks, is_answered) in [(Quirks::default(), true), (Quirks::default(), false), (Quirks::PEN, false)]
     {
         let (server, client) = (mortal(), peer());

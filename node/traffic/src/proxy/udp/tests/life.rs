@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_flow_keeps_its_server_and_answers_come_from_the_address_that_was_asked() {
+fn a_flow_keeps_its_server_and_responses_come_from_the_destination_address() {
     let servers = [peer(), peer()];
     let mut stand = Stand::new(&servers.each_ref().map(address), 16);
     let (one, other) = (peer(), peer());
@@ -115,7 +115,7 @@ fn a_port_with_an_answer_due_has_a_long_quarantine_even_if_sockets_are_scarce() 
 }
 
 #[test]
-fn a_doubled_answer_does_not_stand_for_one_that_is_owed() {
+fn a_duplicate_response_does_not_settle_an_open_request() {
     let server = peer();
     let mut stand = pressed(&server);
     let client = peer();
@@ -134,7 +134,7 @@ fn a_doubled_answer_does_not_stand_for_one_that_is_owed() {
 }
 
 #[test]
-fn a_socket_does_not_serve_for_ever() {
+fn a_socket_is_not_reused_forever() {
     for (age, rests) in [(sockets::SERVE - Duration::from_millis(1), 1), (sockets::SERVE, 0)] {
         let server = peer();
         let mut stand = pressed(&server);
@@ -169,7 +169,7 @@ fn an_idle_flow_ends_after_its_timeout_and_not_before() {
 }
 
 #[test]
-fn a_client_without_a_server_is_not_a_flow() {
+fn a_client_without_a_server_creates_no_flow() {
     let server = peer();
     let mut stand = Stand::new(&[address(&server)], 16);
     stand.config.services[0].servers[0].max = 1;
@@ -227,7 +227,7 @@ fn a_new_configuration_keeps_flows_whose_server_is_still_there() {
 }
 
 #[test]
-fn a_closed_listener_takes_its_flows_along() {
+fn closing_a_listener_ends_its_flows() {
     let server = peer();
     let mut stand = Stand::new(&[address(&server)], 16);
     stand.say(&peer(), b"1", &server);
@@ -250,7 +250,7 @@ fn ipv6_clients_reach_ipv4_servers_and_the_other_way_round() {
 }
 
 #[test]
-fn a_client_that_asks_two_addresses_of_a_wildcard_listener_gets_each_answer_from_there() {
+fn a_wildcard_listener_responds_from_the_address_that_the_client_used() {
     let server = peer();
     let mut stand = Stand::listening("0.0.0.0:0", &[address(&server)], 16);
     let (client, port) = (peer(), stand.listen.port());
@@ -264,7 +264,7 @@ fn a_client_that_asks_two_addresses_of_a_wildcard_listener_gets_each_answer_from
 }
 
 #[test]
-fn a_client_whose_server_is_left_gets_another_one_with_its_next_datagram_and_no_other_client_does() {
+fn closing_a_server_moves_only_its_clients_with_their_next_datagram() {
     let servers = [peer(), peer()];
     let mut stand = Stand::new(&servers.each_ref().map(address), 16);
     let (one, other) = (peer(), peer());

@@ -24,7 +24,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 const UNIX: u32 = 1_800_000_000;
 /// The most events of a round.
 const EVENTS: usize = 64;
-/// The most sockets in quarantine, unless a test sets another limit.
+/// Maximum number of sockets in quarantine, unless a test sets another limit.
 const RESTING: usize = 16;
 /// How long a test waits for something that must arrive.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -145,7 +145,7 @@ impl Stand {
         self.udp.tick(self.now, UNIX);
     }
 
-    /// What `socket` receives while the worker turns.
+    /// Runs the worker until `socket` receives a datagram.
     fn receive(&mut self, socket: &UdpSocket) -> (Vec<u8>, SocketAddr) {
         let start = Instant::now();
         let mut buffer = vec![0; 1 << 16];
@@ -167,7 +167,7 @@ impl Stand {
         flow
     }
 
-    /// Sends a datagram from a client, and its response, so that each datagram of the flow is answered.
+    /// Sends a datagram from a client, and its response, so that each datagram of the flow has a response.
     fn ask(&mut self, client: &UdpSocket, word: &[u8], server: &UdpSocket) -> SocketAddr {
         let flow = self.say(client, word, server);
         server.send_to(word, flow).expect("sent");

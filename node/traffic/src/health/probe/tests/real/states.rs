@@ -9,7 +9,7 @@ const AS_POSTGRES: &str = "setpriv --reuid=postgres --regid=postgres --clear-gro
 
 impl Server {
     fn target(&self, asked: ProtocolCheck) -> Target {
-        target(self.address, CheckKind::Protocol(asked), PATIENCE)
+        target(self.address, CheckKind::Protocol(asked), TEST_TIMEOUT)
     }
 
     /// Runs a script against the server until it succeeds.
@@ -44,7 +44,7 @@ fn with_password(target: Target, password: &str) -> Target {
 }
 
 #[tokio::test]
-async fn a_node_of_galera_passes_only_while_it_is_in_step() {
+async fn a_galera_node_passes_only_while_it_is_synced() {
     let prepare = "mariadb-install-db --no-defaults --user=root --datadir=$DIR/data --innodb-log-file-size=4M \
                    --auth-root-authentication-method=normal --skip-test-db";
     let group = listening().await.1;
@@ -78,7 +78,7 @@ async fn a_node_of_galera_passes_only_while_it_is_in_step() {
 }
 
 #[tokio::test]
-async fn postgresql_and_its_pooler_are_full_starting_or_gone() {
+async fn postgresql_and_pgbouncer_are_detected_as_full_starting_or_down() {
     let prepare = format!(
         "chown postgres $DIR; cd $DIR; {AS_POSTGRES} /usr/lib/postgresql/15/bin/initdb -D data -N -A trust -E UTF8
          printf '%s\\n' 'host all cygnet all scram-sha-256' 'host all all all trust' > data/pg_hba.conf
@@ -164,7 +164,7 @@ async fn a_replica_of_redis_passes_once_it_has_synced_and_also_without_its_prima
 }
 
 #[tokio::test]
-async fn redis_loads_is_full_or_has_no_role() {
+async fn redis_is_detected_as_loading_full_or_without_a_role() {
     let check = |server: &Server, role| {
         server.target(ProtocolCheck { role, ..ProtocolCheck::new(ServerProtocol::Redis) })
     };

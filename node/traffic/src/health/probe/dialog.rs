@@ -1,4 +1,4 @@
-//! Moves the bytes of a [`Dialog`] in a server's own protocol.
+//! Runs a [`Dialog`] in a server's own protocol over a socket.
 
 use std::io;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -38,10 +38,10 @@ pub(super) async fn run_check(
         if wants_tls { connect(target, start).await? } else { reach(target, start, stage).await? };
     stage.store(RESPONSE, Ordering::Relaxed);
     if settings.protocol == ServerProtocol::Amqp {
-        return hang_up(stream, settings).await.map(|()| Healthy::Serving);
+        return close_and_wait(stream, settings).await.map(|()| Healthy::Serving);
     }
-    let mut dialog = Dialog::new(settings, session(target, addresses, wants_tls)?);
-    let result = speak(stream, &mut dialog, settings, target, stage).await;
+    let mut dialog = Dialog::new(settings, new_session(target, addresses, wants_tls)?);
+    let result = run_dialog(stream, &mut dialog, settings, target, stage).await;
     target.memory.set_redis(dialog.session().redis);
     match &dialog.session().mysql.failure {
         Some(first_reason) => Err(Failure::Server(first_reason.clone())),
@@ -49,12 +49,12 @@ pub(super) async fn run_check(
     }
 }
 
-/// This node cannot do its part of a login.
+/// The failure for a TLS library error on this node during a login.
 fn library_failure(error: impl std::fmt::Display) -> Failure {
     Failure::Local(format!("cannot compute the login: {error}"))
 }
 
-fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, Failure> {
+fn new_session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Session, Failure> {
     let mut random = [0; 16];
     rand_bytes(&mut random).map_err(library_failure)?;
     Ok(Session {
@@ -68,7 +68,7 @@ fn session(target: &Target, addresses: Addresses, wants_tls: bool) -> Result<Ses
     })
 }
 
-async fn speak(
+async fn run_dialog(
     mut stream: Stream,
     dialog: &mut Dialog<'_>,
     settings: &ProtocolCheck,
@@ -101,7 +101,7 @@ async fn speak(
                 dialog.secured(distrust)
             }
             Ok(Step::Stretch(work)) => {
-                dialog.stretched(&key(&target.memory, work).await?).map_err(library_failure)?
+                dialog.stretched(&derive_key(&target.memory, work).await?).map_err(library_failure)?
             }
             Ok(Step::Healthy(well)) => break Ok(well),
             Err(unhealthy) => break Err(unhealthy.into()),
@@ -127,7 +127,7 @@ async fn secure_mysql(
     secured
 }
 
-async fn key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], Failure> {
+async fn derive_key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], Failure> {
     if let Some(key) = memory.key(&stretch) {
         return Ok(key);
     }
@@ -140,19 +140,19 @@ async fn key(memory: &CheckMemory, stretch: Stretch) -> Result<[u8; 32], Failure
 /// Closes the connection without sending anything, and waits for the server to close too. RabbitMQ logs each
 /// client that sends data, and treats a silent one as a health check. A server that hangs leaves the
 /// connection open.
-async fn hang_up(mut stream: Stream, settings: &ProtocolCheck) -> Result<(), Failure> {
-    let mut answer = [0; READ_BYTES];
+async fn close_and_wait(mut stream: Stream, settings: &ProtocolCheck) -> Result<(), Failure> {
+    let mut response = [0; READ_BYTES];
     let ended = async {
         stream.shutdown().await?;
-        stream.read(&mut answer).await
+        stream.read(&mut response).await
     };
     match ended.await {
         Ok(0) => Ok(()),
         Ok(count) => {
-            Dialog::new(settings, Session::default()).take(&answer[..count])?;
+            Dialog::new(settings, Session::default()).take(&response[..count])?;
             Ok(())
         }
-        // RabbitMQ ends all its connections so.
+        // RabbitMQ ends all its connections with a reset.
         Err(error) if error.kind() == io::ErrorKind::ConnectionReset => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -164,7 +164,7 @@ async fn check_over_udp(
     target: &Target,
 ) -> Result<Healthy, Failure> {
     let addresses = Some((socket.local_addr()?, socket.peer_addr()?));
-    let mut dialog = Dialog::new(settings, session(target, addresses, false)?);
+    let mut dialog = Dialog::new(settings, new_session(target, addresses, false)?);
     socket.send(&dialog.first()).await?;
     let mut buffer = [0; READ_BYTES];
     loop {
