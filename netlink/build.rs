@@ -1,4 +1,4 @@
-//! Tells the code which TLS library it is compiled against.
+//! Sets a `cfg` flag for the TLS library in use.
 
 fn main() {
     println!("cargo::rustc-check-cfg=cfg(openssl3)");

@@ -1,4 +1,4 @@
-//! Somebody on the segment who records advertisements, sends them again, and makes his own.
+//! A host on the segment that records advertisements, replays them, and forges its own.
 
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -24,14 +24,14 @@ const NODE: &str = "watch";
 pub const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 9));
 type Recorded = Arc<Mutex<Vec<(IpAddr, Vec<u8>)>>>;
 
-/// Somebody on the segment, on a node of his own.
+/// An attacker on the segment, on its own node.
 #[derive(Debug)]
 pub struct Attacker {
     runtime: Runtime,
     recorded: Recorded,
 }
 
-/// Replays that go on.
+/// A running replay.
 #[derive(Debug)]
 pub struct Replay {
     stop: Arc<AtomicBool>,
@@ -39,7 +39,7 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Ends them, and says how many there were.
+    /// Ends the replay, and returns the number of packets sent.
     pub fn stop(self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         self.sent.load(Ordering::Relaxed)
@@ -50,7 +50,7 @@ impl Attacker {
     /// Records from now on.
     ///
     /// # Errors
-    /// If the segment cannot be heard.
+    /// If the segment cannot be captured.
     pub fn start() -> Result<Self> {
         let runtime = inside::runtime(NODE)?;
         let recorded = Recorded::default();
@@ -78,7 +78,7 @@ impl Attacker {
         all.into_iter().filter(|(from, _)| *from == source).map(|(_, payload)| payload).collect()
     }
 
-    /// Waits until so many came from there.
+    /// Waits until `count` advertisements have come from `source`.
     ///
     /// # Errors
     /// If they do not come.
@@ -86,7 +86,7 @@ impl Attacker {
         until(LIMIT, "advertisements to record", || Ok((self.of(source).len() >= count).then_some(())))
     }
 
-    /// What came from there with such a priority.
+    /// The advertisements from `source` whose priority `wanted` accepts.
     #[must_use]
     pub fn recorded(&self, source: IpAddr, wanted: impl Fn(u8) -> bool) -> Vec<Vec<u8>> {
         self.of(source)
@@ -95,7 +95,7 @@ impl Attacker {
             .collect()
     }
 
-    /// The key that signs what came from there last, if anything came yet, and was signed.
+    /// The ID of the key that signed the last advertisement from `source`, if any.
     #[must_use]
     pub fn last_key(&self, source: IpAddr) -> Option<u8> {
         let payload = self.of(source).pop()?;
@@ -103,7 +103,7 @@ impl Attacker {
         trailer.and_then(Trailer::parse).map(|trailer| trailer.key)
     }
 
-    /// Sends these once, from an address that this node has by now.
+    /// Sends the payloads once, from an address that this node has by now.
     ///
     /// # Errors
     /// If the node does not have it, or sending fails.
@@ -116,7 +116,7 @@ impl Attacker {
         Ok(())
     }
 
-    /// Sends these in turn, one after each `pause`, until it is stopped.
+    /// Sends the payloads in turn, one after each `pause`, until the replay is stopped.
     ///
     /// # Errors
     /// As [`Attacker::send`].

@@ -1,8 +1,8 @@
-//! A server that says who it is and whom it sees, and reports how each of its sessions ended.
+//! A server that responds with its name and the client's address, and reports how each session ended.
 //!
 //! One request a line, as many lines as the client likes:
-//! - `GET` is answered with `NAME PEER`, PEER being the address that the server sees;
-//! - `SESSION id` the same, and from then on each line comes back as it is; the session's fate is reported;
+//! - `GET` gets the response `NAME PEER`, PEER being the address that the server sees;
+//! - `SESSION id` gets the same response, and then each line is echoed; the session's outcome is reported;
 //! - `STREAM id ms` as SESSION, and the server writes `tick N` every so many milliseconds on its own.
 
 use std::io;
@@ -25,12 +25,12 @@ const MAX_LINE: usize = 4096;
 /// How long the start of a server may take on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
 
-/// What became of a session, one line of JSON in the server's log.
+/// The outcome of a session: one line of JSON in the server's log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionReport {
-    /// The name that the client gave it.
+    /// The name that the client gave the session.
     pub session: String,
-    /// Where it comes from.
+    /// The client's address.
     pub peer: SocketAddr,
     /// `open`, `eof`, `reset` or another error.
     pub fate: String,
@@ -55,7 +55,7 @@ impl Backend {
     /// Starts the server `node` in the node of that name and waits until it listens.
     ///
     /// # Errors
-    /// If it does not come up.
+    /// If the program does not come up.
     pub fn start(node: &str, address: SocketAddr) -> Result<Self> {
         let mut command: Command = process::in_node(node, process::lab_program()?);
         command.args(["backend", "--name", node, "--listen", &address.to_string()]);
@@ -72,7 +72,7 @@ impl Backend {
         &self.name
     }
 
-    /// Where it listens.
+    /// The server's listening address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
@@ -95,10 +95,10 @@ impl Backend {
     }
 }
 
-/// The server's whole life. It ends with the process.
+/// Runs the server until the process ends.
 ///
 /// # Errors
-/// If it cannot listen.
+/// If the server cannot listen.
 pub async fn serve(name: &str, listen: SocketAddr) -> Result<()> {
     let listener = TcpListener::bind(listen).await.with_context(|| format!("cannot listen on {listen}"))?;
     println!("{{\"listening\":\"{listen}\"}}");
@@ -124,7 +124,7 @@ struct Session {
 
 impl Session {
     async fn run(stream: TcpStream, peer: SocketAddr, name: &str) {
-        // Without it the loss of speed would be seen, not an error.
+        // A failure only costs speed.
         let _ = stream.set_nodelay(true);
         let (read, write) = stream.into_split();
         let lines = BufReader::with_capacity(MAX_LINE, read);

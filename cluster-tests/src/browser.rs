@@ -14,15 +14,15 @@ use serde_json::{Value, json};
 
 use crate::enter;
 
-/// Names the program, where it is not on `PATH`.
+/// The environment variable that names the program if it is not on `PATH`.
 pub const PROGRAM: &str = "CYGNET_CHROMIUM";
-/// Its names on `PATH`.
+/// The program's names on `PATH`.
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
 /// How long a response may take on a busy machine.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Messages that are not read yet. The browser waits for room.
+/// Maximum unread messages; beyond that the browser blocks.
 const MESSAGES: usize = 4096;
-/// It reaches for nothing by itself.
+/// Options that keep the browser from making requests of its own.
 const OPTIONS: [&str; 9] = [
     "--headless",
     "--disable-gpu",
@@ -53,23 +53,23 @@ pub struct Browser {
     child: Child,
     input: ChildStdin,
     messages: Receiver<Value>,
-    /// Events that the browser has sent without being asked.
+    /// The events that the browser has sent.
     events: VecDeque<Value>,
     session: Option<String>,
     asked: u64,
 }
 
 impl Browser {
-    /// Starts it with a new profile in `folder`, and opens a page.
+    /// Starts the browser with a new profile in `folder`, and opens a page.
     ///
     /// # Errors
-    /// If it does not start.
+    /// If the program does not start.
     pub fn start(program: &Path, folder: &Path, url: &str) -> Result<Self> {
         let mut command = Command::new("sh");
         command.args(["-c", "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null", "sh"]).arg(program).args(OPTIONS);
         command.arg(format!("--user-data-dir={}", folder.display()));
         if enter::is_root() {
-            // Its own isolation needs another user. What it opens here is ours.
+            // Chromium's sandbox needs another user, and it opens only our own pages here.
             command.arg("--no-sandbox");
         }
         let log = std::fs::File::create(folder.with_extension("log"))?;
@@ -78,7 +78,7 @@ impl Browser {
         let (input, output) = child.stdin.take().zip(child.stdout.take()).context("no pipes")?;
         let (sender, messages) = sync_channel(MESSAGES);
         std::thread::spawn(move || {
-            // Ends with the browser, or with who listens here.
+            // The loop ends with the browser, or when the receiver is dropped.
             for message in BufReader::new(output).split(0).map_while(Result::ok) {
                 if sender.send(serde_json::from_slice(&message).unwrap_or_default()).is_err() {
                     return;
@@ -122,7 +122,7 @@ impl Browser {
     /// The value of an expression in the page; promises are awaited.
     ///
     /// # Errors
-    /// If it throws.
+    /// If the expression throws.
     pub fn value(&mut self, expression: &str) -> Result<Value> {
         let parameters = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
         let done = self.call("Runtime.evaluate", &parameters)?;
@@ -135,7 +135,7 @@ impl Browser {
     /// A key, pressed and let go.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn press(&mut self, key: &str) -> Result<()> {
         let code = match key {
             "Tab" => 9,
@@ -151,7 +151,7 @@ impl Browser {
     /// Shows the page so wide, light or dark.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn look(&mut self, width: u32, dark: bool) -> Result<()> {
         let size = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 600});
         self.call("Emulation.setDeviceMetricsOverride", &size)?;
@@ -163,7 +163,7 @@ impl Browser {
     /// A picture of the whole page, PNG.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn picture(&mut self) -> Result<Vec<u8>> {
         let taken = self.call("Page.captureScreenshot", &json!({"captureBeyondViewport": true}))?;
         Ok(decode_block(taken["data"].as_str().context("no picture")?)?)
@@ -172,9 +172,9 @@ impl Browser {
     /// The errors in the browser's console so far.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn errors(&mut self) -> Result<Vec<String>> {
-        // Whatever it has told before this is answered is there then.
+        // After this round trip all earlier events have arrived.
         self.value("0")?;
         let errors = self.events.iter().filter(|event| {
             let about = &event["params"];
@@ -188,10 +188,10 @@ impl Browser {
         Ok(errors.map(|event| event["params"].to_string()).collect())
     }
 
-    /// The addresses that the page has asked for so far.
+    /// The URLs that the page has requested so far.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn requested_urls(&mut self) -> Result<Vec<String>> {
         self.value("0")?;
         let asked = self.events.iter().filter(|event| event["method"] == "Network.requestWillBeSent");
@@ -201,7 +201,7 @@ impl Browser {
 
 impl Drop for Browser {
     fn drop(&mut self) {
-        // It ends its children itself; without it, they end.
+        // The browser's children end with it.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

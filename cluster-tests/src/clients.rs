@@ -14,12 +14,12 @@ use tokio::time::{Instant, MissedTickBehavior, interval};
 use crate::probe::{Quantiles, quantiles, request};
 use crate::{command, process};
 
-/// What the many clients do.
+/// The settings of a run with many clients.
 #[derive(Clone, Debug)]
 pub struct Crowd {
-    /// Where they connect.
+    /// The address to connect to.
     pub target: SocketAddr,
-    /// The first one's address; the others follow.
+    /// The first client's address; the others follow.
     pub first: Ipv4Addr,
     /// How many.
     pub count: u32,
@@ -48,7 +48,7 @@ impl Crowd {
         }
     }
 
-    /// Runs them in `node` and waits for the last one.
+    /// Runs the clients in `node`, and waits for the last one.
     ///
     /// # Errors
     /// If the program fails; failed clients are in the report instead.
@@ -68,24 +68,24 @@ impl Crowd {
     }
 }
 
-/// What became of them.
+/// The results of a run with many clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CrowdReport {
-    /// Clients that were answered.
+    /// Clients that got a response.
     pub succeeded: u64,
     /// Failures by kind.
     pub failed: BTreeMap<String, u64>,
-    /// From start to answer, µs.
+    /// From start to response, µs.
     pub latency_us: Quantiles,
-    /// From the first start to the last answer, ms.
+    /// From the first start to the last response, ms.
     pub took_ms: u64,
-    /// Answers by server.
+    /// Responses by server.
     pub servers: BTreeMap<String, u64>,
-    /// Each client's server, if asked for.
+    /// Each client's server, if requested.
     pub list: BTreeMap<IpAddr, String>,
 }
 
-/// Runs them in this node and gives the report.
+/// Runs the clients in this node, and returns the report.
 ///
 /// # Errors
 /// If a task of ours dies.

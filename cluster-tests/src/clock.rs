@@ -9,14 +9,14 @@ use crate::enter;
 
 /// Where Debian has the library, below the folder of the architecture.
 const LIBRARY: &str = "faketime/libfaketimeMT.so.1";
-/// The library looks for a new time so often, seconds: its shortest.
+/// The interval at which libfaketime rereads the time, seconds: its minimum.
 const LOOKS_EVERY: u32 = 1;
 
 fn file(node: &str) -> PathBuf {
     Path::new(enter::FILES).join(format!("{node}.clock"))
 }
 
-/// What a program of this node finds in its environment. Its clock is right until it is set.
+/// The environment variables for a program of this node. Its clock is right until it is set.
 ///
 /// # Errors
 /// If the library is missing.
@@ -40,9 +40,9 @@ pub fn environment(node: &str) -> Result<Vec<(&'static str, String)>> {
 /// Sets the clock of a node so many seconds before or after the right time.
 ///
 /// # Errors
-/// The disk's.
+/// The disk fails.
 pub fn set(node: &str, seconds: i64) -> Result<()> {
-    // In one step: the library ends a program for which it finds half a time.
+    // Written atomically: libfaketime ends a program if it reads half a time.
     let (new, file) = (file(&format!("{node}.new")), file(node));
     std::fs::write(&new, format!("{seconds:+}\n"))?;
     Ok(std::fs::rename(new, file)?)

@@ -11,17 +11,17 @@ use anyhow::{Context, Result, bail};
 pub enum Signal {
     /// Ends the process at once.
     Kill,
-    /// Asks it to end.
+    /// Requests the process to end.
     Term,
-    /// Freezes it.
+    /// Freezes the process.
     Stop,
-    /// Lets it go on.
+    /// Resumes the process.
     Continue,
-    /// Asks it to read its configuration again.
+    /// Requests a reload of the configuration.
     Hangup,
-    /// Asks it for statistics.
+    /// Requests statistics.
     User1,
-    /// Asks ucarp to hand over.
+    /// Requests ucarp to hand over.
     User2,
 }
 
@@ -39,19 +39,19 @@ impl Signal {
     }
 }
 
-/// Runs a program to its end and gives its standard output.
+/// Runs a program to its end, and returns its standard output.
 ///
 /// # Errors
-/// If it cannot be started or does not end with 0; the error holds what it wrote to standard error.
+/// If the program cannot be started or does not end with 0; the error has its standard error output.
 pub fn run<S: AsRef<OsStr>>(program: &str, args: &[S]) -> Result<String> {
     let output = output(program, args)?;
     success(program, args, output)
 }
 
-/// Runs a program to its end and gives all that it left, whatever its exit code.
+/// Runs a program to its end, and returns all its output, whatever its exit code.
 ///
 /// # Errors
-/// If it cannot be started.
+/// If the program cannot be started.
 pub fn output<S: AsRef<OsStr>>(program: &str, args: &[S]) -> Result<Output> {
     Command::new(program)
         .args(args)
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failing_program_says_why() {
+    fn failed_command_reports_its_error_output() {
         let error = run("sh", &["-c", "echo broken >&2; exit 3"]).unwrap_err().to_string();
         assert!(error.contains("broken") && error.contains('3'), "{error}");
     }

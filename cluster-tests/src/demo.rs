@@ -1,4 +1,4 @@
-//! The demonstration: in less than a minute a pair shares an address, serves, dies and takes over, before one's eyes.
+//! The demonstration: in less than a minute a pair shares an address, serves, loses a node and takes over.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,15 +19,15 @@ use crate::wait;
 const LINE: Duration = Duration::from_millis(500);
 /// Between two looks at the nodes' events.
 const LOOK: Duration = Duration::from_millis(50);
-/// So long the service is watched after each step.
+/// How long the service is watched after each step.
 const QUIET: Duration = Duration::from_millis(1500);
 
-/// Runs it in a lab of its own.
+/// Runs the demo in a lab of its own.
 ///
 /// # Errors
 /// If one of the steps did not happen.
 pub fn run() -> Result<()> {
-    // Before anything is built: a clear word if the program is missing.
+    // Fails early with a clear message if the program is missing.
     cygnet::program()?;
     enter::program(|| Demo::start()?.play())
 }
@@ -47,7 +47,7 @@ struct Demo {
     events: BTreeMap<&'static str, u64>,
     rows: Vec<Row>,
     line_at: Instant,
-    /// Answers and time at the last line, for the rate.
+    /// The number of responses and the time at the last line, for the rate.
     last: (u64, u64),
 }
 
@@ -245,7 +245,7 @@ fn role(node: &str) -> String {
     }
 }
 
-/// Where something is missing that the demonstration needs.
+/// Checks that the tools of the demonstration are installed.
 ///
 /// # Errors
 /// With the missing tool's name.

@@ -22,19 +22,19 @@ use crate::{command, figures};
 const INSIDE: &str = "CYGNET_LAB_INSIDE";
 /// Set to anything: go through a user namespace even as root.
 pub const ROOTLESS: &str = "CYGNET_LAB_ROOTLESS";
-/// Where the lab's files live inside: a file system in memory that goes with the lab.
+/// The lab's files: a file system in memory that ends with the lab.
 pub const FILES: &str = "/run/lab";
-/// The first process inside: it reaps orphans, as the first process of a real host does (keepalived takes a dead child
-/// that nobody has reaped for a living one), and ends with our program.
+/// The first process inside: it reaps orphans, as the first process of a real host does (keepalived takes a dead
+/// child that is not reaped for a living one), and ends with our program.
 const INIT: &str = "exec 3<&0; \"$@\" <&3 3<&- & wait $!";
 /// Lines of the inner test runner that would only be confusing in the output of the outer one.
 const FRAME: [&str; 4] = ["running 1 test", "test result:", "test ", "ok"];
-/// A scenario that failed while the host of this machine had stopped it runs again, so often at most: it has measured the host.
+/// Maximum runs of a scenario that failed while the hypervisor had paused this machine.
 const ATTEMPTS: usize = 3;
 /// How many lines of each log are shown when a scenario fails.
 const TAIL_LINES: usize = 40;
 
-/// What a lab may use.
+/// The privileges that a lab needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rights {
     /// Root if we are root, else a user namespace.
@@ -46,11 +46,12 @@ pub enum Rights {
 /// How much a scenario depends on the machine that it runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pace {
-    /// Not on how fast it is.
+    /// The scenario does not depend on the machine's speed.
     Patient,
-    /// It has deadlines of fractions of a second. They allow for other labs, not for a host that stops the machine ([`ATTEMPTS`]).
+    /// The scenario has deadlines of fractions of a second. They allow for other labs, not for a host that stops the
+    /// machine ([`ATTEMPTS`]).
     Prompt,
-    /// It measures times, or keeps the whole machine busy: nothing may run beside it.
+    /// The scenario measures times, or keeps the whole machine busy: nothing may run beside it.
     Alone,
 }
 
@@ -102,7 +103,7 @@ fn isolate(rights: Rights, pace: Pace, body: impl FnOnce() -> Result<()>) -> Res
     possible(rights).context("the lab needs root or user namespaces")?;
     let name = test_name()?;
     ensure!(
-        runner_knows(pace),
+        runner_isolates(pace),
         "{name}: .config/nextest.toml and the test itself disagree on whether it runs alone"
     );
     let _turn = turn(pace != Pace::Alone)?;
@@ -170,7 +171,7 @@ pub(crate) fn isolated(rights: Rights, args: &[&str]) -> Result<Command> {
     command.args(["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--"]);
     command.args(["sh", "-c", INIT, "init"]);
     command.arg(std::env::current_exe()?).args(args).env(INSIDE, "1").stdin(Stdio::piped());
-    // An error of a scenario says what was missing; where in the lab it was made is noise.
+    // A scenario's error names its cause; a backtrace would be noise.
     command.env("RUST_LIB_BACKTRACE", "0");
     Ok(command)
 }
@@ -212,7 +213,7 @@ fn inside(body: impl FnOnce() -> Result<()>) -> Result<()> {
     }
 }
 
-/// Ends this process, and with it the lab, when whoever holds our standard input is gone.
+/// Ends this process, and with it the lab, when our standard input is closed.
 ///
 /// # Errors
 /// If no thread can be started.
@@ -257,13 +258,14 @@ fn show_logs() {
     std::io::stderr().flush().unwrap_or_default();
 }
 
-/// Whether the test runner treats this test as it must be treated. Others than nextest have no groups: there [`turn`] alone counts.
-fn runner_knows(pace: Pace) -> bool {
+/// Whether the test runner puts this test into the right group. Runners other than nextest have no groups, and rely
+/// on [`turn`] alone.
+fn runner_isolates(pace: Pace) -> bool {
     std::env::var("NEXTEST_TEST_GROUP").map_or(true, |group| (group == "alone") == (pace == Pace::Alone))
 }
 
-/// Two that measure at once on a small machine measure each other: whoever does has it to himself, and the others share it.
-/// Ends with the returned file.
+/// Locks the machine until the returned file is dropped. A scenario that measures takes it exclusively, and the
+/// others share it.
 fn turn(shared: bool) -> Result<std::fs::File> {
     let program = std::env::current_exe()?;
     let folder = program.ancestors().find(|folder| folder.ends_with("target")).map(Path::to_owned);

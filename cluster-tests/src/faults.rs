@@ -1,4 +1,4 @@
-//! What can go wrong with the network. (For what can go wrong with a process see [`crate::process::Process`].)
+//! Network faults. For faults of processes see [`crate::process::Process`].
 
 use std::net::IpAddr;
 
@@ -24,7 +24,7 @@ impl Lab {
         self.ip(node, &format!("link set {interface} down")).map(drop)
     }
 
-    /// Brings it up again.
+    /// Brings the interface up again.
     ///
     /// # Errors
     /// If there is no such interface.
@@ -97,15 +97,15 @@ impl Lab {
     /// Ends all partitions.
     ///
     /// # Errors
-    /// If there was none.
+    /// If there was no partition.
     pub fn heal_partitions(&self) -> Result<()> {
         command::run("nft", &["delete", "table", "bridge", "lab"]).map(drop)
     }
 
-    /// Adds an address by hand, behind the back of whoever manages it.
+    /// Adds an address by hand, behind the back of the daemon that manages it.
     ///
     /// # Errors
-    /// If it is there already.
+    /// If the address is there already.
     pub fn add_address(&self, node: &str, interface: &str, address: IpAddr, prefix: u8) -> Result<()> {
         self.ip(node, &format!("address add {address}/{prefix} dev {interface}")).map(drop)
     }
@@ -113,7 +113,7 @@ impl Lab {
     /// Removes an address by hand.
     ///
     /// # Errors
-    /// If it is not there.
+    /// If the address is not there.
     pub fn remove_address(&self, node: &str, interface: &str, address: IpAddr, prefix: u8) -> Result<()> {
         self.ip(node, &format!("address del {address}/{prefix} dev {interface}")).map(drop)
     }

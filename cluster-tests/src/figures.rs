@@ -1,21 +1,21 @@
-//! Measured figures: printed, and kept for whoever runs the tests with their output captured.
+//! Measured figures: printed, and also stored for test runs that capture their output.
 
 use std::io::Write;
 use std::path::PathBuf;
 
-/// What a line with a figure starts with; the outer process looks for it.
+/// The prefix of a line with a figure; the outer process looks for it.
 pub(crate) const MARK: &str = "FIGURE ";
 
 /// Environment variable: the file to which figures are appended. Default: `figures.txt` in the target folder.
 pub const FILE_VARIABLE: &str = "CYGNET_FIGURES";
 
-/// From so many runs on the published bars are judged: `make bars`, on a machine that does nothing else.
+/// From this many runs on, the published limits are enforced: `make bars`, on an otherwise idle machine.
 pub const BARS_RUNS: usize = 20;
-/// With fewer, requests that may fail in a planned move: one whose connection is made in the moment in which the clients learn of
-/// the new holder, and that is not sent before, meets a node that does not know it (2 of 50,909 in 40 moves).
+/// With fewer runs, the requests that may fail in a planned move. One that connects just as the clients learn of the
+/// new holder may reach a node that does not know it (2 of 50,909 in 40 moves).
 const FAILURES_A_MOVE: u64 = 2;
 
-/// Requests that may fail in so many planned moves.
+/// The number of requests that may fail in this many planned moves.
 #[must_use]
 pub fn may_fail(moves: usize) -> u64 {
     if runs() >= BARS_RUNS { 0 } else { FAILURES_A_MOVE * moves as u64 }
@@ -43,7 +43,7 @@ pub(crate) fn keep(lines: &str) {
     append(&figures.map(|(_, figure)| format!("{figure}\n")).collect::<String>());
 }
 
-/// Appends one that was made outside the lab.
+/// Appends a figure that was measured outside the lab.
 pub(crate) fn add(what: &str, value: &str) {
     append(&format!("{what}: {value}\n"));
 }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_summary_names_the_middle_and_the_largest() {
+    fn summary_has_median_and_maximum() {
         assert_eq!(median_and_max(&[9.0, 1.0, 3.0], "ms"), "median 3 max 9 ms (3 runs)");
         assert_eq!(median_and_max(&[], "ms"), "no values");
     }

@@ -26,7 +26,7 @@ pub const PORT: u16 = 5000;
 pub const SERVERS: [(&str, u16); 4] = [("db1", 21), ("db2", 22), ("db3", 23), ("db4", 24)];
 /// The services: one for connections, one for datagrams.
 const SERVICES: [(&str, &str); 2] = [("db", "tcp"), ("dns", "udp")];
-/// The nodes make their figures once a second: only later ones tell of all who are connected.
+/// The nodes update their figures once a second, so only later ones include all connections.
 const FIGURES: Duration = Duration::from_millis(1200);
 /// How long thousands of connections may take until the other node knows them, on a busy machine.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
@@ -36,7 +36,7 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Forwarding {
     /// The nodes.
     pub all: CygnetPair,
-    /// Servers, and whoever is connected to them.
+    /// The servers, and the long-lived connections to them.
     pub standing: Standing,
     interval_ms: u64,
     servers: Vec<&'static str>,
@@ -45,18 +45,18 @@ pub struct Forwarding {
 }
 
 impl Forwarding {
-    /// Starts it, with advertisements at this distance; lb1 holds both addresses.
+    /// Starts the pair with this advertisement interval; lb1 holds both addresses.
     ///
     /// # Errors
-    /// If it does not come about.
+    /// If the setup fails.
     pub fn start(interval_ms: u64) -> Result<Self> {
         Self::start_with(interval_ms, &[])
     }
 
-    /// The same with more services, each at the same port of db1, by TCP and UDP.
+    /// Like `start`, with more services, each at the same port of db1, by TCP and UDP.
     ///
     /// # Errors
-    /// If it does not come about.
+    /// If the setup fails.
     pub fn start_with(interval_ms: u64, ports: &[u16]) -> Result<Self> {
         let pair = Self::build(interval_ms, ports)?;
         pair.apply()?;
@@ -67,7 +67,7 @@ impl Forwarding {
     /// Nodes and servers, without the services: [`Forwarding::apply`] brings them.
     ///
     /// # Errors
-    /// If it does not come about.
+    /// If the setup fails.
     pub fn build(interval_ms: u64, ports: &[u16]) -> Result<Self> {
         let mut all = CygnetPair::start(&ClusterSettings { preempt: false, ..ClusterSettings::default() })?;
         let lab = &mut all.pair.lab;
@@ -98,7 +98,7 @@ impl Forwarding {
     /// Gives the nodes their configuration.
     ///
     /// # Errors
-    /// If they refuse it.
+    /// If the nodes refuse the configuration.
     pub fn apply(&self) -> Result<()> {
         let interval_ms = self.interval_ms;
         let mut more = format!(
@@ -134,7 +134,7 @@ impl Forwarding {
             .map_or(Ok(()), |node| node.apply(&cluster.text()))
     }
 
-    /// Drains db1 and adds db4: new connections go elsewhere than before, and those that stand stay.
+    /// Drains db1 and adds db4: new connections go elsewhere than before, and established ones stay.
     ///
     /// # Errors
     /// If the nodes refuse, or do not follow.
@@ -147,7 +147,7 @@ impl Forwarding {
                 node.json(&["server", "drain", service, server])?;
             }
         }
-        // Of the new ones some must come to db4, and none to db1.
+        // Some new clients must reach db4, and none db1.
         until(LIMIT, "new clients to come to the new server", || {
             let before = self.standing.by_server();
             self.connect(40)?;
@@ -171,10 +171,10 @@ impl Forwarding {
         self.apply()
     }
 
-    /// Waits until a node has both virtual addresses to itself, and asks whoever has them for them.
+    /// Moves both virtual addresses to a node, and waits until it alone has them.
     ///
     /// # Errors
-    /// If it does not get them.
+    /// If the node does not get them.
     pub fn move_to(&self, node: &str) -> Result<()> {
         until(LIMIT, &format!("{node} to hold both addresses"), || {
             let holders = self.holders()?;
@@ -190,10 +190,10 @@ impl Forwarding {
         })
     }
 
-    /// Who has the virtual addresses.
+    /// The holders of the two virtual addresses.
     ///
     /// # Errors
-    /// If a node does not say.
+    /// If a node cannot be queried.
     pub fn holders(&self) -> Result<[Vec<String>; 2]> {
         let lab = &self.all.pair.lab;
         Ok([lab.holders(VIP)?, lab.holders(VIP6.parse()?)?])
@@ -214,7 +214,7 @@ impl Forwarding {
     /// Waits until the other node knows all connections of `node`.
     ///
     /// # Errors
-    /// If it does not get to know them.
+    /// If the node does not receive the connections.
     pub fn told(&self, node: &str) -> Result<()> {
         self.synced(node, self.connected)
     }
@@ -235,8 +235,8 @@ impl Forwarding {
         synced.map_err(|error| error.context(format!("{count} clients; {last}")))
     }
 
-    /// The power of a node fails: it is frozen, so that nothing of it can say goodbye, its links are cut, and all its processes are dead.
-    /// Waits until the other one has both addresses, and returns for how long nobody had.
+    /// Simulates a power failure: the node is frozen so that it cannot resign, its links are cut, and its processes
+    /// are killed. Waits until the other node has both addresses, and returns the time without a holder.
     ///
     /// # Errors
     /// If the other node does not take over.
@@ -258,19 +258,19 @@ impl Forwarding {
         Ok(gap)
     }
 
-    /// The node comes back with its disk, and with nothing else: its kernel is a new one.
+    /// Restarts a node with its old disk and a fresh kernel.
     ///
     /// # Errors
-    /// If it does not take part again.
+    /// If the node does not rejoin.
     pub fn revive(&mut self, node: &str) -> Result<()> {
         self.revive_at_once(node)?;
         self.all.redundant()
     }
 
-    /// The same without waiting for it.
+    /// Like `revive`, without waiting for the node.
     ///
     /// # Errors
-    /// If it does not start.
+    /// If the program does not start.
     pub fn revive_at_once(&mut self, node: &str) -> Result<()> {
         let lab = &mut self.all.pair.lab;
         lab.remove_node(node)?;
@@ -280,7 +280,7 @@ impl Forwarding {
         self.all.restart(node)
     }
 
-    /// Says the rest on all connections, compares all bytes, and makes room for the next clients.
+    /// Sends the remaining data on all connections, compares all bytes, and resets the state for the next clients.
     ///
     /// # Errors
     /// Connections were lost, or their bytes were wrong.

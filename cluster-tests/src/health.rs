@@ -1,4 +1,4 @@
-//! A server that only answers health checks, with the status that a file names: what the application beside a server says of it.
+//! A server that only responds to health checks, with the status in a file.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -13,7 +13,7 @@ use crate::wait;
 
 /// How long the start may take on a busy machine.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// A check that says nothing for so long is given up.
+/// The timeout for a check that sends nothing.
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The server, in a node.
@@ -24,10 +24,10 @@ pub struct Health {
 }
 
 impl Health {
-    /// Starts it in `node`, answering 200, and waits until it listens.
+    /// Starts the server in `node` with status 200, and waits until it listens.
     ///
     /// # Errors
-    /// If it does not come up.
+    /// If the program does not come up.
     pub fn start(node: &str, address: SocketAddr) -> Result<Self> {
         let file = Path::new(enter::FILES).join(format!("health-{node}"));
         std::fs::write(&file, "200")?;
@@ -40,12 +40,12 @@ impl Health {
         Ok(Self { _process: process, file })
     }
 
-    /// Answers with this status from now on.
+    /// Responds with this status from now on.
     ///
     /// # Errors
     /// If the file cannot be written.
     pub fn set_status(&self, status: u16) -> Result<()> {
-        // Renamed, so that nobody reads half of it.
+        // Renamed, so that the server never reads half of the file.
         let new = self.file.with_extension("new");
         std::fs::write(&new, status.to_string())?;
         Ok(std::fs::rename(new, &self.file)?)
@@ -55,12 +55,12 @@ impl Health {
 /// The server's whole life.
 ///
 /// # Errors
-/// If it cannot listen.
+/// If the server cannot listen.
 pub fn serve(listen: SocketAddr, file: &Path) -> Result<()> {
     let listener = TcpListener::bind(listen).with_context(|| format!("cannot listen on {listen}"))?;
     println!("listening on {listen}");
     for stream in listener.incoming() {
-        // Whoever hung up has had enough.
+        // A client that hangs up early is no error.
         let _ = stream.and_then(|stream| respond(&stream, file));
     }
     Ok(())

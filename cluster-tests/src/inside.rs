@@ -7,8 +7,8 @@ use anyhow::{Context, Result, anyhow};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::runtime::{Builder, Runtime};
 
-/// A runtime with one thread, which lives in `node`. What is to open sockets there has to be spawned on it: whoever waits for it
-/// stays where it is.
+/// A runtime with one thread in the namespace of `node`. Code that opens sockets there must be spawned on it; a
+/// caller that only waits stays in its own namespace.
 ///
 /// # Errors
 /// If there is no such node.

@@ -1,7 +1,7 @@
 //! A pair that lasts: `up` builds it, `shell` enters a node, `down` ends it. By pid, and nothing else.
 //!
 //! The pair lives in namespaces like those of a test. Outside there is one folder with the pid of the process that
-//! keeps them, its start time (a pid may be given to somebody else), and its log.
+//! keeps them, its start time (a pid may be reused), and its log.
 
 use std::fs::{self, DirBuilder, File};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -20,7 +20,7 @@ use crate::wait;
 
 /// How long the pair may take to come up, on a busy machine.
 const UP_LIMIT: Duration = Duration::from_secs(60);
-/// How long the kernel may take to end it.
+/// How long the kernel may take to end the pair.
 const DOWN_LIMIT: Duration = Duration::from_secs(10);
 /// The last line of the log when all is well.
 const READY: &str = "ready";
@@ -48,7 +48,7 @@ fn keeper() -> Result<Option<u32>> {
 /// Builds the pair and returns when lb1 serves.
 ///
 /// # Errors
-/// If there is one already, or it does not come up; then nothing is left of it.
+/// If a pair exists already, or it does not come up; nothing is left of it then.
 pub fn up() -> Result<()> {
     if keeper()?.is_some() {
         bail!("the pair is up already; `cygnet-lab down` ends it");
@@ -58,7 +58,7 @@ pub fn up() -> Result<()> {
     let log = folder.join("log");
     let file = File::create(&log)?;
     let inner = enter::isolated(Rights::AsWeAre, &["keep"])?;
-    // A session of its own: the terminal's signals are not for it.
+    // A separate session, so that the terminal's signals do not reach the pair.
     let mut command = Command::new("setsid");
     command.arg(inner.get_program()).args(inner.get_args());
     command.envs(inner.get_envs().filter_map(|(name, value)| Some((name, value?))));
@@ -138,7 +138,7 @@ pub fn shell(node: &str, words: &[String]) -> Result<ExitStatus> {
     enter_all.status().context("cannot run nsenter (package util-linux)")
 }
 
-/// So that `cygnet` is found in the node.
+/// A `PATH` in which `cygnet` is found.
 fn path_with_cygnet() -> Result<String> {
     let program = cygnet::program()?;
     let folder = program.parent().map(|folder| format!("{}:", folder.display())).unwrap_or_default();
@@ -148,7 +148,7 @@ fn path_with_cygnet() -> Result<String> {
 /// Ends the pair: its first process, and with it all that runs in its namespaces.
 ///
 /// # Errors
-/// If it does not end.
+/// If the process does not end.
 pub fn down() -> Result<()> {
     let Some(keeper) = keeper()? else {
         println!("There is no pair.");
@@ -157,10 +157,10 @@ pub fn down() -> Result<()> {
     let mut pids = command::descendants(keeper);
     pids.truncate(1);
     pids.push(keeper);
-    // It may be ending by itself.
+    // The pair may be ending by itself.
     let _ = command::signal(Signal::Kill, &pids);
     wait::until(DOWN_LIMIT, "the pair to end", || {
-        // A child of ours that nobody has waited for yet is dead, too.
+        // An unreaped child of ours counts as dead.
         Ok(pids
             .iter()
             .all(|pid| matches!(command::stat_field(*pid, 0).as_deref(), None | Some("Z")))

@@ -58,7 +58,7 @@ enum Command {
         #[arg(long)]
         listen: SocketAddr,
     },
-    /// Answers health checks (runs in a server's node).
+    /// Responds to health checks (runs in a server's node).
     #[command(hide = true)]
     Health {
         #[arg(long)]
@@ -66,7 +66,7 @@ enum Command {
         #[arg(long)]
         file: PathBuf,
     },
-    /// One request.
+    /// Sends one request.
     #[command(hide = true)]
     Ask {
         #[arg(long)]
@@ -74,7 +74,7 @@ enum Command {
         #[arg(long)]
         source: Option<IpAddr>,
     },
-    /// One stream, only listened to.
+    /// Opens one stream, and only listens.
     #[command(hide = true)]
     Hold {
         #[arg(long)]
@@ -89,7 +89,7 @@ enum Command {
     StandIn {
         #[arg(long, value_enum)]
         end: stand_in::End,
-        /// What the node says to a new program.
+        /// The arguments that the node passes to a new program.
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         more: Vec<String>,
     },
@@ -191,7 +191,7 @@ async fn probe_run(arguments: &ProbeArguments) -> Result<()> {
 }
 
 async fn ask(target: SocketAddr, source: Option<IpAddr>) -> Result<()> {
-    // One that nobody has to wait for: longer than the kernel's first two retransmissions.
+    // A generous timeout: longer than the kernel's first two retransmissions.
     let deadline = Duration::from_secs(5);
     match probe::request(target, source, deadline).await {
         Ok(response) => println!("{} {}", response.server, response.peer),

@@ -10,7 +10,7 @@ use crate::command::Signal;
 use crate::process::{Process, in_node};
 use crate::{command, enter, wait};
 
-/// The domain of all its names.
+/// The domain of the zone.
 pub const DOMAIN: &str = "lab.test";
 /// How long a start, or a new zone, may take on a busy machine.
 const LIMIT: Duration = Duration::from_secs(20);
@@ -25,10 +25,10 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts it at `address` of a node. `records`: lines of the zone.
+    /// Starts the server at `address` of a node. `records`: lines of the zone.
     ///
     /// # Errors
-    /// If it does not respond.
+    /// If the server does not respond.
     pub fn start(node: &str, address: &str, records: &str) -> Result<Self> {
         write_zone(1, records)?;
         let folder = folder();
@@ -38,7 +38,7 @@ impl NameServer {
             folder.display()
         );
         fs::write(folder.join("named.conf"), text)?;
-        // Its own root: it has nobody else to ask.
+        // The server is its own root, so that it queries no other.
         fs::write(folder.join("root"), format!("$TTL 1\n. SOA . . 1 60 60 60 1\n. NS .\n. A {address}\n"))?;
         let process = run(node)?;
         let server = Self { node: node.to_owned(), address: address.to_owned(), process, serial: 1 };
@@ -49,14 +49,14 @@ impl NameServer {
     /// Other records from now on.
     ///
     /// # Errors
-    /// If it does not take them.
+    /// If the server does not load the records.
     pub fn set_records(&mut self, records: &str) -> Result<()> {
         self.serial += 1;
         write_zone(self.serial, records)?;
         self.wait_for_zone()
     }
 
-    /// Ends it at once.
+    /// Kills the server.
     ///
     /// # Errors
     /// If it has ended before.
@@ -64,10 +64,10 @@ impl NameServer {
         self.process.kill()
     }
 
-    /// Starts it again after [`NameServer::kill`], with these records.
+    /// Restarts the server after [`NameServer::kill`], with these records.
     ///
     /// # Errors
-    /// If it does not respond.
+    /// If the server does not respond.
     pub fn start_again(&mut self, records: &str) -> Result<()> {
         self.serial += 1;
         write_zone(self.serial, records)?;
@@ -75,7 +75,7 @@ impl NameServer {
         self.wait_for_zone()
     }
 
-    /// Waits until it has the newest zone.
+    /// Waits until the server has the newest zone.
     fn wait_for_zone(&self) -> Result<()> {
         let at = format!("@{}", self.address);
         let net = format!("--net=/run/netns/{}", self.node);
@@ -83,7 +83,7 @@ impl NameServer {
         wait::until(LIMIT, "the name server to have its zone", || {
             let said = command::run("nsenter", &args).unwrap_or_default();
             let is_new = said.contains(&format!(" {} ", self.serial));
-            // Before it can answer, the signal would end it.
+            // Before the server responds, the signal would end it.
             if !is_new && !said.trim().is_empty() {
                 self.process.signal(Signal::Hangup)?;
             }

@@ -15,11 +15,11 @@ use crate::{command, wait};
 /// One interface of a node.
 #[derive(Clone, Debug)]
 pub struct Link {
-    /// Its name in the node, for example `eth0`.
+    /// The interface's name in the node, for example `eth0`.
     pub interface: String,
     /// The bridge at the other end.
     pub bridge: String,
-    /// Its first address with the prefix length, for example `192.0.2.1/24`.
+    /// The interface's first address with the prefix length, for example `192.0.2.1/24`.
     pub address: String,
 }
 
@@ -71,7 +71,7 @@ impl Lab {
         command::run("ip", &["netns", "add", name])?;
         self.links.insert(name.to_owned(), Vec::new());
         self.readers.insert(name.to_owned(), Mutex::new(Reader::open(name)?));
-        // Before the interfaces exist: they take `default`.
+        // Set before the interfaces exist, because they inherit `default`.
         let settings =
             "net.ipv4.ip_forward=0 net.ipv4.conf.all.rp_filter=1 net.ipv4.conf.default.rp_filter=1";
         self.sysctl(name, &settings.split(' ').collect::<Vec<_>>())?;
@@ -85,7 +85,7 @@ impl Lab {
     /// Removes a node in which no process runs any more, with all that its kernel knew.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such node.
     pub fn remove_node(&mut self, name: &str) -> Result<()> {
         self.readers.remove(name);
         for link in self.links.remove(name).context("no such node")? {
@@ -101,7 +101,7 @@ impl Lab {
     pub fn add_link(&mut self, node: &str, link: &Link) -> Result<()> {
         let links = self.links.get_mut(node).context("no such node")?;
         let (port, number) = (port(node, &link.interface), links.len());
-        // Fixed addresses: captures and logs of two runs can be compared. A switch's port says nothing of its own.
+        // Fixed addresses: captures and logs of two runs can be compared. A switch's port sends nothing of its own.
         let (inner, outer) = (mac(0, node, number), mac(1, node, number));
         let Link { interface, bridge, address } = link;
         let here = format!(
@@ -174,7 +174,7 @@ impl Lab {
         command::run("ip", &args)
     }
 
-    /// The addresses of a node by its kernel's word, loopback left out.
+    /// The addresses in a node's kernel, without loopback.
     ///
     /// # Errors
     /// If there is no such node, or its kernel does not respond.
@@ -183,7 +183,7 @@ impl Lab {
         reader.lock().unwrap_or_else(PoisonError::into_inner).read().with_context(|| node.to_owned())
     }
 
-    /// The nodes on which `address` is at this moment, by asking each node's kernel.
+    /// The nodes whose kernels currently have `address`.
     ///
     /// # Errors
     /// If a kernel does not respond.
@@ -197,7 +197,7 @@ impl Lab {
         Ok(holders)
     }
 
-    /// Waits until `address` is on exactly one node and stays there for `steady`; gives that node.
+    /// Waits until `address` is on exactly one node and stays there for `steady`; returns that node.
     ///
     /// # Errors
     /// If that has not come within `limit`.

@@ -39,8 +39,8 @@ pub const BACK: &str = "eth1";
 /// All addresses of the many clients that [`crate::clients`] plays come from here.
 pub const MANY_CLIENTS: &str = "10.128.0.0/14";
 
-/// Whoever opens thousands of connections a second needs this, in the lab as elsewhere: each one leaves its port in
-/// TIME_WAIT for a minute, and the default range has 28,000. One connection every 2 ms alone leaves 30,000.
+/// A client that opens thousands of connections a second needs this, in the lab as elsewhere: each one leaves its
+/// port in TIME_WAIT for a minute, and the default range has 28,000. One connection every 2 ms alone leaves 30,000.
 const PORTS: [&str; 2] = ["net.ipv4.ip_local_port_range=1024 65535", "net.ipv4.tcp_tw_reuse=1"];
 
 /// The front side address of a balancer.
@@ -75,7 +75,7 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Builds it.
+    /// Builds the topology.
     ///
     /// # Errors
     /// If the kernel refuses something.

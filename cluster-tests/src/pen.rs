@@ -1,5 +1,5 @@
-//! Pen's front end in a lab: `pen` and `penctl` as people call them, web servers that say who they are, and a resolver
-//! whose answer depends on who asks.
+//! Pen's front end in a lab: `pen` and `penctl` as people call them, web servers that respond with their name, and a
+//! resolver whose response depends on the client's address.
 //!
 //! Servers and resolver are threads of the lab's own process: they end with it.
 
@@ -23,7 +23,7 @@ pub const SECOND: Ipv4Addr = Ipv4Addr::new(10, 0, 2, 15);
 /// The headers of an HTTP response, and of a name server's.
 const HEAD_MAX: usize = 16 * 1024;
 /// A question's fixed part (RFC 1035 section 4.1.1).
-const QUESTION_HEAD: usize = 12;
+const DNS_HEADER: usize = 12;
 
 /// Gives the lab its second address.
 ///
@@ -35,7 +35,7 @@ pub fn add_addresses() -> Result<()> {
     command::run("ip", &["-6", "address", "add", "fd00::2/128", "dev", "lo"]).map(drop)
 }
 
-/// Starts a web server on a port of all addresses, which answers every request with `text` and a newline.
+/// Starts a web server on a port of all addresses, which responds to every request with `text` and a newline.
 ///
 /// # Errors
 /// If the port is taken.
@@ -52,7 +52,7 @@ pub fn serve_page(port: u16, text: &str) -> Result<()> {
     Ok(())
 }
 
-/// Answers requests of one connection until it ends.
+/// Responds to the requests of one connection until it ends.
 fn respond(mut client: TcpStream, text: &str) -> Option<()> {
     let mut requests = BufReader::new(client.try_clone().ok()?);
     loop {
@@ -72,7 +72,7 @@ fn respond(mut client: TcpStream, text: &str) -> Option<()> {
     }
 }
 
-/// Starts a name server on `address` that knows one response: 1.1.1.1 for those who ask from 127.0.0.0/8, else 2.2.2.2.
+/// Starts a name server on `address` that knows one response: 1.1.1.1 for queries from 127.0.0.0/8, else 2.2.2.2.
 ///
 /// # Errors
 /// If the port is taken.
@@ -90,9 +90,9 @@ pub fn serve_names(address: SocketAddr) -> Result<()> {
     Ok(())
 }
 
-/// The response to a question (RFC 1035 section 4); `None`: it is none.
+/// The response to a query (RFC 1035 section 4); `None` if the query is invalid.
 fn resolve(question: &[u8], from: IpAddr) -> Option<Vec<u8>> {
-    let mut end = QUESTION_HEAD;
+    let mut end = DNS_HEADER;
     while *question.get(end)? != 0 {
         end += usize::from(*question.get(end)?) + 1;
     }
@@ -101,7 +101,7 @@ fn resolve(question: &[u8], from: IpAddr) -> Option<Vec<u8>> {
     let mut reply = question.get(..2)?.to_vec();
     // An authoritative answer: one question, one record, nothing more.
     reply.extend([0x85, 0x80, 0, 1, 0, 1, 0, 0, 0, 0]);
-    reply.extend(question.get(QUESTION_HEAD..end)?);
+    reply.extend(question.get(DNS_HEADER..end)?);
     // The name of the question, an address, for three hours.
     reply.extend([0xc0, 0x0c, 0, 1, 0, 1, 0, 0, 0x2a, 0x30, 0, 4]);
     reply.extend(if from.is_loopback() { [1; 4] } else { [2; 4] });
@@ -115,7 +115,7 @@ pub struct Installed {
 }
 
 impl Installed {
-    /// Makes it, for everybody to read and to write.
+    /// Creates the folder, readable and writable for all users.
     ///
     /// # Errors
     /// If there is no program to install.
@@ -138,13 +138,13 @@ impl Installed {
         &self.folder
     }
 
-    /// A file in it.
+    /// The path of a file in the folder.
     #[must_use]
     pub fn path(&self, name: &str) -> String {
         self.folder.join(name).display().to_string()
     }
 
-    /// The command that runs `pen` with these words, in the folder.
+    /// The command that runs `pen` with these arguments, in the folder.
     #[must_use]
     pub fn pen(&self, words: &[&str]) -> Command {
         self.program("pen", words)
@@ -159,7 +159,7 @@ impl Installed {
     /// Starts `pen` in the background, as Pen does by itself: with a control socket and a pid file. Gives the pid.
     ///
     /// # Errors
-    /// If it does not start.
+    /// If the program does not start.
     pub fn start(&self, words: &[&str]) -> Result<Running<'_>> {
         let mut all = vec!["-C", "./ctl", "-p", "./pid", "-X", "-u", "root"];
         all.extend(words);
@@ -172,7 +172,7 @@ impl Installed {
     }
 }
 
-/// What a program wrote.
+/// The output of a program.
 #[must_use]
 pub fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr)
@@ -182,12 +182,12 @@ pub fn said(output: &Output) -> String {
 #[derive(Debug)]
 pub struct Running<'i> {
     at: &'i Installed,
-    /// Its process id.
+    /// The process ID.
     pub pid: u32,
 }
 
 impl Running<'_> {
-    /// Runs `penctl` with these words, and gives the response.
+    /// Runs `penctl` with these arguments, and returns the response.
     ///
     /// # Errors
     /// If it does not end with 0.
@@ -197,7 +197,7 @@ impl Running<'_> {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
-    /// The same, whatever the end.
+    /// Like `ctl`, whatever the exit status.
     ///
     /// # Errors
     /// If it cannot be run.
@@ -207,24 +207,24 @@ impl Running<'_> {
         Ok(self.at.program("penctl", &all).output()?)
     }
 
-    /// Sends it a signal.
+    /// Sends the process a signal.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         command::signal(signal, &[self.pid])
     }
 
-    /// Whether it still runs.
+    /// Whether the process still runs.
     #[must_use]
     pub fn is_running(&self) -> bool {
         command::stat_field(self.pid, 0).is_some_and(|state| state != "Z")
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// If it does not end.
+    /// If the process does not end.
     pub fn wait_end(&self) -> Result<()> {
         wait::until(LIMIT, "the end of pen", || Ok((!self.is_running()).then_some(())))
     }
@@ -233,13 +233,13 @@ impl Running<'_> {
 impl Drop for Running<'_> {
     fn drop(&mut self) {
         if self.is_running() {
-            // It may have ended just now.
+            // The process may have ended just now.
             let _ = self.signal(Signal::Kill);
-            // Its listeners are open until the last thread has gone, and take clients of the next one.
+            // The listeners are open until the last thread has gone, and take clients of the next one.
             let proc = PathBuf::from(format!("/proc/{}", self.pid));
             let _ = wait::until(LIMIT, "the end of pen", || Ok((!proc.exists()).then_some(())));
         }
-        // The next one must not be taken for this one.
+        // The next process must not be mistaken for this one.
         let _ = std::fs::remove_file(self.at.folder.join("pid"));
     }
 }
@@ -265,7 +265,7 @@ pub fn fetch(address: SocketAddr, from: Option<IpAddr>) -> Result<String> {
     Ok(text)
 }
 
-/// The name of the server that answers at a port of 127.0.0.1.
+/// The name of the server that responds at a port of 127.0.0.1.
 ///
 /// # Errors
 /// If there is no whole response.
@@ -276,7 +276,7 @@ pub fn ask(port: u16) -> Result<String> {
 /// The name in a response.
 ///
 /// # Errors
-/// If there is none.
+/// If the response has no page.
 pub fn page(response: &str) -> Result<String> {
     let (_, body) = response.split_once("\r\n\r\n").context("no end of the head")?;
     Ok(body.trim_end().to_owned())
@@ -287,7 +287,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_question_is_answered_by_where_it_comes_from() {
+    fn dns_response_depends_on_the_source_address() {
         let question = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\0\x07example\x03com\0\0\x01\0\x01extra";
         let reply = resolve(question, IpAddr::from([127, 0, 0, 1])).unwrap();
         assert_eq!(&reply[..2], b"\x12\x34");

@@ -1,4 +1,4 @@
-//! Programs that run in a node: their log, their end, by pid only.
+//! Programs that run in a node, with their logs. They are signalled only by pid.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -31,7 +31,7 @@ pub fn in_node(node: &str, program: impl AsRef<std::ffi::OsStr>) -> Command {
 /// This program (`cygnet-lab`), also when called from a test, whose executable lies one folder deeper.
 ///
 /// # Errors
-/// If it has not been built.
+/// If the program has not been built.
 pub fn lab_program() -> Result<PathBuf> {
     sibling("cygnet-lab").context("cygnet-lab is not built: cargo build -p cygnet-cluster-tests")
 }
@@ -43,10 +43,10 @@ pub(crate) fn sibling(name: &str) -> Option<PathBuf> {
 }
 
 impl Process {
-    /// Starts `command`; what it writes goes to a log named after it.
+    /// Starts `command`; its output goes to a log named after it.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the program cannot be started.
     pub fn start(name: &str, mut command: Command) -> Result<Self> {
         let log = Path::new(enter::FILES).join("logs").join(format!("{name}.log"));
         let file = File::options().create(true).append(true).open(&log)?;
@@ -60,38 +60,38 @@ impl Process {
         Ok(Self { name: name.to_owned(), child, log, from })
     }
 
-    /// Its process id inside the lab.
+    /// The process ID inside the lab.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has written; an earlier process of the same name left out.
+    /// The output of this process, without that of an earlier one of the same name.
     #[must_use]
     pub fn log(&self) -> String {
         let bytes = std::fs::read(&self.log).unwrap_or_default();
         String::from_utf8_lossy(bytes.get(self.from..).unwrap_or_default()).into_owned()
     }
 
-    /// Sends it a signal.
+    /// Sends the process a signal.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         command::signal(signal, &[self.pid()]).with_context(|| self.name.clone())
     }
 
-    /// Sends a signal to it and all its descendants at once.
+    /// Sends a signal to the process and all its descendants at once.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal_all(&self, signal: Signal) -> Result<()> {
         let mut pids = command::descendants(self.pid());
         pids.push(self.pid());
         command::signal(signal, &pids).with_context(|| self.name.clone())
     }
 
-    /// Kills it alone, as `kill -9` does, and waits for its end.
+    /// Kills the process alone, as `kill -9` does, and waits for its exit.
     ///
     /// # Errors
     /// If it had ended already.
@@ -101,28 +101,28 @@ impl Process {
         Ok(())
     }
 
-    /// Asks it to end, and waits.
+    /// Sends SIGTERM, and waits for the exit.
     ///
     /// # Errors
-    /// If it does not end within `limit`.
+    /// If the process does not end within `limit`.
     pub fn stop(&mut self, limit: Duration) -> Result<ExitStatus> {
         self.signal(Signal::Term)?;
         self.wait_end(limit)
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     ///
     /// # Errors
-    /// If it does not end within `limit`.
+    /// If the process does not end within `limit`.
     pub fn wait_end(&mut self, limit: Duration) -> Result<ExitStatus> {
         let what = format!("the end of {}", self.name);
         wait::until(limit, &what, || Ok(self.child.try_wait()?))
     }
 
-    /// Whether it still runs.
+    /// Whether the process still runs.
     ///
     /// # Errors
-    /// If the kernel does not say.
+    /// If the kernel cannot report the status.
     pub fn is_running(&mut self) -> Result<bool> {
         Ok(self.child.try_wait()?.is_none())
     }
@@ -131,7 +131,7 @@ impl Process {
 impl Drop for Process {
     fn drop(&mut self) {
         if matches!(self.child.try_wait(), Ok(None)) {
-            // Its children may have ended meanwhile; then there is nothing left to do for them.
+            // The children may have ended meanwhile.
             let _ = self.signal_all(Signal::Kill);
             let _ = self.child.kill();
             let _ = self.child.wait();

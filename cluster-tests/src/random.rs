@@ -1,10 +1,10 @@
-//! Numbers that only a seed decides (splitmix64), so that a run can be repeated.
+//! A seeded generator (splitmix64), so that a run can be repeated.
 
 use std::hash::{BuildHasher, RandomState};
 
 use crate::figures::figure;
 
-/// Set it to repeat what a run has drawn.
+/// The environment variable that repeats the random choices of a run.
 const SEED: &str = "CYGNET_SEED";
 
 /// A source of numbers.
@@ -18,7 +18,7 @@ impl Random {
         Self(seed)
     }
 
-    /// With the seed that `CYGNET_SEED` gives, or another one each time; it is written down among the figures of `what`.
+    /// Seeds from `CYGNET_SEED`, or randomly. The seed is recorded among the figures of `what`.
     #[must_use]
     pub fn of_environment(what: &str) -> Self {
         let given = std::env::var(SEED).ok().and_then(|seed| seed.parse().ok());
@@ -27,28 +27,28 @@ impl Random {
         Self(seed)
     }
 
-    /// The next one.
+    /// The next random number.
     pub fn draw(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mix(self.0)
     }
 
-    /// One from 0 to below `limit`; 0 for 0.
+    /// A random number below `limit`; 0 if that is 0.
     pub fn below(&mut self, limit: u64) -> u64 {
         self.draw() % limit.max(1)
     }
 
-    /// One of `choices`.
+    /// A random one of `choices`.
     ///
     /// # Panics
-    /// If there is none.
+    /// If there are no choices.
     pub fn one_of<T: Copy>(&mut self, choices: &[T]) -> T {
         let index = usize::try_from(self.below(choices.len() as u64)).unwrap_or(0);
         choices[index]
     }
 }
 
-/// Spreads the bits of a number over all of them.
+/// Mixes a number so that each of its bits affects all others.
 #[must_use]
 pub fn mix(value: u64) -> u64 {
     let mixed = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

@@ -1,4 +1,4 @@
-//! A pair of Cygnet nodes under a prober: what most scenarios begin with.
+//! A pair of Cygnet nodes under a prober, with which most scenarios begin.
 
 use std::time::{Duration, Instant};
 
@@ -13,10 +13,11 @@ use crate::probe::{self, Probe, Report, unix_ms};
 use crate::process::{Process, in_node};
 use crate::wait;
 
-/// An address that stays on one node for so long has arrived: who would take it back does so within four advertisements of 50 ms.
+/// An address that stays on one node for this long has settled: a preempting node would act within four
+/// advertisements of 50 ms.
 pub const STEADY: Duration = Duration::from_millis(250);
-/// After a fault the service must have worked for so long before a measurement ends: whatever the fault breaks shows
-/// itself by then (three advertisements, the prober's deadline, and some).
+/// After a fault the service must have worked for this long before a measurement ends: whatever the fault breaks
+/// shows itself by then (three advertisements, the prober's deadline, and some).
 const QUIET: Duration = Duration::from_millis(1000);
 
 /// The topology with Cygnet on the balancers (and the witness, if it is a member).
@@ -26,7 +27,7 @@ pub struct CygnetPair {
     pub pair: Pair,
     /// The Cygnet nodes, in the order of their settings.
     pub nodes: Vec<Cygnet>,
-    /// What each was started with.
+    /// The settings of each node.
     pub settings: Vec<NodeSettings>,
 }
 
@@ -56,8 +57,8 @@ impl CygnetPair {
         Self::start_on(Pair::build()?, settings, cluster)
     }
 
-    /// The same in a lab that is there already, so that a scenario can start its own servers first. A node that has missed a server
-    /// takes no address until it has asked again, which may be two seconds later.
+    /// Starts the pair in an existing lab, so that a scenario can start its own servers first. A node that has missed
+    /// a server takes no address until it has checked it again, which may be two seconds later.
     ///
     /// # Errors
     /// As [`CygnetPair::start_with`].
@@ -107,7 +108,7 @@ impl CygnetPair {
     /// A node by its name.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such node.
     pub fn node(&self, name: &str) -> Result<&Cygnet> {
         self.nodes.iter().find(|node| node.name == name).with_context(|| format!("no node {name}"))
     }
@@ -115,15 +116,15 @@ impl CygnetPair {
     /// A node by its name, to be killed.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no such node.
     pub fn node_mut(&mut self, name: &str) -> Result<&mut Cygnet> {
         self.nodes.iter_mut().find(|node| node.name == name).with_context(|| format!("no node {name}"))
     }
 
-    /// Starts a node again that has ended, with its old settings and state.
+    /// Restarts a node that has ended, with its old settings and state.
     ///
     /// # Errors
-    /// If it does not start.
+    /// If the program does not start.
     pub fn restart(&mut self, name: &str) -> Result<()> {
         let at = self
             .settings
@@ -137,7 +138,7 @@ impl CygnetPair {
     /// Waits until exactly one node's kernel has the address, steadily, and checks that it is `node`.
     ///
     /// # Errors
-    /// If it is another one, or not one.
+    /// If another node holds the address, or not exactly one does.
     pub fn holder_is(&self, node: &str) -> Result<()> {
         // The address may be on another node for a while before a preferred one takes it.
         let outcome = wait::until(LIMIT, &format!("{node} to hold {VIP}"), || {
@@ -149,7 +150,8 @@ impl CygnetPair {
         Ok(())
     }
 
-    /// Waits until each balancer holds the address or stands by and hears the holder: one of them may fail now.
+    /// Waits until each balancer holds the address or stands by and receives the holder's adverts, so that either may
+    /// fail.
     ///
     /// # Errors
     /// If one does not come so far.
@@ -171,7 +173,7 @@ impl CygnetPair {
         self.measure_with(&probe::Settings::new(SERVICE), faults)
     }
 
-    /// The same with other settings of the prober.
+    /// Like `measure`, with other settings of the prober.
     ///
     /// # Errors
     /// As [`CygnetPair::measure`].
@@ -188,13 +190,13 @@ impl CygnetPair {
     /// Freezes a node or lets it go on.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         self.node(name)?.signal(signal)
     }
 }
 
-/// One thing that goes wrong, or right again.
+/// A fault, or its repair.
 pub type Fault<'a> = &'a mut dyn FnMut(&mut CygnetPair) -> Result<()>;
 
 /// The first virtual address as a node's API shows it.
@@ -206,22 +208,22 @@ pub fn shown(node: &str) -> Result<Value> {
     shown["vips"].get(0).cloned().with_context(|| shown.to_string())
 }
 
-/// The node has had its role since then.
+/// Checks that the node has had its role since `then`.
 ///
 /// # Errors
-/// If it has not.
+/// If the role is newer.
 pub fn has_its_role_since(node: &str, then: Instant) -> Result<()> {
-    /// What is shown is made every 100 ms, and its ages are those of that moment: only what has just been made tells.
+    /// A view is made every 100 ms, with the ages of that moment, so only a fresh one is accurate.
     const JUST_MADE: Duration = Duration::from_millis(10);
     wait::until(LIMIT, &format!("{node} to have had its role for all that time"), || {
-        // Reckoned before it is asked, for the response takes a while.
+        // Computed before the query, because the response takes a while.
         let stood = then.elapsed();
         let age = Duration::from_millis(shown(node)?["role_age_ms"].as_u64().context("no age")?);
         Ok((age + JUST_MADE >= stood).then_some(()))
     })
 }
 
-/// Whatever is done to the addresses of a node, as it happens, in the log of a process.
+/// Starts a process that logs every change of a node's addresses.
 ///
 /// # Errors
 /// If `ip` does not start.
@@ -231,7 +233,7 @@ pub fn address_monitor(node: &str) -> Result<Process> {
     Process::start(&format!("addresses-{node}"), monitor)
 }
 
-/// Prints what a prober saw.
+/// Prints a prober's report.
 pub fn print_report(what: &str, report: &Report) {
     let value = format!(
         "longest gap {:.0} ms (prober late by {:.1} ms in it), {} of {} requests failed {:?}, sessions: {}",

@@ -26,23 +26,23 @@ impl Solo {
     /// Starts a node with two workers, and waits until it runs this cluster file.
     ///
     /// # Errors
-    /// If it does not come so far.
+    /// If the node does not start.
     pub fn start(cluster: &str) -> Result<Self> {
         Self::start_with_files(cluster, FILES_MAX)
     }
 
-    /// The same, whose connections to servers start from these addresses.
+    /// Like `start`, with these source addresses for connections to servers.
     ///
     /// # Errors
-    /// If it does not come so far.
+    /// If the node does not start.
     pub fn start_from(cluster: &str, sources: &[&str]) -> Result<Self> {
         Self::start_with(cluster, FILES_MAX, sources)
     }
 
-    /// The same with so many open files at most, from which the node takes its limits.
+    /// Like `start`, with this limit of open files, from which the node derives its own limits.
     ///
     /// # Errors
-    /// If it does not come so far.
+    /// If the node does not start.
     pub fn start_with_files(cluster: &str, files_max: u32) -> Result<Self> {
         Self::start_with(cluster, files_max, &["127.0.0.1"])
     }
@@ -74,7 +74,7 @@ impl Solo {
     /// Applies a cluster file.
     ///
     /// # Errors
-    /// If it is refused.
+    /// If the configuration is refused.
     pub fn apply(&self, cluster: &str) -> Result<()> {
         let output = self.apply_once(cluster)?;
         ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -89,7 +89,7 @@ impl Solo {
         command.output().context("cannot run cygnet")
     }
 
-    /// Runs a command with `-o json` and gives what it printed.
+    /// Runs a command with `-o json`, and returns its output.
     ///
     /// # Errors
     /// If it does not end with 0 or does not print JSON.
@@ -105,10 +105,10 @@ impl Solo {
         Ok(command)
     }
 
-    /// Its memory, shared pages in proportion, bytes.
+    /// The node's proportional set size, bytes.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn memory(&self) -> Result<u64> {
         let path = format!("/proc/{}/smaps_rollup", self.process.pid());
         let text = std::fs::read_to_string(&path).with_context(|| path.clone())?;

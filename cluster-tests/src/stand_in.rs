@@ -1,5 +1,5 @@
-//! A program that seems to take over from a node (`cygnet upgrade`), and then does not. It speaks as little of the hand-over as that
-//! takes: a length in four bytes, and JSON.
+//! A program that seems to take over from a node (`cygnet upgrade`), and then does not. It implements only the
+//! framing of the hand-over: a length in four bytes, and JSON.
 
 use std::io::{Read, Write};
 use std::os::fd::AsFd;
@@ -9,25 +9,25 @@ use anyhow::{Context, Result, bail, ensure};
 use clap::ValueEnum;
 use serde_json::{Value, json};
 
-/// A longer word is none.
-const WORD_MAX: usize = 2 << 20;
+/// The longest valid message.
+const MESSAGE_MAX: usize = 2 << 20;
 
-/// What it does instead of taking over.
+/// The way in which the stand-in fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum End {
-    /// Hangs before it says anything.
+    /// Hangs before its first message.
     Hangs,
-    /// Refuses when it knows what it is to take over.
+    /// Refuses after it has received the node's state.
     Refuses,
     /// Speaks an older level of the hand-over.
     Old,
-    /// Ends when it has everything: the log is its own by then.
+    /// Exits after it has received everything, including the log.
     Dies,
     /// Hangs then.
     HangsAtLast,
 }
 
-/// Its whole life; standard input is the socket to the node.
+/// Runs the stand-in; standard input is the socket to the node.
 ///
 /// # Errors
 /// If the node does not speak with it as with a new program, or [`End::Dies`].
@@ -53,7 +53,7 @@ pub fn run(end: End) -> Result<()> {
     }
 }
 
-/// Says nothing until the node has closed the connection.
+/// Sends nothing until the node has closed the connection.
 fn silence(node: &mut UnixStream) -> Result<()> {
     std::io::copy(node, &mut std::io::sink())?;
     Ok(())
@@ -65,13 +65,13 @@ fn say(node: &mut UnixStream, word: &Value) -> Result<()> {
     Ok(node.write_all(body.as_bytes())?)
 }
 
-/// Reads words, without what comes with them, until this one.
+/// Reads messages, ignoring their attachments, until the one with this name.
 fn wait(node: &mut UnixStream, name: &str) -> Result<()> {
     loop {
         let mut header = [0; 4];
         node.read_exact(&mut header).context("the node has closed the connection")?;
         let length = usize::try_from(u32::from_be_bytes(header))?;
-        ensure!(length <= WORD_MAX, "a word of {length} bytes");
+        ensure!(length <= MESSAGE_MAX, "a word of {length} bytes");
         let mut body = vec![0; length];
         node.read_exact(&mut body)?;
         let word: Value = serde_json::from_slice(&body)?;

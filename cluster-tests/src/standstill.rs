@@ -1,5 +1,5 @@
-//! Whether the machine itself stood still. The host of a virtual machine may give its processors to others: no program of ours
-//! runs then, whatever its rights, and a scenario that counts in milliseconds has measured the host.
+//! Detects pauses of the machine itself. A hypervisor may give its processors to others: no program of ours runs
+//! then, whatever its rights, and a scenario that counts in milliseconds has measured the hypervisor.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,9 +11,10 @@ use rustix::thread::{CpuSet, sched_setaffinity};
 
 /// Between two looks at the clock.
 const PAUSE: Duration = Duration::from_millis(5);
-/// A real-time thread that is so late was kept by nothing in this machine: two intervals of the shortest advertisements.
+/// A real-time thread that is this late was delayed from outside the machine: two intervals of the shortest
+/// advertisements.
 const STANDSTILL: Duration = Duration::from_millis(20);
-/// One part in so many of the processors' time spoils latencies even where each standstill was short.
+/// Losing one part in this many of the processors' time spoils latencies, even if each pause was short.
 const SHARE: u32 = 20;
 /// proc(5), `steal`.
 const TICK: Duration = Duration::from_millis(10);
@@ -40,13 +41,13 @@ impl Watch {
         Self { over, threads, since: Instant::now(), taken: taken() }
     }
 
-    /// What the host took, if it was enough to spoil what was measured meanwhile.
+    /// Describes the time that the hypervisor took, if that was enough to spoil a measurement.
     #[must_use]
     pub fn end(self) -> Option<String> {
         self.over.store(true, Ordering::Relaxed);
         let processors = u32::try_from(self.threads.len()).unwrap_or(u32::MAX);
         let longest = self.threads.into_iter().filter_map(|thread| thread.join().ok()).max()?;
-        // The host's figure, not the kernel's own: it need not only grow.
+        // The hypervisor reports this figure, and it may decrease.
         spoilt(longest, taken().saturating_sub(self.taken), self.since.elapsed() * processors)
     }
 }
@@ -58,7 +59,8 @@ fn spoilt(longest: Duration, taken: Duration, of: Duration) -> Option<String> {
     })
 }
 
-/// How late this thread ever was on that processor. Zero where it has no real-time rights: then it may have waited for others.
+/// The longest delay of this thread on that processor. Zero without real-time rights, because it may then have waited
+/// for other threads.
 fn longest(processor: usize, over: &AtomicBool) -> Duration {
     let mut one = CpuSet::new();
     one.set(processor);
@@ -74,7 +76,7 @@ fn longest(processor: usize, over: &AtomicBool) -> Duration {
     longest
 }
 
-/// Time of all processors that the host has given to others since the start of the machine.
+/// The steal time of all processors since the start of the machine.
 fn taken() -> Duration {
     let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let ticks = stat.lines().next().and_then(|line| line.split_whitespace().nth(8)?.parse().ok());
@@ -86,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_long_standstill_spoils_a_run_and_so_do_many_short_ones() {
+    fn one_long_stall_or_many_short_ones_invalidate_a_run() {
         let ms = Duration::from_millis;
         assert_eq!(spoilt(ms(19), ms(400), ms(10_000)), None);
         assert!(spoilt(ms(20), ms(20), ms(10_000)).is_some());

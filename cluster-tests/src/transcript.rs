@@ -1,22 +1,24 @@
-//! Pages of documentation that are tests: what they show is typed on the nodes of a lab, and must be answered as they say.
+//! Runs pages of documentation as tests: their commands are typed on the nodes of a lab, and must print the output
+//! shown.
 //!
 //! - A block ```` ```toml ```` that begins with `# PATH on NODE` is that file.
-//! - A block ```` ```console ```` has lines `NODE# COMMAND`, each with its answer below it; `? 6` at the end is the exit status, 0 without it. A
-//!   line `...` stands for any number of lines.
-//! - What is measured (times, dates, ages, sizes) and what is random (tokens, authorities) may differ; so may the spaces between words.
+//! - A block ```` ```console ```` has lines `NODE# COMMAND`, each with its output below it; `? 6` at the end is the
+//!   exit status, 0 without it. A line `...` stands for any number of lines.
+//! - Measured values (times, dates, ages, sizes) and random ones (tokens, authorities) may differ; so may the spaces
+//!   between words.
 
 use anyhow::{Result, bail};
 
-/// What a page has its reader do.
+/// A step that a page has its reader perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// This text goes into this file.
     File {
         /// On which node.
         node: String,
-        /// Its path there.
+        /// The file's path on the node.
         path: String,
-        /// All of it.
+        /// The file's content.
         text: String,
     },
     /// Type this.
@@ -25,11 +27,11 @@ pub enum Step {
         node: String,
         /// The whole line behind the prompt.
         line: String,
-        /// What is printed.
+        /// The expected output.
         answer: Vec<String>,
         /// The exit status.
         status: i32,
-        /// Where it stands in the page, from 1.
+        /// The line in the page, from 1.
         at: usize,
     },
 }
@@ -81,7 +83,7 @@ fn commands(block: &[(usize, &str)]) -> Result<Vec<Step>> {
     Ok(steps)
 }
 
-/// Whether what was printed is what the page says.
+/// Whether the output matches the page.
 #[must_use]
 pub fn matches_page(said: &[&str], page: &[String]) -> bool {
     let Some((first, rest)) = page.split_first() else { return said.is_empty() };
@@ -95,10 +97,10 @@ fn same(said: &str, page: &str) -> bool {
     shapes(said).eq(shapes(page))
 }
 
-/// What a number is measured in.
+/// The units of measured numbers.
 const UNITS: [&str; 10] = ["d", "h", "m", "s", "ms", "us", "B", "KiB", "MiB", "GiB"];
 
-/// The words of a line without what is measured or random in them. A plain number counts as it is, unless a unit follows.
+/// The words of a line, with measured and random values masked. A plain number is kept, unless a unit follows.
 fn shapes(line: &str) -> impl Iterator<Item = String> {
     let mut words = line.split_whitespace().peekable();
     let mut before = "";
@@ -117,7 +119,7 @@ fn shapes(line: &str) -> impl Iterator<Item = String> {
     })
 }
 
-/// Without what stands around it.
+/// A word without the punctuation around it.
 fn core(word: &str) -> &str {
     word.trim_matches(|c: char| !c.is_ascii_alphanumeric())
 }
@@ -140,7 +142,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_gives_its_files_and_its_commands_with_answers_and_exit_status() {
+    fn page_parses_into_files_commands_output_and_exit_status() {
         let page = "Text.\n```toml\n# /etc/a.toml on lb1\nname = 1\n```\nMore.\n```console\nlb1# a b\nsaid\n? 6\nw1# c # d\n```\n";
         let steps = steps(page).expect("a page");
         let text = "# /etc/a.toml on lb1\nname = 1\n".to_owned();
@@ -163,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_measured_may_differ_and_nothing_else() {
+    fn only_measured_values_may_differ_from_the_transcript() {
         let page = [
             "at 09:13:02  v2 (3 of 3), 174ms ago,".to_owned(),
             "...".to_owned(),

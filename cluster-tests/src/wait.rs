@@ -4,11 +4,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// How often a condition is looked at again. Short against the 50 ms of the fastest advertisements in the tests. One that takes longer to
-/// look at leaves as much time to those that it waits for.
+/// The interval at which a condition is checked: short against the 50 ms of the fastest advertisements in the tests.
+/// After a slow check the pause is as long as the check.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Calls `condition` until it gives a value, at most for `limit`.
+/// Calls `condition` until it returns a value, at most for `limit`.
 ///
 /// # Errors
 /// If the time is over (the error says `what` was missing and for how long we waited), or the condition's own error.
@@ -29,7 +29,7 @@ pub fn until<T>(limit: Duration, what: &str, mut condition: impl FnMut() -> Resu
 /// Calls `condition` for all of `period` and fails as soon as it is not true.
 ///
 /// # Errors
-/// If it became false, or its own error.
+/// If the condition became false, or failed.
 pub fn holds_for(period: Duration, what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
     let start = Instant::now();
     while start.elapsed() < period {
@@ -47,13 +47,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_condition_that_never_holds_ends_with_its_name() {
+    fn wait_times_out_with_the_name_of_the_condition() {
         let error = until::<()>(Duration::from_millis(30), "rain", || Ok(None)).unwrap_err().to_string();
         assert!(error.contains("rain"), "{error}");
     }
 
     #[test]
-    fn a_condition_that_breaks_is_reported_at_once() {
+    fn wait_fails_at_once_if_the_condition_errors() {
         let mut left = 3;
         let outcome = holds_for(Duration::from_secs(60), "there is one left", || {
             left -= 1;

@@ -10,7 +10,7 @@ use cygnet_ha::vip::Protocol;
 use cygnet_ha::vip::auth::{AuthMode, AuthSettings, Freshness};
 use cygnet_ha::vip::peers::message::PeerMessage;
 use cygnet_ha::vip::watch::{
-    CLAIMANTS_MAX, PROVEN_KEPT, SENDERS_KEPT, STRANGERS_KEPT, WatchSettings, Watcher,
+    CLAIMANTS_MAX, SENDERS_KEPT, SIGNED_SENDERS_MAX, UNKNOWN_SENDERS_MAX, WatchSettings, Watcher,
 };
 use cygnet_netlink::wire::trailer::{Key, Stamp};
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
@@ -138,7 +138,7 @@ pub fn watch(bytes: &[u8]) {
             // Under a key of ours, and later than all before.
             assert!([1, 2].contains(&(step[7] % 4)));
             let before = proven.insert(heard.source, step[7]);
-            let are_all_known = signers.len() <= PROVEN_KEPT;
+            let are_all_known = signers.len() <= SIGNED_SENDERS_MAX;
             assert!(!are_all_known || before.is_none_or(|before| before < step[7]), "a replay has passed");
         }
         packets += u64::from(!answered);
@@ -158,7 +158,7 @@ pub fn watch(bytes: &[u8]) {
             assert!(view.anomalies.iter().count() <= NAMES_MAX && view.discarded.len() <= NAMES_MAX);
             assert!(view.rhythm.adverts <= view.valid);
         }
-        assert!(watcher.strangers().len() <= STRANGERS_KEPT);
+        assert!(watcher.unknown_senders().len() <= UNKNOWN_SENDERS_MAX);
         assert!(watcher.anomalies().iter().count() <= NAMES_MAX);
     }
     assert_eq!(watcher.discarded().values().sum::<u64>() + valid, packets);

@@ -1,8 +1,8 @@
-//! What it costs to tell another node of connections: `cargo run --release -p cygnet-ha --example connections`.
+//! Measures the cost of the connection sync: `cargo run --release -p cygnet-ha --example connections`.
 //!
-//! On two shared cores, for one connection: 0.3 us when the kernel names it, 0.5 us and 9 bytes in a whole list (both nodes together), 2.9 us and
-//! 21 bytes for its beginning and its end, 0.5 us when the other node takes the address over. So 10,000 new ones a second take 3 % of a core on
-//! both nodes together, beside what the kernels need.
+//! On two shared cores, for one connection: 0.3 us when the kernel reports it, 0.5 us and 9 bytes in a whole list
+//! (both nodes together), 2.9 us and 21 bytes for its beginning and its end, 0.5 us when the other node takes the
+//! address over. So 10,000 new ones a second take 3 % of a core on both nodes together, beside what the kernels need.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -29,13 +29,13 @@ fn connection(number: u32) -> Connection {
     }
 }
 
-/// What this thread has worked, by the kernel's account: others may want the processor, too.
+/// This thread's CPU time, which excludes other users of the processor.
 fn worked() -> Duration {
     let account = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     Duration::from_nanos(account.split(' ').next().and_then(|ns| ns.parse().ok()).unwrap_or_default())
 }
 
-/// Two nodes, and what they have said.
+/// Two nodes, and the traffic between them.
 struct Pair {
     nodes: [Connections; 2],
     bytes: usize,
@@ -43,7 +43,7 @@ struct Pair {
 }
 
 impl Pair {
-    /// Until neither has anything to say.
+    /// Exchanges frames until neither node has any.
     fn talk(&mut self, now: Time) {
         loop {
             let mut quiet = true;

@@ -1,4 +1,4 @@
-//! The time of day, for drivers. Pure cores get it as an input. A clock that was set back beyond 1970 says 1970.
+//! The time of day, for drivers. Pure cores get it as an input. A clock set to before 1970 reads as 1970.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

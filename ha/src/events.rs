@@ -1,5 +1,5 @@
-//! What happened on this node, with the reason, in a bounded ring: the memory behind `cygnet events`. The log carries it on to
-//! the other nodes ([`crate::state::Chronicle`]).
+//! This node's events with their reasons, in a bounded ring, for `cygnet events`. The log replicates them to the
+//! other nodes ([`crate::state::Chronicle`]).
 
 mod census;
 mod condition;
@@ -19,13 +19,13 @@ pub const EVENTS_KEPT: usize = 2048;
 /// The kind of events about refused clients. Any client can cause them, so they stay on their node and run no hooks.
 pub const CLIENT_REFUSED: &str = "client-refused";
 
-/// How much an event matters to the person who is woken by it.
+/// The severity of an event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
     /// Part of normal life.
     Info,
-    /// Worth a look: redundancy or a server was lost, an anomaly was heard.
+    /// Worth a look: redundancy or a server was lost, or an anomaly was seen.
     Warning,
     /// Service is, or may be, affected.
     Alert,
@@ -38,17 +38,17 @@ pub struct Event {
     pub sequence: u64,
     /// Milliseconds since 1970, by this node's clock.
     pub unix_ms: u64,
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
-    /// What it is about: `vip www`, `service web`, `cluster`, `config`.
+    /// The event's subject: `vip www`, `service web`, `cluster`, `config`.
     pub subject: String,
-    /// A stable word for programs where there is one: the role that a node came to have (`active`, `standby`, `down`), or what
-    /// a watcher noticed (`second-holder`, `replay`, ...). Empty otherwise.
+    /// A stable name for programs: a node's new role (`active`, `standby`, `down`), or a watcher's finding
+    /// (`second-holder`, `replay`, ...). Empty if there is none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub kind: String,
-    /// What happened, in one line.
+    /// The description, in one line.
     pub what: String,
-    /// Why it happened; empty if there is nothing to add.
+    /// The reason; empty if there is nothing to add.
     pub why: String,
 }
 
@@ -103,7 +103,7 @@ impl EventLog {
         self.record_kind(severity, subject, "", what, why);
     }
 
-    /// As [`EventLog::record`], of an event that has a word of its own ([`Event::kind`]).
+    /// Like [`EventLog::record`], for an event with a [`Event::kind`].
     pub fn record_kind(
         &self,
         severity: Severity,
@@ -125,7 +125,7 @@ impl EventLog {
         ring.push(Event { sequence, unix_ms, severity, subject, kind, what, why });
     }
 
-    /// Drawn anew at each start: says that the sequence has begun again.
+    /// A random ID of this process, which shows that the sequence has restarted.
     #[must_use]
     pub fn life(&self) -> u64 {
         self.life
@@ -163,7 +163,7 @@ impl EventLog {
         ring.after(sequence).cloned().collect()
     }
 
-    /// The newest events that `wanted` takes, at most `count`, oldest first.
+    /// The newest events that `wanted` accepts, at most `count`, oldest first.
     #[must_use]
     pub fn newest(&self, count: usize, wanted: impl Fn(&Event) -> bool) -> Vec<Event> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_ring_keeps_the_newest_and_counts_on() {
+    fn ring_keeps_the_newest_events_and_continues_the_sequence() {
         let log = EventLog::default();
         for n in 0..EVENTS_KEPT + 3 {
             log.record(Severity::Info, "test", format!("event {n}"), "");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_of_a_kind_are_given_in_their_order() {
+    fn newest_matching_events_are_returned_in_order() {
         let log = EventLog::default();
         for kind in ["active", "", "standby", "active", ""] {
             log.record_kind(Severity::Info, "vip www", kind, "", "");

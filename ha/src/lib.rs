@@ -1,9 +1,9 @@
-//! Who is active, and what the nodes agree on.
+//! High availability: which node holds an address, and the state that the nodes replicate.
 //!
-//! [`vip`] holds the elections, the watcher and the holder of virtual addresses; `consensus` the Raft loop, its
-//! store and its transport; `state` what is replicated; `connections` what the nodes tell each other of connections that their kernels
-//! forward. The cores are pure: inputs and [`time::Time`]
-//! go in, actions come out; the drivers beside them own the sockets and the clock.
+//! [`vip`] holds the elections, the watcher and the holder of virtual addresses; `consensus` the Raft loop, its store
+//! and its transport; `state` the replicated data; `connections` the sync of the connections that the kernels
+//! forward. The cores are pure: inputs and [`time::Time`] go in, actions come out; the drivers beside them own the
+//! sockets and the clock.
 
 pub mod clock;
 pub mod connections;

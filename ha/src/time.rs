@@ -1,4 +1,4 @@
-//! The time of the pure cores: a number that only grows, given from outside.
+//! The monotonic time of the pure cores, which is given from outside.
 
 use std::ops::{Add, Sub};
 use std::time::Duration;

@@ -17,7 +17,7 @@ const ENTRY_BYTES: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 1024 * 1024;
 /// Supplementary groups of one process (NGROUPS_MAX of Linux).
 const GROUPS_MAX: usize = 65_536;
-/// Initial room for supplementary groups.
+/// Initial capacity for supplementary groups.
 const GROUPS: usize = 64;
 
 /// A user to run as.
@@ -90,8 +90,8 @@ pub fn peer_groups(socket: &impl AsFd) -> io::Result<Vec<u32>> {
     let mut groups = vec![0_u32; GROUPS];
     loop {
         let mut length = (groups.len() * size_of::<u32>()) as libc::socklen_t;
-        // SAFETY: the pointer and the length describe `groups`, which lives until the call returns and may be written;
-        // `length` likewise. The kernel writes no more than it was given room for, and says how much that was.
+        // SAFETY: the pointer and the length describe `groups`, which lives until the call returns and may be
+        // written; `length` likewise. The kernel writes no more than `length` allows, and reports how much that was.
         let result = check(unsafe {
             libc::getsockopt(
                 socket.as_raw_fd(),
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn root_and_its_group_are_known_and_nobody_else_by_a_name_that_no_one_has() {
+    fn root_resolves_and_an_unknown_name_does_not() {
         assert_eq!(user("root").expect("readable"), Some(User { uid: 0, gid: 0 }));
         assert_eq!(group("root").expect("readable"), Some(0));
         for name in ["no such user", "", "a\0b"] {
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_groups_of_the_other_end_are_those_of_its_process() {
+    fn peer_groups_are_those_of_the_connected_process() {
         let (here, _there) = UnixStream::pair().expect("a pair");
         let output = std::process::Command::new("id").arg("-G").output().expect("id runs");
         let own: Vec<u32> = String::from_utf8_lossy(&output.stdout)

@@ -20,7 +20,7 @@ const TOS: u32 = multicast::TOS as u32;
 /// Sends VRRP messages from one address through one interface, to 224.0.0.18, ff02::12 or a peer. Receives
 /// nothing.
 ///
-/// While the socket is open, the kernel does not answer unicast advertisements to its address with "protocol
+/// While the socket is open, the kernel does not respond to unicast advertisements to its address with "protocol
 /// unreachable".
 #[derive(Debug)]
 pub struct AdvertSocket {
@@ -43,8 +43,8 @@ impl AdvertSocket {
             kind,
             Some(Protocol::from(PROTOCOL_VRRP)),
         )?;
-        // Without a filter, the kernel would queue here every advertisement that this host receives, and
-        // nobody would read them.
+        // Without a filter, the kernel would queue here every advertisement that this host receives, and they would
+        // never be read.
         socket.attach_filter(&[SockFilter::new((libc::BPF_RET | libc::BPF_K) as u16, 0, 0, 0)])?;
         socket.bind_device(Some(interface.as_bytes()))?;
         match source {

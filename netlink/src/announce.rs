@@ -1,5 +1,4 @@
-//! Tells the neighbours the new MAC of an address: gratuitous ARP for IPv4, unsolicited neighbor
-//! advertisements for IPv6.
+//! Announces the new MAC of an address: gratuitous ARP for IPv4, unsolicited neighbor advertisements for IPv6.
 //!
 //! One call sends one frame. The caller decides how often to repeat it.
 
@@ -38,9 +37,9 @@ impl Announcer {
         Err(io::Error::new(io::ErrorKind::Unsupported, why))
     }
 
-    /// Tells the whole link that `address` is at `mac`. IPv4: one gratuitous ARP request (RFC 5227 section 3,
-    /// RFC 9568 section 6.4.2). IPv6: one unsolicited neighbor advertisement (RFC 4861 section 7.2.6), with
-    /// the router flag if the interface forwards, as in the kernel's own answers. Never blocks.
+    /// Announces to the whole link that `address` is at `mac`. IPv4: one gratuitous ARP request (RFC 5227 section 3,
+    /// RFC 9568 section 6.4.2). IPv6: one unsolicited neighbor advertisement (RFC 4861 section 7.2.6), with the
+    /// router flag if the interface forwards, as in the kernel's own replies. Never blocks.
     ///
     /// Errors: the interface is down (`ENETDOWN`) or gone (`ENXIO`: open a new socket), or its queue is full
     /// (`WouldBlock`, `ENOBUFS`).

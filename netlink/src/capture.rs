@@ -50,7 +50,7 @@ pub struct Frame<'a> {
 /// A packet socket on one interface that receives packets of IP protocol 112 (IPv4 and IPv6) from other
 /// hosts.
 ///
-/// It does not see packets that this host sends, nor those of a VLAN on top of the interface: open the VLAN's
+/// A capture does not see packets that this host sends, nor those of a VLAN on top of the interface: open the VLAN's
 /// own interface for these.
 #[derive(Debug)]
 pub struct Capture {

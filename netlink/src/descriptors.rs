@@ -36,7 +36,7 @@ struct Reserve {
 pub fn reserve() -> io::Result<()> {
     let mut reserve = lock();
     if reserve.is_none() {
-        let free = (0..NUMBERS).map(|_| stand_in()).collect::<io::Result<BTreeMap<_, _>>>()?;
+        let free = (0..NUMBERS).map(|_| open_placeholder()).collect::<io::Result<BTreeMap<_, _>>>()?;
         let top = free.keys().next_back().copied().unwrap_or_default();
         *reserve = Some(Reserve { top, free });
     }
@@ -73,7 +73,7 @@ fn lock() -> MutexGuard<'static, Option<Reserve>> {
 }
 
 /// Opens a placeholder, which gets the lowest free number.
-fn stand_in() -> io::Result<(RawFd, OwnedFd)> {
+fn open_placeholder() -> io::Result<(RawFd, OwnedFd)> {
     let descriptor = OwnedFd::from(File::open("/dev/null")?);
     Ok((descriptor.as_raw_fd(), descriptor))
 }
@@ -82,7 +82,7 @@ impl Reserve {
     /// Reserves the numbers again whose descriptors were closed meanwhile. Numbers that something else has
     /// got are lost.
     fn refill(&mut self) {
-        while let Ok((number, descriptor)) = stand_in() {
+        while let Ok((number, descriptor)) = open_placeholder() {
             if number > self.top {
                 return;
             }

@@ -1,5 +1,5 @@
-//! Parses the kernel's answer to a netlink dump request: each datagram has a sequence of messages with
-//! attributes, and the last message marks the end of the list (linux/netlink.h).
+//! Parses the kernel's response to a netlink dump request: each datagram has a sequence of messages with attributes,
+//! and the last message marks the end of the list (linux/netlink.h).
 
 use std::io;
 

@@ -14,7 +14,7 @@ use rtnetlink::sys::{Socket, SocketAddr as PortAddress};
 
 use crate::dump::{self, REQUEST_DUMP};
 use crate::steer::Flow;
-use closing::{close_such, is_orphan};
+use closing::{close_matching, is_orphan};
 
 /// NETLINK_SOCK_DIAG.
 const SOCK_DIAG: isize = 4;
@@ -28,7 +28,7 @@ const LOCAL_ADDRESS: u8 = 7;
 const STATES: u32 = 0xfff & !(1 << 10 | 1 << 6 | 1);
 const AF_INET: u8 = libc::AF_INET as u8;
 const AF_INET6: u8 = libc::AF_INET6 as u8;
-/// INET_DIAG_INFO: an attribute of the answer, and the bit that requests it.
+/// INET_DIAG_INFO: an attribute of the response, and the bit that requests it.
 const INFO: u16 = 2;
 const WANT_INFO: u8 = 1 << (INFO - 1);
 /// Offsets in `tcp_info` of the times since data was last sent and last received, ms (linux/tcp.h).
@@ -38,7 +38,7 @@ const LAST_RECEIVED: usize = 52;
 /// cookie. The last four bytes are the socket's inode, which is 0 if no process has the socket open.
 pub(crate) const MESSAGE: usize = 72;
 const MESSAGE_ID: Range<usize> = 4..52;
-/// Size of the buffer for answers, bytes.
+/// Size of the buffer for responses, bytes.
 const READ: usize = 64 * 1024;
 
 /// A connection, with its idle time.
@@ -50,8 +50,8 @@ pub struct Idle {
     pub idle_ms: Option<u32>,
 }
 
-/// Lists the connections of these addresses, sorted, at most `limit`, and counts those beyond the limit.
-/// Blocks for the kernel's answer: about a millisecond for a thousand connections.
+/// Lists the connections of these addresses, sorted, at most `limit`, and counts those beyond the limit. Blocks for
+/// the kernel's response: about a millisecond for a thousand connections.
 ///
 /// # Errors
 /// The kernel's, such as when it is built without sock_diag.
@@ -92,7 +92,7 @@ pub fn idle(addresses: &[IpAddr], wanted: &[Flow]) -> io::Result<Vec<Idle>> {
 pub fn close(flows: &[Flow]) -> io::Result<usize> {
     let addresses: BTreeSet<IpAddr> = flows.iter().map(|flow| flow.service.ip()).collect();
     let addresses: Vec<IpAddr> = addresses.into_iter().collect();
-    close_such(&addresses, |body| flow(body).is_some_and(|flow| flows.binary_search(&flow).is_ok()))
+    close_matching(&addresses, |body| flow(body).is_some_and(|flow| flows.binary_search(&flow).is_ok()))
 }
 
 /// Closes the orphaned connections of these addresses, and returns how many there were: a process closed them
@@ -102,7 +102,7 @@ pub fn close(flows: &[Flow]) -> io::Result<usize> {
 /// # Errors
 /// As [`close`].
 pub fn close_orphans(addresses: &[IpAddr]) -> io::Result<usize> {
-    close_such(addresses, is_orphan)
+    close_matching(addresses, is_orphan)
 }
 
 fn connect() -> io::Result<Socket> {
@@ -171,7 +171,7 @@ fn question(family: u8, protocol: u8, extensions: u8, states: u32, attributes: &
     bytes
 }
 
-/// Reads answers until the kernel marks the end of the list.
+/// Reads responses until the kernel marks the end of the list.
 fn read(socket: &Socket, mut each: impl FnMut(&[u8])) -> io::Result<()> {
     let mut buffer: Vec<u8> = Vec::with_capacity(READ);
     loop {

@@ -42,11 +42,11 @@ pub struct Wanted {
 /// The decision about a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Discard it.
+    /// Discard the frame.
     Drop,
-    /// Forward it, with the same length.
+    /// Forward the frame, with the same length.
     Forward,
-    /// Send its first bytes, which are now an answer of this length.
+    /// Send the frame's first bytes, which are now a response of this length.
     Answer(usize),
 }
 
@@ -109,13 +109,13 @@ impl Frames {
     /// Waits until a frame is there or the time is over.
     ///
     /// # Errors
-    /// Those of poll(2); none is expected.
+    /// As poll(2); none is expected.
     pub fn wait(&self, timeout: Duration) -> io::Result<bool> {
         sys::wait_readable([self.socket.as_fd()], Some(timeout)).map(|[readable]| readable)
     }
 
-    /// Receives at most [`BATCH`] waiting frames, asks `judge` about each, and sends the results. Never
-    /// blocks: frames that the interface has no room for are lost.
+    /// Receives at most [`BATCH`] waiting frames, passes each to `judge`, and sends the results. Never blocks: frames
+    /// beyond the interface's queue are lost.
     ///
     /// # Errors
     /// `ENETDOWN` once when the interface goes down or is deleted. After going down and up again it receives
@@ -139,7 +139,7 @@ impl Frames {
                 Verdict::Forward => frame.len(),
                 Verdict::Answer(length) => {
                     let length = length.min(frame.len());
-                    // An answer is complete: nothing is left to offload.
+                    // A response is complete: nothing is left to offload.
                     buffer[..VNET_HEADER].fill(0);
                     length
                 }

@@ -7,8 +7,8 @@
 //! - Network configuration: [`kernel`] watches and changes links, addresses and routes; [`source`] chooses
 //!   source addresses; [`virtual_mac`] creates the link for the MAC of a virtual router; [`steer`] forwards
 //!   connections of a moving address; [`flows`] lists and closes them.
-//! - Services without a proxy: [`forward`] has the kernel lead connections to their servers; [`conntrack`] lists
-//!   these, and tells of them.
+//! - Services without a proxy: [`forward`] has the kernel forward connections to their servers; [`conntrack`] lists
+//!   them, and reports their events.
 //! - The death of a node: [`guard`] removes its addresses; [`descriptors`] has the kernel close its sockets
 //!   in the right order.
 //! - Data path: [`socket`] for TCP and Unix sockets, [`udp`] for datagrams, [`ssl`] and [`resumption`] for

@@ -7,14 +7,14 @@ use std::io;
 pub struct OpenFiles {
     /// The limit in effect.
     pub soft: u64,
-    /// The value up to which the process may raise it.
+    /// The value up to which the process may raise the limit.
     pub hard: u64,
 }
 
 /// Reads the limit on open files.
 ///
 /// # Errors
-/// Those of getrlimit(2); none is expected.
+/// As getrlimit(2); none is expected.
 pub fn open_files() -> io::Result<OpenFiles> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the kernel writes one `rlimit` to where the pointer points, which is a live value of this frame.
@@ -45,7 +45,7 @@ pub fn raise_open_files() -> io::Result<OpenFiles> {
 /// The usual soft limit on open files, for a program that this one starts: some close every number below it.
 ///
 /// # Errors
-/// Those of setrlimit(2); none is expected.
+/// As setrlimit(2); none is expected.
 pub fn lower_open_files() -> io::Result<()> {
     let before = open_files()?;
     let lowered = libc::rlimit { rlim_cur: before.soft.min(1024), rlim_max: before.hard };
@@ -59,12 +59,12 @@ mod tests {
 
     use super::*;
 
-    /// Tells the test's other process that its limit is low.
+    /// The environment variable that marks the test's child process, whose limit is low.
     const LOW: &str = "CYGNET_TEST_LOW_LIMIT";
 
     /// Runs the test again in a process with a low limit, because the limit applies to the whole process.
     #[test]
-    fn the_limit_on_open_files_is_raised_to_the_hard_one_and_the_old_one_is_told() {
+    fn open_files_limit_is_raised_and_the_old_value_is_returned() {
         if std::env::var_os(LOW).is_some() {
             assert_eq!(raise_open_files().expect("may be raised"), OpenFiles { soft: 70, hard: 120 });
             assert_eq!(open_files().expect("readable"), OpenFiles { soft: 120, hard: 120 });
@@ -73,7 +73,7 @@ mod tests {
             assert_eq!(raise_open_files().expect("nothing to do"), OpenFiles { soft: 120, hard: 120 });
             return;
         }
-        let name = "limits::tests::the_limit_on_open_files_is_raised_to_the_hard_one_and_the_old_one_is_told";
+        let name = "limits::tests::open_files_limit_is_raised_and_the_old_value_is_returned";
         let output = Command::new("sh")
             .args(["-c", "ulimit -Sn 70 && ulimit -Hn 120 && exec \"$0\" --exact \"$1\" --nocapture"])
             .arg(std::env::current_exe().expect("known"))

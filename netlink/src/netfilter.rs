@@ -9,8 +9,8 @@ use crate::{dump, sys};
 
 /// NETLINK_NETFILTER.
 pub(crate) const NETFILTER: isize = 12;
-/// What a socket takes at once by default, bytes, with some reserve (net.core.wmem_default).
-const USUAL_MESSAGE: usize = 200_000;
+/// The largest message that a socket takes by default, bytes, with some reserve (net.core.wmem_default).
+const DEFAULT_SEND_MAX: usize = 200_000;
 /// `nlmsghdr` and `nfgenmsg`, bytes.
 pub(crate) const HEADER: usize = 20;
 /// NLM_F_REQUEST, NLM_F_ACK, NLM_F_CREATE.
@@ -20,16 +20,16 @@ pub(crate) const CREATE: u16 = 0x400;
 /// NLA_F_NESTED: an attribute that contains attributes.
 const NESTED: u16 = 0x8000;
 
-/// A connection to the kernel that never waits: the kernel does its work within `send`, and its answers are
-/// there at once.
+/// A connection to the kernel that never waits: the kernel does its work within `send`, and its responses are queued
+/// at once.
 #[derive(Debug)]
 pub(crate) struct Netfilter {
     socket: Socket,
     port_id: u32,
 }
 
-/// The kernel loads the module by itself, unless it is missing or somebody forbids that.
-fn explained(error: io::Error) -> io::Error {
+/// Adds a remedy to an error. The kernel loads the module by itself, unless it is missing or loading is forbidden.
+fn with_remedy(error: io::Error) -> io::Error {
     if error.raw_os_error() != Some(libc::EPROTONOSUPPORT) {
         return error;
     }
@@ -39,11 +39,11 @@ fn explained(error: io::Error) -> io::Error {
 
 impl Netfilter {
     pub(crate) fn connect() -> io::Result<Self> {
-        let mut socket = Socket::new(NETFILTER).map_err(explained)?;
+        let mut socket = Socket::new(NETFILTER).map_err(with_remedy)?;
         let port_id = socket.bind_auto()?.port_number();
         socket.connect(&SocketAddr::new(0, 0))?;
         socket.set_non_blocking(true)?;
-        // Answers should not contain a copy of the request.
+        // Responses should not contain a copy of the request.
         socket.set_cap_ack(true)?;
         Ok(Self { socket, port_id })
     }
@@ -83,7 +83,7 @@ impl Netfilter {
         messages: &[u8],
         mut each: impl FnMut(dump::Message<'_>),
     ) -> io::Result<()> {
-        if messages.len() > USUAL_MESSAGE {
+        if messages.len() > DEFAULT_SEND_MAX {
             let room = i32::try_from(messages.len()).unwrap_or(i32::MAX);
             sys::set_option(&self.socket, libc::SOL_SOCKET, libc::SO_SNDBUFFORCE, room)?;
         }
@@ -101,7 +101,7 @@ impl Netfilter {
     }
 }
 
-/// What a message begins with.
+/// The header of a message.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Header {
     /// The subsystem and its message type.

@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::dump;
 use crate::flows::{self, MESSAGE};
 
-/// INET_DIAG_SKV6ONLY and INET_DIAG_CGROUP_ID: attributes of the answer (linux/inet_diag.h).
+/// INET_DIAG_SKV6ONLY and INET_DIAG_CGROUP_ID: attributes of the response (linux/inet_diag.h).
 const V6_ONLY: u16 = 11;
 const CGROUP: u16 = 21;
 /// LISTEN, and CLOSE, which is the state of UDP sockets without a peer, as bits.
@@ -30,8 +30,7 @@ pub struct Occupant {
     cgroup: Option<u64>,
 }
 
-/// Finds the socket because of which nobody else can listen on `address`: of UDP (`datagrams`), or of TCP.
-/// Takes less than a millisecond.
+/// Finds the socket that occupies `address`: of UDP (`datagrams`), or of TCP. Takes less than a millisecond.
 #[must_use]
 pub fn of(address: SocketAddr, datagrams: bool) -> Option<Occupant> {
     let mut found: Option<(bool, Occupant)> = None;
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_has_a_port_is_named_by_its_process() {
+    fn process_that_occupies_a_port_is_identified() {
         in_namespace(|| {
             ip("address add 192.0.2.1/24 dev lo");
             let every = TcpListener::bind("0.0.0.0:80").expect("a listener");

@@ -15,13 +15,11 @@ use crate::sys;
 /// of the journal.
 const PIECE: usize = libc::PIPE_BUF;
 
-/// An output that never blocks the writer: lines for which the reader has left no room are counted and
-/// dropped.
+/// An output that never blocks the writer: if the reader is too slow, lines are counted and dropped.
 ///
-/// An election that waits for somebody to read its log loses its address, and so does one behind a journal
-/// with a full disk. Another process that writes to the same pipe may fill it between the check and the
-/// write. The room is one page, and the guard, the only such process that a node starts, writes just a few
-/// lines when it ends.
+/// An election that waits for the reader of its log loses its address, and so does one behind a journal with a full
+/// disk. Another process that writes to the same pipe may fill it between the check and the write. The checked space
+/// is one page, and the guard, the only such process that a node starts, writes just a few lines when it ends.
 #[derive(Debug)]
 pub struct Output {
     file: Mutex<File>,
@@ -61,7 +59,7 @@ impl Output {
     }
 }
 
-/// Writes a piece if there is room for it. A socket takes much more than `poll` admits, and that room is what remains
+/// Writes a piece if that does not block. A socket takes much more than `poll` admits, and that space is what remains
 /// when the log of connections shares it.
 fn try_write(mut file: &File, piece: &[u8]) -> io::Result<bool> {
     match send(file, piece, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
@@ -90,7 +88,7 @@ mod tests {
 
     use super::*;
 
-    /// Reads what is there; blocks if there is nothing.
+    /// Reads the available bytes; blocks if there are none.
     fn read(reader: &mut io::PipeReader, room: usize) -> String {
         let mut bytes = vec![0; room];
         let count = reader.read(&mut bytes).expect("readable");
@@ -98,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_who_stops_reading_costs_lines_and_no_time() {
+    fn stalled_reader_drops_lines_without_blocking() {
         const LINES: usize = 5000;
         let (mut reader, writer) = io::pipe().expect("a pipe");
         let output = Output::new(writer.into());
@@ -120,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_text_arrives_whole_while_somebody_reads() {
+    fn long_text_arrives_whole_with_an_active_reader() {
         let (mut reader, writer) = io::pipe().expect("a pipe");
         let text = "0123456789\n".repeat(2000);
         let output = Output::new(writer.into());
@@ -132,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_who_is_gone_is_an_error_and_nothing_worse() {
+    fn closed_reader_is_an_error() {
         let (reader, writer) = io::pipe().expect("a pipe");
         drop(reader);
         let output = Output::new(writer.into());

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_refusal_for_lack_of_the_capability_names_it() {
+    fn only_a_permission_error_names_the_capability() {
         let denied = io::Error::from_raw_os_error(libc::EPERM);
         let (none, all) = ("Name:\tcygnet\nCapEff:\t0000000000000000\n", "CapEff:\t000001ffffffffff\n");
         let raw_only = "CapEff:\t0000000000002000\n";

@@ -1,5 +1,5 @@
-//! What a traditional daemon does to itself: it goes into the background, changes its root directory and
-//! gives up root. Also local time.
+//! The steps of a traditional daemon: going into the background, changing the root directory, and dropping
+//! privileges. Also local time.
 //!
 //! The functions in the order in which a daemon needs them: [`load_time_zone`] and [`crate::account::user`]
 //! while the whole file system is visible, [`into_background`] before the first thread starts, [`chroot`],
@@ -57,7 +57,7 @@ pub fn into_background() -> io::Result<Side> {
 /// the name.
 ///
 /// # Errors
-/// Those of prctl(2); none is expected.
+/// As prctl(2); none is expected.
 pub fn set_name(name: &CStr) -> io::Result<()> {
     // SAFETY: the kernel reads up to the zero, which a `CStr` ends with, and keeps a copy.
     check(unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) }).map(drop)
@@ -120,7 +120,7 @@ pub fn await_end(child: u32) -> io::Result<()> {
 /// # Errors
 /// Those of kill(2), and `InvalidInput` for a number that is not the one of another process's group.
 pub fn kill_group(leader: u32) -> io::Result<()> {
-    // 0 and -1 would mean the own group, and everybody.
+    // 0 and -1 would mean our own group, and all processes.
     let group = libc::pid_t::try_from(leader).ok().filter(|group| *group > 1);
     let group = group.ok_or_else(|| io::Error::from(io::ErrorKind::InvalidInput))?;
     // SAFETY: the call takes integers and touches no memory of ours.
@@ -130,7 +130,7 @@ pub fn kill_group(leader: u32) -> io::Result<()> {
 /// Raises the limit on core dumps to the hard limit.
 ///
 /// # Errors
-/// Those of setrlimit(2); none is expected.
+/// As setrlimit(2); none is expected.
 pub fn raise_core_limit() -> io::Result<()> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the kernel writes one `rlimit` to where the pointer points, which is a live value of this frame.
@@ -143,7 +143,7 @@ pub fn raise_core_limit() -> io::Result<()> {
 /// Ignores SIGCHLD and SIGPIPE (the latter as the Rust runtime does).
 ///
 /// # Errors
-/// Those of signal(2); none is expected.
+/// As signal(2); none is expected.
 pub fn ignore_children_and_pipes() -> io::Result<()> {
     ignore_signal(libc::SIGCHLD)?;
     ignore_signal(libc::SIGPIPE)

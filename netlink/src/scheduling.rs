@@ -16,9 +16,9 @@ const NICENESS: i32 = -15;
 /// The length of a time slice, ns, which is used together with the niceness. This is the shortest possible
 /// one: threads that request shorter slices are scheduled earlier, and this needs no privilege. Linux honours
 /// it since 6.12 and ignores it before.
-const TURN: u64 = 100_000;
+const TIME_SLICE: u64 = 100_000;
 
-/// What the kernel has granted.
+/// The scheduling class that the kernel has granted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Urgency {
     /// Ahead of all ordinary threads.
@@ -56,7 +56,7 @@ fn prefer(niceness: i32) -> io::Result<Urgency> {
         sched_flags: libc::SCHED_FLAG_RESET_ON_FORK as u64,
         sched_nice: niceness,
         sched_priority: 0,
-        sched_runtime: TURN,
+        sched_runtime: TIME_SLICE,
         sched_deadline: 0,
         sched_period: 0,
     };
@@ -69,7 +69,7 @@ fn prefer(niceness: i32) -> io::Result<Urgency> {
     attributes.sched_runtime = 0;
     // SAFETY: the kernel writes no more than `SIZE` octets to `attributes`, which lives through the call; any numbers are valid there.
     let told = unsafe { libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, SIZE, 0) } == 0;
-    Ok(if told && attributes.sched_runtime == TURN { Urgency::Early } else { Urgency::Ordinary })
+    Ok(if told && attributes.sched_runtime == TIME_SLICE { Urgency::Early } else { Urgency::Ordinary })
 }
 
 #[cfg(test)]
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn the_calling_thread_alone_becomes_urgent() {
+    fn only_the_calling_thread_gets_the_higher_priority() {
         // The tests may have been started with `nice`.
         let before = policy_and_niceness();
         let check = || {

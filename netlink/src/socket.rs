@@ -43,7 +43,7 @@ pub enum Origin {
     Kernel,
     /// This address of this node.
     Address(IpAddr),
-    /// An address of another host (`IP_TRANSPARENT`). Answers to it must be routed through this node.
+    /// An address of another host (`IP_TRANSPARENT`). Responses to it must be routed through this node.
     Foreign(IpAddr),
 }
 
@@ -107,10 +107,9 @@ pub fn listen_unix(path: &Path, backlog: Option<i32>) -> io::Result<OwnedFd> {
 /// (`IP_BIND_ADDRESS_NO_PORT`), so that the same port can serve many targets. `TCP_NODELAY` is left to the
 /// caller, as it has no effect before the second send.
 ///
-/// Errors: `InvalidInput` for a source of the other family or an unspecified one (`0.0.0.0` would leave the
-/// choice to the kernel); `EADDRNOTAVAIL` for a source that is not on this node or has no free port; `EPERM`
-/// for a foreign source without the capability; `ENETUNREACH`; `ECONNREFUSED` if it is known at once that
-/// nobody listens.
+/// Errors: `InvalidInput` for a source of the other family or an unspecified one (`0.0.0.0` would leave the choice to
+/// the kernel); `EADDRNOTAVAIL` for a source that is not on this node or has no free port; `EPERM` for a foreign
+/// source without the capability; `ENETUNREACH`; `ECONNREFUSED` if it is known at once that the port is closed.
 pub fn connect(target: SocketAddr, origin: Origin) -> io::Result<OwnedFd> {
     begin(tcp(target)?, target, origin)
 }
@@ -124,9 +123,9 @@ pub fn connect_to_speak(target: SocketAddr, origin: Origin) -> io::Result<OwnedF
     begin(socket, target, origin)
 }
 
-/// As [`connect`], but only to check whether somebody listens. The last step of the handshake is held back,
-/// and closing the socket resets the connection: the server's kernel has answered, but its program never sees
-/// the connection. Databases count connections that end without a login, and block their source.
+/// As [`connect`], but only to check whether the port is open. The last step of the handshake is held back, and
+/// closing the socket resets the connection: the server's kernel has responded, but its program never sees the
+/// connection. Databases count connections that end without a login, and block their source.
 ///
 /// The socket must be closed as soon as it is writable, before the kernel sends that step by itself (after 40
 /// ms at least).
@@ -160,8 +159,8 @@ fn begin(socket: Socket, target: SocketAddr, origin: Origin) -> io::Result<Owned
         Origin::Address(source) => source == target.ip(),
         Origin::Foreign(_) => false,
     };
-    // If nobody listens on the port, the kernel may choose the same port as the source, and TCP connects the
-    // socket to itself.
+    // If the port is closed, the kernel may choose the same port as the source, and TCP connects the socket to
+    // itself.
     if on_one_address && socket.local_addr()?.as_socket() == Some(target) {
         // Otherwise the port would be taken for a minute, even for the server that is about to return to it.
         socket.set_linger(Some(Duration::ZERO))?;

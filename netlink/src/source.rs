@@ -39,7 +39,7 @@ pub enum NoSource {
         /// The server.
         target: IpAddr,
     },
-    /// The kernel did not answer the route look-up.
+    /// The kernel did not respond to the route look-up.
     #[error("cannot query the kernel's route to {target} ({reason}); set source = \"ADDRESS\"")]
     Unknown {
         /// The server.
@@ -65,7 +65,7 @@ pub enum NoSource {
         target: IpAddr,
         /// The interface of the route.
         interface: String,
-        /// The virtual addresses on it.
+        /// The virtual addresses on the interface.
         addresses: Vec<IpAddr>,
     },
     /// No address has the right family and scope.
@@ -137,7 +137,8 @@ pub fn choose(
     let best = candidates()
         .filter_map(|own| Some((rank(own, target, &route)?, own.address)))
         .min_by_key(|(rank, _)| *rank);
-    best.map(|(_, address)| address).ok_or_else(|| none_left(target, route.interface, snapshot, is_virtual))
+    best.map(|(_, address)| address)
+        .ok_or_else(|| no_source_error(target, route.interface, snapshot, is_virtual))
 }
 
 /// Checks that the route's interface is up.
@@ -210,7 +211,7 @@ fn rank(own: &Address, target: IpAddr, route: &ResolvedRoute) -> Option<impl Ord
     Some((place, unlike, own.temporary, Reverse(own.prefix)))
 }
 
-fn none_left(
+fn no_source_error(
     target: IpAddr,
     interface: u32,
     snapshot: &Snapshot,

@@ -52,7 +52,7 @@ impl TicketKey {
     /// Creates a key from the library's random numbers.
     ///
     /// # Errors
-    /// If the library has none.
+    /// The library has no random numbers.
     pub fn random() -> Result<Self, ErrorStack> {
         let mut key = [0; TICKET_KEY_LEN];
         openssl::rand::rand_bytes(&mut key)?;
@@ -196,7 +196,7 @@ unsafe extern "C" fn ticket_key(
     mac: *mut ffi::HMAC_CTX,
     seal: c_int,
 ) -> c_int {
-    // SAFETY: the library hands over the session that it works on, and nobody else uses it meanwhile.
+    // SAFETY: the library hands over the session that it works on, and no other code uses it meanwhile.
     let ssl = unsafe { SslRef::from_ptr(ssl) };
     // SAFETY: the library's buffers, of the length that it documents.
     let (name, iv) = unsafe {
@@ -220,7 +220,7 @@ unsafe extern "C" fn ticket_key(
 }
 
 /// # Safety
-/// `mac` must point to a context of the library that nobody else uses.
+/// `mac` must point to a context of the library that no other code uses.
 unsafe fn prepare(
     key: &TicketKey,
     name: &mut [u8],
@@ -237,7 +237,7 @@ unsafe fn prepare(
         cipher.decrypt_init(Some(aes_256_cbc()), Some(key.cipher_key()), Some(iv))?;
     }
     let secret = key.mac_key();
-    // SAFETY: `mac` is live by this function's contract, the key is copied by the call, no engine is asked for.
+    // SAFETY: `mac` is live by this function's contract, the key is copied by the call, no engine is requested.
     let done = unsafe {
         ffi::HMAC_Init_ex(
             mac,
@@ -327,8 +327,8 @@ pub fn set_signatures(context: &mut SslContextBuilder, signatures: &str) -> Resu
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
-/// Staples the OCSP response (DER) in this session if the client asks for it. AWS-LC only: OpenSSL uses a
-/// callback, which the `openssl` crate supports.
+/// Staples the OCSP response (DER) in this session if the client requests it. AWS-LC only: OpenSSL uses a callback,
+/// which the `openssl` crate supports.
 ///
 /// # Errors
 /// If there is no memory for the copy.
@@ -401,7 +401,7 @@ pub fn add_directory(store: &mut X509StoreBuilderRef, directory: &str) -> Result
 #[must_use]
 pub fn ocsp_response(ssl: &SslRef) -> Option<&[u8]> {
     let (mut response, mut length) = (std::ptr::null(), 0);
-    // SAFETY: `ssl` is alive; both pointers are to places of ours.
+    // SAFETY: `ssl` is alive; both pointers are to our own variables.
     unsafe { ffi::SSL_get0_ocsp_response(ssl.as_ptr(), &raw mut response, &raw mut length) };
     if response.is_null() || length == 0 {
         return None;

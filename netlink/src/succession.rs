@@ -1,5 +1,4 @@
-//! What a process needs to hand over to its successor: the socket between them, and control over the other
-//! process.
+//! The means for handing over to a successor process: the socket between the two, and control over the other process.
 
 use std::fs::File;
 use std::io;
@@ -43,7 +42,7 @@ impl OtherProcess {
     /// Blocks until the process ends, at most for `timeout`. Returns whether it has ended.
     ///
     /// # Errors
-    /// Those of poll(2); none is expected.
+    /// As poll(2); none is expected.
     pub fn wait(&self, timeout: Duration) -> io::Result<bool> {
         Ok(sys::wait_readable([self.0.as_fd()], Some(timeout))? == [true])
     }
@@ -57,7 +56,7 @@ impl OtherProcess {
 pub fn take_standard_input() -> io::Result<OwnedFd> {
     let given = io::stdin().as_fd().try_clone_to_owned()?;
     let null = File::open("/dev/null")?;
-    // SAFETY: the call takes two descriptors. `null` is open; standard input, which it replaces, is owned by nobody else.
+    // SAFETY: the call takes two descriptors. `null` is open; standard input, which it replaces, has no other owner.
     check(unsafe { libc::dup2(null.as_raw_fd(), libc::STDIN_FILENO) })?;
     Ok(given)
 }

@@ -114,10 +114,10 @@ pub(crate) fn inside<T: Send>(name: &str, body: impl FnOnce() -> T + Send) -> T 
     })
 }
 
-/// How long a test waits for what must come.
+/// How long a test waits for an expected event.
 pub(crate) const DEADLINE: std::time::Duration = std::time::Duration::from_secs(5);
 
-/// A runtime as the drivers have it.
+/// A runtime like that of the drivers.
 pub(crate) fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime")
 }

@@ -79,7 +79,7 @@ impl Listener {
     /// The local address and port.
     ///
     /// # Errors
-    /// Those of getsockname(2); none is expected.
+    /// As getsockname(2); none is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.socket.local_addr()?.as_socket().ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
@@ -101,8 +101,8 @@ pub enum Origin {
     },
     /// This address of this node.
     Own(IpAddr),
-    /// The client's address (`IP_TRANSPARENT`). Needs CAP_NET_ADMIN, and routes that bring the answers back
-    /// to this node.
+    /// The client's address (`IP_TRANSPARENT`). Needs CAP_NET_ADMIN, and routes that bring the responses back to this
+    /// node.
     Foreign(IpAddr),
 }
 
@@ -193,7 +193,7 @@ impl Upstream {
     /// The local address and port.
     ///
     /// # Errors
-    /// Those of getsockname(2); none is expected.
+    /// As getsockname(2); none is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()?.as_socket().ok_or_else(|| io::ErrorKind::InvalidData.into())
     }

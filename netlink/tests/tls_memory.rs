@@ -18,7 +18,7 @@ fn new_key() -> PKey<Private> {
 }
 
 #[test]
-fn the_tls_library_lives_in_reused_memory_also_when_another_thread_gives_it_back() {
+fn tls_library_reuses_memory_also_when_another_thread_frees_it() {
     assert!(manage_memory(), "nothing has used the library");
     let (sender, receiver) = sync_channel(16);
     let signing = std::thread::spawn(move || {

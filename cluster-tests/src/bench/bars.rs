@@ -9,7 +9,7 @@ pub(super) const fn of(contender: Contender, workload: Workload) -> Option<f64> 
         // Pen makes 17 system calls for a connection; 11 or 12 suffice.
         Workload::Connection => (0.90, 0.90),
         Workload::KeepAlive | Workload::Burst => (0.95, 0.95),
-        // All of it is the kernel's work once both ends are spliced.
+        // With both ends spliced, all work is the kernel's.
         Workload::BulkOne | Workload::BulkEight => (1.0, 1.0),
         // The library is most of a full handshake: the rest is one read and one write per flight, and one ticket.
         Workload::TlsFullEcdsa => (0.90, 0.55),

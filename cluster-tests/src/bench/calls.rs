@@ -17,13 +17,13 @@ use super::sandbox::{self, FRONT};
 use super::workload::Handshake;
 use super::{CallsArgs, Contender, Workload, cpu, report};
 
-/// Kept connections while requests are counted: so many that waiting is shared by most of them.
+/// Persistent connections while requests are counted: enough that most of them share each wait.
 const KEPT_CONNECTIONS: usize = 128;
-/// Requests on all of them.
+/// Requests on all connections together.
 const REQUESTS: u64 = 50 * KEPT_CONNECTIONS as u64;
 /// Connections that are counted, one request each.
 const CONNECTIONS: u64 = 2_000;
-/// So many of them at a time.
+/// Concurrent connections.
 const CONNECTIONS_TOGETHER: usize = 64;
 /// TLS connections that are counted.
 const HANDSHAKES: u64 = 1_000;
@@ -31,7 +31,7 @@ const HANDSHAKES: u64 = 1_000;
 const DATAGRAMS: u64 = 10_000;
 /// Operations before the counted ones.
 const WARM_UP: u64 = KEPT_CONNECTIONS as u64;
-/// New flows before the counted ones: some more than there may be flows and sockets at rest, so that each takes another's place.
+/// New flows before the counted ones: more than the limit of flows and idle sockets, so that each replaces another.
 const WARM_UP_FLOWS: u64 = 25_000;
 
 /// The loads whose calls are counted.
@@ -50,16 +50,17 @@ const fn most(workload: Workload) -> Option<f64> {
     match workload {
         // Two reads and two writes; the rest is waiting, which many requests share, and the node's own clockwork.
         Workload::KeepAlive | Workload::TlsRequest => Some(4.6),
-        // accept4, socket, that we speak first (setsockopt, which saves a segment), its source (setsockopt, bind), connect, two
-        // registrations, three reads, two writes, an end passed on, two closes: 16; the rest is waiting, and looking for one
-        // more client in vain.
+        // accept4, socket, the delayed ACK (setsockopt, which saves a segment), its source (setsockopt, bind),
+        // connect, two registrations, three reads, two writes, a shutdown, two closes: 16; the rest is epoll_wait,
+        // and an accept that finds no client.
         Workload::Connection => Some(17.0),
-        // A read and a write more for the handshake, and what the library asks for (getpid, six times when it draws keys).
+        // One more read and write for the handshake, and the library's own calls (getpid, six times when it generates
+        // keys).
         Workload::TlsFullEcdsa => Some(26.0),
         Workload::TlsResume13 => Some(22.0),
         // Batches: a call is shared by the datagrams that wait.
         Workload::UdpEcho => Some(3.0),
-        // The same: a new flow takes the socket of one that has ended.
+        // No further calls: a new flow reuses the socket of one that has ended.
         Workload::UdpFlow => Some(3.0),
         _ => None,
     }
@@ -70,7 +71,7 @@ const STRACE_DEADLINE: Duration = Duration::from_secs(20);
 /// The load's time under strace, generously: some 10,000 calls a second.
 const LOAD_TIME: Duration = Duration::from_secs(120);
 
-/// Calls by name, and what they were made for.
+/// System call counts by name, and the operations that caused them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Table {
     pub(super) operations: u64,
@@ -78,12 +79,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// Of one system call, per operation.
+    /// The count of one system call per operation.
     pub(super) fn per_operation(&self, name: &str) -> f64 {
         self.calls.get(name).copied().unwrap_or(0) as f64 / self.operations as f64
     }
 
-    /// Of all.
+    /// The count of all system calls per operation.
     pub(super) fn total(&self) -> f64 {
         self.calls.values().sum::<u64>() as f64 / self.operations as f64
     }

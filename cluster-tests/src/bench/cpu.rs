@@ -23,7 +23,7 @@ struct ProcessSample {
 }
 
 impl Sample {
-    /// Of `root` and all that descend from it now.
+    /// Samples `root` and all its current descendants.
     pub(super) fn take(root: u32) -> Result<Self> {
         let mut sample = Self::default();
         for pid in tree(root)? {
@@ -35,15 +35,15 @@ impl Sample {
         Ok(sample)
     }
 
-    /// Of one process.
+    /// Samples one process.
     pub(super) fn alone(pid: u32) -> Self {
         Self { processes: ProcessSample::take(pid).map(|process| (pid, process)).into_iter().collect() }
     }
 
     /// CPU nanoseconds used from `earlier` until now.
     ///
-    /// To the nanosecond while all threads of before are still there; a process that has lost a thread is counted
-    /// by its total, to 10 ms, since the thread took its own counter with it.
+    /// The CPU time since an earlier sample, exact while all threads still exist. A process that has lost a thread is
+    /// counted by its total, to 10 ms, because the thread's own counter is gone.
     pub(super) fn since(&self, earlier: &Self) -> u64 {
         self.processes.iter().map(|(pid, now)| now.since(earlier.processes.get(pid))).sum()
     }
@@ -169,27 +169,27 @@ mod tests {
     }
 
     #[test]
-    fn idle_and_io_wait_are_not_work() {
+    fn idle_and_io_wait_do_not_count_as_cpu_time() {
         assert_eq!(parse_machine("cpu  1 2 3 1000 2000 4 5 9 0 0\ncpu0 1 1 1 1"), Some(15 * TICK_NS));
         assert_eq!(parse_machine("intr 1"), None);
     }
 
     #[test]
-    fn threads_that_stay_are_counted_to_the_nanosecond_and_new_ones_from_their_start() {
+    fn cpu_time_covers_existing_and_new_threads() {
         let before = process(&[(7, 100), (8, 50)], 0);
         let after = process(&[(7, 130), (8, 55), (9, 11)], 0);
         assert_eq!(after.since(&before), 46);
     }
 
     #[test]
-    fn a_thread_that_ended_is_not_lost() {
+    fn cpu_time_of_an_ended_thread_is_counted() {
         let before = process(&[(7, 100), (8, 5_000)], 1_000);
         let after = process(&[(7, 130)], 90_000);
         assert_eq!(after.since(&before), 89_000);
     }
 
     #[test]
-    fn our_own_children_are_in_our_tree() {
+    fn process_tree_includes_own_children() {
         let mut child = std::process::Command::new("sleep").arg("60").spawn().unwrap();
         let found = tree(std::process::id()).unwrap();
         child.kill().unwrap();

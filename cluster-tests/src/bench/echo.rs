@@ -1,4 +1,4 @@
-//! The servers behind the proxy for UDP: they send each datagram back. And the proof that they are reached.
+//! The UDP echo servers behind the proxy, and the check that they are reached.
 
 use std::net::UdpSocket;
 use std::thread;
@@ -24,7 +24,7 @@ pub(super) fn start() -> Result<()> {
         thread::spawn(move || {
             let mut buffer = [0; 2048];
             loop {
-                // An error is an ICMP answer to an echo that nobody waits for any more.
+                // An error is the ICMP reply to an echo whose client has gone.
                 if let Ok((count, client)) = socket.recv_from(&mut buffer) {
                     let _ = socket.send_to(&buffer[..count], client);
                 }
@@ -34,7 +34,7 @@ pub(super) fn start() -> Result<()> {
     Ok(())
 }
 
-/// Waits until echoes come through the proxy; it must live meanwhile.
+/// Waits until echoes come through the proxy, and fails if it exits.
 pub(super) fn wait_until_serving(proxy: &mut Running) -> Result<()> {
     for number in 0..PROOFS {
         wait_for("an echo", START_DEADLINE, || {

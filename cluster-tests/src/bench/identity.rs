@@ -16,25 +16,25 @@ use openssl::x509::{X509, X509NameBuilder};
 
 use super::workload::Key;
 
-/// The name in the certificate, and the one that clients ask for.
+/// The name in the certificate, which clients also send as SNI.
 pub(crate) const NAME: &str = "bench.example";
-/// Bits of an RSA key: what most sites have.
+/// Bits of an RSA key, as most sites use.
 const RSA_BITS: u32 = 2048;
 /// Days; a run takes minutes.
 const VALID_DAYS: u32 = 7;
 
-/// A certificate, its key, and where they lie.
+/// A certificate, its key, and their files.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub(crate) certificate: X509,
     pub(crate) certificate_file: PathBuf,
     pub(crate) key_file: PathBuf,
-    /// Both in one file, as HAProxy reads them.
+    /// Certificate and key in one file, as HAProxy reads them.
     pub(crate) joint_file: PathBuf,
 }
 
 impl Identity {
-    /// Makes a key and a certificate that it signs itself.
+    /// Generates a key and a self-signed certificate.
     pub(crate) fn make(kind: Key, folder: &Path) -> Result<Self> {
         let key = private_key(kind).context("cannot make a key")?;
         let certificate = self_signed(&key).context("cannot make a certificate")?;

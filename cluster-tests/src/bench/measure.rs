@@ -33,40 +33,41 @@ pub(super) struct MeasureArgs {
     pub(super) workload: Workload,
     #[arg(long, default_value_t = 3)]
     pub(super) seconds: u32,
-    /// Of clients: who remembers them, and how many come in a second.
+    /// For the client table: the program that remembers clients, and their rate per second.
     #[arg(long, value_enum, default_value = "none")]
     pub(super) memory: remember::Memory,
     #[arg(long, default_value_t = 0)]
     pub(super) rate: u32,
 }
 
-/// What is measured.
+/// The kind of measurement.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum What {
     /// CPU time, or memory.
     Cost,
     /// System calls.
     Calls,
-    /// What it costs to remember clients.
+    /// The cost of remembering clients.
     Clients,
 }
 
-/// What one load has cost.
+/// The cost of one load.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Measured {
     pub(super) done: Done,
     /// Nanoseconds of the proxy: all processes, all threads.
     pub(super) proxy_ns: u64,
-    /// Of the servers and of the load.
+    /// The CPU time of the servers and of the load.
     pub(super) around_ns: u64,
-    /// Of all that ran on the machine.
+    /// The CPU time of the whole machine.
     pub(super) machine_ns: u64,
     /// Where memory is measured, over as many connections as there are operations.
     pub(super) memory: Option<Memory>,
 }
 
 impl Measured {
-    /// The figure that counts, in the unit of the workload: the proxy's CPU time per operation, or the memory that a connection adds.
+    /// The main figure, in the unit of the workload: the proxy's CPU time per operation, or the memory that a
+    /// connection adds.
     pub(super) fn value(&self, workload: Workload) -> f64 {
         match &self.memory {
             Some(memory) => memory.added_kib(self.done.operations),
@@ -74,12 +75,12 @@ impl Measured {
         }
     }
 
-    /// The same for the CPU time of proxy, servers and load together.
+    /// The cost of an operation in CPU time of proxy, servers and load together.
     pub(super) fn with_ends(&self, workload: Workload) -> f64 {
         workload.cost(self.proxy_ns + self.around_ns, &self.done)
     }
 
-    /// The part of the machine's work, 0 to 1, that was none of ours: other programs and kernel threads.
+    /// The share of the machine's work, 0 to 1, that other programs and kernel threads did.
     pub(super) fn foreign(&self) -> f64 {
         let ours = self.proxy_ns + self.around_ns;
         self.machine_ns.saturating_sub(ours) as f64 / self.machine_ns.max(1) as f64
@@ -88,7 +89,7 @@ impl Measured {
 
 /// The inner process: measures, and prints the result or the reason why there is none as one line of JSON.
 pub(super) fn run(args: &MeasureArgs) -> Result<ExitCode> {
-    // It changes addresses and settings: never on the machine itself.
+    // The measurement changes addresses and settings, so it must never run on the machine itself.
     ensure!(std::process::id() == 1, "measure runs only as the first process of its own namespaces");
     let text = match args.what {
         What::Cost => serde_json::to_string(&cost(args).map_err(|error| format!("{error:#}"))),
@@ -116,7 +117,7 @@ pub(super) fn in_sandbox(contender: Contender, workload: Workload, seconds: u32)
 /// Servers and proxy, ready.
 pub(super) struct Stage {
     pub(super) proxy: Running,
-    /// None with UDP: its servers are threads of our own.
+    /// `None` with UDP, whose servers are our own threads.
     origin: Option<Running>,
     folder: tempfile::TempDir,
 }
@@ -127,7 +128,7 @@ impl Stage {
         Ok(Self::set_with(workload, |site| Ok((contender.start(site)?, ())))?.0)
     }
 
-    /// The same with a proxy that is started in another way, and what belongs to it.
+    /// Like `set`, with a custom start of the proxy that returns its extra state.
     pub(super) fn set_with<T>(
         workload: Workload,
         start: impl FnOnce(&Site) -> Result<(Running, T)>,
@@ -182,7 +183,7 @@ fn idle<S: load::Wire>(
 
 fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
     let mut load = load::open(args.workload, stage.folder())?;
-    // A burst finds everything cold: that is what is asked of it.
+    // A burst is meant to find everything cold.
     if args.workload != Workload::Burst {
         load.run(Until::Seconds(WARM_UP_SECONDS))?;
     }
@@ -200,12 +201,12 @@ fn under_load(args: &MeasureArgs, stage: &Stage) -> Result<Measured> {
     Ok(measured)
 }
 
-/// CPU time of everybody at one moment.
+/// The CPU time of all processes at one moment.
 struct Counters {
     proxy: cpu::Sample,
     origin: cpu::Sample,
     machine: u64,
-    /// Of this process and of its children that have ended (wrk).
+    /// The CPU time of this process and of its ended children (wrk).
     own: u64,
 }
 

@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 
 use super::cpu;
 
-/// How often memory is looked at until it no longer changes.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// Looks that differ by less, in KiB, are the same.
-const STILL_KIB: u64 = 32;
-/// So many looks have to be the same: two seconds.
-const STILL_LOOKS: u32 = 10;
-/// After so long it is taken as it is.
-const STILL_DEADLINE: Duration = Duration::from_secs(10);
+/// The interval at which memory is sampled until it is stable.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Samples that differ by less than this many KiB count as equal.
+const STABLE_KIB: u64 = 32;
+/// This many samples must be equal: two seconds.
+const STABLE_SAMPLES: u32 = 10;
+/// After this time the last sample is used, settled or not.
+const STABLE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// User memory of a proxy without and with idle connections.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,18 +41,18 @@ impl Memory {
 
 /// The proportional set size in KiB as soon as it no longer changes: a proxy may give buffers back a moment later.
 pub(super) fn settled(root: u32) -> Result<u64> {
-    let deadline = Instant::now() + STILL_DEADLINE;
+    let deadline = Instant::now() + STABLE_DEADLINE;
     let mut first = total(root)?;
     let mut looks = 0;
     loop {
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
         let now = total(root)?;
-        if now.abs_diff(first) < STILL_KIB {
+        if now.abs_diff(first) < STABLE_KIB {
             looks += 1;
         } else {
             (first, looks) = (now, 0);
         }
-        if looks == STILL_LOOKS || Instant::now() >= deadline {
+        if looks == STABLE_SAMPLES || Instant::now() >= deadline {
             return Ok(now);
         }
     }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_connection_adds_is_told_from_what_the_program_needs_anyway() {
+    fn memory_per_connection_excludes_the_base_size() {
         let memory = Memory { before_kib: 4_000, after_kib: 5_000 };
         assert!((memory.added_kib(1_000) - 1.0).abs() < 1e-9);
     }

@@ -3,10 +3,10 @@
 //! ```text
 //!   load (wrk or our own) --> proxy 10.99.0.1:8000 --> 10.99.0.11:9000, 10.99.0.12:9000 (one nginx, or echoes for UDP)
 //! ```
-//! Each measurement has a fresh network, process and mount namespace of its own, all on loopback, so that no TIME_WAIT,
-//! no left-over process and no setting of the machine reaches the next one. Rounds are interleaved (A B C D A B C D):
-//! a machine that slows down slows all of them. What counts is the CPU time of the proxy's own processes divided by the
-//! operations done: on a shared machine throughput says little, work per CPU second does.
+//! Each measurement has a fresh network, process and mount namespace of its own, all on loopback, so that no
+//! TIME_WAIT, no left-over process and no setting of the machine reaches the next one. Rounds are interleaved (A B C
+//! D A B C D): a machine that slows down slows all of them. The measure is the CPU time of the proxy's own processes
+//! divided by the operations done: on a shared machine throughput says little, work per CPU second does.
 
 mod bars;
 mod calls;
@@ -50,9 +50,10 @@ enum Command {
     Run(RunArgs),
     /// System calls per operation: exact, immune to noise, with limits that fail.
     Calls(CallsArgs),
-    /// What a balancer adds to the work of the whole machine: the kernel's forwarding beside proxies; about six minutes.
+    /// The CPU time that a balancer adds to the whole machine: the kernel's forwarding beside proxies; about six
+    /// minutes.
     Forward(forward::ForwardArgs),
-    /// What it costs to remember clients and to tell the other balancer of them; about ten minutes.
+    /// The cost of remembering clients and replicating them to the other balancer; about ten minutes.
     Clients(remember::RememberArgs),
     /// One measurement, inside its namespaces (started by the others).
     #[command(hide = true)]
@@ -61,10 +62,10 @@ enum Command {
 
 #[derive(Args, Clone, Debug)]
 struct RunArgs {
-    /// Who takes part.
+    /// The programs to measure.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contender::all())]
     contenders: Vec<Contender>,
-    /// Which loads.
+    /// The loads to run.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Workload::all())]
     workloads: Vec<Workload>,
     /// How often each is measured.
@@ -83,10 +84,10 @@ struct RunArgs {
 
 #[derive(Args, Clone, Debug)]
 struct CallsArgs {
-    /// Who takes part; the limits are for Cygnet.
+    /// The programs to measure; the limits are for Cygnet.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Contender::all())]
     contenders: Vec<Contender>,
-    /// Which loads.
+    /// The loads to run.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = calls::LOADS)]
     workloads: Vec<Workload>,
     /// Print every system call of every contender.
@@ -95,7 +96,7 @@ struct CallsArgs {
 }
 
 impl BenchArgs {
-    /// Runs it; the exit code says whether the limits were kept and all contenders could be measured.
+    /// Runs the benchmark. The exit code shows whether the limits were kept and all contenders could be measured.
     ///
     /// # Errors
     /// A peer or a tool is missing, or the namespaces cannot be made.

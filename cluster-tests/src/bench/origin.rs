@@ -1,4 +1,4 @@
-//! The servers behind the proxy for TCP: one nginx with one worker, two addresses, and what must come back from it.
+//! The servers behind the proxy for TCP: one nginx with one worker and two addresses, and its expected responses.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -22,14 +22,14 @@ pub(super) const BULK_PATH: &str = "/bulk";
 const SMALL: &str = "Cygnet: seventy-one bytes of answer, so that a request is a small one.\n";
 /// Bytes of the large response.
 pub(super) const BULK_BYTES: usize = 8 << 20;
-/// How long a server or a proxy may take until it answers right.
+/// How long a server or a proxy may take until it responds correctly.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 /// How long one fetch may take.
 const FETCH_DEADLINE: Duration = Duration::from_secs(5);
 /// Fetches of each document through the proxy before anything is counted: enough for each worker and each server.
 const PROOFS: usize = 8;
 
-/// Starts the servers, and waits until they answer.
+/// Starts the servers, and waits until they respond.
 pub(super) fn start(folder: &Path) -> Result<Running> {
     let www = folder.join("www");
     fs::create_dir_all(&www).context("cannot make the documents' folder")?;
@@ -109,7 +109,7 @@ pub(super) fn request(path: &str, keep: bool) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: bench\r\n{connection}\r\n")
 }
 
-/// 8 MiB in which no place looks like another: a piece lost, doubled or moved is seen. (xorshift, a fixed seed)
+/// 8 MiB without repetition, so that a lost, doubled or moved piece is detected (xorshift, a fixed seed).
 fn bulk() -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut bytes = Vec::with_capacity(BULK_BYTES);
@@ -161,19 +161,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_small_answer_has_the_size_that_is_printed() {
+    fn small_response_has_the_documented_size() {
         assert_eq!(SMALL.len(), 71);
     }
 
     #[test]
-    fn the_large_answer_has_its_size_and_does_not_repeat() {
+    fn large_response_has_its_size_and_no_repeated_content() {
         let bytes = bulk();
         assert_eq!(bytes.len(), BULK_BYTES);
         assert!(bytes.chunks(8).skip(1).all(|chunk| chunk != &bytes[..8]));
     }
 
     #[test]
-    fn a_request_says_close_only_for_the_last_one() {
+    fn only_the_last_request_has_connection_close() {
         assert!(request("/x", false).contains("\r\nConnection: close\r\n\r\n"));
         assert_eq!(request("/x", true), "GET /x HTTP/1.1\r\nHost: bench\r\n\r\n");
     }

@@ -8,17 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 
-/// How often a condition is looked at, in milliseconds: short beside what is waited for (a process starting).
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+/// The interval at which a condition is checked: short against the start of a process.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A running process: killed and waited for when dropped. What it forked ends with the process namespace.
+/// A running process: killed and waited for when dropped. Its children end with the process namespace.
 pub(super) struct Running {
     child: Child,
     name: String,
 }
 
 impl Running {
-    /// Starts `command` without input; what it prints goes to `log`.
+    /// Starts `command` without input; its output goes to `log`.
     pub(super) fn start(command: &mut Command, log: &Path) -> Result<Self> {
         let name = command.get_program().to_string_lossy().into_owned();
         let out = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
@@ -59,13 +59,13 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself; there is nobody left to tell in any case.
+        // The process may have ended by itself.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// Tries `attempt` until it gives something, fails, or the deadline passes.
+/// Repeats `attempt` until it returns a value, fails, or the deadline passes.
 pub(super) fn wait_for<T>(
     what: &str,
     deadline: Duration,
@@ -79,7 +79,7 @@ pub(super) fn wait_for<T>(
         if Instant::now() >= end {
             bail!("waited {} s for {what}", deadline.as_secs());
         }
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 

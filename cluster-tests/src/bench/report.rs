@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use super::measure::Measured;
 use super::{Contender, Workload, bars, calls, markdown};
 
-/// Of the machine's CPU, the part of other programs above which figures deserve less trust.
+/// Figures are marked as noisy if other programs use more than this share of the machine's CPU.
 const NOISY: f64 = 0.10;
 
 /// The middle, and the ends.
@@ -18,7 +18,7 @@ pub(super) struct Spread {
 }
 
 impl Spread {
-    /// Of at least one value.
+    /// The spread of the values; `None` if there are none.
     pub(super) fn of(values: impl IntoIterator<Item = f64>) -> Option<Self> {
         let mut values: Vec<f64> = values.into_iter().collect();
         values.sort_by(f64::total_cmp);
@@ -43,12 +43,12 @@ impl Row {
         self.rounds.iter().flatten()
     }
 
-    /// What an operation costs.
+    /// The cost of one operation.
     pub(super) fn cost(&self) -> Option<Spread> {
         Spread::of(self.measured().map(|measured| measured.value(self.workload)))
     }
 
-    /// How this one's cost compares with the other's, each round with the same round.
+    /// The ratio of this row's cost to the other's, round by round.
     pub(super) fn ratio_to(&self, other: &Self) -> Option<Spread> {
         let pairs = self.rounds.iter().zip(&other.rounds);
         Spread::of(pairs.filter_map(|(own, other)| {
@@ -66,22 +66,22 @@ fn best_peer(rows: &[Row]) -> Option<&Row> {
         .map(|(row, _)| row)
 }
 
-/// What is held against a bar, and the verdict. `None`: there is no bar, or nothing to compare.
-struct Judged {
+/// A figure compared with its limit, and the verdict. `None`: there is no limit, or nothing to compare.
+struct Comparison {
     figure: f64,
     limit: f64,
     kept: bool,
 }
 
-fn judge(row: &Row, rows: &[Row]) -> Option<Judged> {
+fn judge(row: &Row, rows: &[Row]) -> Option<Comparison> {
     let limit = bars::of(row.contender, row.workload)?;
     let figure = row.ratio_to(best_peer(rows)?)?.median;
     // A datagram of one client must never reach another.
     let strays = row.measured().any(|measured| measured.done.strays > 0);
-    Some(Judged { figure, limit, kept: figure <= limit && !strays })
+    Some(Comparison { figure, limit, kept: figure <= limit && !strays })
 }
 
-/// The bars of one load that are missed, in words.
+/// Describes the limits of one load that are missed.
 pub(super) fn missed(workload: Workload, rows: &[Row]) -> Vec<String> {
     let mut missed = Vec::new();
     for row in rows.iter().filter(|row| bars::of(row.contender, workload).is_some()) {
@@ -95,7 +95,7 @@ pub(super) fn missed(workload: Workload, rows: &[Row]) -> Vec<String> {
     missed
 }
 
-fn words(judged: &Judged) -> String {
+fn words(judged: &Comparison) -> String {
     format!("{:.2} of the best peer, at most {:.2}", judged.figure, judged.limit)
 }
 
@@ -197,7 +197,7 @@ pub(super) fn summary(contenders: &[Contender], tables: &[(Workload, Vec<Row>)])
         let mut line = vec![name.clone(), workload.unit().to_owned()];
         line.extend(cells(&|row| Some(row.cost()?.median)));
         line.extend(ours().map(|contender| {
-            let Some(Judged { figure, limit, kept }) = row_of(contender).and_then(|row| judge(row, rows))
+            let Some(Comparison { figure, limit, kept }) = row_of(contender).and_then(|row| judge(row, rows))
             else {
                 return "-".to_owned();
             };
@@ -244,7 +244,7 @@ pub(super) fn calls(
     out.push('\n');
     let tables: Vec<&calls::Table> = counted.iter().map(|(_, table)| table).collect();
     for name in calls::names(&tables) {
-        // What is rare is housekeeping.
+        // Rare calls are housekeeping.
         if !all && tables.iter().all(|table| table.per_operation(&name) < 0.005) {
             continue;
         }
@@ -265,7 +265,7 @@ pub(super) fn calls(
     out
 }
 
-/// Says what failed; the exit code is success only if nothing did.
+/// Prints the failures; the exit code is success only if there are none.
 pub(super) fn verdict(failures: &[String]) -> ExitCode {
     for failure in failures {
         eprintln!("FAILED: {failure}");
@@ -293,14 +293,14 @@ mod tests {
     }
 
     #[test]
-    fn a_median_is_the_middle_or_between_the_two_middle_ones() {
+    fn median_of_odd_and_even_counts() {
         assert_eq!(Spread::of([3.0, 1.0, 2.0]), Some(Spread { median: 2.0, least: 1.0, most: 3.0 }));
         assert_eq!(Spread::of([4.0, 1.0, 2.0, 3.0]).map(|s| s.median), Some(2.5));
         assert_eq!(Spread::of([]), None);
     }
 
     #[test]
-    fn a_ratio_compares_rounds_with_their_own_kind_so_that_a_slow_phase_cancels_out() {
+    fn ratio_is_computed_per_round() {
         let (own, other) = (row(Contender::Cygnet, &[8, 16, 80]), row(Contender::Haproxy, &[10, 20, 100]));
         let ratio = own.ratio_to(&other).unwrap();
         assert!((ratio.least - 0.8).abs() < 1e-9 && (ratio.most - 0.8).abs() < 1e-9);
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_peer_is_the_bar_and_never_cygnet_itself() {
+    fn baseline_is_the_best_peer_and_never_cygnet() {
         let rows = [row(Contender::Haproxy, &[10]), row(Contender::Pen, &[8]), row(Contender::Cygnet, &[7])];
         assert_eq!(best_peer(&rows).map(|row| row.contender), Some(Contender::Pen));
         assert_eq!(missed(Workload::KeepAlive, &rows), Vec::<String>::new());
@@ -327,7 +327,7 @@ mod tests {
     }
 
     #[test]
-    fn a_contender_without_figures_misses_its_bar() {
+    fn contender_without_results_fails_its_limit() {
         let rows = [row(Contender::Pen, &[8]), row(Contender::Cygnet, &[0])];
         assert_eq!(missed(Workload::KeepAlive, &rows).len(), 1);
         let text = summary(&[Contender::Pen, Contender::Cygnet], &[(Workload::KeepAlive, rows.into())]);
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn one_datagram_to_the_wrong_client_is_a_failure_however_fast() {
+    fn one_misdelivered_datagram_fails_the_run() {
         let mut own = row(Contender::Cygnet, &[1]);
         if let Some(measured) = own.rounds.first_mut().and_then(Option::as_mut) {
             measured.done.strays = 1;
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn the_noise_is_what_is_not_ours() {
+    fn noise_is_the_cpu_time_of_other_processes() {
         let text = noise(&[row(Contender::Cygnet, &[10])]).unwrap();
         assert!(text.contains(" 50 % ") && text.contains("ratios only"), "{text}");
     }

@@ -11,7 +11,7 @@ use super::process::find;
 use super::report::{self, Row};
 use super::{Contender, RunArgs, Workload};
 
-/// Rounds where memory is measured: it is the same in each.
+/// The number of rounds for memory, which is the same in each.
 const MEMORY_ROUNDS: u32 = 1;
 
 /// One measurement as it is written to the file.

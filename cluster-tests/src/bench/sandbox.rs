@@ -1,4 +1,5 @@
-//! A measurement's own little machine: network, processes and mounts, made by unshare(1), gone with its first process.
+//! A measurement's own network, process and mount namespaces, created by unshare(1). They end with their first
+//! process.
 
 use std::fs;
 use std::net::Ipv4Addr;
@@ -17,13 +18,13 @@ pub(super) const FRONT: &str = "10.99.0.1:8000";
 /// The servers' addresses.
 pub(super) const SERVERS: [&str; 2] = ["10.99.0.11:9000", "10.99.0.12:9000"];
 
-/// Where flows come from that must not meet an earlier one: a network of which each address is ours.
+/// The source network of flows that must not collide with earlier ones; all its addresses are ours.
 pub(super) const FLOWS: Ipv4Addr = Ipv4Addr::new(10, 98, 0, 0);
-/// Connections that wait to be accepted: more than come at once, so that none is asked for twice.
+/// The listen backlog: more than arrive at once, so that no SYN is retransmitted.
 pub(super) const BACKLOG: usize = 16_384;
 
-/// The same for all, whatever the machine prefers. A connection per request needs many ports; they are taken again
-/// as soon as the kernel finds it safe.
+/// Fixed sysctls, so that the machine's defaults do not matter. A connection per request needs many ports; they are
+/// taken again as soon as the kernel finds it safe.
 const SETTINGS: [(&str, &str); 6] = [
     ("net/ipv4/tcp_congestion_control", "reno"),
     ("net/ipv4/ip_local_port_range", "10240 65535"),
@@ -33,7 +34,7 @@ const SETTINGS: [(&str, &str); 6] = [
     ("net/core/somaxconn", "16384"),
 ];
 
-/// Starting, warming up, stopping: what a measurement may take beyond the time of its load.
+/// The time that a measurement may take beyond its load, for starting, warming up and stopping.
 const SLACK: Duration = Duration::from_secs(90);
 
 /// Runs this program again as `measure ARGS` in fresh namespaces, and reads the result that it prints.
@@ -57,7 +58,7 @@ pub(super) fn measure<T: DeserializeOwned>(arguments: &[String], load: Duration)
         .stdout(Stdio::piped())
         .spawn()
         .context("cannot run unshare(1)")?;
-    // The result is shorter than a pipe, so nobody blocks.
+    // The result fits into a pipe, so the child never blocks.
     let ended = wait_for("a measurement", load + SLACK, || child.try_wait().context("cannot wait"));
     if ended.is_err() {
         child.kill().context("cannot end a measurement")?; // and, by --kill-child, all in it

@@ -13,7 +13,7 @@ use openssl::x509::X509;
 use super::identity::NAME;
 use super::workload::Handshake;
 
-/// What browsers prefer; P-256 for Pen, which knows no other.
+/// The group that browsers prefer, and P-256 for Pen, which knows no other.
 const GROUPS: &str = "X25519:P-256";
 const CIPHERS_13: &str = "TLS_AES_128_GCM_SHA256";
 const CIPHERS_12: &str = "ECDHE-ECDSA-AES128-GCM-SHA256:ECDHE-RSA-AES128-GCM-SHA256";
@@ -27,7 +27,7 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// For connections that begin as `handshake` says. It does not verify certificates: that is [`presented`]'s part, once.
+    /// A client for handshakes of this kind. It does not verify certificates; [`presented`] does that once.
     pub(super) fn new(handshake: Handshake) -> Result<Self> {
         let version = match handshake {
             Handshake::Full13 | Handshake::Resumed13 => SslVersion::TLS1_3,
@@ -41,7 +41,7 @@ impl Client {
         builder.set_cipher_list(CIPHERS_12)?;
         builder.set_verify(SslVerifyMode::NONE);
         builder.set_session_cache_mode(SslSessionCacheMode::OFF);
-        // Pen ends without a word; that nothing is missing is seen by the length of the response.
+        // Pen closes without close_notify; the length of the response shows that nothing is missing.
         builder.set_options(SslOptions::from_bits_truncate(IGNORE_UNEXPECTED_EOF));
         builder.set_read_ahead(true); // fewer reads on our side
         Ok(Self { context: builder.build() })
@@ -49,7 +49,7 @@ impl Client {
 
     /// A full handshake over `stream`.
     pub(super) fn connect(&self, stream: TcpStream) -> Result<SslStream<TcpStream>> {
-        let stream = shake_hands(Ssl::new(&self.context)?, stream)?;
+        let stream = handshake_with(Ssl::new(&self.context)?, stream)?;
         ensure!(!stream.ssl().session_reused(), "resumed, where a full handshake was meant");
         Ok(stream)
     }
@@ -57,12 +57,12 @@ impl Client {
 
 /// A handshake that resumes; an error when the server prefers a full one.
 pub(super) fn resume(session: &Resumption, stream: TcpStream) -> Result<SslStream<TcpStream>> {
-    let stream = shake_hands(session.offer()?, stream)?;
+    let stream = handshake_with(session.offer()?, stream)?;
     ensure!(stream.ssl().session_reused(), "a full handshake, where a resumed one was meant");
     Ok(stream)
 }
 
-fn shake_hands(mut ssl: Ssl, stream: TcpStream) -> Result<SslStream<TcpStream>> {
+fn handshake_with(mut ssl: Ssl, stream: TcpStream) -> Result<SslStream<TcpStream>> {
     ssl.set_hostname(NAME)?;
     let mut stream = SslStream::new(ssl, stream)?;
     stream.connect().context("TLS handshake")?;

@@ -1,4 +1,4 @@
-//! The loads, and what an operation of each is.
+//! The loads, and the operation that each counts.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::load::Done;
 use super::origin;
 
-/// A load, and what an operation of it is.
+/// A load, with the operation that it counts.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Workload {
@@ -22,7 +22,7 @@ pub enum Workload {
     BulkEight,
     /// A full TLS 1.3 handshake for each small response, certificate on P-256.
     TlsFullEcdsa,
-    /// The same, with a certificate of RSA, 2048 bits.
+    /// Full handshakes with an RSA certificate of 2048 bits.
     TlsFullRsa,
     /// A TLS 1.3 handshake resumed by ticket for each small response.
     #[value(name = "tls-resume-13")]
@@ -34,7 +34,7 @@ pub enum Workload {
     TlsRequest,
     /// Responses of 8 MiB on eight TLS connections.
     TlsBulk,
-    /// Datagrams and their echoes, over 1,000 flows that stay.
+    /// Datagrams and their echoes, over 1,000 persistent flows.
     UdpEcho,
     /// Each datagram from an address and port that was never seen before.
     UdpFlow,
@@ -46,7 +46,7 @@ pub enum Workload {
     Burst,
 }
 
-/// What the clients speak to the proxy. Behind it, plain TCP and UDP are spoken.
+/// The protocol between clients and proxy. Behind the proxy it is plain TCP or UDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Front {
     Tcp,
@@ -96,7 +96,7 @@ impl Workload {
         }
     }
 
-    /// How each connection begins, where that is what is measured.
+    /// The kind of handshake, if the load measures handshakes.
     pub(super) const fn handshake(self) -> Option<Handshake> {
         match self {
             Self::TlsFullEcdsa | Self::TlsFullRsa => Some(Handshake::Full13),
@@ -106,12 +106,12 @@ impl Workload {
         }
     }
 
-    /// Large responses: who knows such loads gives the proxy other buffers.
+    /// Whether the load has large responses, for which an expert would give the proxy larger buffers.
     pub(super) const fn is_bulk(self) -> bool {
         matches!(self, Self::BulkOne | Self::BulkEight | Self::TlsBulk)
     }
 
-    /// Memory, not time, is what counts: the same in each round.
+    /// Whether the load measures memory instead of time.
     pub(super) const fn is_memory(self) -> bool {
         matches!(self, Self::Idle | Self::IdleTls)
     }
@@ -123,7 +123,7 @@ impl Workload {
             Self::BulkOne => 1,
             Self::BulkEight | Self::TlsBulk => 8,
             Self::TlsFullEcdsa | Self::TlsFullRsa | Self::TlsResume13 | Self::TlsResume12 => 16,
-            // Far below what a socket's default buffer holds: nothing is lost for want of room.
+            // Far below a socket's default buffer, so that no datagram is dropped.
             Self::UdpEcho | Self::UdpFlow => 128,
             // A process of this machine may have 20,000 descriptors, and a proxy needs two a connection.
             Self::Idle | Self::IdleTls => 9_500,
@@ -167,8 +167,8 @@ impl Workload {
         }
     }
 
-    /// CPU time, in nanoseconds, for what was done, in the unit of the figures. What was on its way at the end of a bulk load
-    /// has cost time, too: there bytes are counted.
+    /// CPU nanoseconds per unit of work. A bulk load counts bytes, because transfers that were unfinished at its end
+    /// have cost time too.
     pub(super) fn cost(self, ns: u64, done: &Done) -> f64 {
         let us = ns as f64 / 1e3;
         if self.is_bulk() { us / 1e3 / (done.bytes as f64 / 1e9) } else { us / done.operations as f64 }

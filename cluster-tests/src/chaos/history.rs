@@ -104,7 +104,7 @@ impl Fact {
 pub(super) struct Span {
     pub fact: Fact,
     pub from: Time,
-    /// `Time::MAX` while it is true.
+    /// `Time::MAX` while the fact is true.
     pub until: Time,
 }
 

@@ -34,9 +34,9 @@ pub struct Programs {
 pub struct Violation {
     /// The name of the promise.
     pub promise: String,
-    /// The round after which it was judged, from 1.
+    /// The round after which the violation was found, from 1.
     pub round: usize,
-    /// The observation that contradicts it.
+    /// The observation that contradicts the promise.
     pub evidence: String,
 }
 

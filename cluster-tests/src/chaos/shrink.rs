@@ -37,7 +37,7 @@ mod tests {
                         0ms split for 1s\njudge\n0ms switchover\n1ms promote\n2ms apply order\njudge";
 
     #[test]
-    fn only_the_steps_that_cause_the_failure_remain() {
+    fn shrinking_keeps_only_the_steps_that_cause_the_failure() {
         let short = shrink(LONG.parse().unwrap(), |schedule| {
             let text = schedule.to_string();
             Some(text.contains("upgrade") && text.contains("promote"))
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn without_time_the_schedule_stays_whole() {
+    fn shrinking_without_time_keeps_the_whole_schedule() {
         assert_eq!(shrink(LONG.parse().unwrap(), |_| None).steps(), 7);
     }
 }

@@ -13,13 +13,13 @@ use crate::random::Random;
 
 /// The most bytes of one read or write.
 const PIECE_MAX: u64 = 48 * 1024;
-/// Of the directions with fewer bytes than this...
+/// Directions with fewer bytes than this may be trickled.
 const TRICKLE_MAX: u64 = 2048;
-/// ...one in so many is sent one or two bytes at a time.
+/// One such direction in this many is sent one or two bytes at a time.
 const TRICKLES_ONE_IN: u64 = 4;
-/// One piece in so many comes after a stall...
+/// One piece in this many follows a stall.
 const STALLS_ONE_IN: u64 = 40;
-/// ...of at most so many milliseconds.
+/// The longest stall, ms.
 const STALL_MAX_MS: u64 = 120;
 
 /// A socket of either kind.
@@ -31,7 +31,7 @@ pub(super) enum Socket {
 pub(super) trait Both: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Both for T {}
 
-/// Whatever is spoken over it.
+/// A stream of any protocol.
 pub(super) type Stream = Box<dyn Both>;
 
 impl Socket {
@@ -54,7 +54,7 @@ impl Socket {
         }
     }
 
-    /// A second handle, to say how it is to end after it has been given away.
+    /// A second handle, which sets how the connection ends after the stream is given away.
     pub(super) fn control(&self) -> io::Result<Control> {
         Ok(Control(match self {
             Self::Tcp(stream) => Some(socket2::SockRef::from(stream).try_clone()?),
@@ -67,7 +67,7 @@ impl Socket {
 pub(super) struct Control(Option<socket2::Socket>);
 
 impl Control {
-    /// Whether its end, when it is dropped, is a reset. A Unix socket knows none.
+    /// Sets whether dropping the socket sends a reset. A Unix socket has no resets.
     pub(super) fn abrupt(&self, abrupt: bool) -> io::Result<()> {
         self.0.as_ref().map_or(Ok(()), |socket| socket.set_linger(abrupt.then_some(Duration::ZERO)))
     }
@@ -84,16 +84,16 @@ pub(super) async fn play(front: &At, dress: &Dress, script: &Script) -> io::Resu
 
 pub(super) type Halves = (ReadHalf<Stream>, WriteHalf<Stream>);
 
-/// One direction that is to be sent.
+/// One direction to send.
 pub(super) struct Way<'a> {
     pub(super) script: &'a Script,
     pub(super) direction: u64,
     pub(super) bytes: u64,
-    /// In the middle it is broken off.
+    /// The connection is aborted in the middle.
     pub(super) breaks: bool,
 }
 
-/// Sends one way and reads the other, both at their own pace.
+/// Sends one direction and reads the other, each at its own pace.
 pub(super) async fn both(
     way: Way<'_>,
     other: u64,
@@ -111,7 +111,7 @@ pub(super) async fn both(
         let reading = receive(script, other, expected, &mut read, &mut seen, heard_end);
         let sending = send(way, &mut write, waits.then_some(end), greets);
         if breaks {
-            // Whoever breaks off does not wait for the other way.
+            // A side that aborts does not wait for the other direction.
             tokio::pin!(reading, sending);
             tokio::select! {
                 _ = &mut sending => {}
@@ -119,7 +119,7 @@ pub(super) async fn both(
             }
         } else {
             let sent = tokio::join!(reading, sending).1;
-            // The kernel tells of a reset once. If it told the sender, the reader only saw an end.
+            // The kernel reports a reset once. If the sender got it, the reader only saw an end of file.
             told = !waits && sent.is_err();
         }
     }
@@ -139,7 +139,7 @@ async fn send(
         write.write_all(&way.script.number.to_be_bytes()).await?;
     }
     if let Some(mut end) = waits {
-        // The other side is gone: there is nobody to send to.
+        // The other side is gone.
         let _ = end.wait_for(|heard| *heard).await;
     }
     let bytes = if way.breaks { way.script.breaks_after } else { way.bytes };
@@ -190,7 +190,7 @@ async fn receive(
             }
         }
     }
-    // Nobody may be waiting for it.
+    // The receiver may be gone.
     let _ = heard_end.send(true);
 }
 

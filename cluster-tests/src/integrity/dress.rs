@@ -1,4 +1,4 @@
-//! What is spoken over the connections of a run: TLS on either side of the proxy, HTTP through it, or neither.
+//! The protocols on the connections of a run: TLS on either side of the proxy, HTTP through it, or neither.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,21 +13,21 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
 use super::client::Stream;
-use super::http::Spoken;
+use super::http::HttpStream;
 use super::script::Script;
 use crate::bench::{Identity, Key, NAME};
 
-/// One TLS client in so many speaks 1.2.
+/// One TLS client in this many uses TLS 1.2.
 const OLDER_ONE_IN: u64 = 3;
 
-/// TLS of both ends, by one certificate that signs itself.
+/// The TLS settings of both ends, with one self-signed certificate.
 #[derive(Clone, Debug)]
 struct Tls {
     client: Option<SslContext>,
     server: Option<SslContext>,
 }
 
-/// What is spoken.
+/// The protocol layers of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Dress {
     tls: Option<Tls>,
@@ -58,7 +58,7 @@ impl Dress {
         Ok(Self { tls: Some(tls), http, files: Some((identity.certificate_file, identity.key_file)) })
     }
 
-    /// The lines that a service needs for it, and those of each of its servers.
+    /// The configuration lines for a service with these layers, and for each of its servers.
     #[must_use]
     pub fn keys(&self) -> (String, String) {
         let (mut service, mut server) = (String::new(), String::new());
@@ -76,7 +76,7 @@ impl Dress {
         (service, server)
     }
 
-    /// A client's stream, once it is connected.
+    /// Wraps a client's connected stream.
     pub(super) async fn of_client(&self, stream: Stream, script: &Script) -> io::Result<Stream> {
         let mut stream = stream;
         if let Some(context) = self.tls.as_ref().and_then(|tls| tls.client.as_ref()) {
@@ -86,10 +86,10 @@ impl Dress {
             Pin::new(&mut secure).connect().await.map_err(io::Error::other)?;
             stream = Box::new(Strict(secure));
         }
-        Ok(if self.http { Box::new(Spoken::of_client(stream, script)) } else { stream })
+        Ok(if self.http { Box::new(HttpStream::of_client(stream, script)) } else { stream })
     }
 
-    /// A server's stream, once it is accepted.
+    /// Wraps a server's accepted stream.
     pub(super) async fn of_server(&self, stream: Stream) -> io::Result<Stream> {
         let mut stream = stream;
         if let Some(context) = self.tls.as_ref().and_then(|tls| tls.server.as_ref()) {
@@ -97,7 +97,7 @@ impl Dress {
             Pin::new(&mut secure).accept().await.map_err(io::Error::other)?;
             stream = Box::new(Strict(secure));
         }
-        Ok(if self.http { Box::new(Spoken::of_server(stream)) } else { stream })
+        Ok(if self.http { Box::new(HttpStream::of_server(stream)) } else { stream })
     }
 }
 
@@ -111,8 +111,9 @@ fn about_to_connect(ssl: &mut SslRef, script: &Script) -> io::Result<()> {
     Ok(())
 }
 
-/// A stream whose end is one in good order only if TLS says so (RFC 8446, section 6.1). `SslStream` takes the end of the socket
-/// for one too, and sees that after a reset whose error went to the session tickets: OpenSSL ignores that they cannot be written.
+/// A stream that ends cleanly only with close_notify (RFC 8446, section 6.1). `SslStream` takes the end of the socket
+/// for one too, and sees that after a reset whose error went to the session tickets: OpenSSL ignores that they cannot
+/// be written.
 struct Strict(SslStream<Stream>);
 
 impl AsyncRead for Strict {

@@ -1,7 +1,7 @@
 //! A script's bytes as the body of a request, and of its response.
 //!
-//! How the response is to be framed is what the request says, so that the server knows it without the script. A body that
-//! ends before its framing says so is an error: it was broken off.
+//! The request names the framing of the response, so that the server needs no script. A body that ends before its
+//! framing does is an error.
 
 use std::io::{self, ErrorKind};
 use std::pin::Pin;
@@ -12,13 +12,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::client::Stream;
 use super::script::{NUMBER_LEN, Script};
 
-/// What a read asks for.
+/// The size of one read.
 const READ_LEN: usize = 16 * 1024;
 /// The longest head that either side sends, with what the proxy adds.
 const HEAD_MAX: usize = 4096;
 /// The longest line before a chunk.
 const LINE_MAX: usize = 64;
-/// A head in so many goes out byte by byte.
+/// One head in this many is sent byte by byte.
 const DRIPS_ONE_IN: u64 = 5;
 
 /// How a body's end is known.
@@ -26,7 +26,7 @@ const DRIPS_ONE_IN: u64 = 5;
 enum Frame {
     Length(u64),
     Chunked,
-    /// It ends with the connection.
+    /// The body ends with the connection.
     Close,
 }
 
@@ -51,7 +51,7 @@ impl Frame {
     }
 }
 
-/// What is sent.
+/// The state of the sending direction.
 enum Sending {
     /// The head, once it is known: a server waits for the request.
     Head(Option<String>),
@@ -59,11 +59,11 @@ enum Sending {
     Over,
 }
 
-/// What is read.
+/// The state of the reading direction.
 enum Reading {
     Head,
     Length(u64),
-    /// The size of a chunk; before it the end of the one before, if there was one.
+    /// The size line of a chunk, after the line end of the previous chunk, if any.
     ChunkLine {
         is_first: bool,
     },
@@ -76,12 +76,12 @@ enum Reading {
 }
 
 /// One side of one request and its response.
-pub(super) struct Spoken {
+pub(super) struct HttpStream {
     inner: Stream,
     is_server: bool,
     sending: Sending,
     frame: Frame,
-    /// The client says its end by the end of the connection, too.
+    /// The client also half-closes the connection at the end of its body.
     half_closes: bool,
     drips: bool,
     out: Vec<u8>,
@@ -93,7 +93,7 @@ pub(super) struct Spoken {
     at: usize,
 }
 
-impl Spoken {
+impl HttpStream {
     pub(super) fn of_client(inner: Stream, script: &Script) -> Self {
         let number = script.number;
         let frame =
@@ -139,7 +139,7 @@ impl Spoken {
         }
     }
 
-    /// The head is read: what it makes of the body, and of the response.
+    /// Handles a complete head, which determines the framing of the body and of the response.
     fn has_head(&mut self, head: &str) -> io::Result<()> {
         let frame = Frame::of(head, !self.is_server)?;
         self.reading = match frame {
@@ -150,7 +150,7 @@ impl Spoken {
         if !self.is_server {
             return if head.starts_with("HTTP/1.1 200 ") { Ok(()) } else { Err(wrong("another answer")) };
         }
-        // The rule is "replace": what the client says of itself is not to be believed.
+        // The rule is "replace": the client's own header must not get through.
         if head.contains("6.6.6.6") || field(head, "x-forwarded-for").is_none() {
             return Err(wrong("a forged X-Forwarded-For, or none"));
         }
@@ -169,7 +169,7 @@ impl Spoken {
         Ok(())
     }
 
-    /// What goes out before the next bytes of the body.
+    /// Queues the bytes that precede the next piece of the body.
     fn begin(&mut self) -> io::Result<()> {
         if let Sending::Head(head) = &mut self.sending {
             let head = head.take().ok_or_else(|| wrong("an answer before the request"))?;
@@ -195,7 +195,7 @@ impl Spoken {
         Poll::Ready(Ok(()))
     }
 
-    /// A line of what was read, without its end.
+    /// Takes a line from the input, without its line end.
     fn line(&mut self) -> Option<String> {
         let unread = &self.raw[self.at..];
         let end = unread.windows(2).position(|pair| pair == b"\r\n")?;
@@ -204,7 +204,7 @@ impl Spoken {
         Some(line)
     }
 
-    /// Goes as far as what was read allows. `Some(n)`: bytes of the body, or its end.
+    /// Parses as far as the input allows. `Some(n)`: bytes of the body, or its end.
     fn step(&mut self, buffer: &mut ReadBuf<'_>) -> io::Result<Option<usize>> {
         loop {
             match self.reading {
@@ -276,7 +276,7 @@ impl Spoken {
     }
 }
 
-impl AsyncRead for Spoken {
+impl AsyncRead for HttpStream {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -306,7 +306,7 @@ impl AsyncRead for Spoken {
     }
 }
 
-impl AsyncWrite for Spoken {
+impl AsyncWrite for HttpStream {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -327,7 +327,7 @@ impl AsyncWrite for Spoken {
                 bytes.len()
             }
         };
-        // Whoever writes comes with the same bytes until they are out.
+        // The writer repeats the call with the same bytes until they are sent.
         this.accepted = Some(accepted);
         ready!(this.poll_out(context))?;
         this.accepted = None;
@@ -392,7 +392,7 @@ mod tests {
         tokio::runtime::Builder::new_current_thread().build().expect("a runtime").block_on(body);
     }
 
-    /// A proxy that only adds what the server looks for.
+    /// Simulates a proxy that only adds the header that the server checks.
     fn forwarded(request: &[u8]) -> Vec<u8> {
         String::from_utf8(request.to_vec()).expect("text").replace("6.6.6.6", "127.0.0.1").into_bytes()
     }
@@ -403,7 +403,7 @@ mod tests {
             for (number, cut) in (0..12).flat_map(|number| [(number, 0), (number, 1)]) {
                 let script = script(number);
                 let (client, mut wire) = duplex(1 << 20);
-                let mut client = Spoken::of_client(Box::new(client), &script);
+                let mut client = HttpStream::of_client(Box::new(client), &script);
                 let body = vec![b'b'; usize::try_from(script.up + NUMBER_LEN).expect("small")];
                 client.write_all(&body[..100]).await.expect("sent");
                 client.write_all(&body[100..]).await.expect("sent");
@@ -413,7 +413,7 @@ mod tests {
                 wire.read_to_end(&mut request).await.expect("read");
                 let request = forwarded(&request);
                 let (server, mut wire) = duplex(1 << 20);
-                let mut server = Spoken::of_server(Box::new(server));
+                let mut server = HttpStream::of_server(Box::new(server));
                 wire.write_all(&request[..request.len() - cut]).await.expect("sent");
                 wire.shutdown().await.expect("ended");
                 let mut read = Vec::new();

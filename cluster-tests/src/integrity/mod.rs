@@ -1,10 +1,10 @@
 //! Whether every byte arrives: connections with scripts of their own through a proxy, compared byte by byte on both sides.
 //!
-//! What a connection does follows from its number and the seed alone, so both ends know it without telling each other: how
-//! much goes each way, who ends first, who stalls and who breaks off. A client says its number first (8 bytes).
+//! A connection's script follows from its number and the seed alone, so both ends know it: how much goes each way,
+//! and which side ends first, stalls or aborts. A client sends its number first (8 bytes).
 //!
-//! What must hold, whatever happens: no byte is wrong, none is missing before the end, and an end in good order never
-//! comes too early. A connection that was broken off on one side must not look finished on the other.
+//! The invariants: no byte is wrong, none is missing before the end, and a clean end never comes too early. A
+//! connection that was aborted on one side must not look finished on the other.
 
 mod client;
 pub mod datagrams;
@@ -33,7 +33,7 @@ const CONNECTION_LIMIT: Duration = Duration::from_secs(120);
 /// How many failures are listed.
 const SHOWN: usize = 10;
 
-/// Where somebody listens.
+/// A listening address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum At {
     /// TCP.
@@ -43,7 +43,7 @@ pub enum At {
 }
 
 impl At {
-    /// As it stands in a cluster file.
+    /// The address as written in a cluster file.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -53,58 +53,58 @@ impl At {
     }
 }
 
-/// What is to be done.
+/// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// Connections in all.
     pub connections: u64,
-    /// Of them at once.
+    /// Concurrent connections.
     pub at_once: usize,
     /// Makes the scripts.
     pub seed: u64,
     /// The most bytes of one direction.
     pub bytes_max: u64,
-    /// Whether one side may break off: not over Unix sockets, which have no reset.
+    /// Whether a side may abort: not over Unix sockets, which have no reset.
     pub resets: bool,
     /// Whether servers may die: then a connection may be broken off at any time, but must look so.
     pub deaths: bool,
-    /// What is spoken over the connections.
+    /// The protocol layers on the connections.
     pub dress: Dress,
 }
 
-/// How one side saw the end of what it read.
+/// How the input of one side ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// In good order.
+    /// A clean end of file.
     Eof,
     /// A reset or another error.
     Broken,
 }
 
-/// What one side read.
+/// The input that one side has read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Seen {
     pub(crate) received: u64,
-    /// The first byte that is not what it should be.
+    /// The offset of the first wrong byte.
     pub(crate) wrong_at: Option<u64>,
     pub(crate) end: End,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Connections that did all of what they were to do.
+    /// Connections that completed their script.
     pub whole: u64,
-    /// Connections that were broken off, as they were to be, or because a server died.
+    /// Connections that were aborted by their script, or because a server died.
     pub broken: u64,
     /// Bytes that were compared, both directions.
     pub bytes: u64,
-    /// What must not be: connection and words.
+    /// The violations, by connection.
     pub failures: BTreeMap<u64, String>,
 }
 
 impl Outcome {
-    /// In words.
+    /// Describes the result.
     #[must_use]
     pub fn text(&self) -> String {
         let Self { whole, broken, bytes, failures } = self;
@@ -155,7 +155,7 @@ pub async fn run(settings: &Settings, front: &At, servers: &Servers) -> Result<O
     while let Some(done) = tasks.join_next().await {
         played.push(done?);
     }
-    // Only then everything has been written down.
+    // The servers' records are complete only after this.
     let seen = servers.finish(CONNECTION_LIMIT).await?;
     let mut outcome = Outcome::default();
     for (script, client) in played {
@@ -187,7 +187,7 @@ fn judge(
     }
 }
 
-/// Whether the connection did all that it was to do, and what must not be.
+/// Whether the connection completed its script, and its violations.
 fn verdict(
     settings: &Settings,
     script: &Script,

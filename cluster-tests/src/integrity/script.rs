@@ -1,4 +1,4 @@
-//! What a connection does, from its number alone.
+//! The script of a connection, derived from its number alone.
 
 use super::Settings;
 use crate::random::{Random, mix};
@@ -12,7 +12,7 @@ pub enum Ending {
     ClientFirst,
     /// The client sends nothing before the server has ended.
     ServerFirst,
-    /// The client breaks off in the middle of its bytes.
+    /// The client aborts in the middle of its bytes.
     ClientResets,
     /// The server does.
     ServerResets,
@@ -21,22 +21,22 @@ pub enum Ending {
 /// The script of one connection.
 #[derive(Clone, Debug)]
 pub struct Script {
-    /// Its number.
+    /// The connection's number.
     pub number: u64,
     /// Bytes to the server.
     pub up: u64,
     /// Bytes to the client.
     pub down: u64,
-    /// How it ends.
+    /// How the connection ends.
     pub ending: Ending,
-    /// When one side breaks off, the other does not send meanwhile.
+    /// While one side aborts, the other does not send.
     pub quiet: bool,
-    /// Whoever breaks off does it after so many of its bytes.
+    /// The side that aborts does so after this many of its bytes.
     pub breaks_after: u64,
     seed: u64,
 }
 
-/// Bytes of the number that a client says first.
+/// Bytes of the number that a client sends first.
 pub(super) const NUMBER_LEN: u64 = 8;
 /// To the server.
 pub(super) const UP: u64 = 1;
@@ -66,12 +66,12 @@ impl Script {
         Self { number, up, down, ending, quiet, breaks_after, seed: settings.seed }
     }
 
-    /// Whether the client sends nothing before it has heard an end.
+    /// Whether the client sends nothing before it has read the end of file.
     pub(super) fn client_waits(&self) -> bool {
         self.ending == Ending::ServerFirst || self.ending == Ending::ServerResets && self.quiet
     }
 
-    /// Whether the server sends nothing before it has heard an end.
+    /// Whether the server sends nothing before it has read the end of file.
     pub(super) fn server_waits(&self) -> bool {
         self.ending == Ending::ClientFirst || self.ending == Ending::ClientResets && self.quiet
     }
@@ -90,7 +90,7 @@ impl Script {
         }
     }
 
-    /// The dice of one direction's pace.
+    /// The random generator for one direction's pace.
     pub(super) fn dice(&self, direction: u64) -> Random {
         Random::new(mix(self.seed) ^ self.number.rotate_left(16) ^ direction)
     }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_the_same_in_whatever_pieces_they_are_asked_for() {
+    fn script_bytes_do_not_depend_on_chunk_size() {
         let settings = Settings {
             connections: 1,
             at_once: 1,

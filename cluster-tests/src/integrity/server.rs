@@ -18,7 +18,7 @@ use super::{At, Ending, Script, Seen, Settings};
 
 /// Clients that wait to be accepted.
 const BACKLOG: u32 = 1024;
-/// How often it is looked whether the last connection has ended.
+/// Interval between checks whether the last connection has ended.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Servers that play their side of the scripts.
@@ -35,7 +35,7 @@ struct Shared {
 }
 
 impl Servers {
-    /// Starts one at each place. To be called within a runtime.
+    /// Starts a server at each address. Call it within a runtime.
     ///
     /// # Errors
     /// If one cannot listen.
@@ -46,7 +46,7 @@ impl Servers {
         Ok(Self { at: at.to_vec(), tasks: Mutex::new(tasks), shared })
     }
 
-    /// Kills one: its connections are reset, and nobody listens. After `pause` it listens again.
+    /// Kills a server: its connections are reset, and its port is closed. After `pause` it listens again.
     ///
     /// # Errors
     /// If it cannot listen again.
@@ -62,7 +62,7 @@ impl Servers {
         Ok(())
     }
 
-    /// Waits until the last connection has ended, and gives what each saw.
+    /// Waits until the last connection has ended, and returns the record of each.
     ///
     /// # Errors
     /// If one has not within `limit`.
@@ -102,7 +102,7 @@ impl Listener {
                 Self::Tcp(socket.listen(BACKLOG)?)
             }
             At::Unix(path) => {
-                // Of an earlier life.
+                // Removes the socket file of an earlier run.
                 let _ = std::fs::remove_file(path);
                 Self::Unix(UnixListener::bind(path).with_context(|| path.display().to_string())?)
             }
@@ -161,8 +161,7 @@ async fn play(shared: Arc<Shared>, socket: Socket, control: Control) {
     let way = Way { script: &script, direction: DOWN, bytes: script.down, breaks };
     let waits = script.server_waits();
     let (seen, halves) = both(way, UP, script.up, read, write, waits, false).await;
-    // Now only a break that the script wants is one. Otherwise everything has been said, and what is still on its way
-    // must arrive.
+    // From here on only a scripted abort resets the connection. Otherwise the data in flight must arrive.
     if !breaks && control.abrupt(false).is_err() {
         return;
     }

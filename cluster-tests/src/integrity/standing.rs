@@ -1,7 +1,7 @@
-//! Connections and flows of datagrams that stand while something happens to the balancers: some of each kind, and every
-//! byte compared. Clients and servers are tasks of the test, with sockets in their nodes.
+//! Connections and flows of datagrams that stay open during a fault or a move: some of each kind, and every byte
+//! compared. Clients and servers are tasks of the test, with sockets in their nodes.
 //!
-//! Each side sends its bytes by the number of the connection, and at the end it is known how many the other one has sent.
+//! Each side's bytes follow from the number of the connection, and at the end the counts of both sides are compared.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,21 +21,21 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::inside;
 
-/// Between two pieces of whoever pushes.
+/// The pause between two pieces of a sender.
 const PACE: Duration = Duration::from_millis(50);
 /// The bytes of one piece, and of a datagram.
 const PIECE: usize = 100;
-/// ... and of one piece of those who send much.
+/// The bytes of one piece of a bulk sender.
 const BULK: usize = 64 << 10;
-/// One of so many connections sends much.
+/// One connection in this many sends bulk data.
 const BULK_EVERY: u32 = 50;
-/// After the end of a test everything must have been said within this time: a retransmission may wait for twice as long
-/// as the fault lasted.
+/// After the end of a test everything must have been sent within this time: a retransmission may wait for twice as
+/// long as the fault lasted.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(8);
 /// How many failures are listed.
 const SHOWN: usize = 5;
 
-/// Who sends on a connection until the test ends. Then each side that has not closed sends one more piece.
+/// The sides that send on a connection until the test ends. Then each side that has not closed sends one more piece.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Nothing.
@@ -133,7 +133,7 @@ pub struct Standing {
     servers: BTreeMap<String, Vec<JoinHandle<()>>>,
     clients: Vec<JoinHandle<()>>,
     next: u32,
-    /// The first one that began while there were two balancers.
+    /// The first connection that began while there were two active balancers.
     split: Option<u32>,
 }
 
@@ -162,12 +162,12 @@ impl Standing {
     /// Starts a server in `node` for connections and datagrams at each address.
     ///
     /// # Errors
-    /// If it cannot listen.
+    /// If the server cannot listen.
     pub fn serve(&mut self, node: &str, port: u16) -> Result<()> {
         self.serve_at(node, &["0.0.0.0".parse()?, "::".parse()?], port)
     }
 
-    /// The same at these addresses. It answers from there.
+    /// Like `serve`, at these addresses, which are also the source of the responses.
     ///
     /// # Errors
     /// The same.
@@ -209,7 +209,7 @@ impl Standing {
             clients.push(runtime.spawn(datagram_client(service, number, Arc::clone(&courses), ends.clone())));
         }
         self.clients.extend(clients);
-        // Each flow has to be known before something happens to it.
+        // Each flow must be established before the fault.
         let start = std::time::Instant::now();
         loop {
             let known =
@@ -226,15 +226,15 @@ impl Standing {
         }
     }
 
-    /// The longest time until now for which a side that sends all the time was not heard, and how late the clients themselves were at most.
+    /// The longest gap so far in the data of a side that sends all the time, and the clients' own longest delay.
     #[must_use]
     pub fn silence(&self) -> (Duration, Duration) {
         let of = |value: &AtomicU64| Duration::from_micros(value.load(Ordering::Relaxed));
         (of(&self.courses.silence), of(&self.courses.late))
     }
 
-    /// From now on two balancers serve that know nothing of each other. A flow of datagrams that begins now may come from both of them: its
-    /// server sees two ports, and a third one where both of these have met on a balancer.
+    /// Records that two balancers now serve without knowing of each other. A flow of datagrams that begins now may
+    /// pass both: its server sees two ports, and a third where the two have collided on a balancer.
     pub fn splits(&mut self) {
         self.split = Some(self.next);
     }
@@ -264,7 +264,7 @@ impl Standing {
         all.values().filter(unaware).count()
     }
 
-    /// Ends the test: everybody says the rest, and all is compared.
+    /// Ends the test: all sides send their remaining data, and everything is compared.
     ///
     /// # Errors
     /// Connections were lost, or their bytes were wrong: the text names the first ones.
@@ -272,7 +272,7 @@ impl Standing {
         self.finish_without("")
     }
 
-    /// The same, when a server has died: whoever was there is not judged.
+    /// Like `finish`, but ignores the connections of a server that has died.
     ///
     /// # Errors
     /// Connections were lost, or their bytes were wrong: the text names the first ones.
@@ -287,7 +287,7 @@ impl Standing {
             anyhow::Ok(())
         };
         runtime.block_on(async { timeout(FINISH_TIMEOUT + FINISH_TIMEOUT, all).await })??;
-        // The servers hear the last word a moment later.
+        // The servers receive the last data a moment later.
         let start = std::time::Instant::now();
         let is_open =
             |course: &Course| course.is_tcp && course.fault(1).is_some() && course.failure.is_none();
@@ -311,7 +311,7 @@ impl Standing {
 }
 
 impl Course {
-    /// What is wrong with it; its server may have seen so many ports.
+    /// Describes the connection's failure, if any. Its server may have seen `ports` different ports.
     fn fault(&self, ports: usize) -> Option<String> {
         if let Some(failure) = &self.failure {
             return Some(format!("{failure}; it was at {:?} as {:?}", self.servers, self.seen));
@@ -324,7 +324,7 @@ impl Course {
     }
 }
 
-/// Notes how late a task of the clients is served: their silences contain it.
+/// Records the scheduling delay of the clients' tasks, which is part of their silences.
 async fn watch_lateness(courses: Arc<Courses>, ends: watch::Receiver<bool>) {
     const EVERY: Duration = Duration::from_millis(10);
     while !*ends.borrow() {
@@ -352,7 +352,7 @@ async fn listen(address: SocketAddr) -> Result<(TcpListener, UdpSocket)> {
 }
 
 async fn accept(listener: TcpListener, (courses, ends, name): Shared) {
-    // They end with this task: a server that dies takes its connections along.
+    // The connections end with this task, as they do when a server dies.
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((mut stream, peer)) = listener.accept().await {
         let (courses, ends, name) = (Arc::clone(&courses), ends.clone(), name.clone());
@@ -375,7 +375,7 @@ async fn connect(service: SocketAddr, number: u32) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// One side of a connection, until both have said everything.
+/// Runs one side of a connection, until both have sent everything.
 async fn both(
     stream: TcpStream,
     number: u32,
@@ -387,7 +387,7 @@ async fn both(
     let side = usize::from(!is_client);
     let kind = Kind::of(number);
     let who = if is_client { "client" } else { "server" };
-    // Each way tells of its failure at once, while the other one may still wait.
+    // Each direction reports its failure at once, while the other may still wait.
     let note = |what: &str, outcome: &io::Result<u64>| {
         if let Err(error) = outcome {
             courses.fail(number, format!("{what}, {who}: {error}"));
@@ -408,7 +408,7 @@ async fn both(
     courses.note(number, |course| (course.sent[side], course.received[side]) = (sent.ok(), received.ok()));
 }
 
-/// Bytes in which no place looks like another, and their beginning again behind them.
+/// Bytes without repetition, followed by their beginning again.
 static PATTERN: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {
@@ -424,7 +424,7 @@ static PATTERN: LazyLock<Vec<u8>> = LazyLock::new(|| {
 /// A prime.
 const PATTERN_BYTES: u64 = 1_048_573;
 
-/// The bytes from a place of a direction on, at most [`BULK`].
+/// The bytes of a direction from offset `at` on, at most [`BULK`].
 fn bytes(number: u32, side: usize, at: u64, count: usize) -> &'static [u8] {
     let from = (at + (2 * u64::from(number) + side as u64) * 7919) % PATTERN_BYTES;
     &PATTERN[from as usize..][..count]
@@ -450,7 +450,7 @@ async fn send(
         let _ = timeout(PACE, ends.wait_for(|ends| *ends)).await;
     }
     write.shutdown().await?;
-    // Nobody hears of a half of a connection that is dropped.
+    // Dropping the write half must not send a FIN.
     write.forget();
     Ok(at)
 }
@@ -487,7 +487,7 @@ async fn receive(
     }
 }
 
-/// A server of datagrams: it answers each, and goes on sending to those clients who only listen.
+/// A UDP server. It responds to each datagram, and keeps sending to the clients that only listen.
 async fn datagram_server(socket: UdpSocket, (courses, ends, name): Shared) {
     let (socket, mut bytes) = (Arc::new(socket), [0; 2048]);
     let mut pushes = tokio::task::JoinSet::new();
@@ -501,12 +501,12 @@ async fn datagram_server(socket: UdpSocket, (courses, ends, name): Shared) {
             is_new = course.seen.insert(peer);
         });
         let response = datagram(number, 1);
-        // The client asks again if the response is lost.
+        // The client repeats its request if the response is lost.
         let _ = socket.send_to(&response, peer).await;
         if is_new && Kind::of(number).sends(false) == Sends::Always {
             let (socket, ends) = (Arc::clone(&socket), ends.clone());
             pushes.spawn(async move {
-                // Until the client has heard that it still does, and some.
+                // Long enough for the client to see that the server still sends.
                 let mut left = FINISH_TIMEOUT.as_millis() / PACE.as_millis();
                 while left > 0 {
                     let _ = socket.send_to(&response, peer).await;
@@ -522,7 +522,7 @@ fn datagram(number: u32, side: usize) -> Vec<u8> {
     [&number.to_be_bytes(), bytes(number, side, 4, PIECE - 4)].concat()
 }
 
-/// A client of datagrams. At the end the server must still answer it, or be heard without being asked.
+/// A UDP client. At the end the server must still respond to it, or still send on its own.
 async fn datagram_client(
     service: SocketAddr,
     number: u32,
@@ -562,7 +562,7 @@ async fn flow(
     hear(&socket, number, !listens).await
 }
 
-/// Waits for a datagram, and asks for one if `asks`.
+/// Waits for a datagram, and requests one if `asks`.
 async fn hear(socket: &UdpSocket, number: u32, asks: bool) -> io::Result<()> {
     let start = Instant::now();
     while start.elapsed() < FINISH_TIMEOUT {

@@ -1,31 +1,31 @@
-//! One cell of the matrix, and what came of it.
+//! One cell of the matrix, and its results.
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
 use super::{Fault, word};
 
-/// Whose pair it is.
+/// The software that a pair runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Contender {
     /// Two Cygnet nodes, VRRPv3.
     Cygnet,
-    /// The same with a service that the kernel forwards.
+    /// Cygnet with a service that the kernel forwards.
     Kernel,
-    /// keepalived with HAProxy, VRRPv3, HAProxy's process tracked by nothing: what a first installation has.
+    /// keepalived with HAProxy, VRRPv3, without tracking HAProxy's process, as in a first installation.
     Keepalived,
-    /// The same with the script that most pairs have: every two seconds it looks whether HAProxy's process is there.
+    /// keepalived with the usual script, which checks every two seconds whether HAProxy's process exists.
     Checked,
     /// ucarp with Pen: the pair that Cygnet succeeds.
     Ucarp,
 }
 
 impl Contender {
-    /// All of them.
+    /// All contenders.
     pub const ALL: [Self; 5] = [Self::Cygnet, Self::Kernel, Self::Keepalived, Self::Checked, Self::Ucarp];
 
-    /// Its name in the document.
+    /// The contender's name in the document.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -37,7 +37,8 @@ impl Contender {
         }
     }
 
-    /// Whether it is measured: ucarp counts whole seconds, and the script that looks for a process changes nothing as long as there is one.
+    /// Whether this combination is measured: ucarp counts whole seconds, and the script that looks for a process
+    /// changes nothing as long as there is one.
     #[must_use]
     pub fn tries(self, fault: Fault, interval_ms: u64) -> bool {
         match self {
@@ -47,31 +48,31 @@ impl Contender {
         }
     }
 
-    /// Whether it is tried in every run.
+    /// Whether the contender is Cygnet, which is tried in every run.
     pub(super) const fn is_cygnet(self) -> bool {
         matches!(self, Self::Cygnet | Self::Kernel)
     }
 }
 
-/// A fault, how often the pair advertises, and whose pair it is.
+/// A fault, an advertisement interval, and a contender.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cell {
-    /// What is done.
+    /// The injected fault.
     pub fault: Fault,
     /// Between two advertisements, ms.
     pub interval_ms: u64,
-    /// To whom.
+    /// The pair under test.
     pub contender: Contender,
-    /// What came of it, a run each.
+    /// The results, one for each run.
     pub trials: Vec<Trial>,
 }
 
-/// What a client saw of one fault.
+/// A client's observations of one fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trial {
     /// The longest gap since the fault, ms: from the last request that succeeded before it to the first that did after.
     pub gap_ms: f64,
-    /// How late the prober itself was at most in it, ms.
+    /// The prober's own longest delay, ms.
     pub late_ms: f64,
     /// Whether the service came back before the trial ended.
     pub recovered: bool,
@@ -79,14 +80,14 @@ pub struct Trial {
     pub failed: u64,
     /// Requests that were made.
     pub requests: u64,
-    /// What became of the five long connections at the client: `reset 5`.
+    /// The outcome of the five long connections at the client: `reset 5`.
     pub sessions: String,
-    /// Who has the address at the end.
+    /// The holders of the address at the end.
     pub holders: Vec<String>,
 }
 
 impl Trial {
-    /// In one line.
+    /// Describes the trial in one line.
     pub(super) fn line(&self) -> String {
         let Self { gap_ms, late_ms, recovered, failed, requests, sessions, holders } = self;
         let end = if *recovered { "" } else { ", not recovered" };
@@ -98,7 +99,7 @@ impl Trial {
 }
 
 impl Cell {
-    /// Its name among the results; they sort by it.
+    /// The cell's name among the results, by which they are sorted.
     #[must_use]
     pub fn name(&self) -> String {
         format!("{}/{:05}/{}", word(&self.fault), self.interval_ms, word(&self.contender))

@@ -14,10 +14,10 @@ use crate::pair::{CLIENT, FRONT, SERVICE, VIP};
 use crate::probe::{self, Probe, unix_ms};
 use crate::wait;
 
-/// After a fault the service must have worked for so long before the trial ends. keepalived's failures after a heal begin
-/// within 210 ms of it.
+/// After a fault the service must have worked for this long before the trial ends. keepalived's failures after a heal
+/// begin within 210 ms of it.
 const QUIET: Duration = Duration::from_secs(2);
-/// A service that has not come back after this time is written down as such.
+/// A service that has not come back after this time is recorded as not recovered.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long the other node may take to hold the address too while the holder is cut off.
 const SPLIT_LIMIT: Duration = Duration::from_secs(20);
@@ -28,7 +28,7 @@ const SECOND: u64 = 1000;
 const TENTH: u64 = 100;
 const HUNDREDTH: u64 = 10;
 
-/// What is done to the holder.
+/// A fault that is injected into the holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
 pub enum Fault {
@@ -51,7 +51,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// All of them, in the order of the document.
+    /// All faults, in the order of the document.
     pub const ALL: [Self; 8] = [
         Self::ProcessKilled,
         Self::AllKilled,
@@ -63,7 +63,7 @@ impl Fault {
         Self::Healed,
     ];
 
-    /// In words.
+    /// Describes the fault.
     #[must_use]
     pub const fn what(self) -> &'static str {
         match self {
@@ -91,7 +91,7 @@ impl Fault {
         }
     }
 
-    /// What must be the case before the prober starts.
+    /// Sets up the preconditions of the fault, before the prober starts.
     fn prepare(self, stage: &Stage) -> Result<()> {
         if self != Self::Healed {
             return Ok(());
@@ -122,7 +122,7 @@ impl Fault {
     }
 }
 
-/// Builds the pair, makes the fault under a prober, and says what it saw. Only inside a lab.
+/// Builds the pair, injects the fault under a prober, and returns its observations. Only inside a lab.
 ///
 /// # Errors
 /// If the pair does not come up, or the fault cannot be made.
@@ -133,7 +133,8 @@ pub fn measure(contender: Contender, fault: Fault, interval: Duration) -> Result
     let since = unix_ms();
     fault.make(&mut stage).with_context(|| format!("{fault:?} on {contender:?}"))?;
     if fault == Fault::Moved {
-        // keepalived's other node waits for three intervals, and ucarp's comes late, too; what never comes is seen by the address.
+        // keepalived's other node waits for three intervals, and ucarp's comes late, too. A takeover that never comes
+        // is detected by the address.
         let moved = || Ok(stage.pair.lab.holders(VIP)?.contains(&"lb2".to_owned()).then_some(()));
         let _ = wait::until(RECOVERY_TIMEOUT, "the other node to have the address", moved);
     }
@@ -141,7 +142,8 @@ pub fn measure(contender: Contender, fault: Fault, interval: Duration) -> Result
     let recovered = probe.settled(made, QUIET, RECOVERY_TIMEOUT).is_ok();
     let holders = stage.pair.lab.holders(VIP)?;
     let report = probe.finish()?;
-    // What was before the fault is the machine's. The last request that was answered may have begun a deadline earlier.
+    // A gap before the fault is caused by the machine. The last successful request may have begun one deadline
+    // earlier.
     let of_fault = report.longest_gap_after_ms + 250 >= since;
     Ok(Trial {
         gap_ms: if of_fault { report.longest_gap_ms } else { 0.0 },

@@ -1,7 +1,9 @@
-//! The failure matrix: each fault, made on Cygnet and on the pairs that it stands beside, in one run; what a client saw.
+//! The failure matrix: injects each fault into Cygnet and into the other pairs in one run, and records what a client
+//! saw.
 //!
-//! Each trial is a lab of its own (`cygnet-lab trial`): nothing of one is left for the next. The contenders take turns, so
-//! that a busy moment of the machine meets all of them. `docs/failure-matrix.md` is written by this and by nobody else.
+//! Each trial is a lab of its own (`cygnet-lab trial`): nothing of one is left for the next. The contenders take
+//! turns, so that a busy moment of the machine meets all of them. `docs/failure-matrix.md` is generated only by this
+//! module.
 
 mod cell;
 mod fault;
@@ -20,14 +22,13 @@ use clap::{Args, ValueEnum};
 pub use cell::{Cell, Contender, Trial};
 pub use fault::{Fault, measure};
 
-/// What a trial's line on its standard output begins with.
+/// The prefix of a trial's line on standard output.
 const MARK: &str = "TRIAL ";
-/// The published figures rest on so many runs.
+/// The number of runs behind the published figures.
 const RUNS: usize = 20;
-/// And on the peers, whose gaps are seconds: more trials would say the same.
+/// The number of runs for the other pairs, whose gaps are seconds: more would add nothing.
 const PEER_RUNS: usize = 5;
-/// A trial says nothing if the prober itself was late by more than so many milliseconds: the machine did something else. It is made again, so
-/// often at most.
+/// A trial is invalid, and repeated, if the prober itself was late by more than this many milliseconds.
 const LATE_MAX_MS: f64 = 150.0;
 const ATTEMPTS: usize = 5;
 /// Trials at once.
@@ -39,26 +40,26 @@ pub struct MatrixArguments {
     /// How often each fault is made on each contender
     #[arg(long, default_value_t = RUNS)]
     runs: usize,
-    /// How often on those that are not Cygnet, if that is less often; spread over the whole row
+    /// The number of runs for the other pairs, if that is less; spread over the whole row
     #[arg(long, default_value_t = PEER_RUNS)]
     peer_runs: usize,
-    /// Only these faults, by their words, with commas between them
+    /// Only these faults, by name, separated by commas
     #[arg(long, value_delimiter = ',', value_enum)]
     rows: Vec<Fault>,
-    /// Only these pairs, by their words, with commas between them
+    /// Only these pairs, by name, separated by commas
     #[arg(long, value_delimiter = ',', value_enum)]
     contenders: Vec<Contender>,
     /// Only advertisements of these lengths, ms
     #[arg(long, value_delimiter = ',')]
     intervals: Vec<u64>,
-    /// So many trials at once, each in a lab of its own. Pairs mostly wait: two CPUs carry two well, and four badly. The document says how late the
-    /// prober was
+    /// The number of concurrent trials, each in a lab of its own. Pairs mostly wait: two CPUs carry two well, and
+    /// four badly. The document says how late the prober was
     #[arg(long, default_value_t = ABREAST_TRIALS)]
     abreast: usize,
     /// Where measured rows are kept; rows that are measured again replace their former figures
     #[arg(long, default_value = "target/matrix.json")]
     results: PathBuf,
-    /// Write the document from all rows that are kept; what it has of others stays
+    /// Write the document from all stored rows; its other rows stay
     #[arg(long, value_name = "FILE")]
     write: Option<PathBuf>,
 }
@@ -74,7 +75,7 @@ pub struct TrialArguments {
     interval_ms: u64,
 }
 
-/// Measures what is asked for, keeps it, and writes the document.
+/// Measures the selected cells, stores the results, and writes the document.
 ///
 /// # Errors
 /// If a trial could not be made; a contender that never recovers is a result, not an error.
@@ -84,7 +85,7 @@ pub fn run(arguments: &MatrixArguments) -> Result<()> {
         for cell in measure_row(row, arguments)?.into_iter().filter(|cell| !cell.trials.is_empty()) {
             kept.insert(cell.name(), cell);
         }
-        // After each row: a run that is cut keeps what it has.
+        // Stored after each row, so that an interrupted run keeps its results.
         std::fs::write(&arguments.results, serde_json::to_string_pretty(&kept)?)
             .with_context(|| arguments.results.display().to_string())?;
     }
@@ -100,7 +101,7 @@ pub fn run(arguments: &MatrixArguments) -> Result<()> {
     }
 }
 
-/// Run by run, who is tried: everybody in the first, and the peers in `peer_runs` of them at equal distances.
+/// The contenders of each run: all in the first, and the peers in `peer_runs` evenly spaced runs.
 fn turns(row: &[Cell], runs: usize, peer_runs: usize) -> Vec<(usize, usize)> {
     let is_due = |run: usize| (run * peer_runs).div_ceil(runs) < ((run + 1) * peer_runs).div_ceil(runs);
     let mut turns = Vec::new();
@@ -124,13 +125,13 @@ fn measure_row(row: Vec<Cell>, arguments: &MatrixArguments) -> Result<Vec<Cell>>
             let next = turns.lock().unwrap_or_else(PoisonError::into_inner).next();
             let Some((run, which)) = next else { return Ok(()) };
             let cell = Cell { trials: Vec::new(), ..lock()[which].clone() };
-            let mut trial = apart(&cell)?;
+            let mut trial = run_isolated(&cell)?;
             for _ in 1..ATTEMPTS {
                 if trial.late_ms <= LATE_MAX_MS {
                     break;
                 }
                 eprintln!("{} {}: made again: {}", cell.name(), run + 1, trial.line());
-                trial = apart(&cell)?;
+                trial = run_isolated(&cell)?;
             }
             eprintln!("{} {}/{}: {}", cell.name(), run + 1, arguments.runs, trial.line());
             lock()[which].trials.push(trial);
@@ -146,7 +147,7 @@ fn measure_row(row: Vec<Cell>, arguments: &MatrixArguments) -> Result<Vec<Cell>>
 /// One trial, inside a lab of its own; its outcome goes to the standard output.
 ///
 /// # Errors
-/// If it could not be made.
+/// If the trial could not be run.
 pub fn trial(arguments: &TrialArguments) -> Result<()> {
     crate::enter::program(|| {
         let interval = Duration::from_millis(arguments.interval_ms);
@@ -156,7 +157,7 @@ pub fn trial(arguments: &TrialArguments) -> Result<()> {
     })
 }
 
-/// Which cells are asked for: a row is one fault with one interval, for all contenders that know both.
+/// The selected cells. A row is one fault with one interval, for all contenders that support both.
 fn rows(arguments: &MatrixArguments) -> Vec<Vec<Cell>> {
     let wanted = |fault: &Fault| arguments.rows.is_empty() || arguments.rows.contains(fault);
     let mut rows = Vec::new();
@@ -186,7 +187,7 @@ fn read(file: &Path) -> Result<BTreeMap<String, Cell>> {
 }
 
 /// A trial in another process.
-fn apart(cell: &Cell) -> Result<Trial> {
+fn run_isolated(cell: &Cell) -> Result<Trial> {
     let output = Command::new(std::env::current_exe()?)
         .args(["trial", "--contender", &word(&cell.contender), "--fault", &word(&cell.fault)])
         .args(["--interval-ms", &cell.interval_ms.to_string()])
@@ -200,7 +201,7 @@ fn apart(cell: &Cell) -> Result<Trial> {
     Ok(serde_json::from_str(line)?)
 }
 
-/// The word by which a value is named on a command line.
+/// The name of a value on the command line.
 pub(crate) fn word(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
 }
@@ -210,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn peers_are_tried_as_often_as_asked_for_and_spread_over_the_row() {
+    fn peer_runs_have_the_requested_count_and_are_spread_out() {
         let cell =
             |contender| Cell { fault: Fault::Stopped, interval_ms: 100, contender, trials: Vec::new() };
         let row = [cell(Contender::Cygnet), cell(Contender::Keepalived)];

@@ -7,7 +7,7 @@ use super::cell::{Cell, Contender, Trial};
 use super::fault::Fault;
 use crate::command;
 
-/// What it was measured on, and which versions, as their packages have them.
+/// Describes the machine, and the package versions.
 pub(super) fn machine() -> Vec<String> {
     let lines = |program: &str, args: &[&str]| -> Vec<String> {
         let said = command::output(program, args).map(|output| output.stdout).unwrap_or_default();
@@ -49,7 +49,7 @@ fn machines_of(former: &str) -> Vec<String> {
 /// The lines of a table, in their order.
 type Lines = BTreeMap<(Reverse<u64>, Contender), String>;
 
-/// The document from all cells. Of those that are missing it keeps what the former one says.
+/// Builds the document from the cells. Missing cells keep their text from the former document.
 pub(super) fn page(cells: &[Cell], former: &str, machine: &[String]) -> String {
     let mut tables = String::new();
     let mut stays = false;
@@ -64,13 +64,13 @@ pub(super) fn page(cells: &[Cell], former: &str, machine: &[String]) -> String {
             tables.push_str(&section(fault, &lines));
         }
     }
-    // What stays was perhaps measured on another one.
+    // The kept rows may have been measured on another machine.
     let mut machines = if stays { machines_of(former) } else { Vec::new() };
     machines.extend(machine.iter().filter(|part| !machines.contains(part)).cloned().collect::<Vec<_>>());
     format!("{HEAD}{MEASURED}{}.\n{tables}", machines.join("; "))
 }
 
-/// What a former document says of a fault.
+/// The lines of a former document about a fault.
 fn lines_of(fault: Fault, former: &str) -> Lines {
     let title = title(fault);
     let section = former.lines().skip_while(|line| *line != title).skip(1);
@@ -137,7 +137,7 @@ fn most(values: &[f64]) -> f64 {
     values.iter().copied().fold(0.0, f64::max)
 }
 
-/// What came out most often, and how often if not always.
+/// The most frequent value, with its count unless it is the only one.
 fn common(values: impl Iterator<Item = String>) -> String {
     let mut counts: BTreeMap<String, usize> = BTreeMap::new();
     let mut all = 0;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_says_what_was_usual_what_was_worst_and_what_never_came_back() {
+    fn row_shows_typical_worst_and_unrecovered_runs() {
         let trials = vec![trial(10.0, true), trial(30.0, true), trial(4000.0, false)];
         let cell =
             Cell { fault: Fault::LinkDown, interval_ms: 100, contender: Contender::Keepalived, trials };
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_measured_again_stays_as_the_former_document_has_it() {
+    fn rows_that_are_not_measured_again_are_kept() {
         let cell = |contender, gap_ms| {
             let trials = vec![trial(gap_ms, true)];
             Cell { fault: Fault::LinkDown, interval_ms: 100, contender, trials }

@@ -18,14 +18,14 @@ use crate::wait;
 
 /// How long a pair may take until one node holds the address: ucarp with its skew needs some five seconds.
 const LIMIT: Duration = Duration::from_secs(40);
-/// Longer than any of them hesitates after its election.
+/// Longer than any contender hesitates after its election.
 const STEADY: Duration = Duration::from_secs(2);
 /// The priorities, and the skews that mean the same to ucarp.
 const PREFERRED: (u8, u8) = (150, 0);
 const OTHER: (u8, u8) = (100, 100);
-/// Of keepalived with a script of weight 2, which must outweigh their difference.
+/// The priorities of keepalived with a script of weight 2, which must outweigh their difference.
 const CHECKED: (u8, u8) = (101, 100);
-/// keepalived gives way with this one.
+/// The priority at which keepalived gives way.
 const LOWERED: u8 = 50;
 
 pub(super) struct Stage {
@@ -33,7 +33,7 @@ pub(super) struct Stage {
     balancers: Vec<Balancer>,
 }
 
-/// What runs on one node.
+/// The processes on one node.
 pub(super) enum Balancer {
     Cygnet(Cygnet),
     Keepalived { vrrp: Keepalived, proxy: Process, settings: Settings },
@@ -114,7 +114,7 @@ impl Balancer {
     pub(super) fn kill_process(&mut self) -> Result<()> {
         match self {
             Self::Cygnet(node) => node.kill(),
-            // HAProxy has a worker besides. Whoever looks for the process must not find a dead one that nobody has reaped.
+            // HAProxy also has a worker. A check for the process must not find an unreaped dead one.
             Self::Keepalived { proxy, .. } | Self::Ucarp { proxy, .. } => {
                 proxy.signal_all(Signal::Kill)?;
                 proxy.wait_end(LIMIT).map(drop)
@@ -131,10 +131,10 @@ impl Balancer {
         }
     }
 
-    /// Stops what holds the address, as an operator would.
+    /// Stops the daemon that holds the address, as an operator would.
     pub(super) fn stop(&mut self) -> Result<()> {
         match self {
-            // It lets connections end for a while: its address must be gone at once, its process need not.
+            // Cygnet drains connections for a while: its address must be gone at once, its process need not.
             Self::Cygnet(node) => node.signal(Signal::Term),
             Self::Keepalived { vrrp, .. } => vrrp.stop(),
             Self::Ucarp { carp, .. } => carp.stop(),

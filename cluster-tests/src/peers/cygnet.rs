@@ -32,7 +32,7 @@ const PEER_PORT: u16 = 7300;
 /// The program: `CYGNET_BIN`, else next to this program, else in the other profile's folder.
 ///
 /// # Errors
-/// If it has not been built.
+/// If the program has not been built.
 pub fn program() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("CYGNET_BIN") {
         return Ok(path.into());
@@ -51,9 +51,9 @@ pub fn program() -> Result<PathBuf> {
 pub struct NodeSettings {
     /// The node.
     pub name: String,
-    /// Its priority.
+    /// The node's priority.
     pub priority: u8,
-    /// `"auto"` or an address, as it stands in the file.
+    /// `"auto"` or an address, as written in the file.
     pub source: String,
     /// The members of the cluster; `w1` is a witness.
     pub members: Vec<String>,
@@ -62,11 +62,11 @@ pub struct NodeSettings {
     pub encrypted: bool,
     /// The nodes talk over the front network too, when the back network is silent between them. With encrypted links.
     pub both_links: bool,
-    /// What else stands at the top of the file, before the first table.
+    /// Extra text at the top of the file, before the first table.
     pub top: String,
-    /// What else stands at its end.
+    /// Extra text at the end of the file.
     pub more: String,
-    /// What its program finds in its environment beside our own.
+    /// Extra environment variables for the node's program.
     pub environment: Vec<(&'static str, String)>,
 }
 
@@ -147,7 +147,7 @@ pub fn api(node: &str) -> PathBuf {
     Path::new(enter::FILES).join(format!("{node}.sock"))
 }
 
-/// Where a node's file is, or with `cluster` the one that was applied last.
+/// The path of a node's file, or with `cluster` that of the configuration that was applied last.
 #[must_use]
 pub fn config_file(name: &str) -> String {
     Path::new(enter::FILES).join(format!("{name}.toml")).display().to_string()
@@ -168,9 +168,9 @@ pub struct ClusterSettings {
     pub forward: Option<Vec<SocketAddr>>,
     /// Listening addresses beside the virtual one.
     pub also_listen: Vec<String>,
-    /// More lines of the virtual address, each with its end.
+    /// More lines for the virtual address, each with its line end.
     pub vip_lines: &'static str,
-    /// What else stands at the end of the file.
+    /// Extra text at the end of the file.
     pub more: String,
 }
 
@@ -242,9 +242,9 @@ pub struct VipFacts {
     pub role: String,
     /// Why.
     pub reason: String,
-    /// Who advertises as active.
+    /// The source of the active router's adverts.
     pub holder: Option<IpAddr>,
-    /// Who else claims it.
+    /// The other routers that claim the address.
     pub rivals: Vec<IpAddr>,
     /// Whether the address is on the node.
     pub address_present: bool,
@@ -254,7 +254,7 @@ impl VipFacts {
     /// The first virtual address in the response to `vip`.
     ///
     /// # Errors
-    /// If there is none.
+    /// If there is no virtual address.
     pub fn first_of(shown: &Value) -> Result<Self> {
         let first = shown.get("vips").and_then(|vips| vips.get(0)).with_context(|| shown.to_string())?;
         serde_json::from_value(first.clone()).with_context(|| shown.to_string())
@@ -286,7 +286,7 @@ pub struct ConfigFacts {
 /// The voters.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct QuorumFacts {
-    /// Whether enough of them can be reached.
+    /// Whether enough voters are reachable.
     pub reached: bool,
 }
 
@@ -299,14 +299,14 @@ pub struct SoftFacts {
     pub evicted: u64,
     /// Look-ups and changes given up.
     pub busy: u64,
-    /// Not shared for want of room.
+    /// Dropped because the queue was full.
     pub dropped: u64,
 }
 
 /// A running Cygnet node. Dropping it kills it.
 #[derive(Debug)]
 pub struct Cygnet {
-    /// Its name and node.
+    /// The name of the node, in Cygnet and in the lab.
     pub name: String,
     /// The process.
     pub process: Process,
@@ -316,7 +316,7 @@ impl Cygnet {
     /// Writes a node's file; returns its path.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk fails.
     pub fn write_files(settings: &NodeSettings) -> Result<String> {
         std::fs::create_dir_all(state_dir(&settings.name))?;
         Ok(write_config(&format!("{}.toml", settings.name), &settings.text())?.display().to_string())
@@ -405,7 +405,7 @@ impl Cygnet {
         Ok(started)
     }
 
-    /// Waits until so many members vote.
+    /// Waits until `count` members vote.
     ///
     /// # Errors
     /// If that has not come within [`LIMIT`].
@@ -426,7 +426,7 @@ impl Cygnet {
         command_against(&self.name, args)
     }
 
-    /// Runs a command with `-o json` and gives what it printed.
+    /// Runs a command with `-o json`, and returns its output.
     ///
     /// # Errors
     /// If it does not end with 0 or does not print JSON.
@@ -440,7 +440,7 @@ impl Cygnet {
         serde_json::from_str(&said).with_context(|| format!("cygnet {}: {said}", all.join(" ")))
     }
 
-    /// Applies a cluster configuration, again and again until the cluster takes it.
+    /// Applies a cluster configuration, and retries until the cluster accepts it.
     ///
     /// # Errors
     /// If it has not within [`LIMIT`]; the last refusal is in the error.
@@ -480,7 +480,7 @@ impl Cygnet {
         serde_json::from_value(shown.clone()).with_context(|| shown.to_string())
     }
 
-    /// Waits until the node's status is as `condition` wants it.
+    /// Waits until the node's status meets `condition`.
     ///
     /// # Errors
     /// If that has not come within `limit`.
@@ -500,7 +500,7 @@ impl Cygnet {
         outcome.with_context(|| format!("{} says {last:?}", self.name))
     }
 
-    /// Asks the API without the program in between: for what is looked at many times a second.
+    /// Queries the API directly, for conditions that are polled many times a second.
     ///
     /// # Errors
     /// If the node does not respond with JSON.
@@ -508,7 +508,7 @@ impl Cygnet {
         get(&self.name, path)
     }
 
-    /// Waits until the node sees the virtual address as `condition` wants it.
+    /// Waits until the node's view of the virtual address meets `condition`.
     ///
     /// # Errors
     /// If that has not come within `limit`.
@@ -528,35 +528,35 @@ impl Cygnet {
         outcome.with_context(|| format!("{} says {last:?}", self.name))
     }
 
-    /// Kills it with -9.
+    /// Kills the node with SIGKILL.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn kill(&mut self) -> Result<()> {
         self.process.kill()
     }
 
-    /// Freezes or continues it.
+    /// Freezes or continues the node.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal(signal)
     }
 
-    /// Stops it in an orderly way: it resigns.
+    /// Stops the node in an orderly way, so that it resigns.
     ///
     /// # Errors
-    /// If it does not end, or not with 0.
+    /// If the process does not end, or not with 0.
     pub fn stop(&mut self) -> Result<()> {
         self.signal(Signal::Term)?;
         self.ended()
     }
 
-    /// Waits for its end after it was told to stop: it lets connections end for a while.
+    /// Waits for the node's exit after a stop, which includes draining its connections.
     ///
     /// # Errors
-    /// If it does not end, or not with 0.
+    /// If the process does not end, or not with 0.
     pub fn ended(&mut self) -> Result<()> {
         let status = self.process.wait_end(LIMIT)?;
         ensure!(status.success(), "{} ended with {status}", self.name);
@@ -564,7 +564,7 @@ impl Cygnet {
     }
 }
 
-/// Asks the API of `node` for `path` over its socket.
+/// Requests `path` from the API socket of `node`.
 ///
 /// # Errors
 /// If the node does not respond with JSON.

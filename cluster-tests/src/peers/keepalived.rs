@@ -1,4 +1,4 @@
-//! keepalived with HAProxy: what most of today's users have.
+//! keepalived with HAProxy, the most common setup today.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::wait;
 /// How long keepalived may take to end.
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 
-/// What a keepalived is told.
+/// The settings of a keepalived.
 #[derive(Clone, Debug)]
 pub struct Settings {
     /// 2 or 3.
@@ -29,7 +29,7 @@ pub struct Settings {
     pub id: u8,
     /// The virtual address.
     pub address: IpAddr,
-    /// The prefix length with which it adds the address. keepalived's users write 24 as often as 32.
+    /// The prefix length of the virtual address. keepalived's users write 24 as often as 32.
     pub prefix: u8,
     /// The process without which this node is worth less. Users write `killall -0 haproxy`; here other labs have a HAProxy, too.
     pub check: Option<u32>,
@@ -60,18 +60,18 @@ pub struct Keepalived {
 }
 
 impl Keepalived {
-    /// Starts it in `node`.
+    /// Starts keepalived in `node`.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the program cannot be started.
     pub fn start(node: &str, settings: &Settings) -> Result<Self> {
         Self::start_with(node, &config(node, settings))
     }
 
-    /// Starts it in `node` with this configuration.
+    /// Starts keepalived in `node` with this configuration.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the program cannot be started.
     pub fn start_with(node: &str, text: &str) -> Result<Self> {
         let config = write_config(&config_name(node), text)?;
         let mut command = in_node(node, "keepalived");
@@ -85,39 +85,39 @@ impl Keepalived {
     /// Kills parent and child at once, as a crash of the machine's software would: the address stays behind.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn kill(&mut self) -> Result<()> {
         self.process.signal_all(Signal::Kill)?;
         self.process.wait_end(STOP_LIMIT)?;
         Ok(())
     }
 
-    /// Stops it; it resigns.
+    /// Stops keepalived, which resigns.
     ///
     /// # Errors
-    /// If it does not end.
+    /// If the process does not end.
     pub fn stop(&mut self) -> Result<()> {
         self.process.stop(STOP_LIMIT).map(drop)
     }
 
-    /// Freezes or continues it.
+    /// Freezes or continues keepalived.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal_all(signal)
     }
 
-    /// Gives it other settings while it runs.
+    /// Reloads keepalived with other settings.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn reconfigure(&self, settings: &Settings) -> Result<()> {
         write_config(&config_name(&self.node), &config(&self.node, settings))?;
         self.process.signal(Signal::Hangup)
     }
 
-    /// What it wrote.
+    /// keepalived's log.
     #[must_use]
     pub fn log(&self) -> String {
         self.process.log()
@@ -150,7 +150,7 @@ fn config(node: &str, settings: &Settings) -> String {
 /// HAProxy in `node`, balancing to the servers of the pair.
 ///
 /// # Errors
-/// If it does not come up.
+/// If the program does not come up.
 pub fn haproxy(node: &str) -> Result<Process> {
     let mut text = String::from(
         "defaults\n    mode tcp\n    timeout connect 3s\n    timeout client 30s\n    timeout server 30s\n\

@@ -21,10 +21,10 @@ pub struct Ucarp {
 }
 
 impl Ucarp {
-    /// Starts it in `node`: advertisements every second plus `advskew`/256 s, the lower the more preferred.
+    /// Starts ucarp in `node`: advertisements every second plus `advskew`/256 s, the lower the more preferred.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the program cannot be started.
     pub fn start(node: &str, advskew: u8) -> Result<Self> {
         let up = script(node, "up", "add")?;
         let down = script(node, "down", "del")?;
@@ -41,26 +41,26 @@ impl Ucarp {
         Ok(Self { process: Process::start(&format!("ucarp-{node}"), command)? })
     }
 
-    /// Kills it: the address stays behind.
+    /// Kills ucarp, which leaves the address behind.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn kill(&mut self) -> Result<()> {
         self.process.kill()
     }
 
-    /// Sends it a signal.
+    /// Sends ucarp a signal.
     ///
     /// # Errors
-    /// If it has ended.
+    /// If the process has ended.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         self.process.signal_all(signal)
     }
 
-    /// Stops it; it runs its down script.
+    /// Stops ucarp, which runs its down script.
     ///
     /// # Errors
-    /// If it does not end.
+    /// If the process does not end.
     pub fn stop(&mut self) -> Result<()> {
         self.process.stop(STOP_LIMIT).map(drop)
     }
@@ -76,7 +76,7 @@ fn script(node: &str, name: &str, verb: &str) -> Result<PathBuf> {
 /// Pen in `node`, balancing (round robin) to the servers of the pair.
 ///
 /// # Errors
-/// If it does not come up.
+/// If the program does not come up.
 pub fn pen(node: &str) -> Result<Process> {
     let mut command = in_node(node, "pen");
     command.args(["-f", "-r", "80"]).args(SERVERS.map(|(_, address)| address));

@@ -1,4 +1,4 @@
-//! A prober that runs in the client's node, as a scenario holds it.
+//! The handle of a prober that runs in the client's node.
 
 use std::io::{BufRead, BufReader};
 use std::net::{IpAddr, SocketAddr};
@@ -15,7 +15,7 @@ use crate::{command, process, wait};
 
 /// How long the prober may take to get its first responses, or to write its report.
 const LIMIT: Duration = Duration::from_secs(20);
-/// So many answers without a failure: the service works.
+/// After this many responses without a failure the service counts as working.
 const WARM: u64 = 100;
 
 #[derive(Default)]
@@ -42,7 +42,7 @@ impl Probe {
     /// Starts a prober in `node`.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// If the program cannot be started.
     pub fn start(node: &str, settings: &Settings) -> Result<Self> {
         let mut child = process::in_node(node, process::lab_program()?)
             .args(["probe", "--target", &settings.target.to_string()])
@@ -71,7 +71,7 @@ impl Probe {
         Ok(Self { child, heard, reader: Some(reader) })
     }
 
-    /// Starts one and waits until the service answers it without failures.
+    /// Starts a prober, and waits until the service responds without failures.
     ///
     /// # Errors
     /// If the service does not respond.
@@ -84,13 +84,13 @@ impl Probe {
         Ok(probe)
     }
 
-    /// Its newest state.
+    /// The prober's newest state.
     #[must_use]
     pub fn tick(&self) -> Tick {
         self.heard.lock().unwrap_or_else(PoisonError::into_inner).tick.clone()
     }
 
-    /// Waits until the service has worked for `quiet` without a failure, not counting what was before `since_ms` (ms
+    /// Waits until the service has worked for `quiet` without a failure, not counting the time before `since_ms` (ms
     /// since 1970, the time of the fault).
     ///
     /// # Errors
@@ -110,7 +110,7 @@ impl Probe {
         u128::from(tick.last_success_ms) >= bad_until + quiet.as_millis()
     }
 
-    /// Ends it and gives its report.
+    /// Ends the prober, and returns its report.
     ///
     /// # Errors
     /// If it has died.
@@ -118,7 +118,7 @@ impl Probe {
         drop(self.child.stdin.take());
         wait::until(LIMIT, "the prober to end", || Ok(self.child.try_wait()?))?;
         if let Some(reader) = self.reader.take() {
-            // Its end is the end of the output; a panic in it shows as a missing report.
+            // The reader ends with the output; a panic in it shows as a missing report.
             let _ = reader.join();
         }
         let mut heard = self.heard.lock().unwrap_or_else(PoisonError::into_inner);
@@ -128,13 +128,13 @@ impl Probe {
 
 impl Drop for Probe {
     fn drop(&mut self) {
-        // Both fail only if it has ended already.
+        // Both fail only if the prober has ended already.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
 }
 
-/// One request from `node` (and `source`); the server's name and the peer that it saw.
+/// Sends one request from `node` (and `source`). Returns the server's name and the peer that it saw.
 ///
 /// # Errors
 /// If it fails.

@@ -1,4 +1,4 @@
-//! A client that opens one stream and then only listens: what becomes of it is the server's to say.
+//! A client that opens one stream and then only listens. The server reports the outcome.
 
 use std::net::SocketAddr;
 use std::process::Stdio;
@@ -44,7 +44,7 @@ impl Held {
     }
 }
 
-/// The client's life: prints each line that comes.
+/// Runs the client, which prints each line that it receives.
 ///
 /// # Errors
 /// How the stream ended.

@@ -1,9 +1,9 @@
-//! What a client sees: one connection every few milliseconds on an absolute schedule, each with a request and a deadline, and some
-//! long-lived sessions beside them.
+//! Measures a service as a client sees it: one connection every few milliseconds on an absolute schedule, each with a
+//! request and a deadline, and some long-lived sessions beside them.
 //!
 //! The *gap* is the time from the start of the last request that succeeded before, to the start of the first one that
 //! succeeded after. It is computed over all requests, so that a prober that was late itself makes it longer, never
-//! shorter; how late it was stands beside it.
+//! shorter; its own delay is reported too.
 
 mod handle;
 mod hold;
@@ -34,12 +34,12 @@ pub fn unix_ms() -> u64 {
         .map_or(0, |since| u64::try_from(since.as_millis()).unwrap_or(0))
 }
 
-/// What the prober is to do.
+/// The settings of the prober.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Where it connects.
+    /// The address to connect to.
     pub target: SocketAddr,
-    /// One request every so often.
+    /// The interval between requests.
     pub interval: Duration,
     /// A request without its response after this time has failed. Below the kernel's first retransmission of a SYN
     /// (1 s), so that an attempt that was lost and repeated does not count as a success at its start.
@@ -64,7 +64,7 @@ impl Settings {
         Self { interval: INTERVAL, ..Self::new(target) }
     }
 
-    /// The same, with fewer requests unless there are as many runs as for a published figure.
+    /// The default settings: fewer requests, unless there are as many runs as for a published figure.
     #[must_use]
     pub fn new(target: SocketAddr) -> Self {
         Self {
@@ -91,50 +91,50 @@ pub struct Tick {
     pub last_success_ms: u64,
     /// Start of the newest request that failed, ms since 1970; 0 if none has.
     pub last_failure_ms: u64,
-    /// Who answered last.
+    /// The server of the last response.
     pub server: String,
 }
 
 /// A run of failures without a success between them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Window {
-    /// Start of the last success before it, ms since 1970 (start of the run if there was none).
+    /// Start of the last success before the gap, ms since 1970 (start of the run if there was none).
     pub after_ms: u64,
-    /// Up to the start of the first success after it (end of the run if there was none), ms.
+    /// Up to the start of the first success after the gap (end of the run if there was none), ms.
     pub length_ms: f64,
-    /// Requests that failed in it.
+    /// Requests that failed in the gap.
     pub failed: u64,
 }
 
-/// What became of one long-lived session, as the client sees it.
+/// The outcome of one long-lived session, as the client sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionFate {
-    /// Its name; the server's report has the same.
+    /// The session's name, as in the server's report.
     pub session: String,
-    /// The server that it got.
+    /// The session's server.
     pub server: String,
     /// `up`, `silent` (no response for over a second at the end of the run), `reset`, `eof`, `timeout` or another error.
     pub fate: String,
     /// Lines that came back.
     pub exchanges: u64,
-    /// When it ended (or the prober did), ms since 1970.
+    /// When the session ended (or the prober did), ms since 1970.
     pub unix_ms: u64,
 }
 
 /// The prober's report.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Report {
-    /// When it started, ms since 1970.
+    /// When the run started, ms since 1970.
     pub started_ms: u64,
-    /// How long it ran, ms.
+    /// The length of the run, ms.
     pub duration_ms: f64,
     /// Requests started.
     pub requests: u64,
-    /// Of them answered in time.
+    /// Requests that got a response in time.
     pub succeeded: u64,
     /// Failures by kind.
     pub failed: BTreeMap<String, u64>,
-    /// Answered requests per second over the whole run.
+    /// Successful requests per second over the whole run.
     pub per_second: f64,
     /// The longest gap, ms. At least the interval; infinite runs of failures end with the run.
     pub longest_gap_ms: f64,
@@ -144,11 +144,11 @@ pub struct Report {
     pub late_in_gap_ms: f64,
     /// Runs of failures.
     pub windows: Vec<Window>,
-    /// From start to answer of the requests that succeeded, µs.
+    /// From start to response of the requests that succeeded, µs.
     pub latency_us: Quantiles,
     /// How late requests were started against the schedule, µs.
     pub late_us: Quantiles,
-    /// Answers by server.
+    /// Responses by server.
     pub servers: BTreeMap<String, u64>,
     /// The long-lived sessions.
     pub sessions: Vec<SessionFate>,

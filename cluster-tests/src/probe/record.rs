@@ -9,7 +9,7 @@ use super::{Failure, Report, SessionFate, Window};
 /// Quantiles of some measured values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quantiles {
-    /// Half of the values are not above it.
+    /// The median.
     pub p50: u64,
     /// Nine of ten.
     pub p90: u64,
@@ -24,7 +24,7 @@ pub struct Quantiles {
 pub fn quantiles(mut values: Vec<u64>) -> Quantiles {
     values.sort_unstable();
     let at = |per_cent: usize| {
-        // The smallest value that is not exceeded by so many of them.
+        // The smallest value that this share of the values does not exceed.
         let rank = (values.len() * per_cent).div_ceil(100).max(1);
         values.get(rank - 1).copied().unwrap_or(0)
     };
@@ -34,11 +34,11 @@ pub fn quantiles(mut values: Vec<u64>) -> Quantiles {
 /// One request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Record {
-    /// When it was started, µs since the start of the run.
+    /// When the request started, µs since the start of the run.
     pub(super) start_us: u64,
     /// How much later than planned, µs.
     pub(super) late_us: u64,
-    /// The server that answered and the time that it took, µs; or what failed.
+    /// The server that responded and the latency, µs; or the failure.
     pub(super) outcome: Result<(String, u64), Failure>,
 }
 
@@ -162,26 +162,26 @@ mod tests {
     }
 
     #[test]
-    fn the_order_in_which_answers_come_does_not_matter() {
+    fn gaps_do_not_depend_on_response_order() {
         let ordered = of(vec![at(0, true), at(2, false), at(4, true)], 6);
         assert_eq!(of(vec![at(4, true), at(2, false), at(0, true)], 6), ordered);
     }
 
     #[test]
-    fn a_service_that_never_comes_back_is_away_until_the_end() {
+    fn unrecovered_outage_lasts_until_the_end() {
         let report = of(vec![at(0, true), at(2, false), at(4, false)], 500);
         assert_eq!(report.longest_gap_ms, 500.0);
         assert_eq!(report.windows[0].length_ms, 500.0);
     }
 
     #[test]
-    fn a_service_that_never_was_there_is_one_gap() {
+    fn service_that_never_responds_is_one_gap() {
         let report = of(vec![at(1, false), at(3, false)], 11);
         assert_eq!((report.longest_gap_ms, report.succeeded), (10.0, 0));
     }
 
     #[test]
-    fn a_late_prober_makes_the_gap_longer_and_says_so() {
+    fn late_prober_lengthens_the_gap_and_is_reported() {
         let report = of(vec![at(0, true), at(90, true), at(92, true)], 94);
         assert_eq!(report.longest_gap_ms, 90.0);
         assert_eq!(report.late_in_gap_ms, 0.09);

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout_at};
 
-/// The server's answer to `GET`.
+/// The server's response to `GET`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Response {
     /// The server's name.
@@ -29,7 +29,7 @@ impl Response {
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Nobody listened.
+    /// The connection was refused.
     Refused,
     /// The connection was reset.
     Reset,
@@ -73,7 +73,7 @@ impl Failure {
     }
 }
 
-/// Connects (from `source`, if given), asks `GET`, reads the response and closes.
+/// Connects (from `source`, if given), sends `GET`, reads the response and closes.
 ///
 /// # Errors
 /// The kind of failure.

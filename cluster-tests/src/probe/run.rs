@@ -16,8 +16,8 @@ use super::{Failure, Response, Settings, Tick, request, session, unix_ms};
 const TICK: Duration = Duration::from_millis(100);
 /// Requests that are kept: one every 2 ms for over an hour, 200 MB at most. The prober stops there.
 const MAX_RECORDS: usize = 2_000_000;
-/// Sessions that are opened at once. All of them would keep this one thread from its requests for longer than one may take: a hundred TLS
-/// handshakes are 200 ms.
+/// Sessions that are opened at once. Opening all would block this one thread beyond a request's deadline: a hundred
+/// TLS handshakes take 200 ms.
 const OPENED_AT_ONCE: usize = 8;
 
 #[derive(Default)]
@@ -48,7 +48,7 @@ pub async fn run(settings: Settings, duration: Option<Duration>) -> Result<()> {
         () = end(duration) => {}
     }
     let end = origin.elapsed();
-    // What is under way may still succeed; it counts by its start.
+    // Requests in flight may still succeed; they count by their start.
     tokio::time::sleep(settings.deadline + Duration::from_millis(20)).await;
     stop.send_replace(true);
     let mut fates = sessions.join_all().await;
@@ -111,7 +111,7 @@ async fn print_ticks(seen: Arc<Mutex<Seen>>) {
     }
 }
 
-/// The end of the time if one was given, else of the standard input.
+/// Waits for the end of the duration if one was given, else of the standard input.
 async fn end(duration: Option<Duration>) {
     if let Some(duration) = duration {
         return tokio::time::sleep(duration).await;

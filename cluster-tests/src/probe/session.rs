@@ -18,27 +18,27 @@ use super::{SessionFate, Settings, unix_ms};
 /// A session whose line has not come back after this time is dead as far as its user is concerned. Longer than the
 /// slowest take-over that the lab measures (ucarp, 5 s), so that what ends a session is what really happened to it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A session that waits for its line for so long when the run ends is not called up.
+/// A session that has waited this long for its echo when the run ends does not count as up.
 const SILENT: Duration = Duration::from_secs(1);
 
 /// A connection, plain or TLS.
 trait Wire: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<W: AsyncRead + AsyncWrite + Send + Unpin> Wire for W {}
 
-/// Connects; `secure`: there, over TLS.
+/// Connects; to `secure` over TLS if that is given.
 async fn open(settings: &Settings, secure: Option<SocketAddr>) -> io::Result<Box<dyn Wire>> {
     let stream = connect(secure.unwrap_or(settings.target), None).await?;
     if secure.is_none() {
         return Ok(Box::new(stream));
     }
-    // Whose certificate it is does not matter here: what counts is that the session goes on.
+    // The certificate is not verified: only the survival of the session matters here.
     let ssl = Ssl::new(&SslContext::builder(SslMethod::tls_client())?.build())?;
     let mut stream = SslStream::new(ssl, stream)?;
     Pin::new(&mut stream).connect().await.map_err(io::Error::other)?;
     Ok(Box::new(stream))
 }
 
-/// Runs until the session ends or `stop` changes. It is opened when there is a place.
+/// Runs until the session ends or `stop` changes. It is opened when a permit is free.
 pub(super) async fn run(
     name: String,
     settings: Settings,

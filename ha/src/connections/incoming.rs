@@ -30,7 +30,7 @@ pub(super) struct Incoming {
     pub(super) has_restarted: bool,
     /// An acknowledgement is due.
     pub(super) acknowledge: bool,
-    /// The number of connections dropped here for lack of room.
+    /// The number of connections dropped here because the table is full.
     pub(super) refused: u32,
 }
 
@@ -80,7 +80,7 @@ impl Incoming {
     }
 
     /// Updates the sync state after the last part of a frame.
-    pub(super) fn conclude(&mut self, head: &Head) {
+    pub(super) fn finish_frame(&mut self, head: &Head) {
         let complete = head.missed == self.missed && !self.wrong.any();
         self.level = complete && head.level;
         self.whole = complete && head.whole;

@@ -11,12 +11,12 @@ use super::{CONNECTIONS_MAX, Step};
 use crate::time::Time;
 
 /// Delay before reinserting a connection that the kernel has dropped but another node still has.
-const AGAIN: Duration = Duration::from_secs(1);
+const REINSERT_DELAY: Duration = Duration::from_secs(1);
 /// Each refused copy delays the next attempt by this much, so that a full table does not keep the driver busy.
-const AGAIN_PER_REFUSAL: Duration = Duration::from_micros(100);
+const DELAY_PER_REFUSAL: Duration = Duration::from_micros(100);
 
 /// New connections may still come through this node for this long after it has lost an address.
-const AFTERMATH: Duration = Duration::from_secs(30);
+const LATE_CONNECTIONS_WINDOW: Duration = Duration::from_secs(30);
 
 /// The known state of the kernel's table.
 #[derive(Debug, Default)]
@@ -53,7 +53,7 @@ impl Kernel {
         self.touched.push((key, has, true));
     }
 
-    fn has_ended(&mut self, key: &Key) {
+    fn on_ended(&mut self, key: &Key) {
         if let Some(ended) = &mut self.ended
             && ended.len() < CONNECTIONS_MAX
         {
@@ -86,13 +86,13 @@ impl Connections {
     /// Handles the kernel's event for a destroyed connection.
     pub fn ended(&mut self, now: Time, connection: &Connection) {
         let Some((key, route)) = self.pack(now, connection) else { return };
-        self.kernel.has_ended(&key);
+        self.kernel.on_ended(&key);
         // A newer connection may have the same addresses by now.
         if self.own.get(&self.endpoints, &key) == Some(route) {
             self.disown(now, key);
         }
         if self.wanted(&key).is_some() {
-            self.reinsert_later(now + AGAIN, key);
+            self.reinsert_later(now + REINSERT_DELAY, key);
         }
     }
 
@@ -105,7 +105,7 @@ impl Connections {
         }
     }
 
-    pub(super) fn put_again(&mut self, now: Time) {
+    pub(super) fn reinsert_due(&mut self, now: Time) {
         if self.kernel.again.0.is_none_or(|at| now < at) {
             return;
         }
@@ -122,7 +122,7 @@ impl Connections {
 
     /// The kernel has refused to insert these connections. They are tried again.
     pub fn refused(&mut self, now: Time, connections: &[Connection]) {
-        let due = now + AGAIN + AGAIN_PER_REFUSAL * connections.len().min(CONNECTIONS_MAX) as u32;
+        let due = now + REINSERT_DELAY + DELAY_PER_REFUSAL * connections.len().min(CONNECTIONS_MAX) as u32;
         for connection in connections {
             let Some((key, _)) = self.pack(now, connection) else { continue };
             let [latest, earlier] = &mut self.kernel.refused;
@@ -187,7 +187,7 @@ impl Connections {
             return;
         }
         let Some(address) = self.address(&key) else { return };
-        if self.lost.get(&address).is_some_and(|lost| now.since(*lost) < AFTERMATH) {
+        if self.lost.get(&address).is_some_and(|lost| now.since(*lost) < LATE_CONNECTIONS_WINDOW) {
             // The event for its start was missed.
             self.claim(now, key, route);
             self.review(now);
@@ -210,7 +210,7 @@ impl Connections {
                 continue;
             }
             if has.is_some() {
-                self.kernel.has_ended(key);
+                self.kernel.on_ended(key);
             }
             gone.extend(has.and_then(|has| self.endpoints.unpack(key, &has)));
             new.extend(wanted.and_then(|wanted| self.endpoints.unpack(key, &wanted)));

@@ -16,7 +16,7 @@ use super::{CONNECTIONS_MAX, Figures, NodeFigures, Output};
 use crate::time::Time;
 
 /// Minimum interval between two sweeps for unused address indices.
-const SWEEP: Duration = Duration::from_secs(10);
+const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connections that this node and its peers forward to servers.
 #[derive(Debug)]
@@ -175,7 +175,7 @@ impl Connections {
     pub fn poll(&mut self, now: Time) -> Output {
         // Before the refused copies are tried again.
         let missing = self.kernel.missing();
-        self.put_again(now);
+        self.reinsert_due(now);
         let whole = |node: &Node| !node.connected || !node.outgoing.answers || node.outgoing.is_whole();
         let everywhere = self.nodes.values().all(whole);
         let mut frames = Vec::new();
@@ -188,7 +188,7 @@ impl Connections {
         };
         for (id, node) in self.nodes.iter_mut().filter(|(_, node)| node.connected) {
             let Node { outgoing, incoming, .. } = node;
-            if outgoing.is_worn() {
+            if outgoing.is_sequence_exhausted() {
                 self.sessions = self.sessions.wrapping_add(1);
                 outgoing.renew(self.sessions, now);
             }
@@ -242,7 +242,7 @@ impl Connections {
                 connected: *connected,
                 answers: *connected && outgoing.answers,
                 knows: u64::from(outgoing.known),
-                knows_all: *connected && outgoing.is_level() && !incoming.lacking,
+                knows_all: *connected && outgoing.is_nearly_in_sync() && !incoming.lacking,
                 kernel_refuses: *connected && incoming.lacking,
                 behind_ms: u64::try_from(outgoing.behind(now).as_millis()).unwrap_or(u64::MAX),
                 lost: outgoing.lost,
@@ -287,7 +287,7 @@ impl Connections {
         told.max_by_key(|(rank, _)| *rank).map(|(_, route)| route)
     }
 
-    /// Adds a connection to this node's list, or counts it as refused if there is no room.
+    /// Adds a connection to this node's list, or counts it as refused if the table is full.
     pub(super) fn claim(&mut self, now: Time, key: Key, route: Route) {
         let room = self.own.len() < self.limit;
         match self.own.set(&self.endpoints, key, route, room) {
@@ -319,7 +319,7 @@ impl Connections {
 
     /// Frees the indices that no connection uses.
     pub(super) fn sweep(&mut self, now: Time) {
-        if self.swept.is_some_and(|swept| now.since(swept) < SWEEP) {
+        if self.swept.is_some_and(|swept| now.since(swept) < SWEEP_INTERVAL) {
             return;
         }
         self.swept = Some(now);

@@ -60,7 +60,7 @@ pub struct Figures {
     pub own: u64,
     /// Connections received from the peers.
     pub told: u64,
-    /// Connections for which there was no room, here or in the kernel, since the start.
+    /// Connections dropped because this table or the kernel's was full, since the start.
     pub refused: u64,
     /// Connections of other nodes that this node's kernel refuses at present.
     #[serde(default)]
@@ -89,7 +89,7 @@ pub struct NodeFigures {
     pub behind_ms: u64,
     /// Frames to the peer that were lost; their contents were sent again.
     pub lost: u64,
-    /// Connections for which the peer had no room.
+    /// Connections that the peer dropped because its table was full.
     pub refused: u64,
     /// Connections received from the peer.
     pub told: u64,

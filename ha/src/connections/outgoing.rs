@@ -17,19 +17,19 @@ const WINDOW: u32 = 8;
 const CHANGES_MAX: usize = 4096;
 
 /// Delay for batching changes: a frame costs both nodes some 50 us, regardless of its size.
-const GATHER: Duration = Duration::from_millis(5);
+const BATCH_DELAY: Duration = Duration::from_millis(5);
 
 /// This many changes fill a frame, and are sent without delay.
-const GATHERED: usize = 600;
+const BATCH_FULL: usize = 600;
 
 /// Heartbeat interval when idle, and towards a peer that has not responded yet.
-const PULSE: Duration = Duration::from_secs(1);
+const HEARTBEAT: Duration = Duration::from_secs(1);
 
 /// Heartbeat interval while an acknowledgement is missing, because the last frame may be lost.
-const PULSE_WAITING: Duration = Duration::from_millis(200);
+const HEARTBEAT_UNACKNOWLEDGED: Duration = Duration::from_millis(200);
 
 /// An eighth of the list is compared this often, all of it in a minute.
-const COMPARE: Duration = Duration::from_millis(7500);
+const COMPARE_INTERVAL: Duration = Duration::from_millis(7500);
 
 /// Half a year at 200 frames a second.
 const SEQUENCE_MAX: u32 = u32::MAX - 1_000_000;
@@ -94,7 +94,7 @@ impl Outgoing {
             sent_in: vec![0; BUCKETS],
             compare: u8::MAX,
             compared_in: 0,
-            next_comparison: (now + COMPARE, 0),
+            next_comparison: (now + COMPARE_INTERVAL, 0),
             differs_since: Some(now),
             held_due: true,
             said_whole: false,
@@ -113,7 +113,7 @@ impl Outgoing {
     }
 
     /// Whether the sequence numbers are nearly exhausted.
-    pub(super) fn is_worn(&self) -> bool {
+    pub(super) fn is_sequence_exhausted(&self) -> bool {
         self.sequence >= SEQUENCE_MAX
     }
 
@@ -133,13 +133,13 @@ impl Outgoing {
     }
 
     /// Whether the peer is in sync, except perhaps for the latest changes.
-    pub(super) fn is_level(&self) -> bool {
+    pub(super) fn is_nearly_in_sync(&self) -> bool {
         self.answers && self.differs_since.is_none() && !self.held_due
     }
 
     /// Whether the peer is in sync once the frames in flight arrive.
     pub(super) fn is_whole(&self) -> bool {
-        self.is_level() && self.changed.is_empty()
+        self.is_nearly_in_sync() && self.changed.is_empty()
     }
 
     /// Whether the peer is in sync, with no frames in flight.
@@ -195,16 +195,16 @@ impl Outgoing {
             return Time::ZERO;
         }
         let waiting = self.sequence != self.acknowledged;
-        let pulse = last + if waiting { PULSE_WAITING } else { PULSE };
+        let pulse = last + if waiting { HEARTBEAT_UNACKNOWLEDGED } else { HEARTBEAT };
         if !self.answers || self.sequence - self.acknowledged >= WINDOW {
             return pulse;
         }
         let news =
             self.compare != 0 || self.stale.any() || self.held_due || self.is_whole() != self.said_whole;
-        if news && self.changed.is_empty() || self.changed.len() >= GATHERED {
+        if news && self.changed.is_empty() || self.changed.len() >= BATCH_FULL {
             return Time::ZERO;
         }
-        let gathered = if self.changed.is_empty() { pulse } else { last + GATHER };
+        let gathered = if self.changed.is_empty() { pulse } else { last + BATCH_DELAY };
         gathered.min(pulse).min(self.next_comparison.0)
     }
 
@@ -229,7 +229,7 @@ impl Outgoing {
             session: self.session,
             sequence: self.sequence,
             counted,
-            level: self.is_level(),
+            level: self.is_nearly_in_sync(),
             whole: self.is_whole(),
             everywhere: node.everywhere,
             lacking: node.lacking,
@@ -258,7 +258,7 @@ impl Outgoing {
         if now >= self.next_comparison.0 {
             let chunk = self.next_comparison.1;
             self.compare |= 1 << chunk;
-            self.next_comparison = (now + COMPARE, (chunk + 1) % CHUNKS);
+            self.next_comparison = (now + COMPARE_INTERVAL, (chunk + 1) % CHUNKS);
         }
         // Only now are both lists the same, if nothing was lost.
         while !writer.is_full() && self.changed.is_empty() && self.compare != 0 {

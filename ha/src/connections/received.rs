@@ -36,7 +36,7 @@ impl Connections {
             self.take(now, from, part, &numbers);
         }
         if let Some(node) = self.nodes.get_mut(&from) {
-            node.incoming.conclude(&head);
+            node.incoming.finish_frame(&head);
         }
         self.settle(now, from);
     }
@@ -64,7 +64,7 @@ impl Connections {
                     node.incoming.held = held;
                     node.review.get_or_insert(now);
                     if std::mem::take(&mut node.incoming.has_restarted) {
-                        self.rescue(now, from);
+                        self.claim_after_peer_restart(now, from);
                     }
                 }
             }
@@ -94,7 +94,7 @@ impl Connections {
 
     /// Claims the connections that a peer had before its restart, if their address has no holder. After a quick reboot
     /// its empty list would otherwise delete the only copies, before this node has taken over.
-    fn rescue(&mut self, now: Time, id: u64) {
+    fn claim_after_peer_restart(&mut self, now: Time, id: u64) {
         let Some(node) = self.nodes.get(&id) else { return };
         let has_holder = |address| {
             self.held.contains(&address)

@@ -31,7 +31,7 @@ pub(super) enum Change {
     None,
     /// The connection is now in this bucket.
     Done(usize),
-    /// There is no room.
+    /// The table or the bucket is full.
     Refused,
 }
 

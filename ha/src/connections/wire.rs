@@ -71,7 +71,7 @@ pub(super) struct Ack {
     pub(super) missed: u32,
     /// The number of connections in the copy.
     pub(super) known: u32,
-    /// The number of connections dropped for lack of room.
+    /// The number of connections dropped because the table is full.
     pub(super) refused: u32,
     /// Buckets whose digests differ.
     pub(super) wrong: Option<Box<Buckets>>,

@@ -1,5 +1,5 @@
-//! The cluster's own authority: it signs a certificate for each member, and nothing else is believed on the link
-//! between nodes. Every node with traffic has its key, so that any of them can let a node in and renew.
+//! The cluster's certificate authority. It signs a certificate for each member, and the links between nodes trust no
+//! other. Every node with traffic has its key, so that any of them can admit a node and renew certificates.
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -14,25 +14,26 @@ use openssl::x509::{X509, X509Builder, X509Name, X509NameRef, X509Ref};
 
 use crate::clock::unix_s;
 
-/// How long the authority lasts, days: longer than the machines.
+/// Lifetime of the authority's certificate, days: longer than that of the machines.
 const AUTHORITY_DAYS: i64 = 7300;
 
-/// How long a node's certificate lasts, days. It is renewed when a third of that is left, so that a node may be off
-/// for a season.
+/// Lifetime of a node's certificate, days. It is renewed when a third is left, so that a node may be off for months.
 pub const CERTIFICATE_DAYS: i64 = 365;
 
-/// The authority begins so long before it is made, for clocks that are wrong, days. What it signs begins with it.
-const EARLIER_DAYS: i64 = 1;
+/// The authority's certificate is backdated by this many days, to tolerate wrong clocks. The certificates that it
+/// signs begin at the same time.
+const BACKDATE_DAYS: i64 = 1;
 
-/// When this was written (2026-12-01), seconds since 1970: a clock that says less is wrong, and tells nothing about certificates.
-const WRITTEN: i64 = 1_796_083_200;
+/// 2026-12-01, in seconds since 1970. A clock that shows an earlier time is wrong, and must not be used to judge
+/// certificates.
+const CLOCK_FLOOR: i64 = 1_796_083_200;
 
 const SECONDS_PER_DAY: i64 = 86_400;
 
-/// What the certificate of somebody who uses the API from elsewhere has in the place of a node's number.
+/// Replaces the node ID in the certificate of a remote API user.
 const USERS: &str = "API";
 
-/// Whom a certificate is for.
+/// The subject of a node's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Who {
     /// Name of the cluster.
@@ -43,19 +44,19 @@ pub struct Who {
     pub name: String,
 }
 
-/// Certificate and key that sign.
+/// The certificate and the private key of the authority.
 #[derive(Clone)]
 pub struct Authority {
-    /// What everybody may know.
+    /// The authority's public certificate.
     pub certificate: X509,
     key: PKey<Private>,
 }
 
 impl Authority {
-    /// A new authority for a cluster.
+    /// Creates the authority of a new cluster.
     ///
     /// # Errors
-    /// OpenSSL's.
+    /// OpenSSL fails.
     pub fn create(cluster: &str) -> Result<Self, ErrorStack> {
         let key = new_key()?;
         let mut name = X509Name::builder()?;
@@ -70,7 +71,7 @@ impl Authority {
         Ok(Self { certificate: builder.build(), key })
     }
 
-    /// From its two PEM files.
+    /// Loads the authority from its two PEM files.
     ///
     /// # Errors
     /// Not PEM, or a key that does not belong to the certificate.
@@ -86,24 +87,24 @@ impl Authority {
     /// The key as PEM.
     ///
     /// # Errors
-    /// OpenSSL's.
+    /// OpenSSL fails.
     pub fn key_pem(&self) -> Result<Vec<u8>, ErrorStack> {
         self.key.private_key_to_pem_pkcs8()
     }
 
-    /// What other secrets of the cluster are made of: the number that the private key is, always of the same length.
+    /// The private key as a number of fixed length, from which the cluster's other secrets are derived.
     ///
     /// # Errors
-    /// It is no key on a curve, as [`new_key`] makes them.
+    /// The key is not an elliptic-curve key like those of [`new_key`].
     pub(super) fn secret(&self) -> Result<Vec<u8>, ErrorStack> {
         let key = self.key.ec_key()?;
         key.private_key().to_vec_padded(key.group().order_bits().div_ceil(8).cast_signed())
     }
 
-    /// A certificate for a node's public key that ends in `days`.
+    /// Issues a certificate for a node's public key that expires in `days`.
     ///
     /// # Errors
-    /// OpenSSL's.
+    /// OpenSSL fails.
     pub fn sign(&self, key: &PKeyRef<Public>, who: &Who, days: i64) -> Result<X509, ErrorStack> {
         let mut name = X509Name::builder()?;
         name.append_entry_by_nid(Nid::ORGANIZATIONNAME, &who.cluster)?;
@@ -112,11 +113,10 @@ impl Authority {
         self.sign_as(key, &name.build(), ExtendedKeyUsage::new().server_auth().client_auth(), days)
     }
 
-    /// A certificate for the public key of somebody who uses the API from elsewhere. It names no node: no member takes its owner
-    /// for one.
+    /// Issues a certificate for a remote API user. It has no node ID, so no member accepts it as a node's.
     ///
     /// # Errors
-    /// OpenSSL's.
+    /// OpenSSL fails.
     pub fn sign_user(
         &self,
         key: &PKeyRef<Public>,
@@ -148,17 +148,17 @@ impl Authority {
     }
 }
 
-/// A new key: P-256, for signing with it costs a tenth of RSA.
+/// Generates a P-256 key, whose signatures cost a tenth of RSA's.
 ///
 /// # Errors
-/// OpenSSL's.
+/// OpenSSL fails.
 pub fn new_key() -> Result<PKey<Private>, ErrorStack> {
     let group = EcGroup::from_curve_name(Nid::X9_62_PRIME256V1)?;
     PKey::from_ec_key(EcKey::generate(&group)?)
 }
 
-/// `authority`: what it signs is good from its own beginning on. A node whose clock is ahead for a moment and renews its certificate
-/// then would otherwise be refused until that day has come.
+/// With `authority`, the certificate begins when the authority's does. Otherwise a node that renews its certificate
+/// while its clock is ahead would be refused until that date.
 fn builder(
     subject: &X509NameRef,
     issuer: &X509NameRef,
@@ -173,8 +173,8 @@ fn builder(
     builder.set_subject_name(subject)?;
     builder.set_issuer_name(issuer)?;
     let now = unix_s();
-    // Also for a certificate that has ended already, which tests need.
-    let begin = Asn1Time::from_unix(now + (days.min(0) - EARLIER_DAYS) * SECONDS_PER_DAY)?;
+    // Also works for an expired certificate, which tests need.
+    let begin = Asn1Time::from_unix(now + (days.min(0) - BACKDATE_DAYS) * SECONDS_PER_DAY)?;
     match authority.map(X509Ref::not_before).filter(|authority| *authority < begin) {
         Some(authority) => builder.set_not_before(authority)?,
         None => builder.set_not_before(&begin)?,
@@ -183,15 +183,15 @@ fn builder(
     Ok(builder)
 }
 
-/// SHA-256 of a certificate, by which a token names an authority.
+/// SHA-256 of a certificate. A join token identifies the authority by it.
 ///
 /// # Errors
-/// OpenSSL's.
+/// OpenSSL fails.
 pub fn fingerprint(certificate: &X509Ref) -> Result<[u8; 32], ErrorStack> {
     Ok(sha256(&certificate.to_der()?))
 }
 
-/// SHA-256 of a public key (DER), by which the members know each other's.
+/// SHA-256 of a public key (DER). The member list identifies keys by it.
 #[must_use]
 pub fn key_hash(public_der: &[u8]) -> [u8; 32] {
     sha256(public_der)
@@ -200,7 +200,7 @@ pub fn key_hash(public_der: &[u8]) -> [u8; 32] {
 /// Verifies that `authority` has signed the certificate and that it is valid now. Returns its owner.
 ///
 /// # Errors
-/// Says why it does not count.
+/// The reason why the certificate is not accepted.
 pub fn verify_peer(certificate: &X509Ref, authority: &X509Ref) -> Result<Who, String> {
     let internal = |error: ErrorStack| error.to_string();
     let key = authority.public_key().map_err(internal)?;
@@ -231,8 +231,8 @@ fn part(subject: &X509NameRef, nid: Nid) -> Option<String> {
     subject.entries_by_nid(nid).next()?.data().to_string().ok()
 }
 
-/// The name of somebody who uses the API from elsewhere; `None`: the certificate is a node's, or another one. That the authority has
-/// signed it, and that it counts now, is for the handshake to check.
+/// The name of the remote API user in a certificate; `None` for any other certificate. Signature and validity are
+/// checked by the handshake, not here.
 #[must_use]
 pub fn user(certificate: &X509Ref) -> Option<String> {
     let subject = certificate.subject_name();
@@ -240,8 +240,8 @@ pub fn user(certificate: &X509Ref) -> Option<String> {
     part(subject, Nid::COMMONNAME).filter(|_| is_user && part(subject, Nid::SERIALNUMBER).is_none())
 }
 
-/// Whether a node's certificate is to be renewed: less than a third of its life is left, or it has not begun, for it was made when a clock was
-/// ahead.
+/// Whether a node's certificate needs renewal: less than a third of its lifetime is left, or it is not valid yet
+/// because a clock was ahead.
 #[must_use]
 pub fn is_due(certificate: &X509Ref) -> bool {
     is_due_at(certificate, unix_s())
@@ -249,8 +249,9 @@ pub fn is_due(certificate: &X509Ref) -> bool {
 
 fn is_due_at(certificate: &X509Ref, now: i64) -> bool {
     let Ok(time) = Asn1Time::from_unix(now) else { return true };
-    // To a clock that is years behind nothing has begun. What is renewed by it would have ended when the clock is right.
-    let unbegun = now >= WRITTEN && certificate.not_before() > time;
+    // A clock that is years behind sees every certificate as not yet valid, and would issue one that has already
+    // expired.
+    let unbegun = now >= CLOCK_FLOOR && certificate.not_before() > time;
     let left = time.diff(certificate.not_after());
     unbegun || left.map_or(true, |left| i64::from(left.days) < CERTIFICATE_DAYS / 3)
 }
@@ -267,14 +268,14 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_tells_whose_it_is() {
+    fn certificate_identifies_its_node() {
         let authority = Authority::create("demo").unwrap();
         let who = verify_peer(&node(&authority, CERTIFICATE_DAYS), &authority.certificate).unwrap();
         assert_eq!(who, Who { cluster: "demo".into(), id: 2, name: "lb2".into() });
     }
 
     #[test]
-    fn a_node_is_no_user_and_a_user_is_no_node() {
+    fn node_and_user_certificates_are_not_interchangeable() {
         let authority = Authority::create("demo").unwrap();
         let public = PKey::public_key_from_der(&new_key().unwrap().public_key_to_der().unwrap()).unwrap();
         let anna = authority.sign_user(&public, "demo", "anna", 90).unwrap();
@@ -286,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_of_another_authority_or_of_yesterday_does_not_count() {
+    fn foreign_and_expired_certificates_are_rejected() {
         let authority = Authority::create("demo").unwrap();
         let other = Authority::create("demo").unwrap();
         let reason = verify_peer(&node(&other, 10), &authority.certificate).unwrap_err();
@@ -304,35 +305,35 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_was_made_when_a_clock_was_ahead_is_renewed() {
+    fn certificate_that_is_not_yet_valid_is_renewed() {
         let authority = Authority::create("demo").unwrap();
-        // To this certificate a clock that is two days behind it is what a right clock is to one of next year.
+        // A clock two days behind sees this certificate as a correct clock sees one of next year.
         let certificate = node(&authority, CERTIFICATE_DAYS);
         let now = unix_s();
         assert!(!is_due_at(&certificate, now));
         assert!(is_due_at(&certificate, now - 2 * SECONDS_PER_DAY));
-        // An empty battery: the clock says 2001 until somebody sets it, and the certificate is good then.
+        // An empty battery: the clock shows 2001 until it is set, and the certificate is valid then.
         assert!(!is_due_at(&certificate, 1_000_000_000));
     }
 
     #[test]
-    fn what_an_authority_signs_begins_with_it() {
+    fn certificates_are_valid_from_the_start_of_the_authority() {
         let authority = Authority::create("demo").unwrap();
         let mut old = X509::builder().unwrap();
         let key = PKey::private_key_from_pem(&authority.key_pem().unwrap()).unwrap();
         old.set_pubkey(&key).unwrap();
-        old.set_not_before(&Asn1Time::from_unix(WRITTEN - 300 * SECONDS_PER_DAY).unwrap()).unwrap();
+        old.set_not_before(&Asn1Time::from_unix(CLOCK_FLOOR - 300 * SECONDS_PER_DAY).unwrap()).unwrap();
         old.set_not_after(&Asn1Time::days_from_now(3650).unwrap()).unwrap();
         old.sign(&key, MessageDigest::sha256()).unwrap();
         let authority = Authority { certificate: old.build(), key };
-        // Whatever the clock of the node says that signs: it counts at once.
+        // The certificate is valid at once, whatever the signer's clock shows.
         let signed = node(&authority, CERTIFICATE_DAYS);
         assert!(signed.not_before() == authority.certificate.not_before());
         assert!(verify_peer(&signed, &authority.certificate).is_ok());
     }
 
     #[test]
-    fn an_authority_comes_back_from_its_files() {
+    fn authority_round_trips_through_pem() {
         let authority = Authority::create("demo").unwrap();
         let pem = authority.certificate.to_pem().unwrap();
         let back = Authority::from_pem(&pem, &authority.key_pem().unwrap()).unwrap();

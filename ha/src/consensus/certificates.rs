@@ -1,11 +1,11 @@
-//! Certificates with their keys that the nodes keep together, as the rest of the node has them.
+//! Certificates with their private keys that the cluster stores, decrypted for the rest of the node.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use super::encryption::SecretCipher;
 use super::handle::{Committed, Handle, ProposeError};
-use super::seal::Sealer;
 use crate::clock::unix_ms;
 use crate::state::certificates::CERTIFICATE_BYTES_MAX;
 use crate::state::{Certificates, CommandError, Kind, PutCertificate, RemoveCertificate};
@@ -34,21 +34,21 @@ impl fmt::Debug for PrivatePem {
     }
 }
 
-/// What the nodes keep, by name; `None`: this node cannot open it.
+/// The stored certificates by name; `None` if this node cannot decrypt one.
 pub type CertificateSet = BTreeMap<String, Option<PrivatePem>>;
 
 impl Handle {
-    /// The certificates that the nodes keep, sealed.
+    /// The stored certificates, encrypted.
     #[must_use]
     pub fn certificates(&self) -> Arc<Certificates> {
         Arc::clone(&self.shared.published.load().certificates)
     }
 
-    /// Has the nodes keep a certificate with its key, sealed; with `replace` in the place of the one of this name. Returns when
-    /// it is agreed, and this node has it.
+    /// Encrypts a certificate with its key and stores it in the cluster; `replace` overwrites the one of this name.
+    /// Returns when the change is applied here.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn put_certificate(
         &self,
         name: &str,
@@ -61,17 +61,23 @@ impl Handle {
             let what = "the certificate with its chain and its key";
             return Err(ProposeError::Invalid(CommandError::TooLong { what, size, limit }));
         }
+        let encrypted = self
+            .cipher()?
+            .encrypt_certificate(name, pem.as_bytes())
+            .map_err(|error| ProposeError::Stopped(error.to_string()))?;
+        let (name, author, unix_ms) = (name.to_owned(), author.to_owned(), unix_ms());
+        self.propose(Kind::PutCertificate(PutCertificate { name, encrypted, replace, author, unix_ms })).await
+    }
+
+    fn cipher(&self) -> Result<SecretCipher, ProposeError> {
         let Some(security) = &self.shared.settings.security else { return Err(ProposeError::NoSecret) };
         let current = security.current();
         let Some(signer) = &current.credentials.signer else { return Err(ProposeError::Locked) };
-        let sealed = Sealer::new(signer, &self.shared.settings.cluster)
-            .and_then(|sealer| sealer.seal_certificate(name, pem.as_bytes()))
-            .map_err(|error| ProposeError::Stopped(error.to_string()))?;
-        let (name, author, unix_ms) = (name.to_owned(), author.to_owned(), unix_ms());
-        self.propose(Kind::PutCertificate(PutCertificate { name, sealed, replace, author, unix_ms })).await
+        SecretCipher::new(signer, &self.shared.settings.cluster)
+            .map_err(|error| ProposeError::Stopped(error.to_string()))
     }
 
-    /// Has the nodes forget a certificate that the configuration does not name.
+    /// Removes a stored certificate that the configuration does not use.
     ///
     /// # Errors
     /// As [`Handle::put_certificate`].

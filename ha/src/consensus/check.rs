@@ -1,10 +1,10 @@
-//! What a raft message must look like before raft sees it. Raft trusts its peers and ends the process on a message
-//! that makes no sense; here such a message is dropped with a reason.
+//! Validates Raft messages before the library sees them. The library trusts its peers and panics on an invalid
+//! message, so such a message is dropped here, with a reason.
 
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 
-use super::core::lineage::tells_of_one;
-use super::core::reads::carries_a_question;
+use super::core::lineage::is_conflict_report;
+use super::core::reads::has_read_context;
 use super::limits::{INDEX_MAX, TERM_JUMP_MAX};
 use crate::state::State;
 
@@ -13,7 +13,7 @@ use crate::state::State;
 #[error("raft message dropped: {0}")]
 pub struct Rejected(pub String);
 
-/// What the receiver knows.
+/// The receiver's state, against which a message is checked.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Receiver {
     pub(super) id: u64,
@@ -21,7 +21,7 @@ pub(super) struct Receiver {
     pub(super) last: u64,
 }
 
-/// Checks a message that came over the connection of node `from`. With the state of a snapshot, which was read for that.
+/// Checks a message from the connection of node `from`. Returns the decoded state if it carries a snapshot.
 pub(super) fn check(
     receiver: Receiver,
     from: u64,
@@ -58,11 +58,11 @@ pub(super) fn check(
                 Ok((kind, None))
             }
         }
-        // Raft never sends it: here it tells of logs that contradict each other.
-        MessageType::MsgUnreachable if message.term != 0 && tells_of_one(message) => Ok((kind, None)),
-        // A question has no term: the leader of any may answer.
-        MessageType::MsgReadIndex if message.term == 0 && carries_a_question(message) => Ok((kind, None)),
-        MessageType::MsgReadIndexResp if message.term != 0 && carries_a_question(message) => Ok((kind, None)),
+        // Raft never sends this type, so Cygnet uses it to report contradicting logs.
+        MessageType::MsgUnreachable if message.term != 0 && is_conflict_report(message) => Ok((kind, None)),
+        // A ReadIndex request has no term: the leader of any term may respond.
+        MessageType::MsgReadIndex if message.term == 0 && has_read_context(message) => Ok((kind, None)),
+        MessageType::MsgReadIndexResp if message.term != 0 && has_read_context(message) => Ok((kind, None)),
         MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => {
             reject("neither a read request nor a response to one")
         }
@@ -71,7 +71,7 @@ pub(super) fn check(
 }
 
 fn check_entries(message: &Message) -> Result<(), Rejected> {
-    // Raft answers "term 0" for an index outside of its log, and would take it for a match.
+    // Raft returns term 0 for an index outside of its log, and would take that for a match.
     if message.term == 0 || message.log_term == 0 {
         return Err(Rejected("no term".to_owned()));
     }

@@ -4,8 +4,8 @@
 //!   tick, step, propose ──> RawNode ──> advance: write to the store (durable) ──> messages out
 //!                                          └──> committed entries ──> State::apply ──> outcomes out
 //! ```
-//! Nothing leaves before what it promises is durable. After an error the core must not be used again: the node goes
-//! on with the state that it has.
+//! No message is sent before the state that it depends on is durable. After an error the core must not be used again:
+//! the node continues with its last state.
 
 pub(super) mod lineage;
 mod members;
@@ -19,7 +19,7 @@ use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
 
 pub use self::lineage::Contradiction;
-use self::lineage::{Lineage, covered};
+use self::lineage::{Lineage, last_covered_index};
 pub use self::types::{
     AppliedEntry, Begin, CoreError, CoreSettings, Discarded, NotProposed, Output, RaftRole, ReadPoint,
 };
@@ -36,14 +36,15 @@ use crate::state::State;
 /// Marks an entry as soft in its context: its commit need not be durable at once.
 const SOFT: &[u8] = b"s";
 
-/// A node without traffic does not want to lead; it still wins where only it has the last entry ([`Core::step`]).
+/// The election priority of a witness. A witness avoids leading, but still wins if no other node has the last entry
+/// ([`Core::step`]).
 const WITNESS_PRIORITY: i64 = -1;
 
-/// The first voters start from a snapshot at this position, so that nobody ever sees term 0 (a node that refuses a
-/// pre-vote at term 0 ends the process in raft 0.7) and a late joiner gets the voters with a snapshot.
+/// The first voters start from a snapshot at this position. So no node ever has term 0 (raft 0.7 panics when it
+/// refuses a pre-vote at term 0), and a late joiner learns the voters from a snapshot.
 const BOOTSTRAP: Position = Position { index: 1, term: 1 };
 
-/// The step machine.
+/// The Raft state machine of one node.
 pub struct Core<S> {
     settings: CoreSettings,
     node: RawNode<Mirror>,
@@ -56,18 +57,18 @@ pub struct Core<S> {
     epoch: Epoch,
     /// The log was lost; until it is complete again this node does not vote.
     lost: bool,
-    /// It is complete; that is written down with the next turn.
+    /// The log is complete again, which the next turn writes to disk.
     found: bool,
     lineage: Lineage,
-    /// To be sent with the next turn.
+    /// Messages to send in the next turn.
     telling: Vec<Message>,
 }
 
 impl<S: LogStore> Core<S> {
-    /// Opens the log, or begins it.
+    /// Opens the log, or creates it.
     ///
     /// # Errors
-    /// The store's, or other members than those of the log.
+    /// The store fails, or the configured members differ from those of the log.
     pub fn open(settings: CoreSettings, mut store: S) -> Result<Self, CoreError> {
         let stored = match store.load()? {
             Some(stored) => stored,
@@ -77,7 +78,7 @@ impl<S: LogStore> Core<S> {
         let state =
             if snapshot.index == 0 { State::default() } else { State::restore(&stored.snapshot.data)? };
         if state.members().is_empty() && snapshot.index != 0 {
-            same_members(&settings, snapshot.get_conf_state())?;
+            check_same_members(&settings, snapshot.get_conf_state())?;
         }
         Self::start(settings, store, stored, state)
     }
@@ -109,10 +110,10 @@ impl<S: LogStore> Core<S> {
         Ok(core)
     }
 
-    /// One [`super::limits::TICK`] has passed.
+    /// Advances the timers by one [`super::limits::TICK`].
     ///
     /// # Errors
-    /// The store's.
+    /// The store fails.
     pub fn tick(&mut self) -> Result<(), CoreError> {
         self.ticks += 1;
         if let Some(seed) = self.settings.seed {
@@ -121,11 +122,11 @@ impl<S: LogStore> Core<S> {
             self.node.raft.set_randomized_election_timeout(ELECTION_TICKS + drawn as usize);
         }
         if !self.is_leader() && !self.may_vote() {
-            // It would vote for itself first.
+            // A candidate votes for itself, so this node must not campaign.
             self.node.raft.election_elapsed = 0;
         }
-        self.stand_aside();
-        self.lengthen_term_alone();
+        self.step_down_if_contradicted();
+        self.randomize_sole_voter_term();
         self.node.tick();
         let telling = self.report_contradiction();
         self.telling.extend(telling);
@@ -138,10 +139,10 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// A message from node `from`.
+    /// Handles a message from node `from`.
     ///
     /// # Errors
-    /// The message makes no sense and was dropped.
+    /// The message is invalid and was dropped.
     pub fn step(&mut self, from: u64, mut message: Message) -> Result<(), Rejected> {
         let log = &self.node.raft.raft_log;
         let receiver = Receiver { id: self.settings.id, term: self.node.raft.term, last: log.last_index() };
@@ -149,10 +150,10 @@ impl<S: LogStore> Core<S> {
         if let Err(reason) = &checked
             && message.msg_type == MessageType::MsgSnapshot as i32
         {
-            self.state_refused(reason);
+            self.on_snapshot_refused(reason);
         }
         let (kind, state) = checked?;
-        self.may_speak(from, kind)?;
+        self.check_sender(from, kind)?;
         if kind == MessageType::MsgUnreachable {
             self.on_contradiction(from, &message);
             return Ok(());
@@ -164,22 +165,22 @@ impl<S: LogStore> Core<S> {
         let log = &self.node.raft.raft_log;
         let commit = message.commit;
         if kind == MessageType::MsgHeartbeat && message.commit > receiver.last {
-            // The leader believes that we have entries which our disk has lost. It will learn better from our next
-            // connection; until then nothing may be committed on its word.
+            // The leader believes that we have entries which our disk has lost. Our next hello corrects that; until
+            // then its commit index must not be trusted.
             message.commit = log.committed;
         }
         let last = (log.last_term(), receiver.last);
         if matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
             && (message.log_term, message.index) > last
         {
-            // A wish not to lead counts among equals. Raft 0.7 compares lengths alone: a node with a longer, older log would refuse a
-            // witness with the newer one for ever, and be refused by it.
+            // The priority may only decide between equal logs. Raft 0.7 compares lengths alone: a node with a longer,
+            // older log and a witness with the newer one would refuse each other for ever.
             message.priority = i64::MAX;
         }
         let (role, answers, sent) =
-            (self.node.raft.state, self.node.raft.msgs.len(), covered(kind, &message));
+            (self.node.raft.state, self.node.raft.msgs.len(), last_covered_index(kind, &message));
         self.node.step(message).map_err(|error| Rejected(error.to_string()))?;
-        self.lengthen_term(role);
+        self.randomize_term(role);
         if let Some(sent) = sent {
             self.acknowledge_at_most(sent, answers);
         }
@@ -211,19 +212,19 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// Messages to `peer` were lost.
+    /// Notifies Raft that messages to `peer` were lost.
     pub fn report_unreachable(&mut self, peer: u64) {
         self.node.report_unreachable(peer);
     }
 
-    /// A snapshot was sent to `peer`, or was lost.
+    /// Notifies Raft that a snapshot for `peer` was sent or lost.
     pub fn report_snapshot(&mut self, peer: u64, sent: bool) {
         let status = if sent { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(peer, status);
     }
 
-    /// `peer` has connected and says where its log ends. If that is before what it had acknowledged, its disk was
-    /// lost: it is served from the beginning.
+    /// Handles a peer's hello with the last index of its log. If that is below what it had acknowledged, its disk was
+    /// lost, and replication starts over.
     pub fn peer_connected(&mut self, peer: u64, last: u64) {
         if !self.is_leader() {
             return;
@@ -237,7 +238,7 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// Does what is due: writes, applies, and returns what is to be sent.
+    /// Writes and applies pending entries, and returns the messages to send.
     ///
     /// # Errors
     /// The store failed or an entry cannot be applied; the core must not be used any more.
@@ -287,12 +288,11 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// One transaction for all that a Ready wants durable. A commit index alone can wait, unless it commits
-    /// something that an operator is told about.
+    /// Writes everything that a `Ready` needs durable in one transaction. A commit index alone can wait, unless it
+    /// commits an operator's change.
     fn write_ready(&mut self, ready: &raft::Ready, hard: bool) -> Result<(), CoreError> {
         if self.is_waiting() && ready.snapshot().is_empty() {
-            // Nothing was promised to anybody, and what the disk has from an earlier life stays until it can be
-            // replaced as a whole.
+            // Nothing was acknowledged yet, and the old log stays on disk until it can be replaced as a whole.
             return Ok(());
         }
         if let Some(state) = ready.hs()
@@ -330,7 +330,7 @@ impl<S: LogStore> Core<S> {
     /// Makes the commit index durable.
     ///
     /// # Errors
-    /// The store's.
+    /// The store fails.
     pub fn save_commit(&mut self) -> Result<(), CoreError> {
         if self.commit_unsaved && !self.is_waiting() {
             let hard_state = self.node.store().hard_state().clone();
@@ -368,7 +368,7 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// Takes a snapshot of the state and cuts the log, but for a tail.
+    /// Takes a snapshot of the state and truncates the log, except for a tail.
     fn compact(&mut self) -> Result<(), CoreError> {
         let mirror = self.node.store();
         let index = self.state.index();
@@ -418,7 +418,7 @@ impl<S: LogStore> Core<S> {
         Some(self.node.raft.leader_id).filter(|&id| id != 0)
     }
 
-    /// This node's part.
+    /// This node's Raft role.
     pub fn role(&self) -> RaftRole {
         match self.node.raft.state {
             StateRole::Leader => RaftRole::Leader,
@@ -447,7 +447,7 @@ impl<S: LogStore> Core<S> {
         self.node.store().last()
     }
 
-    /// Where our log begins.
+    /// The last entry removed by compaction.
     pub fn truncated(&self) -> Position {
         self.node.store().truncated()
     }
@@ -465,7 +465,7 @@ impl<S: LogStore> Core<S> {
         &self.node.store().conf_state().voters
     }
 
-    /// Those that get the log and do not vote.
+    /// The members that get the log and do not vote.
     pub fn learners(&self) -> &[u64] {
         &self.node.store().conf_state().learners
     }
@@ -500,15 +500,16 @@ fn raft_config(settings: &CoreSettings, applied: u64) -> Config {
     }
 }
 
-/// As long as the list of members stands in the nodes' files, it must not change.
-fn same_members(settings: &CoreSettings, stored: &ConfState) -> Result<(), CoreError> {
+/// Checks that the configured members are those of the log. A list in the nodes' files must not change.
+fn check_same_members(settings: &CoreSettings, stored: &ConfState) -> Result<(), CoreError> {
     let (mut known, mut configured) = (stored.voters.clone(), settings.voters.clone());
     known.sort_unstable();
     configured.sort_unstable();
     if known == configured { Ok(()) } else { Err(CoreError::Members { stored: known, configured }) }
 }
 
-/// Begins the log. Every first voter of a list writes the same; what is fetched is not written before it has come.
+/// Creates the log. All initial voters of a member list write the same; a node that fetches its log writes nothing
+/// until it arrives.
 fn begin<S: LogStore>(settings: &CoreSettings, store: &mut S) -> Result<Stored, CoreError> {
     let (mut voters, mut state) = match &settings.begin {
         Begin::Voters => (settings.voters.clone(), State::default()),

@@ -1,10 +1,9 @@
-//! How long a configuration still waits for its confirmation, by the clock of one node. Pure: time comes in.
+//! The countdown of a configuration that awaits confirmation, by the clock of one node. Pure: the time is an input.
 //!
-//! The log says for how long, not until when, for the clocks of the nodes differ. A node that applied the version when it was
-//! made counts from that moment, by a clock that nobody sets. One that found it on its disk or in a snapshot does not know
-//! that moment: it believes the wall clock of the node that was asked, but never waits for longer than the whole time. So a
-//! wrong clock makes the end come early only on a node that has restarted, and never makes it come late by more than the time
-//! that was asked for.
+//! The log stores a duration, not a deadline, because the nodes' clocks differ. A node that applied the version when
+//! it was committed counts from that moment, by its monotonic clock. A node that found it on disk or in a snapshot
+//! uses the proposer's wall clock, but never waits longer than the full duration. So a wrong clock shortens the
+//! countdown only on a node that has restarted, and lengthens it by the duration at most.
 
 use serde::{Deserialize, Serialize};
 
@@ -15,13 +14,13 @@ use crate::state::{Configuration, Kind, ReturnConfig};
 pub struct Confirmation {
     /// The version that waits.
     pub version: u64,
-    /// The version whose text comes back without it.
+    /// The version that is restored without a confirmation.
     pub back_to: u64,
-    /// For how much longer, by the clock of this node; 0: the leader is about to bring the old one back.
+    /// The time left, by this node's clock; 0: the leader is about to restore the old version.
     pub left_ms: u64,
 }
 
-/// When this node takes the time for over.
+/// The deadline by this node's clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Countdown {
     waiting: Option<Waiting>,
@@ -36,8 +35,8 @@ struct Waiting {
 }
 
 impl Countdown {
-    /// The state is another one. `fresh`: a version in it was made just now, as far as can be known; otherwise it was found
-    /// on the disk or in a snapshot. `now_ms` is a clock that only goes on, `unix_ms` the wall clock.
+    /// Handles a new state. `fresh`: its version was committed just now, not read from the disk or a snapshot.
+    /// `now_ms` is the monotonic clock, `unix_ms` the wall clock.
     pub(crate) fn follow(&mut self, configuration: &Configuration, fresh: bool, now_ms: u64, unix_ms: u64) {
         let Some(unconfirmed) = configuration.unconfirmed() else {
             self.waiting = None;
@@ -56,15 +55,15 @@ impl Countdown {
         });
     }
 
-    /// What waits, if anything does.
+    /// The pending confirmation, if any.
     pub(crate) fn at(&self, now_ms: u64) -> Option<Confirmation> {
         let Waiting { version, back_to, ends_ms, .. } = self.waiting.as_ref()?;
         let left_ms = ends_ms.saturating_sub(now_ms);
         Some(Confirmation { version: *version, back_to: *back_to, left_ms })
     }
 
-    /// The command that brings the old version back, once the time is over. Two nodes may both propose it: the second one
-    /// finds that the version which it names waits no more.
+    /// The command that restores the old version once the time is up. If two nodes propose it, the second has no
+    /// effect.
     pub(crate) fn due(&self, now_ms: u64, unix_ms: u64) -> Option<Kind> {
         let Waiting { version, back_to, within_ms, ends_ms } = self.waiting.as_ref()?;
         let seconds = within_ms / 1000;
@@ -96,23 +95,23 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_saw_the_change_made_does_not_care_for_wall_clocks() {
+    fn fresh_trial_ignores_wall_clocks() {
         assert_eq!((left(true, 0), left(true, 9_000_000)), (60_000, 60_000));
     }
 
     #[test]
-    fn a_node_that_found_it_on_its_disk_counts_by_the_wall_clock_and_never_longer_than_the_whole_time() {
+    fn trial_loaded_from_disk_uses_the_wall_clock_up_to_its_full_duration() {
         assert_eq!(left(false, 1_020_000), 40_000);
         assert_eq!(left(false, 9_000_000), 0, "it is over");
         assert_eq!(left(false, 3), 60_000, "a clock that is behind");
     }
 
     #[test]
-    fn the_return_is_due_once_the_time_is_over_and_not_after_a_confirmation() {
+    fn rollback_is_due_after_the_timeout_unless_confirmed() {
         let mut state = on_trial();
         let mut countdown = Countdown::default();
         countdown.follow(state.configuration(), true, 500, 0);
-        // Looked at again later, it does not begin anew.
+        // A later update does not restart the countdown.
         countdown.follow(state.configuration(), true, 40_000, 0);
         assert_eq!(countdown.due(60_499, 7), None);
         let Some(Kind::ReturnConfig(back)) = countdown.due(60_500, 7) else { panic!("it is due") };

@@ -1,5 +1,5 @@
-//! What a node keeps beside its log: who it is, and with what it proves it. Written once at `init` or `join`, kept
-//! up to date while it runs; every file has mode 0600 and is replaced as a whole.
+//! The files beside the log: a node's identity and its credentials. They are written by `init` or `join`, and updated
+//! while the node runs. Each has mode 0600 and is replaced atomically.
 //!
 //! | file | content |
 //! |---|---|
@@ -26,7 +26,7 @@ const AUTHORITY_KEY: &str = "authority.key";
 const NODE_CERTIFICATE: &str = "node.crt";
 const NODE_KEY: &str = "node.key";
 
-/// Who a node is.
+/// The identity of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IdentityFile {
     /// Name of the cluster.
@@ -35,7 +35,7 @@ pub struct IdentityFile {
     pub id: u64,
     /// The node's name.
     pub name: String,
-    /// It carries no traffic.
+    /// The node carries no traffic.
     pub witness: bool,
     /// Whether the link to the other nodes is encrypted.
     pub secure: bool,
@@ -43,12 +43,12 @@ pub struct IdentityFile {
     pub members: Vec<MemberRecord>,
 }
 
-/// With what a node proves who it is.
+/// The certificates and keys with which a node authenticates itself.
 #[derive(Clone)]
 pub struct Credentials {
     /// The cluster's authority.
     pub authority: X509,
-    /// Its key, where this node has it.
+    /// The authority's private key, if this node has it.
     pub signer: Option<Authority>,
     /// This node's certificate.
     pub certificate: X509,
@@ -64,15 +64,15 @@ pub enum CredentialsError {
     File {
         /// The file.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         error: io::Error,
     },
-    /// It is not what it should be.
+    /// The content is invalid.
     #[error("{}: {what}; if it cannot be restored, remove this node from the cluster and join it again", file.display())]
     Content {
         /// The file.
         file: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
 }
@@ -81,7 +81,7 @@ fn content(file: PathBuf, what: impl ToString) -> CredentialsError {
     CredentialsError::Content { file, what: what.to_string() }
 }
 
-/// Replaces a file as a whole.
+/// Replaces a file atomically.
 pub(super) fn write(directory: &Path, name: &str, bytes: &[u8]) -> Result<(), CredentialsError> {
     let (file, fresh) = (directory.join(name), directory.join(format!("{name}.new")));
     let written = || {
@@ -104,7 +104,7 @@ fn read(directory: &Path, name: &str) -> Result<Option<Vec<u8>>, CredentialsErro
     }
 }
 
-/// Gives the files to whom the directory belongs: `init` and `join` run as root, the node as its own user.
+/// Gives the files to the owner of the directory: `init` and `join` run as root, the node as its own user.
 ///
 /// # Errors
 /// The owner cannot be changed.
@@ -124,7 +124,7 @@ pub fn give_to_owner(directory: &Path) -> Result<(), CredentialsError> {
 }
 
 impl IdentityFile {
-    /// Reads it; `None` if this node is in no cluster yet.
+    /// Reads the identity file; `None` if this node is in no cluster yet.
     ///
     /// # Errors
     /// Unreadable or garbled.
@@ -134,17 +134,17 @@ impl IdentityFile {
         identity.map(Some).map_err(|error| content(directory.join(IDENTITY), error))
     }
 
-    /// Writes it.
+    /// Writes the identity file.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk fails.
     pub fn save(&self, directory: &Path) -> Result<(), CredentialsError> {
         fs::create_dir_all(directory)
             .map_err(|error| CredentialsError::File { file: directory.to_owned(), error })?;
         write(directory, IDENTITY, &serde_json::to_vec_pretty(self).unwrap_or_default())
     }
 
-    /// Whom the certificate of this node is for.
+    /// The subject of this node's certificate.
     #[must_use]
     pub fn who(&self) -> Who {
         Who { cluster: self.cluster.clone(), id: self.id, name: self.name.clone() }
@@ -152,7 +152,7 @@ impl IdentityFile {
 }
 
 impl Credentials {
-    /// Reads them.
+    /// Reads the certificates and keys.
     ///
     /// # Errors
     /// Missing, unreadable, or not belonging together.
@@ -177,10 +177,10 @@ impl Credentials {
         Ok(Self { authority, signer: signer.transpose()?, certificate, key })
     }
 
-    /// Writes them.
+    /// Writes the certificates and keys.
     ///
     /// # Errors
-    /// The disk's.
+    /// A file cannot be written.
     pub fn save(&self, directory: &Path) -> Result<(), CredentialsError> {
         let internal = |error: openssl::error::ErrorStack| content(directory.to_owned(), error);
         fs::create_dir_all(directory)
@@ -193,11 +193,11 @@ impl Credentials {
         write(directory, NODE_CERTIFICATE, &self.certificate.to_pem().map_err(internal)?)
     }
 
-    /// The key that an earlier attempt to join has left behind, or a new one that is left behind for a later one: the
-    /// cluster answers the same node twice.
+    /// Loads the key of an earlier attempt to join, or generates and stores a new one. The cluster accepts a repeated
+    /// request with the same key.
     ///
     /// # Errors
-    /// The disk's, or OpenSSL's.
+    /// The disk or OpenSSL fails.
     pub fn key_for_joining(directory: &Path) -> Result<PKey<Private>, CredentialsError> {
         if let Some(pem) = read(directory, NODE_KEY)?
             && let Ok(key) = PKey::private_key_from_pem(&pem)
@@ -221,7 +221,7 @@ mod tests {
     use crate::consensus::authority::new_key;
 
     #[test]
-    fn credentials_come_back_and_nobody_else_may_read_them() {
+    fn credentials_round_trip_and_are_private() {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::create("demo").unwrap();
         let key = new_key().unwrap();

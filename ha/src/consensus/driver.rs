@@ -1,7 +1,7 @@
-//! The raft thread: it gives a [`Node`] its clock, its disk and its connections, and does what the node wants.
+//! The raft thread: gives a [`Node`] its clock, its disk and its connections, and executes its effects.
 //!
-//! One turn: take what waits in the inbox, let the node turn, do what comes of it. When that fails, or panics, the node is given up
-//! with an event; the thread stays to say so, and traffic goes on.
+//! Each turn drains the inbox, steps the node, and executes the effects. After an error or a panic the node leaves
+//! consensus with an event; the thread stays to report that, and traffic goes on.
 
 mod secrets;
 #[cfg(test)]
@@ -32,16 +32,16 @@ use crate::time::Time;
 /// Orders taken in one turn, so that a flood cannot keep the clock from ticking.
 const ORDERS_PER_TURN: usize = 256;
 
-/// Where the configurations that a node had to give up are kept, in the state directory.
+/// The file in the state directory that keeps discarded configurations.
 const DISCARDED_FILE: &str = "discarded.toml";
 
-/// Why nothing can be agreed on while another process of this node has the log.
-const AWAY: &str = "a new process of this node is taking the log over; try again in a moment";
+/// The reason for refusing changes while another process of this node has the log.
+const HANDOVER_REASON: &str = "a new process of this node is taking the log over; try again in a moment";
 
 pub(super) struct Driver {
     shared: Arc<Shared>,
     node: Node<RedbStore, Reply>,
-    /// What the node wants, as far as it is not done.
+    /// The effects that are not executed yet.
     effects: Effects<Reply>,
     applied: Box<dyn Applied>,
     secrets: Secrets,
@@ -56,7 +56,7 @@ pub(super) fn spawn(
     std::thread::Builder::new().name("cygnet-raft".to_owned()).spawn(move || {
         driver.run(&orders);
         driver.shared.ended.store(true, Ordering::Relaxed);
-        // Closes the database before anybody is told.
+        // Closes the database before the receiver resolves.
         drop(driver);
         let _ = ended.send(());
     })?;
@@ -65,7 +65,7 @@ pub(super) fn spawn(
 
 impl Driver {
     pub(super) fn new(shared: Arc<Shared>, core: Core<RedbStore>, applied: Box<dyn Applied>) -> Self {
-        // For the first greetings, which do not wait until the state is taken over.
+        // The first hellos need the epoch before the state is published.
         shared.set_epoch(core.epoch());
         shared.last.store(core.last(), Ordering::Relaxed);
         let settings = &shared.settings;
@@ -83,7 +83,7 @@ impl Driver {
     fn run(&mut self, orders: &Receiver<(usize, Order)>) {
         self.begin();
         loop {
-            self.shared.turned();
+            self.shared.mark_turn_finished();
             let wait = self.node.due().since(self.shared.now());
             let mut next = match orders.recv_timeout(wait) {
                 Ok(order) => Some(order),
@@ -91,14 +91,14 @@ impl Driver {
                 Err(RecvTimeoutError::Disconnected) => return,
             };
             let began = Instant::now();
-            self.node.update(self.shared.surroundings());
+            self.node.update(self.shared.node_context());
             let mut taken = 0;
             while let Some((size, order)) = next {
-                self.shared.inbox_taken(size);
+                self.shared.release_inbox_bytes(size);
                 if matches!(order, Order::Stop) {
-                    return self.guarded(|driver| driver.node.save());
+                    return self.catch_panic(|driver| driver.node.save());
                 }
-                self.obey(order);
+                self.run_order(order);
                 taken += 1;
                 next = if taken < ORDERS_PER_TURN { orders.try_recv().ok() } else { None };
             }
@@ -108,22 +108,22 @@ impl Driver {
     }
 
     fn begin(&mut self) {
-        self.node.update(self.shared.surroundings());
-        self.guarded(|driver| driver.node.begin(driver.shared.now()));
+        self.node.update(self.shared.node_context());
+        self.catch_panic(|driver| driver.node.begin(driver.shared.now()));
         self.turn();
     }
 
-    fn obey(&mut self, order: Order) {
+    fn run_order(&mut self, order: Order) {
         match order {
             Order::Take(input) => self.take(input),
             Order::SoftWaiting | Order::Stop => {}
             Order::Suspend { reply } => {
-                self.guarded(|driver| driver.node.suspend(AWAY, driver.shared.now()));
+                self.catch_panic(|driver| driver.node.suspend(HANDOVER_REASON, driver.shared.now()));
                 self.turn();
                 let _ = reply.send(());
             }
             Order::Resume { core, reply } => {
-                self.guarded(|driver| driver.node.resume(*core, driver.shared.now()));
+                self.catch_panic(|driver| driver.node.resume(*core, driver.shared.now()));
                 self.turn();
                 let _ = reply.send(());
             }
@@ -131,24 +131,24 @@ impl Driver {
     }
 
     fn take(&mut self, input: Input) {
-        self.guarded(|driver| driver.node.take(input, driver.shared.now()));
+        self.catch_panic(|driver| driver.node.take(input, driver.shared.now()));
     }
 
     fn turn(&mut self) {
-        if let Some((facts, dropped)) = self.shared.take_offered() {
-            self.take(Input::Clients { facts, dropped });
+        if let Some((records, dropped)) = self.shared.take_offered() {
+            self.take(Input::Clients { records, dropped });
         }
         let now = self.shared.now();
         let step = |driver: &mut Self| {
             driver.effects = driver.node.turn(now);
-            driver.carry_out(now);
+            driver.execute_effects(now);
             driver.effects.again
         };
-        while self.guarded(step) {}
+        while self.catch_panic(step) {}
     }
 
-    /// A panic ends this node's part in the agreement, and nothing else.
-    fn guarded<T: Default>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
+    /// Runs a step and catches a panic, which ends only this node's part in consensus.
+    fn catch_panic<T: Default>(&mut self, step: impl FnOnce(&mut Self) -> T) -> T {
         catch_unwind(AssertUnwindSafe(|| step(self))).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -158,7 +158,7 @@ impl Driver {
         })
     }
 
-    fn carry_out(&mut self, now: Time) {
+    fn execute_effects(&mut self, now: Time) {
         if let Some(epoch) = self.effects.epoch {
             self.shared.set_epoch(epoch);
         }
@@ -168,34 +168,36 @@ impl Driver {
             }
         }
         let applied = std::mem::take(&mut self.effects.applied);
-        self.hand_on(&applied);
+        self.deliver_applied(&applied);
         if let Some(members) = self.effects.members.take() {
             self.shared.set_members(members.iter().map(Member::from).collect());
             remember_members(&self.shared);
         }
         std::mem::take(&mut self.effects.events).into_iter().for_each(|told| self.record(told));
         if !self.effects.again || !self.effects.answers.is_empty() {
-            // Whoever gets an answer may look at the status next.
+            // A caller that gets a response may read the status next.
             let view = self.node.view(now);
             self.shared.last.store(view.last, Ordering::Relaxed);
             self.shared.view.store(view);
         }
         for Response { to, result } in self.effects.answers.drain(..) {
-            // Who asked may have gone away.
+            // The caller may be gone.
             let _ = to.send(result);
         }
         if let Some(after) = self.effects.events_after {
             let events = &self.shared.settings.events;
             self.node.take(Input::Events(events.next_shared(after, BATCH_EVENTS_MAX)), now);
         }
-        let after = self.effects.seal_after;
-        if let Some((after, sealed)) = after.and_then(|after| Some((after, self.secrets.seal(after + 1)?))) {
-            self.node.take(Input::TicketKey { after, sealed }, now);
+        let after = self.effects.generate_key_after;
+        if let Some((after, encrypted)) =
+            after.and_then(|after| Some((after, self.secrets.encrypt(after + 1)?)))
+        {
+            self.node.take(Input::TicketKey { after, encrypted }, now);
         }
     }
 
-    /// The rest of the program gets what was agreed on.
-    fn hand_on(&mut self, entries: &[AppliedEntry]) {
+    /// Passes applied entries on to the rest of the program.
+    fn deliver_applied(&mut self, entries: &[AppliedEntry]) {
         let Some(state) = self.node.state() else { return };
         let (restored, applied) = (self.effects.restored, &mut self.applied);
         let is_published = |entry: &AppliedEntry| {
@@ -205,7 +207,7 @@ impl Driver {
             )
         };
         if restored || self.effects.members.is_some() || entries.iter().any(is_published) {
-            // Whoever learns of the result may ask for it at once.
+            // A caller that gets the result may read the state at once.
             publish(&self.shared, state);
         }
         if restored {
@@ -226,7 +228,7 @@ impl Driver {
                 Outcome::Certificates { .. } => {
                     applied.certificates(self.secrets.certificates(&self.shared, state));
                 }
-                Outcome::Clients(facts) if !facts.is_empty() => applied.clients(facts),
+                Outcome::Clients(records) if !records.is_empty() => applied.clients(records),
                 _ => {}
             }
         }
@@ -252,7 +254,7 @@ fn record(member: &Member) -> MemberRecord {
         id: member.id,
         name: member.name.clone(),
         address: member.address,
-        // They come when every node knows of such.
+        // Further addresses are added once every node supports them.
         more: Vec::new(),
         witness: member.witness,
         standing: Standing::Voter,

@@ -1,18 +1,17 @@
-//! What travels between nodes, as bytes.
+//! The wire format of the frames between nodes.
 //!
 //! ```text
 //!  0      1              5
 //!  | kind | length (BE)  | body ...
 //! ```
-//! Each kind has its own limit, so that no peer can make us hold more than it needs. A kind that this version does
-//! not know is passed over.
+//! Each kind has its own size limit, which bounds the memory that a peer can take. Unknown kinds are skipped.
 
 use prost::Message as _;
 use raft::eraftpb::{Message, Snapshot};
 
 use super::store::Epoch;
-use crate::state::certificates::{CERTIFICATES_MAX, SEALED_CERTIFICATE_MAX};
-use crate::state::chronicle::{CHRONICLE_MAX, TEXT_MAX};
+use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
+use crate::state::chronicle::{HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::CONFIG_TEXT_MAX;
 use crate::state::configuration::HISTORY_BYTES;
 use crate::state::{CLIENTS_MAX, WireMember};
@@ -20,22 +19,22 @@ use crate::state::{CLIENTS_MAX, WireMember};
 /// Raised when old and new nodes can no longer talk to each other at all.
 pub const PROTOCOL: u32 = 1;
 
-/// Kind and length.
+/// Length of a frame's header: kind and body length.
 pub const HEADER: usize = 5;
 
 /// A hello names a cluster and some numbers.
 const HELLO_MAX: usize = 1024;
 /// Raft messages: 256 KiB of entries, or a single entry with a configuration.
 const RAFT_MAX: usize = 2 * 1024 * 1024;
-/// A client in a snapshot, with an IPv6 address and names that many others came before.
+/// Bytes of one client in a snapshot, with an IPv6 address and large name indices.
 const CLIENT_BYTES: usize = 32;
-/// A snapshot with the most of everything, 59 MiB: clients, configurations with the one that may come back, certificates, events; and
-/// 4 MiB for names, members, drained servers and results.
+/// The largest possible snapshot, 59 MiB: clients, configurations with the one that may come back, certificates,
+/// events; and 4 MiB for names, members, drained servers and results.
 const SNAPSHOT_MAX: usize = CLIENTS_MAX * CLIENT_BYTES
     + HISTORY_BYTES
     + CONFIG_TEXT_MAX
-    + CERTIFICATES_MAX * SEALED_CERTIFICATE_MAX
-    + CHRONICLE_MAX * 4 * TEXT_MAX
+    + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
+    + HISTORY_EVENTS_MAX * 4 * TEXT_MAX
     + 4 * 1024 * 1024;
 /// A snapshot message without its data.
 const SNAPSHOT_META_MAX: usize = 64 * 1024;
@@ -43,15 +42,15 @@ const SNAPSHOT_META_MAX: usize = 64 * 1024;
 const PROPOSAL_MAX: usize = CONFIG_TEXT_MAX + 16 * 1024;
 /// The longest node report and the longest explanation.
 pub const REPORT_MAX: usize = 16 * 1024;
-/// A question of a node that joins: a key, a name, an address.
+/// Maximum size of a join request: a key, a name, an address.
 const JOIN_MAX: usize = 4 * 1024;
-/// Its answer: certificates, a key, and the members.
-const JOINED_MAX: usize = 64 * 1024;
+/// Maximum size of a join response: certificates, a key, and the members.
+const JOIN_RESPONSE_MAX: usize = 64 * 1024;
 /// Maximum size of an election message: some 60 bytes for each of 256 virtual addresses, doubled.
 pub const ELECTION_MESSAGE_MAX: usize = 32 * 1024;
-/// The longest frame about connections that the kernel forwards: a version that does not know them passes over no longer one.
+/// Maximum size of a frame of the connection sync: the largest that an older version can skip.
 pub const CONNECTIONS_MAX: usize = UNKNOWN_MAX;
-/// A frame of a kind that this version does not know.
+/// Maximum size of a frame of an unknown kind.
 const UNKNOWN_MAX: usize = 64 * 1024;
 
 /// The first frame on a connection, from the node that opened it.
@@ -63,28 +62,28 @@ pub struct Hello {
     /// Name of the cluster.
     #[prost(string, tag = "2")]
     pub cluster: String,
-    /// Who speaks.
+    /// The sender's node ID.
     #[prost(uint64, tag = "3")]
     pub node: u64,
-    /// Whom it believes to speak to.
+    /// The node ID of the intended receiver.
     #[prost(uint64, tag = "4")]
     pub to: u64,
-    /// [`crate::state::FEATURE_LEVEL`] of the speaker.
+    /// [`crate::state::FEATURE_LEVEL`] of the sender.
     #[prost(uint32, tag = "5")]
     pub level: u32,
-    /// The last entry on the speaker's disk.
+    /// The last entry on the sender's disk.
     #[prost(uint64, tag = "6")]
     pub last: u64,
-    /// The life of the log that the speaker lives in.
+    /// The epoch of the sender's log.
     #[prost(message, optional, tag = "7")]
     pub epoch: Option<Epoch>,
-    /// The speaker's name.
+    /// The sender's name.
     #[prost(string, tag = "8")]
     pub name: String,
-    /// Where it listens, as text: for nodes that do not know it yet.
+    /// The sender's listening address as text, for nodes that do not know it yet.
     #[prost(string, tag = "9")]
     pub address: String,
-    /// All addresses on which it listens now, that one first; none from a version that has one address for ever.
+    /// All of the sender's listening addresses, `address` first; empty from older versions.
     #[prost(string, repeated, tag = "10")]
     pub addresses: Vec<String>,
 }
@@ -104,19 +103,19 @@ pub struct JoinRequest {
     /// Secret of the token.
     #[prost(bytes = "vec", tag = "4")]
     pub secret: Vec<u8>,
-    /// How the node wants to be called.
+    /// The requested node name.
     #[prost(string, tag = "5")]
     pub name: String,
-    /// Where it will listen.
+    /// The address on which the node will listen.
     #[prost(string, tag = "6")]
     pub address: String,
-    /// Whether it is to be a witness.
+    /// Whether the node joins as a witness.
     #[prost(bool, tag = "7")]
     pub witness: bool,
-    /// Its public key, DER.
+    /// The node's public key, DER.
     #[prost(bytes = "vec", tag = "8")]
     pub key: Vec<u8>,
-    /// The cluster as its own file names it.
+    /// The cluster's name in the node's own file.
     #[prost(string, tag = "9")]
     pub cluster: String,
 }
@@ -124,13 +123,13 @@ pub struct JoinRequest {
 /// The response to a join request.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct JoinResponse {
-    /// Why not, if not; all else is empty then.
+    /// The reason for a refusal; all other fields are empty then.
     #[prost(string, optional, tag = "1")]
     pub refused: Option<String>,
     /// The number of the new member.
     #[prost(uint64, tag = "2")]
     pub id: u64,
-    /// Its certificate, PEM.
+    /// The new member's certificate, PEM.
     #[prost(bytes = "vec", tag = "3")]
     pub certificate: Vec<u8>,
     /// The authority's key, PEM; not for a witness.
@@ -143,7 +142,7 @@ pub struct JoinResponse {
 
 /// Numbers and text of the small frames.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-struct Small {
+struct SmallFields {
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(string, optional, tag = "2")]
@@ -157,70 +156,70 @@ struct Small {
 pub enum Frame {
     /// Opens a connection.
     Hello(Box<Hello>),
-    /// Answers a hello: go on.
+    /// Accepts a hello.
     Welcome,
-    /// Answers a hello: the connection is refused, for this reason.
+    /// Refuses a hello, with the reason.
     Refused(String),
     /// A raft message without snapshot.
     Raft(Box<Message>),
     /// A raft message with snapshot.
     Snapshot(Box<Message>),
-    /// A command that the leader is asked to propose.
+    /// A command for the leader to propose.
     Propose(Vec<u8>),
-    /// A batch of client facts that the leader is asked to propose.
+    /// A batch of soft state for the leader to propose.
     Soft(Vec<u8>),
     /// The command with this sequence was not proposed; it has no effect.
     NotProposed {
         /// From the command's origin.
         sequence: u64,
     },
-    /// The leader is asked to hand over.
+    /// Requests a leadership transfer.
     Transfer {
-        /// To this node.
+        /// The new leader.
         to: u64,
     },
-    /// Would this configuration work on your node?
+    /// Requests a check whether a configuration would work on the receiver.
     PreflightRequest {
-        /// Comes back in the answer.
+        /// Repeated in the response.
         id: u64,
         /// The configuration.
         text: String,
     },
-    /// The answer.
+    /// The result of a preflight check.
     PreflightResponse {
-        /// Of the question.
+        /// The ID of the request.
         id: u64,
-        /// Why not, if not.
+        /// Why the configuration would not work, if so.
         problem: Option<String>,
     },
-    /// What a node says of itself.
+    /// A node's report on its own state.
     Report {
-        /// How old it was when it was sent, ms.
+        /// The report's age when it was sent, ms.
         age_ms: u64,
-        /// For the node's own code to read.
+        /// The content, opaque to this crate.
         bytes: Vec<u8>,
     },
     /// A node without a certificate wants to become a member.
     JoinRequest(Box<JoinRequest>),
-    /// The answer.
+    /// The response to a join request.
     JoinResponse(Box<JoinResponse>),
     /// The sender holds the address, and would rather lead.
     Lead,
-    /// Answers a hello: the cluster lives in a later epoch, follow it.
+    /// Refuses a hello: the cluster is in a later epoch, which the node must follow.
     Behind(Epoch),
-    /// Answers a hello: the node was removed from the cluster.
+    /// Refuses a hello: the node was removed from the cluster.
     Removed,
-    /// A member without the authority's key asks for a new certificate for its public key (DER).
+    /// A member without the authority's key requests a new certificate for its public key (DER).
     CertificateRequest(Vec<u8>),
     /// The certificate, PEM.
     CertificateResponse(Vec<u8>),
-    /// What the elections of two nodes have to say to each other; for their own code to read.
+    /// A message between the elections of two nodes, opaque to consensus.
     Election(Vec<u8>),
-    /// What the nodes tell each other of connections that their kernels forward; for [`crate::connections`] to read.
+    /// A frame of the connection sync ([`crate::connections`]).
     Connections(Vec<u8>),
-    /// Nothing to say, still here.
+    /// A keepalive.
     Ping {
-        /// The sender takes no part in the agreement: its raft thread was given up or is stuck.
+        /// The sender takes no part in consensus: its raft thread has failed or is stuck.
         mute: bool,
     },
 }
@@ -228,22 +227,22 @@ pub enum Frame {
 /// Why bytes are not a frame. The connection is closed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Longer than its kind may be.
+    /// The frame exceeds the limit of its kind.
     #[error("a frame of kind {kind} with {length} bytes; the limit is {limit}")]
     TooLong {
         /// Kind of the frame.
         kind: u8,
-        /// Its length by its header.
+        /// The length in the header.
         length: usize,
-        /// What it may be.
+        /// The limit of its kind.
         limit: usize,
     },
-    /// Not what its kind says.
+    /// The body does not match its kind.
     #[error("a frame of kind {kind} that cannot be decoded: {error}")]
     Garbled {
         /// Kind of the frame.
         kind: u8,
-        /// Why.
+        /// The parser's error.
         error: String,
     },
 }
@@ -271,17 +270,17 @@ const CERTIFICATE_RESPONSE: u8 = 26;
 const ELECTION: u8 = 32;
 const CONNECTIONS: u8 = 33;
 
-/// Kind and length of the body, if a frame of this kind may be so long.
+/// Parses a header into kind and body length, and checks the size limit.
 ///
 /// # Errors
-/// Too long.
+/// The frame is too long.
 pub fn decode_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     let [kind, length @ ..] = header;
     let length = u32::from_be_bytes(length) as usize;
     let limit = match kind {
         HELLO | WELCOME | NOT_PROPOSED | TRANSFER | PING | LEAD | BEHIND | REMOVED => HELLO_MAX,
         JOIN_REQUEST | CERTIFICATE_REQUEST => JOIN_MAX,
-        JOIN_RESPONSE | CERTIFICATE_RESPONSE => JOINED_MAX,
+        JOIN_RESPONSE | CERTIFICATE_RESPONSE => JOIN_RESPONSE_MAX,
         REFUSED | PREFLIGHT_RESPONSE | REPORT => REPORT_MAX + 64,
         RAFT => RAFT_MAX,
         SNAPSHOT => SNAPSHOT_MAX,
@@ -293,10 +292,11 @@ pub fn decode_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     within(kind, length, limit)
 }
 
-/// The same for the first frame of a connection, whose sender may be anybody: a hello, a wish to join, or nothing.
+/// Like [`decode_header`], for the first frame of a connection. Its sender is not authenticated yet, so only a hello
+/// or a join request is accepted.
 ///
 /// # Errors
-/// Too long, or none of these.
+/// The frame is too long, or of another kind.
 pub fn decode_first_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     let (kind, length) = decode_header(header)?;
     let limit = match kind {
@@ -317,7 +317,7 @@ fn within(kind: u8, length: usize, limit: usize) -> Result<(u8, usize), FrameErr
 /// Garbled. Never panics.
 pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Frame>, FrameError> {
     let garbled = |error: String| FrameError::Garbled { kind, error };
-    let small = || Small::decode(body).map_err(|error| garbled(error.to_string()));
+    let small = || SmallFields::decode(body).map_err(|error| garbled(error.to_string()));
     let frame = match kind {
         HELLO => Frame::Hello(Box::new(Hello::decode(body).map_err(|error| garbled(error.to_string()))?)),
         WELCOME => Frame::Welcome,
@@ -329,15 +329,15 @@ pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Frame>, FrameError> {
         NOT_PROPOSED => Frame::NotProposed { sequence: small()?.number },
         TRANSFER => Frame::Transfer { to: small()?.number },
         PREFLIGHT_REQUEST => {
-            let Small { number, text, .. } = small()?;
+            let SmallFields { number, text, .. } = small()?;
             Frame::PreflightRequest { id: number, text: text.unwrap_or_default() }
         }
         PREFLIGHT_RESPONSE => {
-            let Small { number, text, .. } = small()?;
+            let SmallFields { number, text, .. } = small()?;
             Frame::PreflightResponse { id: number, problem: text }
         }
         REPORT => {
-            let Small { number, bytes, .. } = small()?;
+            let SmallFields { number, bytes, .. } = small()?;
             Frame::Report { age_ms: number, bytes }
         }
         PING => Frame::Ping { mute: small()?.number != 0 },
@@ -384,7 +384,7 @@ impl Frame {
         bytes
     }
 
-    /// About how many bytes it takes.
+    /// The approximate encoded size, bytes.
     #[must_use]
     pub fn size(&self) -> usize {
         HEADER
@@ -430,7 +430,7 @@ impl Frame {
 
     fn encode_body(&self, bytes: &mut Vec<u8>) {
         let small = |number: u64, text: Option<String>, content: Vec<u8>| {
-            Small { number, text, bytes: content }.encode_to_vec()
+            SmallFields { number, text, bytes: content }.encode_to_vec()
         };
         let body = match self {
             Self::Welcome | Self::Lead | Self::Removed => return,
@@ -486,7 +486,7 @@ mod tests {
     use super::*;
     use crate::consensus::limits::{APPEND_BYTES, INBOX_BYTES, OUTBOX_BYTES};
     use crate::state::WireEvent;
-    use crate::state::command::WireFact;
+    use crate::state::command::WireClientRecord;
 
     fn any_frame() -> impl Strategy<Value = Frame> {
         let bytes = || vec(any::<u8>(), 0..40);
@@ -591,21 +591,22 @@ mod tests {
     }
 
     #[test]
-    fn a_kind_of_a_newer_version_is_passed_over() {
+    fn unknown_frame_kind_is_skipped() {
         assert_eq!(decode(200, b"whatever"), Ok(None));
     }
 
     #[test]
-    fn a_state_with_the_most_of_everything_can_be_sent_as_a_snapshot() {
+    fn largest_possible_state_fits_into_a_snapshot_frame() {
         let name = 10_000;
-        let client = WireFact { service: name, server: name, v4: None, v6: vec![1; 16], seen: u32::MAX };
+        let client =
+            WireClientRecord { service: name, server: name, v4: None, v6: vec![1; 16], seen: u32::MAX };
         let text = || "x".repeat(TEXT_MAX);
         let event =
             WireEvent { subject: text(), kind: text(), what: text(), why: text(), ..WireEvent::default() };
         let largest = CLIENTS_MAX * (client.encoded_len() + 2)
             + HISTORY_BYTES
-            + CERTIFICATES_MAX * SEALED_CERTIFICATE_MAX
-            + CHRONICLE_MAX * event.encoded_len();
+            + CERTIFICATES_MAX * ENCRYPTED_CERTIFICATE_MAX
+            + HISTORY_EVENTS_MAX * event.encoded_len();
         let length = u32::try_from(largest).unwrap().to_be_bytes();
         let header = [SNAPSHOT, length[0], length[1], length[2], length[3]];
         assert_eq!(decode_header(header), Ok((SNAPSHOT, largest)));

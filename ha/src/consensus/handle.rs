@@ -1,4 +1,4 @@
-//! The door to consensus for the rest of the node.
+//! The interface of consensus for the rest of the node.
 
 mod error;
 mod memory;
@@ -33,41 +33,41 @@ use super::store::{Identity, StoreError};
 use super::tickets::TicketSet;
 use super::transport::{accept_all, listen};
 use crate::events::Severity;
-use crate::state::{ClientFact, Configuration, Kind, MemberId, Servers, State, Token};
+use crate::state::{ClientRecord, Configuration, Kind, MemberId, Servers, State, Token};
 
 pub use error::{ProposeError, StartError};
 
-/// A node that stops while it leads waits so long for another to take over.
+/// How long a stopping leader waits for another node to take over.
 const HAND_OVER: Duration = Duration::from_secs(1);
 
-/// What the node does with what was agreed. Called on the raft thread, in the order of the log; must not block.
+/// Callbacks for committed changes. Called on the raft thread, in the order of the log; must not block.
 pub trait Applied: Send {
     /// There is a new configuration.
     fn config(&mut self, state: &State);
-    /// The wish for a server has changed.
+    /// A server was drained or made ready.
     fn servers(&mut self, state: &State);
     /// Clients were seen, here or elsewhere.
-    fn clients(&mut self, facts: &[ClientFact]);
-    /// The keys of session tickets are these from now on. Also called at the start, and with none.
+    fn clients(&mut self, records: &[ClientRecord]);
+    /// Sets the keys of session tickets. Also called at the start, and with an empty set.
     fn tickets(&mut self, _keys: &TicketSet) {}
-    /// These are the certificates that the nodes keep from now on. Always before a configuration that names one of them.
+    /// Sets the stored certificates. Always called before a configuration that uses one of them.
     fn certificates(&mut self, _certificates: CertificateSet) {}
-    /// Host names of servers have other addresses.
+    /// The addresses of servers' host names have changed.
     fn names(&mut self, _state: &State) {}
     /// The state as a whole is new: at the start, and after a snapshot from the leader.
     fn restored(&mut self, state: &State);
 }
 
-/// A change that was agreed and applied on this node.
+/// A change that was committed, and applied on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
-    /// The configuration version after it.
+    /// The configuration version after the change.
     pub version: u64,
-    /// Its place in the log.
+    /// The change's index in the log.
     pub index: u64,
 }
 
-/// What is known before a recovery.
+/// The expected consequences of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryOutlook {
     /// Name of the cluster.
@@ -76,11 +76,11 @@ pub struct RecoveryOutlook {
     pub quorum: bool,
     /// How many nodes vote.
     pub voters: usize,
-    /// Those of them that cannot be reached.
+    /// The voters that cannot be reached.
     pub missing: Vec<String>,
     /// The last entry of this node's log.
     pub last: u64,
-    /// Entries at its end that are not known to be committed; they count as committed afterwards.
+    /// Entries at the end of the log that are not known to be committed; they count as committed afterwards.
     pub uncommitted: u64,
     /// The version of the configuration here.
     pub version: u64,
@@ -105,7 +105,7 @@ pub struct Handle {
 pub(super) struct Running {
     pub(super) tasks: Vec<JoinHandle<()>>,
     ended: oneshot::Receiver<()>,
-    /// Where the other nodes come in, one for each address; the tasks that accept them have copies.
+    /// The listeners for peers, one for each address; the accepting tasks have copies.
     pub(super) listeners: Vec<TcpListener>,
 }
 
@@ -113,7 +113,7 @@ impl Handle {
     /// Opens the log, starts the raft thread and, on the current tokio runtime, the connections to the other nodes.
     ///
     /// # Errors
-    /// Names what is wrong and what helps.
+    /// The cause and its remedy.
     pub fn start(
         settings: Settings,
         applied: Box<dyn Applied>,
@@ -152,7 +152,7 @@ impl Handle {
         let shared = Arc::new(Shared::new(settings, preflight, inbox, words_in, connections_in));
         let driver = Driver::new(Arc::clone(&shared), core, applied);
         let unheard = |error| StartError::Listen { address: own.address, error };
-        let tasks = talk(&runtime, &shared, &listeners).map_err(unheard)?;
+        let tasks = spawn_connections(&runtime, &shared, &listeners).map_err(unheard)?;
         let ended = spawn(driver, inputs).map_err(|error| StartError::Thread(error.to_string()))?;
         let running = Arc::new(Mutex::new(Some(Running { tasks, ended, listeners })));
         let (words, connections) =
@@ -164,20 +164,19 @@ impl Handle {
         self.shared.propose(kind).await
     }
 
-    /// Waits until this node has applied everything that was agreed on anywhere before this call, by the word of a quorum.
-    /// What it knows then ([`Handle::configuration`] and the like) is no older than the call. Returns the entry up to which
-    /// it has applied the log.
+    /// Waits until this node has applied everything committed before this call, as confirmed by a quorum.
+    /// [`Handle::configuration`] and the like are then no older than the call. Returns the applied index.
     ///
     /// # Errors
-    /// No quorum confirms it, or too late; within a bounded time.
+    /// No quorum confirms the read in time.
     pub async fn agreed(&self) -> Result<u64, ProposeError> {
         self.shared.read().await
     }
 
-    /// Makes a token that lets one node in. Returns its text.
+    /// Creates a token that lets one node join. Returns its text.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn create_token(
         &self,
         witness: bool,
@@ -193,16 +192,17 @@ impl Handle {
         Ok(token.to_string())
     }
 
-    /// Removes a member for good. `force`: also if those that are left and can be reached are too few to decide.
+    /// Removes a member permanently. `force`: even if the reachable members that remain are no quorum.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn remove_member(&self, id: u64, force: bool) -> Result<Committed, ProposeError> {
         let view = self.shared.view.load_full();
         let left: Vec<u64> = view.voters.iter().copied().filter(|voter| *voter != id).collect();
         let (peers, own) = (self.shared.peers(), self.shared.settings.id);
-        let speaks =
-            |voter: &&u64| **voter == own || peers.get(voter).is_some_and(|peer| self.shared.has_voice(peer));
+        let speaks = |voter: &&u64| {
+            **voter == own || peers.get(voter).is_some_and(|peer| self.shared.takes_part(peer))
+        };
         let (reachable, needed) = (left.iter().filter(speaks).count(), left.len() / 2 + 1);
         if view.voters.contains(&id) && !left.is_empty() && reachable < needed && !force {
             return Err(ProposeError::WouldLoseQuorum { reachable, needed });
@@ -213,25 +213,25 @@ impl Handle {
     /// Makes a learner a voter, if it has caught up.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn promote_member(&self, id: u64) -> Result<Committed, ProposeError> {
         let view = self.shared.view.load_full();
         if let Some(matched) = view.matched.get(&id).filter(|matched| **matched < view.commit) {
             return Err(ProposeError::NotCaughtUp { behind: view.commit - matched });
         }
         match self.propose(Kind::PromoteMember(MemberId { id })).await {
-            // The leader takes it when the node has caught up, and not before.
+            // The leader accepts the promotion only once the node has caught up.
             Err(ProposeError::Timeout { seconds, .. }) => Err(ProposeError::NotFollowing { seconds }),
             decided => decided,
         }
     }
 
-    /// Whether this node holds a virtual address: it leads then, if it can.
+    /// Sets whether this node holds a virtual address. If so, it tries to become the leader.
     pub fn set_active(&self, active: bool) {
         self.shared.input(Input::Active(active));
     }
 
-    /// What is known of what a recovery would lose.
+    /// Estimates what a recovery would lose.
     #[must_use]
     pub fn recovery_outlook(&self) -> RecoveryOutlook {
         let view = self.shared.view.load_full();
@@ -240,7 +240,7 @@ impl Handle {
         let others = view.voters.iter().filter(|voter| **voter != own);
         let missing = others
             .clone()
-            .filter(|voter| !peers.get(voter).is_some_and(|peer| self.shared.has_voice(peer)))
+            .filter(|voter| !peers.get(voter).is_some_and(|peer| self.shared.takes_part(peer)))
             .map(|voter| self.shared.name_of(*voter))
             .collect();
         let known_last = peers.values().map(|peer| peer.last.load(Ordering::Relaxed)).max().unwrap_or(0);
@@ -257,15 +257,14 @@ impl Handle {
         }
     }
 
-    /// Whether there is a leader with a quorum. While leadership moves nobody leads for a moment: where enough nodes can be reached to
-    /// elect a leader, it is waited for.
+    /// Whether there is a leader with a quorum. If enough nodes are reachable to elect one, waits for the election.
     async fn has_quorum(&self) -> bool {
         let deadline = Instant::now() + NO_QUORUM_WAIT;
         loop {
             let (reachable, needed) = self.shared.quorum();
             let view = self.shared.view.load();
             if !view.contradictions.is_empty() {
-                // Whatever a quorum agrees on now, an operator has to say which log is right.
+                // Even with a quorum, an operator must decide which log is right.
                 return false;
             }
             let (enough, leads) = (reachable >= needed, view.leader.is_some());
@@ -276,8 +275,8 @@ impl Handle {
         }
     }
 
-    /// Makes this node the only voter, in a new epoch. The others follow when they come back, and say what they had to
-    /// give up.
+    /// Makes this node the only voter, in a new epoch. The others follow when they come back, and report the entries
+    /// that they discard.
     ///
     /// # Errors
     /// There is a quorum and no contradiction between logs, this node has no log, or its disk fails.
@@ -294,14 +293,14 @@ impl Handle {
         Ok(self.shared.epoch_number())
     }
 
-    /// Takes facts for replication. Never waits and never fails; what is too much is dropped and counted.
-    pub fn offer_clients(&self, facts: Vec<ClientFact>) {
-        if facts.is_empty() {
+    /// Queues sticky clients for replication. Never blocks; records beyond the queue's limit are dropped and counted.
+    pub fn offer_clients(&self, records: Vec<ClientRecord>) {
+        if records.is_empty() {
             return;
         }
-        self.shared.offered().put(facts);
+        self.shared.offered().put(records);
         if !self.shared.soft_signalled.swap(true, Ordering::Relaxed) {
-            // A full inbox is no harm: the raft thread looks at each tick.
+            // A full inbox is harmless: the raft thread checks the queue at each tick.
             self.shared.order(Order::SoftWaiting);
         }
     }
@@ -323,7 +322,7 @@ impl Handle {
                 name: member.name.clone(),
                 address: member.address,
                 more: member.more.clone(),
-                via: peer.and_then(|peer| peer.ways.via()),
+                via: peer.and_then(|peer| peer.paths.via()),
                 witness: member.witness,
                 voter: view.voters.contains(&member.id),
                 standing: known.get(member.id).map(|member| member.standing),
@@ -334,7 +333,7 @@ impl Handle {
                 refusal: peer.and_then(|peer| peer.refusal()),
             }
         });
-        let stopped = shared.own_silence();
+        let stopped = shared.inactive_reason();
         Status {
             id: shared.settings.id,
             role: view.role,
@@ -368,7 +367,7 @@ impl Handle {
         self.shared.published.load().configuration.clone()
     }
 
-    /// The operator's wishes for servers, as applied here.
+    /// The drained servers, as applied here.
     #[must_use]
     pub fn servers(&self) -> Servers {
         self.shared.published.load().servers.clone()
@@ -380,8 +379,8 @@ impl Handle {
         self.shared.published.load().members.tokens().to_vec()
     }
 
-    /// What this node says of itself to the others; the newest replaces the one before. False if it is longer
-    /// than 16 KiB.
+    /// Sets the report that this node sends to its peers, replacing the previous one. False if it is longer than 16
+    /// KiB.
     pub fn publish_report(&self, bytes: Vec<u8>) -> bool {
         let fits = bytes.len() <= REPORT_MAX;
         if fits {
@@ -409,7 +408,7 @@ impl Handle {
         let send = |id: &u64| fits && self.shared.send(*id, Frame::Election(message.to_vec()));
         match to {
             Some(id) => send(&id),
-            // Every one, also after one that cannot be reached.
+            // Tries every peer, also after a failure.
             None => self.shared.peers().keys().filter(|id| !send(id)).count() == 0,
         }
     }
@@ -420,8 +419,8 @@ impl Handle {
         self.words.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Sends a frame of the connection sync ([`crate::connections`]), at the lowest priority. Never blocks. False if it
-    /// could not be queued: no connection, no room, or longer than [`CONNECTIONS_MAX`].
+    /// Sends a frame of the connection sync ([`crate::connections`]), at the lowest priority. Never blocks. False if
+    /// it could not be queued: no connection, a full queue, or longer than [`CONNECTIONS_MAX`].
     pub fn send_connections(&self, node: u64, frame: Vec<u8>) -> bool {
         frame.len() <= CONNECTIONS_MAX && self.shared.send(node, Frame::Connections(frame))
     }
@@ -432,7 +431,7 @@ impl Handle {
         self.connections.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// The nodes that can be told of connections now: those that carry traffic, and can be reached.
+    /// The reachable peers that carry traffic, and so take part in the connection sync.
     #[must_use]
     pub fn connected(&self) -> BTreeSet<u64> {
         let peers = self.shared.peers();
@@ -440,19 +439,18 @@ impl Handle {
         peers.iter().filter(carries).map(|(id, _)| *id).collect()
     }
 
-    /// What this node says that it understands of the log.
+    /// The feature level that this node announces.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.shared.own_level()
     }
 
-    /// This node understands all that its program knows from now on, and the others hear of it: it was started with a lower
-    /// [`Settings::level`].
+    /// Announces the program's full feature level, after a start with a lower [`Settings::level`].
     pub fn raise_level(&self) {
         self.shared.raise_level();
     }
 
-    /// Asks that node `to` leads. Whether it does shows in the status.
+    /// Requests that node `to` becomes the leader. The status shows the result.
     pub async fn transfer_leader(&self, to: u64) {
         self.shared.input(Input::Transfer { to });
     }
@@ -471,7 +469,7 @@ impl Handle {
             // An error means that the thread has ended already.
             let _ = ended.await;
         };
-        // A thread that is stuck in a write must not keep the node from stopping; the log stands a kill.
+        // A thread that is stuck in a write must not keep the node from stopping; the log survives a kill.
         if tokio::time::timeout(STOP_TIMEOUT, end).await.is_err() {
             tracing::warn!("the raft thread does not end; left behind");
         }
@@ -500,8 +498,8 @@ impl Handle {
     }
 }
 
-/// The connections to the other nodes, as tasks.
-pub(super) fn talk(
+/// Spawns the tasks for the connections to the peers.
+pub(super) fn spawn_connections(
     runtime: &runtime::Handle,
     shared: &Arc<Shared>,
     listeners: &[TcpListener],
@@ -516,7 +514,7 @@ pub(super) fn talk(
     Ok(accepting.chain([runtime.spawn(keep(Arc::clone(shared)))]).collect())
 }
 
-/// A socket for each address of this node: one of those that are there, or a new one.
+/// Opens a listener for each address of this node, reusing those in `listening`.
 fn listen_on(own: &Member, mut listening: Vec<TcpListener>) -> Result<Vec<TcpListener>, StartError> {
     let listener = |address| {
         let fits = |socket: &TcpListener| socket.local_addr().is_ok_and(|at| at == address);

@@ -23,7 +23,7 @@ use super::core::{Begin, Core, CoreSettings};
 use super::credentials::{Credentials, CredentialsError, IdentityFile, give_to_owner};
 use super::frame::{Frame, JoinRequest, JoinResponse, PROTOCOL, decode_header};
 use super::handle::ProposeError;
-use super::limits::GREETING;
+use super::limits::HANDSHAKE_TIMEOUT;
 use super::link::connect_pinned;
 use super::shared::Shared;
 use super::store::Identity;
@@ -38,13 +38,13 @@ use crate::state::{
 
 const SUBJECT: &str = "cluster";
 
-/// Members came with this feature level.
+/// The feature level that introduced members in the log.
 const LEVEL_NEEDED: u32 = 2;
 
-/// The whole of a join: two commits, with room for an election.
-const JOIN_TIME: Duration = Duration::from_secs(15);
+/// Timeout of a whole join: two commits, and time for an election.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Two members may let somebody in at the same moment.
+/// Attempts to add a member, because two members may admit nodes at the same moment.
 const ATTEMPTS: usize = 4;
 
 /// A node that begins a cluster or joins one.
@@ -52,25 +52,25 @@ const ATTEMPTS: usize = 4;
 pub struct Newcomer {
     /// Name of the cluster.
     pub cluster: String,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens for the other nodes.
+    /// The address on which the node listens for its peers.
     pub address: SocketAddr,
-    /// It carries no traffic.
+    /// The node carries no traffic.
     pub witness: bool,
 }
 
 /// Why a node did not become a member. Nothing was changed, but for a key that the next attempt uses.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// It is one already.
+    /// The node is a member already.
     #[error(
         "this node is {name} of the cluster {cluster} already; to start over, stop it and clear {directory}"
     )]
     Member {
-        /// Its name there.
+        /// The node's name in that cluster.
         name: String,
-        /// Which.
+        /// The name of that cluster.
         cluster: String,
         /// The state directory.
         directory: String,
@@ -78,21 +78,21 @@ pub enum JoinError {
     /// There is a log of a cluster with a list of members.
     #[error("there is the log of a cluster in {0} already; move it away to start over")]
     Log(String),
-    /// The files.
+    /// The credentials cannot be read or written.
     #[error(transparent)]
     Files(#[from] CredentialsError),
-    /// OpenSSL or the store.
+    /// OpenSSL or the store has failed.
     #[error("{0}")]
     Internal(String),
     /// The other node cannot be reached.
     #[error("cannot reach {address}: {error}; is the node there running, and the port open?")]
     Unreachable {
-        /// Where.
+        /// The other node's address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
-    /// It says no.
+    /// The cluster has refused the request.
     #[error("refused: {0}")]
     Refused(String),
 }
@@ -110,7 +110,7 @@ fn internal(error: impl ToString) -> JoinError {
     JoinError::Internal(error.to_string())
 }
 
-/// A new token, and what the cluster keeps of it.
+/// Creates a token, and the record of it that the cluster stores.
 ///
 /// # Errors
 /// The system has no randomness.
@@ -135,7 +135,7 @@ pub fn new_token(
     Ok((token, CreateToken { token: Some(kept), unix_ms: now }))
 }
 
-fn refuse_a_second_time(directory: &Path) -> Result<(), JoinError> {
+fn check_not_a_member(directory: &Path) -> Result<(), JoinError> {
     if let Some(known) = IdentityFile::load(directory)? {
         let directory = directory.display().to_string();
         return Err(JoinError::Member { name: known.name, cluster: known.cluster, directory });
@@ -146,13 +146,13 @@ fn refuse_a_second_time(directory: &Path) -> Result<(), JoinError> {
     Ok(())
 }
 
-/// Begins a cluster with this node: makes its authority, this node's certificate, and the log; and a token for the
-/// second node, which ends after `ttl`.
+/// Creates a cluster with this node: its authority, this node's certificate, the log, and a token for the second node
+/// that expires after `ttl`.
 ///
 /// # Errors
 /// This node is a member already, or the files cannot be written.
 pub fn init(directory: &Path, new: &Newcomer, ttl: Duration, author: &str) -> Result<JoinToken, JoinError> {
-    refuse_a_second_time(directory)?;
+    check_not_a_member(directory)?;
     let authority = Authority::create(&new.cluster).map_err(internal)?;
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
@@ -166,7 +166,7 @@ pub fn init(directory: &Path, new: &Newcomer, ttl: Duration, author: &str) -> Re
         id: 1,
         name: new.name.clone(),
         address: new.address,
-        // The node says them itself when it runs, here as after a join.
+        // The node announces its further addresses when it runs.
         more: Vec::new(),
         witness: false,
         standing: Standing::Voter,
@@ -180,7 +180,7 @@ pub fn init(directory: &Path, new: &Newcomer, ttl: Duration, author: &str) -> Re
     let settings =
         CoreSettings { begin: Begin::State(Box::new(state)), ..CoreSettings::new(1, vec![1], Vec::new()) };
     Core::open(settings, store).map_err(internal)?;
-    // Last: with it the node is a member.
+    // Written last, because this file makes the node a member.
     identity_of(new, 1, vec![first]).save(directory)?;
     give_to_owner(directory)?;
     Ok(token)
@@ -200,14 +200,14 @@ fn identity_of(new: &Newcomer, id: u64, members: Vec<MemberRecord>) -> IdentityF
 /// Joins the cluster whose member listens on `address`. The node starts afterwards and fetches the log.
 ///
 /// # Errors
-/// Says why not, in the cluster's words where it refused.
+/// The cause, or the cluster's reason for a refusal.
 pub async fn join(
     directory: &Path,
     new: &Newcomer,
     address: SocketAddr,
     token: &JoinToken,
 ) -> Result<IdentityFile, JoinError> {
-    refuse_a_second_time(directory)?;
+    check_not_a_member(directory)?;
     let key = Credentials::key_for_joining(directory)?;
     let public = key.public_key_to_der().map_err(internal)?;
     let ask = JoinRequest {
@@ -223,13 +223,13 @@ pub async fn join(
     };
     let unreachable = |error| JoinError::Unreachable { address, error };
     let work = async {
-        let stream = timeout(GREETING, TcpStream::connect(address)).await??;
+        let stream = timeout(HANDSHAKE_TIMEOUT, TcpStream::connect(address)).await??;
         let (mut link, authority) = connect_pinned(token.authority, stream).await?;
         link.bytes.write_all(&Frame::JoinRequest(Box::new(ask)).encode()).await?;
         link.bytes.flush().await?;
-        Ok((read_frame(&mut link.bytes, decode_header, JOIN_TIME).await?, authority))
+        Ok((read_frame(&mut link.bytes, decode_header, JOIN_TIMEOUT).await?, authority))
     };
-    let answered = timeout(JOIN_TIME, work).await.map_err(|late| unreachable(late.into()))?;
+    let answered = timeout(JOIN_TIMEOUT, work).await.map_err(|late| unreachable(late.into()))?;
     let (answer, authority) = answered.map_err(|error: std::io::Error| match error.kind() {
         std::io::ErrorKind::PermissionDenied => JoinError::Refused(error.to_string()),
         _ => unreachable(error),
@@ -246,11 +246,11 @@ pub async fn join(
     if let Some(reason) = answer.refused {
         return Err(JoinError::Refused(reason));
     }
-    settle(directory, new, key, authority, &answer)
+    store_membership(directory, new, key, authority, &answer)
 }
 
-/// Writes down what the cluster has answered.
-fn settle(
+/// Stores the credentials and members of a join response.
+fn store_membership(
     directory: &Path,
     new: &Newcomer,
     key: PKey<openssl::pkey::Private>,
@@ -276,10 +276,10 @@ fn settle(
     Ok(identity)
 }
 
-/// The cluster's side: lets a node in, or says why not; both are remembered.
+/// Handles a join request on the cluster's side, and records the result as an event.
 pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinRequest) -> JoinResponse {
     let events = &shared.settings.events;
-    match let_in(shared, ask).await {
+    match process_join(shared, ask).await {
         Ok(answer) => {
             let what = format!("let {} in as node {}", ask.name, answer.id);
             events.record(Severity::Info, SUBJECT, what, format!("it came from {from} with a token"));
@@ -293,7 +293,7 @@ pub(super) async fn admit(shared: &Arc<Shared>, from: SocketAddr, ask: &JoinRequ
     }
 }
 
-async fn let_in(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinResponse, String> {
+async fn process_join(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinResponse, String> {
     if ask.protocol != PROTOCOL {
         return Err(format!(
             "protocol {PROTOCOL} is spoken here, not {}; update the older node",
@@ -328,7 +328,7 @@ async fn let_in(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<JoinResponse,
     })
 }
 
-/// Uses the token up, and gives the new member's number.
+/// Consumes the token, and returns the new member's ID.
 async fn add(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<u64, String> {
     let key = key_hash(&ask.key).to_vec();
     for _ in 0..ATTEMPTS {
@@ -338,7 +338,7 @@ async fn add(shared: &Arc<Shared>, ask: &JoinRequest) -> Result<u64, String> {
         if token.hash.len() != hash.len() || !openssl::memcmp::eq(&token.hash, &hash) {
             return Err(Refusal::UnknownToken.to_string());
         }
-        // The answer to its first question was lost.
+        // The response to the node's first request was lost.
         let twice = members.get(token.used_by).filter(|member| member.key == key && member.name == ask.name);
         if let Some(member) = twice {
             return Ok(member.id);

@@ -1,4 +1,4 @@
-//! The connections to the peers, as the members come and go, and the certificate that they rest on.
+//! Maintains the connections to the peers as members come and go, and renews this node's certificate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use super::authority::{CERTIFICATE_DAYS, Who, is_due, key_hash, verify_peer};
-use super::calling::connect_forever;
 use super::credentials::{Credentials, IdentityFile};
 use super::frame::Frame;
-use super::limits::{RENEW_AGAIN, RENEW_EVERY};
+use super::limits::{RENEW_EVERY, RENEW_RETRY};
+use super::outgoing::connect_forever;
 use super::shared::{Peer, Shared};
 use crate::events::Severity;
 
@@ -44,7 +44,7 @@ pub(super) async fn keep(shared: Arc<Shared>) {
             renew(&shared);
             let due = shared.settings.security.as_ref();
             let due = due.is_some_and(|security| is_due(&security.current().credentials.certificate));
-            renew_at = Instant::now() + if due { RENEW_AGAIN } else { RENEW_EVERY };
+            renew_at = Instant::now() + if due { RENEW_RETRY } else { RENEW_EVERY };
         }
         tokio::select! {
             () = shared.changed.notified() => {}
@@ -53,7 +53,7 @@ pub(super) async fn keep(shared: Arc<Shared>) {
     }
 }
 
-/// Renews this node's certificate if it is due: by the authority's key if it is here, else by asking.
+/// Renews this node's certificate if it is due: with the authority's key if it is here, else through a peer.
 fn renew(shared: &Shared) {
     let Some(security) = &shared.settings.security else { return };
     let credentials = security.current().credentials.clone();
@@ -103,7 +103,7 @@ pub(super) fn on_certificate(shared: &Shared, pem: &[u8]) {
     let current = security.current();
     let fits = certificate.public_key().is_ok_and(|key| key.public_eq(&current.credentials.key));
     let ours = verify_peer(&certificate, &current.credentials.authority).is_ok_and(|who| who == own(shared));
-    // Two peers may have answered.
+    // Two peers may have responded.
     if fits && ours && is_due(&current.credentials.certificate) {
         take(shared, certificate);
     }
@@ -128,7 +128,8 @@ fn failed(shared: &Shared, error: &str) {
     shared.settings.events.record(Severity::Alert, SUBJECT, what, error);
 }
 
-/// Remembers the members beside the log. What a node that was removed knows stays, so that it can say after a restart why it takes no part.
+/// Stores the members in the identity file. A removed node keeps its list, so that it can report after a restart why
+/// it takes no part.
 pub(super) fn remember_members(shared: &Shared) {
     let (directory, id) = (&shared.settings.state_dir, shared.settings.id);
     let Ok(Some(identity)) = IdentityFile::load(directory) else { return };

@@ -5,40 +5,40 @@ use std::time::Duration;
 /// Raft's unit of time. 20 wake-ups a second when idle.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// A leader shows that it lives every 100 ms; a heartbeat is some 20 bytes.
+/// A leader sends a heartbeat of some 20 bytes every 100 ms.
 pub const HEARTBEAT_TICKS: usize = 2;
 
-/// A follower that has heard nothing for 500 to 1,000 ms (drawn anew each time) asks for votes. Five heartbeats may
-/// be lost before. Traffic and virtual addresses do not wait for this.
+/// A follower starts an election after 500 to 1,000 ms (random) without a heartbeat, so five may be lost. Traffic and
+/// virtual addresses do not wait for this.
 pub const ELECTION_TICKS: usize = 10;
 
-/// A witness that leads looks so often for a node to hand over to. Not in step with [`ELECTION_TICKS`]: a leader forgets at
-/// each of those who was active, and one that looked in the same ticks saw nobody, for ever.
+/// Ticks between a leading witness's attempts to hand over. Differs from [`ELECTION_TICKS`], at which a leader resets
+/// its record of active followers: an attempt at the same ticks would never find one.
 pub const HAND_OVER_TICKS: u64 = ELECTION_TICKS as u64 + 1;
 
-/// A snapshot is made after so many entries...
+/// A snapshot is taken after this many entries, or after [`SNAPSHOT_BYTES`].
 pub const SNAPSHOT_ENTRIES: u64 = 8192;
 
-/// ...or so many bytes of log, or as many as the last snapshot was long, whichever is more: writing it costs no
-/// more than the log did.
+/// A snapshot is taken after this many bytes of log, or the size of the last snapshot if that is more. So snapshots
+/// cost no more than the log.
 pub const SNAPSHOT_BYTES: u64 = 8 * 1024 * 1024;
 
-/// Entries that stay behind a snapshot, so that a follower which is a little late needs no snapshot...
+/// Entries kept after compaction, so that a follower which is slightly behind needs no snapshot.
 pub const TAIL_ENTRIES: u64 = 1024;
 
-/// ...within so many bytes.
+/// Maximum size of the entries kept after compaction.
 pub const TAIL_BYTES: u64 = 4 * 1024 * 1024;
 
-/// When the log is cut, and what stays of it. Each node may have its own.
+/// The limits for log compaction. Each node may have its own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogLimits {
-    /// A snapshot is made after so many entries ([`SNAPSHOT_ENTRIES`]) ...
+    /// Entries between two snapshots ([`SNAPSHOT_ENTRIES`]).
     pub snapshot_entries: u64,
-    /// ... or so many bytes of log ([`SNAPSHOT_BYTES`]), or as many as the last snapshot was long.
+    /// Bytes of log between two snapshots ([`SNAPSHOT_BYTES`]), or the size of the last snapshot if that is more.
     pub snapshot_bytes: u64,
-    /// Entries that stay behind a snapshot ([`TAIL_ENTRIES`]) ...
+    /// Entries kept after compaction ([`TAIL_ENTRIES`]).
     pub tail_entries: u64,
-    /// ... within so many bytes ([`TAIL_BYTES`]).
+    /// Maximum size of those entries ([`TAIL_BYTES`]).
     pub tail_bytes: u64,
 }
 
@@ -69,95 +69,93 @@ pub const APPLY_BYTES: u64 = 4 * 1024 * 1024;
 /// comes back with nearly all that it had applied. In ticks: 1 s.
 pub const COMMIT_SAVE_TICKS: u64 = 20;
 
-/// A raft term that jumps by more than this is a forgery; it leaves room for four billion real elections.
+/// A term that jumps by more than this is rejected as forged; four billion real elections still fit.
 pub const TERM_JUMP_MAX: u64 = 1 << 32;
 
 /// An index beyond this is a forgery: a thousand entries a second would take 146 million years.
 pub const INDEX_MAX: u64 = 1 << 62;
 
-/// A node puts its events into the log at most so often ...
+/// Minimum interval between two batches of a node's events.
 pub const EVENTS_EVERY: Duration = Duration::from_millis(100);
 
-/// ... and in the long run at most one in so much time: at some 250 bytes each a log that does nothing else grows by 5 KiB a
-/// second. What happens faster waits in the node's own ring, and what turns out of that is a gap in its numbers.
-pub const EVENT_COSTS: Duration = Duration::from_millis(50);
+/// The sustained rate of a node's events: one in this time. At some 250 bytes each the log grows by 5 KiB a second.
+/// Faster events wait in the node's own ring; those evicted from it leave a gap in the sequence.
+pub const TIME_PER_EVENT: Duration = Duration::from_millis(50);
 
-/// So many events may come at once before that counts: more than a start, a move and an operator make together.
-pub const EVENTS_AT_ONCE: u32 = 128;
+/// The burst allowed beyond [`TIME_PER_EVENT`]: more than a start, a move and an operator cause together.
+pub const EVENTS_BURST: u32 = 128;
 
 /// How long a stopping node waits for its events to reach the others.
 pub const EVENTS_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Frames that wait for one peer; beyond that the oldest raft message goes, for raft repeats what matters.
+/// Maximum queued frames for one peer. Beyond that the oldest Raft message is dropped, which Raft repeats if needed.
 pub const OUTBOX_FRAMES: usize = 1024;
 
-/// Bytes that wait for one peer: one snapshot and some appends.
+/// Maximum queued bytes for one peer: one snapshot and some appends.
 pub const OUTBOX_BYTES: usize = 64 * 1024 * 1024;
 
-/// Frames about connections that wait for one peer, beside the others. Their sender has no more than eight on the way, and some
-/// acknowledgements.
-pub const OUTBOX_LATER: usize = 32;
+/// Maximum queued frames of the connection sync for one peer: eight in flight, and some acknowledgements.
+pub const OUTBOX_SYNC_FRAMES: usize = 32;
 
-/// Inputs that wait for the raft thread; beyond that raft messages are dropped and proposals refused.
+/// Maximum queued inputs for the raft thread; beyond that Raft messages are dropped and proposals refused.
 pub const INBOX_INPUTS: usize = 1024;
 
-/// Bytes that wait for the raft thread.
+/// Maximum queued bytes for the raft thread.
 pub const INBOX_BYTES: usize = 64 * 1024 * 1024;
 
-/// A connection with nothing to say says so this often; the freshness of a peer rests on it.
+/// Interval of pings on an idle connection. A peer's reachability is judged by them.
 pub const PING_EVERY: Duration = Duration::from_millis(200);
 
-/// A peer that was not heard for so long does not count as reachable: five pings.
+/// A peer that is silent for this long counts as unreachable: five pings.
 pub const PEER_STALE: Duration = Duration::from_secs(1);
 
-/// An incoming connection that is silent for so long, also within a frame, is closed.
-pub const READ_IDLE: Duration = Duration::from_secs(3);
+/// An incoming connection that is silent for this long, also within a frame, is closed.
+pub const READ_IDLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A frame that has begun must be complete after this: the largest snapshot at some 10 Mbit/s.
-pub const READ_BODY: Duration = Duration::from_secs(50);
+pub const READ_BODY_TIMEOUT: Duration = Duration::from_secs(50);
 
 /// Connecting, and each step of the greeting, takes at most this long.
-pub const GREETING: Duration = Duration::from_secs(2);
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Sent bytes that are not acknowledged for so long end the connection (TCP_USER_TIMEOUT).
-pub const UNACKNOWLEDGED: Duration = Duration::from_secs(3);
+/// Sent bytes that are not acknowledged for this long end the connection (TCP_USER_TIMEOUT).
+pub const UNACKNOWLEDGED_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The first pause before a new attempt to connect; it doubles...
+/// The first pause before reconnecting. It doubles after each failure.
 pub const RECONNECT_FIRST: Duration = Duration::from_millis(50);
 
-/// ...up to this.
-pub const RECONNECT_MOST: Duration = Duration::from_secs(1);
+/// The longest pause before reconnecting.
+pub const RECONNECT_MAX: Duration = Duration::from_secs(1);
 
-/// How often a certificate is looked at; it is renewed months before it ends.
+/// Interval between checks of this node's certificate, which is renewed months before it expires.
 pub const RENEW_EVERY: Duration = Duration::from_secs(3600);
 
-/// One that is due and could not be renewed, for want of a peer that signs, is tried again after this.
-pub const RENEW_AGAIN: Duration = Duration::from_secs(5);
+/// Retry interval for a renewal that found no peer to sign.
+pub const RENEW_RETRY: Duration = Duration::from_secs(5);
 
 /// Incoming connections per possible peer, so that old ones may linger while new ones come.
 pub const CONNECTIONS_PER_PEER: usize = 4;
 
-/// Connections from addresses that are no member's. They never take the members' room.
-pub const STRANGERS: usize = 4;
+/// Maximum connections from addresses of no member. They are counted apart from the members' connections.
+pub const UNKNOWN_CONNECTIONS_MAX: usize = 4;
 
-/// Hard proposals that wait on one node; an operator has few hands.
+/// Maximum pending changes by operators on one node.
 pub const PENDING_MAX: usize = 64;
 
-/// Confirmed reads that wait on one node. One question serves them all.
+/// Maximum pending linearizable reads on one node. One ReadIndex request serves them all.
 pub const READS_MAX: usize = 256;
 
-/// A hard proposal, or a confirmed read, is given up after so long, whatever happens.
+/// Timeout of an operator's change, or of a linearizable read.
 pub const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for a reply of the raft thread. Longer than [`PROPOSE_TIMEOUT`], within which a working thread replies.
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// A raft thread that has not finished a turn for so long is stuck, most likely in a write to a dying disk; this node
-/// then counts neither for itself nor for the others. Ten times what a slow disk needs for a write.
-pub const STUCK: Duration = Duration::from_secs(3);
+/// A raft thread that has not finished a turn for this long is stuck, most likely in a write to a dying disk; this
+/// node then counts neither for itself nor for the others. Ten times what a slow disk needs for a write.
+pub const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// A turn of the raft thread that takes so long is told of: half of the shortest time after which a leader that is silent is
-/// taken for dead.
+/// A turn of the raft thread that takes this long is reported: half of the shortest election timeout.
 pub const SLOW_TURN: Duration = Duration::from_millis(250);
 
 /// A missing leader is reported after this time. An election after a leader's death takes up to a second.
@@ -166,7 +164,7 @@ pub const LEADERLESS_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// Minimum interval between two reports of a slow disk.
 pub const SLOW_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A node that stops waits so long for its raft thread.
+/// How long a stopping node waits for its raft thread.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Without a leader and without enough reachable nodes to elect one, a proposal is refused after this: longer than
@@ -176,25 +174,25 @@ pub const NO_QUORUM_WAIT: Duration = Duration::from_secs(2);
 /// A proposal whose result was not seen is sent again after this. The log applies it once.
 pub const RESEND_AFTER: Duration = Duration::from_secs(2);
 
-/// How often what is due every now and then is looked after: members, a configuration on trial. Not in step with elections either, for a
-/// node that has caught up is promoted only if it was active: see [`HAND_OVER_TICKS`].
-pub const TEND_EVERY: Duration = TICK.saturating_mul(HAND_OVER_TICKS as u32);
+/// Interval of periodic work on members and on a configuration on trial. Differs from the election timeout, because
+/// only an active learner is promoted: see [`HAND_OVER_TICKS`].
+pub const MAINTENANCE_INTERVAL: Duration = TICK.saturating_mul(HAND_OVER_TICKS as u32);
 
-/// Batches of client facts are so far apart, unless one is full: a batch costs a round of the log on every node, some 1 ms of CPU, whatever is in
-/// it. The first fact after a quiet time goes at once.
+/// Minimum interval between batches of sticky clients, unless one is full. Each batch costs every node some 1 ms of
+/// CPU, whatever its size. The first record after a quiet time is sent at once.
 pub const SOFT_EVERY: Duration = Duration::from_millis(100);
 
-/// The answer to a preflight question is awaited so long.
+/// Timeout for the response to a preflight request.
 pub const PREFLIGHT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Preflight questions that a node works on at the same time.
-pub const PREFLIGHTS: usize = 2;
+/// Maximum concurrent preflight checks on a node.
+pub const PREFLIGHTS_MAX: usize = 2;
 
 /// A node report is repeated this often even if it did not change.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
-/// Frames about connections that wait to be read, of all peers together: eight of each, and acknowledgements. What comes then is lost, and
-/// found missing.
+/// Maximum queued frames of the connection sync, of all peers together: eight of each, and acknowledgements. Further
+/// frames are dropped, and the sync detects the loss.
 pub const CONNECTIONS_WAITING: usize = 128;
 
 /// Maximum queued election messages, of all peers together. A few come each second, so the queue fills only if its

@@ -1,4 +1,4 @@
-//! The bytes between two nodes: TLS 1.3 with certificates on both sides, or plain where the operator said so.
+//! The byte stream between two nodes: mutual TLS 1.3, or plain TCP if the operator has chosen it.
 
 use std::io;
 use std::pin::Pin;
@@ -15,7 +15,7 @@ use tokio_openssl::SslStream;
 
 use super::authority::{Who, verify_peer};
 use super::credentials::Credentials;
-use super::limits::GREETING;
+use super::limits::HANDSHAKE_TIMEOUT;
 
 /// Either kind of stream.
 pub(super) trait Bytes: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -25,7 +25,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Bytes for T {}
 /// A connection to another node.
 pub(super) struct Link {
     pub(super) bytes: Box<dyn Bytes>,
-    /// What the other side proved: nothing on a plain link; the reason if it proved nothing on an encrypted one.
+    /// The peer's authenticated identity, or why authentication failed; `None` on a plain link.
     pub(super) who: Option<Result<Who, String>>,
     /// The epoch that our hello has named.
     pub(super) epoch: u64,
@@ -42,16 +42,16 @@ pub(super) struct Current {
 }
 
 impl Security {
-    /// With these credentials.
+    /// Builds the TLS context for these credentials.
     ///
     /// # Errors
-    /// OpenSSL's.
+    /// OpenSSL fails.
     pub fn new(credentials: Credentials) -> Result<Self, ErrorStack> {
         let context = context(Some(&credentials))?;
         Ok(Self { current: ArcSwap::from_pointee(Current { credentials, context }) })
     }
 
-    /// Certificate, key and authority of this node as they are now, for what else it shows them to.
+    /// This node's current certificate, key and authority, for use outside the links.
     #[must_use]
     pub fn credentials(&self) -> Credentials {
         self.current.load().credentials.clone()
@@ -61,7 +61,7 @@ impl Security {
         self.current.load_full()
     }
 
-    /// New connections use these credentials; those that stand go on.
+    /// Sets the credentials for new connections; established ones continue.
     pub(super) fn replace(&self, credentials: Credentials) -> Result<(), ErrorStack> {
         let context = context(Some(&credentials))?;
         self.current.store(Arc::new(Current { credentials, context }));
@@ -69,8 +69,8 @@ impl Security {
     }
 }
 
-/// One context for both directions. What the other side shows is judged after the handshake, so that it can be told the
-/// reason in words; nothing is resumed, or it would not be judged.
+/// Builds one context for both directions. The peer's certificate is verified after the handshake, so that a refusal
+/// can carry a readable reason. Resumption is off, because it would skip that check.
 fn context(credentials: Option<&Credentials>) -> Result<SslContext, ErrorStack> {
     let mut builder = SslContext::builder(SslMethod::tls())?;
     builder.set_min_proto_version(Some(SslVersion::TLS1_3))?;
@@ -87,21 +87,21 @@ fn context(credentials: Option<&Credentials>) -> Result<SslContext, ErrorStack> 
     Ok(builder.build())
 }
 
-/// The side that was called.
+/// Runs the server side of the handshake.
 pub(super) async fn accept(security: Option<&Security>, stream: TcpStream) -> io::Result<Link> {
     let Some(security) = security else { return Ok(Link { bytes: Box::new(stream), who: None, epoch: 0 }) };
     let current = security.current();
     let mut stream = SslStream::new(Ssl::new(&current.context)?, stream)?;
-    timeout(GREETING, Pin::new(&mut stream).accept()).await?.map_err(io::Error::other)?;
+    timeout(HANDSHAKE_TIMEOUT, Pin::new(&mut stream).accept()).await?.map_err(io::Error::other)?;
     Ok(verified(stream, &current.credentials.authority))
 }
 
-/// The side that calls.
+/// Runs the client side of the handshake.
 pub(super) async fn connect(security: Option<&Security>, stream: TcpStream) -> io::Result<Link> {
     let Some(security) = security else { return Ok(Link { bytes: Box::new(stream), who: None, epoch: 0 }) };
     let current = security.current();
     let mut stream = SslStream::new(Ssl::new(&current.context)?, stream)?;
-    timeout(GREETING, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
+    timeout(HANDSHAKE_TIMEOUT, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
     Ok(verified(stream, &current.credentials.authority))
 }
 
@@ -113,11 +113,11 @@ fn verified(stream: SslStream<TcpStream>, authority: &X509) -> Link {
     Link { bytes: Box::new(stream), who: Some(who), epoch: 0 }
 }
 
-/// For a node that has no certificate yet: the authority is the one whose fingerprint it was given.
+/// Connects for a node that has no certificate yet, and trusts the authority with this fingerprint.
 pub(super) async fn connect_pinned(fingerprint: [u8; 32], stream: TcpStream) -> io::Result<(Link, X509)> {
     let context = context(None)?;
     let mut stream = SslStream::new(Ssl::new(&context)?, stream)?;
-    timeout(GREETING, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
+    timeout(HANDSHAKE_TIMEOUT, Pin::new(&mut stream).connect()).await?.map_err(io::Error::other)?;
     let shown = stream.ssl().peer_cert_chain();
     let pinned = |certificate: &&openssl::x509::X509Ref| {
         super::authority::fingerprint(certificate).is_ok_and(|found| found == fingerprint)

@@ -4,8 +4,8 @@ use std::fmt::{Arguments, Write};
 
 use slog::{Drain, KV, Key, Level, Logger, Never, OwnedKVList, Record, Serializer, o};
 
-/// A logger for one node. Raft speaks of normal elections as information and of peers that are down as warnings;
-/// both are details here, for what matters becomes an event.
+/// A logger for one node. Raft logs normal elections as info and unreachable peers as warnings; both are demoted
+/// here, because the important cases become events.
 pub(super) fn logger() -> Logger {
     Logger::root(Tracing, o!())
 }

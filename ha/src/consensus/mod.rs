@@ -7,8 +7,8 @@
 //!                        ▼  │
 //!                      transport (tokio) <──TCP──> other nodes
 //! ```
-//! Every queue is bounded. The core knows neither clock nor socket. When it fails, the node loses its voice in the
-//! cluster, and nothing else.
+//! Every queue is bounded. The core knows neither clock nor socket. When it fails, the node leaves consensus, and
+//! traffic goes on.
 //!
 //! - `store` writes each round in one transaction before anything is acknowledged. `reads` serves linearizable reads.
 //! - A node joins once, by a token, as a learner; the leader promotes it. A node without a log may be a voter that has lost it,
@@ -16,21 +16,21 @@
 //! - Raft needs disks that forget nothing. `core::lineage` detects a log that was restored from a backup.
 //! - A recovery makes the survivor the only voter of a new epoch. Nodes of different epochs exchange no Raft messages; the one
 //!   that is behind keeps its state until the survivor's snapshot replaces it.
-//! - Links are TLS with certificates of the cluster's authority. Both sides check them after the handshake, so that they can
-//!   name the reason of a refusal; nothing is sent or believed before that.
-//! - Ticket keys and certificates are encrypted in the log (`seal`). A ticket key is announced long before it is used, so that
-//!   every node can open every ticket (`rotation`).
+//! - Links are TLS with certificates of the cluster's authority. Both sides check them after the handshake, so that
+//!   they can name the reason of a refusal; nothing is sent or trusted before that.
+//! - Ticket keys and certificates are encrypted in the log (`encryption`). A ticket key is announced long before it is
+//!   used, so that every node can decrypt every ticket (`rotation`).
 //! - Each node counts down a configuration on trial by its own clock (`countdown`). The leader then proposes the return, which
 //!   names the version, so that a second proposal does nothing.
 
 pub mod authority;
-mod calling;
 mod certificates;
 mod check;
 pub mod core;
 pub(crate) mod countdown;
 pub mod credentials;
 mod driver;
+mod encryption;
 pub mod frame;
 mod handle;
 pub mod join;
@@ -40,10 +40,11 @@ mod link;
 mod logger;
 pub(crate) mod node;
 pub(crate) mod outbox;
+mod outgoing;
+mod paths;
 mod proposals;
 pub(crate) mod reads;
 pub(crate) mod rotation;
-mod seal;
 mod shared;
 pub mod soft;
 mod status;
@@ -52,7 +53,6 @@ mod succession;
 mod tickets;
 pub mod token;
 mod transport;
-mod ways;
 
 pub use self::core::{Begin, Core, CoreSettings, RaftRole};
 pub use certificates::{CertificateSet, PrivatePem};

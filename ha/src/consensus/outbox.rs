@@ -1,4 +1,4 @@
-//! What waits to be sent to one peer. Putting in never waits.
+//! The send queue for one peer. Pushing never blocks.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,10 +6,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 use super::frame::Frame;
-use super::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, OUTBOX_LATER};
+use super::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, OUTBOX_SYNC_FRAMES};
 
-/// A bounded queue of frames. When it is full, the oldest raft message goes; other frames are refused. What the nodes say of connections
-/// goes when nothing else waits, and takes no room from the rest.
+/// A bounded queue of frames. When it is full, the oldest Raft message is dropped; other frames are refused. Frames
+/// of the connection sync have their own queue, with the lowest priority.
 #[derive(Default)]
 pub(crate) struct Outbox {
     queue: Mutex<Queue>,
@@ -21,7 +21,7 @@ struct Queue {
     open: bool,
     frames: VecDeque<(usize, Frame)>,
     bytes: usize,
-    /// What has time: a few frames about connections.
+    /// Frames of the connection sync.
     later: VecDeque<Frame>,
     dropped: u64,
 }
@@ -31,12 +31,12 @@ impl Outbox {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The connection stands: frames are taken.
+    /// Starts accepting frames, because the connection is established.
     pub(crate) fn open(&self) {
         self.lock().open = true;
     }
 
-    /// The connection is gone: what waits is dropped. True if a snapshot was among it.
+    /// Drops all queued frames, because the connection is gone. True if a snapshot was among them.
     pub(crate) fn close(&self) -> bool {
         let mut queue = self.lock();
         queue.open = false;
@@ -63,7 +63,7 @@ impl Outbox {
         (queue.frames.len(), queue.bytes)
     }
 
-    /// False if the frame was not taken: no connection, or no room.
+    /// Queues a frame. False if there is no connection, or the queue is full.
     pub(crate) fn push(&self, frame: Frame) -> bool {
         let size = frame.size();
         {
@@ -72,7 +72,7 @@ impl Outbox {
                 return false;
             }
             if matches!(frame, Frame::Connections(_)) {
-                let taken = queue.later.len() < OUTBOX_LATER;
+                let taken = queue.later.len() < OUTBOX_SYNC_FRAMES;
                 if taken {
                     queue.later.push_back(frame);
                     self.filled.notify_one();
@@ -114,7 +114,7 @@ impl Outbox {
 }
 
 impl Queue {
-    /// Snapshots stay: raft waits for word of them.
+    /// Drops the oldest Raft message. Snapshots stay, because Raft waits for their result.
     fn drop_oldest(&mut self) -> bool {
         let Some(at) = self.frames.iter().position(|(_, frame)| matches!(frame, Frame::Raft(_))) else {
             return false;
@@ -155,12 +155,12 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_of_connections_comes_last_and_takes_no_room_from_the_rest() {
+    fn connection_sync_frames_have_lowest_priority_and_their_own_limit() {
         let outbox = Outbox::default();
         let about = |byte| Frame::Connections(vec![byte]);
         assert!(!outbox.push(about(1)), "nothing is taken without a connection");
         outbox.open();
-        for byte in 0..OUTBOX_LATER {
+        for byte in 0..OUTBOX_SYNC_FRAMES {
             assert!(outbox.push(about(byte as u8)));
         }
         assert!(!outbox.push(about(99)), "no room");
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn closing_tells_whether_a_snapshot_was_lost() {
+    fn close_reports_a_lost_snapshot() {
         let outbox = Outbox::default();
         outbox.open();
         outbox.push(raft(1));

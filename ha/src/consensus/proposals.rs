@@ -1,13 +1,13 @@
-//! What an operator may ask for: each is one entry of the log, and the caller waits until it is applied here.
+//! Operators' changes. Each is one entry of the log, and the caller waits until it is applied here.
 
 use super::handle::{Committed, Handle, ProposeError};
 use crate::state::{Admin, ConfirmConfig, Kind, PutConfig, ReturnConfig, SetMachine, SetNames, SetServer};
 
 impl Handle {
-    /// Makes `put` the configuration of the cluster. Returns when it is agreed and applied here.
+    /// Makes `put` the configuration of the cluster. Returns when it is committed and applied here.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn put_config(&self, put: PutConfig) -> Result<Committed, ProposeError> {
         self.propose(Kind::PutConfig(put)).await
     }
@@ -15,23 +15,23 @@ impl Handle {
     /// Confirms version `version`, which waits for it.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn confirm_config(&self, version: u64, author: &str) -> Result<Committed, ProposeError> {
         self.propose(Kind::ConfirmConfig(ConfirmConfig { version, author: author.to_owned() })).await
     }
 
-    /// Brings the version before `back.version` back, which waits for its confirmation.
+    /// Rolls back `back.version`, which awaits confirmation, to the version before it.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn return_config(&self, back: ReturnConfig) -> Result<Committed, ProposeError> {
         self.propose(Kind::ReturnConfig(back)).await
     }
 
-    /// Drains a server or makes it ready. Returns when it is agreed and applied here.
+    /// Drains a server or makes it ready. Returns when it is committed and applied here.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn set_server(
         &self,
         service: &str,
@@ -42,29 +42,29 @@ impl Handle {
         self.propose(Kind::SetServer(set)).await
     }
 
-    /// Drains a machine in all services, or makes it ready. Returns when it is agreed and applied here.
+    /// Drains a machine in all services, or makes it ready. Returns when it is committed and applied here.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn set_machine(&self, set: SetMachine) -> Result<Committed, ProposeError> {
         self.propose(Kind::SetMachine(set)).await
     }
 
-    /// The members that are not known to understand `level` of the log. One that this node has not heard yet counts as well, unless the
-    /// log has needed that level before.
+    /// The members that are not known to support feature `level`. One that has not connected yet counts too, unless
+    /// the log already needs that level.
     #[must_use]
     pub fn older_than(&self, level: u32) -> Vec<String> {
         if self.shared.published.load().level >= level {
             return Vec::new();
         }
-        let peers = self.shared.surroundings().peers;
+        let peers = self.shared.node_context().peers;
         peers.into_values().filter(|peer| peer.level < level).map(|peer| peer.name).collect()
     }
 
-    /// Has the nodes agree on what was found for host names of servers.
+    /// Commits the resolved addresses of servers' host names.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn set_names(&self, set: SetNames) -> Result<Committed, ProposeError> {
         self.propose(Kind::SetNames(set)).await
     }

@@ -1,33 +1,33 @@
-//! When the keys of session tickets are due, by the clock of one node. Pure: time comes in.
+//! The schedule for rotating session ticket keys, by the clock of one node. Pure: the time is an input.
 //!
 //! ```text
 //!   announced ── LEAD ──> in use ──────────── LIFE ─────────────> the next one is in use ── LIFE ──> forgotten
-//!   (opens)               (seals and opens)                       (opens)
+//!   (decrypts)            (encrypts and decrypts)                 (decrypts)
 //! ```
-//! As with a configuration on trial ([`super::countdown`]) a node that saw a key come counts by a clock that nobody sets; one
-//! that found it in a snapshot believes the wall clock of the node that made it, but never that it is from the future. A wrong
-//! clock makes a rotation come early, or late by one life at most, on a node that has restarted.
+//! As in [`super::countdown`], a node that saw a key committed counts by its monotonic clock. A node that found it in
+//! a snapshot uses the proposer's wall clock, unless that lies in the future. On a node that has restarted, a wrong
+//! clock makes a rotation early, or late by one key lifetime at most.
 
 use std::time::Duration;
 
-use crate::state::{SealedKey, TicketKeyring};
+use crate::state::{EncryptedKey, TicketKeyring};
 
-/// How long a key seals new tickets; for as long again it opens them. A session lives 2 h in both libraries, so none is refused
-/// because of the rotation, and who steals the keys reads at most this twice.
+/// How long a key encrypts new tickets; it decrypts them for as long again. A session lasts 2 h in both TLS
+/// libraries, so rotation refuses none, and stolen keys expose at most twice this time.
 pub const TICKET_KEY_LIFE: Duration = Duration::from_secs(2 * 60 * 60);
 
-/// So long before it comes into use a key is announced: a node that was cut off for less never meets a ticket that it cannot open.
+/// A key is announced this long before its use, so a node that was cut off for less can decrypt every ticket.
 pub(crate) const ANNOUNCED_BEFORE: Duration = Duration::from_secs(10 * 60);
 
-/// The shortest time between the two, where there is no time to lose: for the first key, for one that is late, and for one that
-/// an operator wants. Every node that takes part has it by then: twice the time after which a silent leader is given up.
+/// Minimum time between announcing and using an urgent key: the first one, a late one, or one that an operator has
+/// requested. At twice the election timeout, every working node has it by then.
 pub(crate) const SETTLED: Duration = Duration::from_secs(2);
 
-/// A key that is older than its life by more than this is told of: nobody could replace it.
+/// A key that is overdue by more than this is reported, because no node could replace it.
 pub(crate) const LATE: Duration = Duration::from_secs(10 * 60);
 
-/// A node that does not lead waits so much longer: for a leader that cannot make keys, such as a witness.
-pub(crate) const FOLLOWER_WAITS: Duration = Duration::from_secs(10);
+/// A follower waits this much longer, and acts only if the leader cannot generate keys, such as a witness.
+pub(crate) const FOLLOWER_DELAY: Duration = Duration::from_secs(10);
 
 /// The times of a rotation, ms.
 #[derive(Clone, Copy, Debug)]
@@ -45,16 +45,16 @@ impl Default for Times {
     }
 }
 
-/// What is due.
+/// A step of the rotation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A key after the one with this number.
+    /// Announce the key after the one with this number.
     Announce { after: u64 },
-    /// The key with this number seals.
+    /// Start encrypting with the key with this number.
     Use { number: u64 },
 }
 
-/// The keys as this node counts their time.
+/// The ages of the keys, by this node's clock.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rotation {
     times: Times,
@@ -69,7 +69,7 @@ pub(crate) struct Rotation {
 struct Seen {
     number: u64,
     seen_ms: u64,
-    /// Its age at that moment.
+    /// The key's age at that moment.
     age_ms: u64,
 }
 
@@ -80,15 +80,15 @@ impl Seen {
 }
 
 impl Rotation {
-    /// Keys live so long.
+    /// A rotation with these times.
     pub(crate) fn with(times: Times) -> Self {
         Self { times, ..Self::default() }
     }
 
-    /// The keys are others. `fresh`: what is new in them was made just now, as far as can be known; otherwise it was found on
-    /// the disk or in a snapshot. `now_ms` is a clock that only goes on, `unix_ms` the wall clock.
+    /// Handles changed keys. `fresh`: they were committed just now, not read from the disk or a snapshot. `now_ms` is
+    /// the monotonic clock, `unix_ms` the wall clock.
     pub(crate) fn follow(&mut self, keys: &TicketKeyring, fresh: bool, now_ms: u64, unix_ms: u64) {
-        let seen = |key: &SealedKey, since_ms: u64, before: Option<Seen>| match before {
+        let seen = |key: &EncryptedKey, since_ms: u64, before: Option<Seen>| match before {
             Some(before) if before.number == key.number => before,
             _ => {
                 let age_ms = if fresh { 0 } else { unix_ms.saturating_sub(since_ms) };
@@ -101,26 +101,26 @@ impl Rotation {
         (self.newest, self.hurry) = (keys.newest(), keys.hurries());
     }
 
-    /// What is due now; `patience_ms` later than the leader would say so.
-    pub(crate) fn due(&self, now_ms: u64, patience_ms: u64) -> Option<Step> {
+    /// The step that is due now. `delay_ms`: this node's delay after the leader's schedule.
+    pub(crate) fn due(&self, now_ms: u64, delay_ms: u64) -> Option<Step> {
         let Times { life, before, settled, .. } = self.times;
-        let age = self.current.map(|current| current.age(now_ms).saturating_sub(patience_ms));
+        let age = self.current.map(|current| current.age(now_ms).saturating_sub(delay_ms));
         match self.next {
             None => {
                 // Without a first key there is nothing to wait for but the leader.
-                let first = self.current.is_none() && now_ms >= patience_ms;
+                let first = self.current.is_none() && now_ms >= delay_ms;
                 let due = age.map_or(first, |age| age >= life.saturating_sub(before));
                 due.then_some(Step::Announce { after: self.newest })
             }
             Some(next) => {
-                let known = next.age(now_ms) >= settled.saturating_add(patience_ms);
+                let known = next.age(now_ms) >= settled.saturating_add(delay_ms);
                 let time = self.hurry || age.is_none_or(|age| age >= life);
                 (known && time).then_some(Step::Use { number: next.number })
             }
         }
     }
 
-    /// The key in use is older than it should ever get.
+    /// Whether the current key is overdue.
     pub(crate) fn is_late(&self, now_ms: u64) -> bool {
         let Times { life, late, .. } = self.times;
         self.current.is_some_and(|current| current.age(now_ms) >= life.saturating_add(late))
@@ -136,7 +136,7 @@ impl Rotation {
         self.next.map(|next| (next.number, next.age(now_ms)))
     }
 
-    /// Number of the key that still opens its tickets.
+    /// Number of the previous key, which still decrypts its tickets.
     pub(crate) fn previous(&self) -> Option<u64> {
         self.previous
     }

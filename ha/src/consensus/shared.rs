@@ -1,4 +1,4 @@
-//! What the raft thread, the connections and the handle have in common.
+//! The state shared by the raft thread, the connections and the handle.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, SocketAddr};
@@ -15,40 +15,40 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use super::core::{Begin, Core};
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS, REPLY_TIMEOUT, STUCK, TICK};
+use super::limits::{INBOX_BYTES, LogLimits, PEER_STALE, PREFLIGHTS_MAX, REPLY_TIMEOUT, STUCK_AFTER, TICK};
 use super::link::Security;
-use super::node::{self, Surroundings};
+use super::node::{self, NodeContext};
 use super::outbox::Outbox;
-use super::soft::Offered;
+use super::paths::Paths;
+use super::soft::OfferedRecords;
 use super::status::CoreView;
 use super::store::Epoch;
 use super::store::redb::RedbStore;
-use super::ways::Ways;
 use crate::clock::unix_ms;
 use crate::events::EventLog;
 use crate::state::{
-    Certificates, Chronicle, ClientFact, Configuration, FEATURE_LEVEL, Kind, MemberRecord, Members, Servers,
+    Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, Kind, MemberRecord, Members, Servers,
 };
 use crate::time::{Time, milliseconds};
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number, from 1; never given to another node.
+    /// The node ID, from 1; never reused.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens for the other nodes.
+    /// The address on which the node listens for its peers.
     pub address: SocketAddr,
-    /// Where it listens too, over other links.
+    /// The node's further addresses, on other links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more: Vec<SocketAddr>,
-    /// It votes and stores the log, but carries no traffic.
+    /// The node votes and stores the log, but carries no traffic.
     pub witness: bool,
 }
 
 impl Member {
-    /// All its addresses, the first one first.
+    /// All addresses of the node, the preferred one first.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())
     }
@@ -61,7 +61,7 @@ impl From<&MemberRecord> for Member {
     }
 }
 
-/// What a node must know to take part.
+/// The settings of consensus on one node.
 #[derive(Clone)]
 pub struct Settings {
     /// Name of the cluster; nodes of other clusters are refused.
@@ -70,9 +70,9 @@ pub struct Settings {
     pub id: u64,
     /// All nodes as far as they are known before the log is read; later the log counts.
     pub members: Vec<Member>,
-    /// Those of them that get the log and do not vote.
+    /// The members that get the log and do not vote.
     pub learners: Vec<u64>,
-    /// How the log begins, where there is none.
+    /// How to create the log if there is none.
     pub begin: Begin,
     /// Certificates for the links between the nodes; `None`: the links are plain.
     pub security: Option<Arc<Security>>,
@@ -80,31 +80,31 @@ pub struct Settings {
     pub level: u32,
     /// Where the log is kept.
     pub state_dir: PathBuf,
-    /// When it is cut.
+    /// The limits for compaction.
     pub limits: LogLimits,
     /// Where events go.
     pub events: EventLog,
 }
 
-/// Answers whether a configuration would work on this node. May block.
+/// Checks whether a configuration would work on this node. May block.
 pub type Preflight = Arc<dyn Fn(&str) -> Result<(), String> + Send + Sync>;
 
-/// Whoever waits for an answer of the raft thread.
+/// The reply channel of a request to the raft thread.
 pub(super) type Reply = oneshot::Sender<Result<Committed, ProposeError>>;
 
-/// What the node on the raft thread is told.
+/// An input for the node on the raft thread.
 pub(super) type Input = node::Input<Reply>;
 
-/// What reaches the raft thread.
+/// A message to the raft thread.
 pub(super) enum Order {
     Take(Input),
-    /// Client facts wait.
+    /// Client records are queued.
     SoftWaiting,
-    /// Another process of this node is to have the log: it is closed before the answer comes.
+    /// Closes the log for another process of this node, and then replies.
     Suspend {
         reply: oneshot::Sender<()>,
     },
-    /// That process did not come up: goes on with this log, opened anew.
+    /// That process did not come up: continues with the reopened log.
     Resume {
         core: Box<Core<RedbStore>>,
         reply: oneshot::Sender<()>,
@@ -114,15 +114,15 @@ pub(super) enum Order {
 
 /// A peer as the connections see it.
 pub(super) struct Peer {
-    /// As it was first known; where it is reached now, `ways` knows.
+    /// The member as first known; `paths` has its current addresses.
     pub(super) member: Member,
-    pub(super) ways: Ways,
+    pub(super) paths: Paths,
     pub(super) outbox: Outbox,
-    /// When it was last heard, ms since `Shared::started`, plus one; 0 is never.
+    /// When the last frame arrived, ms since `Shared::started`, plus one; 0 is never.
     heard: AtomicU64,
-    /// It says itself that it takes no part.
+    /// The peer reports that it takes no part in consensus.
     pub(super) mute: AtomicBool,
-    /// Its feature level; 0 until it has said hello.
+    /// The peer's feature level; 0 before its first hello.
     pub(super) level: AtomicU64,
     /// The last entry on its disk, by its hello or by the leader's knowledge.
     pub(super) last: AtomicU64,
@@ -166,14 +166,14 @@ pub(super) struct Published {
 pub(super) struct Shared {
     pub(super) settings: Settings,
     peers: ArcSwap<BTreeMap<u64, Arc<Peer>>>,
-    /// This node included.
+    /// All members, this node included.
     members: ArcSwap<Vec<Member>>,
-    /// The members, or the epoch, are others than before.
+    /// Signals a change of the members or the epoch.
     pub(super) changed: Notify,
     epoch: Mutex<Epoch>,
     epoch_number: AtomicU64,
     pub(super) started: Instant,
-    /// What this node says that it understands.
+    /// The feature level that this node announces.
     level: AtomicU32,
     /// Each order with its size.
     pub(super) inbox: SyncSender<(usize, Order)>,
@@ -186,22 +186,22 @@ pub(super) struct Shared {
     pub(super) last: AtomicU64,
     pub(super) view: ArcSwap<CoreView>,
     pub(super) published: ArcSwap<Published>,
-    offered: Mutex<Offered>,
+    offered: Mutex<OfferedRecords>,
     pub(super) soft_signalled: AtomicBool,
-    /// A service here ends TLS.
+    /// A service on this node terminates TLS.
     pub(super) tickets_wanted: AtomicBool,
-    /// There are keys of session tickets, and this node cannot open the one in use.
+    /// This node cannot decrypt the cluster's current ticket key.
     pub(super) tickets_closed: AtomicBool,
     pub(super) preflight: Preflight,
     pub(super) preflights: Arc<Semaphore>,
     pub(super) asked: Mutex<HashMap<u64, oneshot::Sender<Option<String>>>>,
     pub(super) next_question: AtomicU64,
-    /// The last refusal that was told: from where, and why.
+    /// The last reported refusal: its source address and reason.
     pub(super) last_refusal: Mutex<Option<(IpAddr, String)>>,
     pub(super) own_report: Mutex<Option<(Vec<u8>, Instant)>>,
-    /// What peers' elections say, on the way to ours.
+    /// The peers' election messages.
     pub(super) words: mpsc::Sender<(u64, Vec<u8>)>,
-    /// What peers say of connections.
+    /// The peers' frames of the connection sync.
     pub(super) connections: mpsc::Sender<(u64, Vec<u8>)>,
 }
 
@@ -230,12 +230,12 @@ impl Shared {
             last: AtomicU64::new(0),
             view: ArcSwap::default(),
             published: ArcSwap::default(),
-            offered: Mutex::new(Offered::default()),
+            offered: Mutex::new(OfferedRecords::default()),
             soft_signalled: AtomicBool::new(false),
             tickets_wanted: AtomicBool::new(false),
             tickets_closed: AtomicBool::new(false),
             preflight,
-            preflights: Arc::new(Semaphore::new(PREFLIGHTS)),
+            preflights: Arc::new(Semaphore::new(PREFLIGHTS_MAX)),
             asked: Mutex::new(HashMap::new()),
             next_question: AtomicU64::new(1),
             last_refusal: Mutex::new(None),
@@ -261,7 +261,7 @@ impl Shared {
         self.members.load_full()
     }
 
-    /// From now on these are the members. Those that were there before keep their connections.
+    /// Replaces the members. Existing peers keep their connections.
     pub(super) fn set_members(&self, members: Vec<Member>) {
         let old = self.peers();
         let others = members.iter().filter(|member| member.id != self.settings.id);
@@ -272,7 +272,7 @@ impl Shared {
         };
         let peer = |member: &Member| match old.get(&member.id) {
             Some(peer) if (&peer.member.name, peer.member.witness) == (&member.name, member.witness) => {
-                peer.ways.agree(member);
+                peer.paths.agree(member);
                 Arc::clone(peer)
             }
             _ => Arc::new(Peer::new(member.clone(), listed(member))),
@@ -282,8 +282,8 @@ impl Shared {
         self.changed.notify_one();
     }
 
-    /// Somebody who proves to be a member, and whom the log has not named here yet.
-    pub(super) fn meet(&self, member: Member) -> Arc<Peer> {
+    /// Adds an authenticated member that our log does not list yet.
+    pub(super) fn add_peer(&self, member: Member) -> Arc<Peer> {
         let mut members = Vec::clone(&self.members());
         members.retain(|known| known.id != member.id);
         members.push(member.clone());
@@ -299,19 +299,19 @@ impl Shared {
         self.epoch_number.load(Ordering::Relaxed)
     }
 
-    /// Connections of another epoch end.
+    /// Sets the epoch, and ends the connections of other epochs.
     pub(super) fn set_epoch(&self, epoch: Epoch) {
         *self.epoch.lock().unwrap_or_else(PoisonError::into_inner) = epoch;
         self.epoch_number.store(epoch.number, Ordering::Relaxed);
     }
 
-    /// Asks the raft thread for a change and waits for what comes of it.
+    /// Sends a change to the raft thread, and waits for the result.
     pub(super) async fn propose(&self, kind: Kind) -> Result<Committed, ProposeError> {
         let (reply, result) = oneshot::channel();
         self.request(Input::Propose { kind: Box::new(kind), reply }, result, true).await
     }
 
-    /// Waits until this node has applied all that was agreed when it was asked; says up to which entry.
+    /// Waits until this node has applied everything committed before the call. Returns the applied index.
     pub(super) async fn read(&self) -> Result<u64, ProposeError> {
         let (reply, result) = oneshot::channel();
         self.request(Input::Read { reply }, result, false).await.map(|known| known.index)
@@ -350,32 +350,33 @@ impl Shared {
         let fits = self.inbox_bytes.fetch_add(size, Ordering::Relaxed) + size <= INBOX_BYTES;
         let taken = fits && self.inbox.try_send((size, order)).is_ok();
         if !taken {
-            self.inbox_taken(size);
+            self.release_inbox_bytes(size);
         }
         taken
     }
 
-    /// The raft thread has taken so many bytes out.
-    pub(super) fn inbox_taken(&self, size: usize) {
+    /// Records that the raft thread has taken `size` bytes from the inbox.
+    pub(super) fn release_inbox_bytes(&self, size: usize) {
         self.inbox_bytes.fetch_sub(size, Ordering::Relaxed);
     }
 
-    /// Hands over what must not be lost while the raft thread lives: raft would wait for it for ever. Waits for room.
-    pub(super) async fn input_surely(&self, make: impl Fn() -> Input) {
+    /// Delivers an input that must not be lost, because Raft would wait for it for ever. Waits while the inbox is
+    /// full.
+    pub(super) async fn input_reliably(&self, make: impl Fn() -> Input) {
         while !self.input(make()) && !self.ended.load(Ordering::Relaxed) {
             tokio::time::sleep(TICK).await;
         }
     }
 
-    pub(super) fn offered(&self) -> MutexGuard<'_, Offered> {
+    pub(super) fn offered(&self) -> MutexGuard<'_, OfferedRecords> {
         self.offered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The client facts that the workers have put down, and how many they had to drop.
-    pub(super) fn take_offered(&self) -> Option<(Vec<ClientFact>, u64)> {
-        // Before the facts: whoever puts some down afterwards signals anew.
+    /// Takes the client records that the workers have queued, and the number that they dropped.
+    pub(super) fn take_offered(&self) -> Option<(Vec<ClientRecord>, u64)> {
+        // Cleared first, so that a record queued afterwards signals again.
         self.soft_signalled.store(false, Ordering::Relaxed);
-        Some(self.offered().take()).filter(|(facts, dropped)| !facts.is_empty() || *dropped > 0)
+        Some(self.offered().take()).filter(|(records, dropped)| !records.is_empty() || *dropped > 0)
     }
 
     /// Sends a frame to a peer; false if it could not be queued.
@@ -388,7 +389,7 @@ impl Shared {
         own(&self.members()).or_else(|| own(&self.settings.members))
     }
 
-    /// Where this node listens: what its file says, which the log may not know yet.
+    /// This node's configured listening addresses, which the log may not have yet.
     pub(super) fn listens_on(&self) -> Vec<SocketAddr> {
         let own = self.settings.members.iter().find(|member| member.id == self.settings.id);
         own.iter().flat_map(|own| own.addresses()).collect()
@@ -400,7 +401,7 @@ impl Shared {
         named.map_or_else(|| format!("node {id}"), |member| member.name.clone())
     }
 
-    /// A clock that only goes on.
+    /// The monotonic time.
     pub(super) fn now(&self) -> Time {
         Time::ZERO + self.started.elapsed()
     }
@@ -413,59 +414,59 @@ impl Shared {
         peer.heard.store(self.now_ms() + 1, Ordering::Relaxed);
     }
 
-    /// For how long a peer was not heard, ms.
+    /// Time since the peer's last frame, ms.
     pub(super) fn silent_ms(&self, peer: &Peer) -> Option<u64> {
         let heard = peer.heard.load(Ordering::Relaxed).checked_sub(1)?;
         Some(self.now_ms().saturating_sub(heard))
     }
 
-    /// We can send to it and have heard it lately.
+    /// Whether we can send to the peer, and have received from it lately.
     pub(super) fn is_reachable(&self, peer: &Peer) -> bool {
         let stale = milliseconds(PEER_STALE);
         peer.outbox.is_open() && self.silent_ms(peer).is_some_and(|silent| silent < stale)
     }
 
-    /// It can be reached and takes part in the agreement.
-    pub(super) fn has_voice(&self, peer: &Peer) -> bool {
+    /// Whether the peer is reachable and takes part in consensus.
+    pub(super) fn takes_part(&self, peer: &Peer) -> bool {
         self.is_reachable(peer) && !peer.mute.load(Ordering::Relaxed)
     }
 
-    /// The raft thread has finished a turn.
-    pub(super) fn turned(&self) {
+    /// Records that the raft thread has finished a turn.
+    pub(super) fn mark_turn_finished(&self) {
         self.turned.store(self.now_ms(), Ordering::Relaxed);
     }
 
-    /// Why this node takes no part in the agreement, if so.
-    pub(super) fn own_silence(&self) -> Option<String> {
+    /// Why this node takes no part in consensus, if so.
+    pub(super) fn inactive_reason(&self) -> Option<String> {
         let view = self.view.load();
         if let Some(reason) = &view.stopped {
             return Some(reason.clone());
         }
-        // It acknowledges nothing until an operator has decided.
+        // The node acknowledges nothing until an operator has decided.
         if let Some(own) = view.contradictions.iter().find(|found| found.node == self.settings.id) {
             return Some(own.what());
         }
         let since = Duration::from_millis(self.now_ms().saturating_sub(self.turned.load(Ordering::Relaxed)));
         let stuck = || format!("the raft thread is stuck for {} s; look at the disk", since.as_secs());
-        (since >= STUCK).then(stuck)
+        (since >= STUCK_AFTER).then(stuck)
     }
 
     /// Voters that can be reached and take part, this node included, and how many make a quorum.
     pub(super) fn quorum(&self) -> (usize, usize) {
         let view = self.view.load();
         let contradicting = view.contradictions.iter().map(|found| found.node);
-        self.surroundings().quorum(self.settings.id, &view.voters, contradicting)
+        self.node_context().quorum(self.settings.id, &view.voters, contradicting)
     }
 
-    /// What the raft thread has to know of the rest of the node.
-    pub(super) fn surroundings(&self) -> Surroundings {
+    /// Collects the raft thread's view of the rest of the node.
+    pub(super) fn node_context(&self) -> NodeContext {
         let peers = self.peers();
         let seen = |(id, peer): (&u64, &Arc<Peer>)| {
             let level = u32::try_from(peer.level.load(Ordering::Relaxed)).unwrap_or(u32::MAX);
-            let (name, listens_on) = (peer.member.name.clone(), peer.ways.advertised());
-            (*id, node::Peer { name, has_voice: self.has_voice(peer), level, listens_on })
+            let (name, listens_on) = (peer.member.name.clone(), peer.paths.advertised());
+            (*id, node::Peer { name, takes_part: self.takes_part(peer), level, listens_on })
         };
-        Surroundings {
+        NodeContext {
             unix_ms: unix_ms(),
             level: self.own_level(),
             listens_on: self.listens_on(),
@@ -474,20 +475,20 @@ impl Shared {
         }
     }
 
-    /// What this node says that it understands.
+    /// The feature level that this node announces.
     pub(super) fn own_level(&self) -> u32 {
         self.level.load(Ordering::Relaxed)
     }
 
-    /// This node understands more from now on, and says so with new hellos.
+    /// Raises this node's feature level, and announces it with new hellos.
     pub(super) fn raise_level(&self) {
         if self.level.swap(FEATURE_LEVEL, Ordering::Relaxed) != FEATURE_LEVEL {
-            self.peers().values().for_each(|peer| peer.ways.greet_anew.notify_one());
+            self.peers().values().for_each(|peer| peer.paths.greet_anew.notify_one());
         }
     }
 
-    /// Why a peer gets nothing: it is older than what is in the log, and could apply none of it.
-    pub(super) fn outdated(&self, peer: &Peer) -> Option<String> {
+    /// The reason to refuse a peer whose version is too old to apply the log.
+    pub(super) fn outdated_reason(&self, peer: &Peer) -> Option<String> {
         let (knows, needed) = (peer.level.load(Ordering::Relaxed), self.published.load().level);
         let name = &peer.member.name;
         let reason = || {
@@ -502,7 +503,7 @@ impl Shared {
 impl Peer {
     fn new(member: Member, listed: Option<&Member>) -> Self {
         Self {
-            ways: Ways::new(&member, listed),
+            paths: Paths::new(&member, listed),
             member,
             outbox: Outbox::default(),
             heard: AtomicU64::new(0),

@@ -1,4 +1,4 @@
-//! What a node shows of the cluster. Ages instead of times: they mean the same wherever they are read.
+//! A node's view of the cluster. It has ages instead of times, which mean the same wherever they are read.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ use crate::state::Standing;
 pub struct Status {
     /// This node.
     pub id: u64,
-    /// Its part in the agreement (not in the traffic).
+    /// This node's Raft role, which is unrelated to holding addresses.
     pub role: RaftRole,
     /// The current term.
     pub term: u64,
@@ -31,7 +31,7 @@ pub struct Status {
     pub version: u64,
     /// That version waits for its confirmation.
     pub confirmation: Option<Confirmation>,
-    /// The keys of session tickets, without the keys.
+    /// The state of the session ticket keys, without their secrets.
     pub tickets: TicketStatus,
     /// Whether changes can be made: a leader is known.
     pub quorum: bool,
@@ -43,11 +43,11 @@ pub struct Status {
     pub stopped: Option<String>,
     /// Sticky clients in the replicated table.
     pub clients: usize,
-    /// Client facts of this node on their way into the log.
+    /// Counters of this node's sticky clients on their way into the log.
     pub soft: SoftFigures,
     /// Raft messages that made no sense and were dropped, since the start.
     pub rejected: u64,
-    /// Counts recoveries by an operator: the life of the log that this node lives in.
+    /// The epoch of this node's log: the number of recoveries by an operator.
     pub epoch: u64,
     /// Whether the links between the nodes are encrypted and both sides prove who they are.
     pub secure: bool,
@@ -60,29 +60,29 @@ pub struct Status {
     /// Logs that contradict each other, this node's first. While there is one, equal numbers of versions say nothing.
     #[serde(default)]
     pub contradictions: Vec<Contradiction>,
-    /// Nodes from which nothing can be used, time and again.
+    /// Nodes whose messages are dropped repeatedly.
     #[serde(default)]
     pub unusable: Vec<Unusable>,
 }
 
-/// The logs of two nodes have different entries at a place where both count them as agreed on: at least one of them has gone back in
-/// time, most likely with a backup.
+/// Two nodes have different committed entries at one index. At least one log has gone back in time, most likely with
+/// a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contradiction {
-    /// Whose log contradicts the leader's.
+    /// The node whose log contradicts the leader's.
     pub node: u64,
-    /// Its name.
+    /// That node's name.
     pub name: String,
     /// The leader.
     pub other: u64,
-    /// Its name.
+    /// The leader's name.
     pub other_name: String,
     /// The first entry that is known to differ.
     pub index: u64,
 }
 
 impl Contradiction {
-    /// What is the matter, for `status` and events.
+    /// Describes the problem, for `status` and events.
     #[must_use]
     pub fn what(&self) -> String {
         format!(
@@ -92,7 +92,7 @@ impl Contradiction {
         )
     }
 
-    /// What helps.
+    /// The remedy, for `status` and events.
     #[must_use]
     pub fn remedy(&self) -> String {
         "compare `cygnet config history` on both, then run `cygnet cluster recover` on the node whose log is to be kept: the others \
@@ -104,18 +104,18 @@ impl Contradiction {
 /// A node sends messages of the log that this node has to drop, time and again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unusable {
-    /// Who.
+    /// The sender's node ID.
     pub node: u64,
-    /// Its name.
+    /// The sender's name.
     pub name: String,
-    /// Why the last one was dropped.
+    /// Why the last message was dropped.
     pub reason: String,
-    /// How many in a row.
+    /// The number of consecutive dropped messages.
     pub times: u64,
 }
 
 impl Unusable {
-    /// What is the matter, for `status` and events.
+    /// Describes the problem, for `status` and events.
     #[must_use]
     pub fn what(&self) -> String {
         format!("what {} says of the log cannot be used here: {}", self.name, self.reason)
@@ -125,27 +125,27 @@ impl Unusable {
 /// A node, as seen from another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its number.
+    /// The node ID.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens.
+    /// The node's listening address.
     pub address: SocketAddr,
-    /// Where it listens too, over other links.
+    /// The node's further addresses, on other links.
     #[serde(default)]
     pub more: Vec<SocketAddr>,
-    /// Over which of these this node talks to it; `None`: not connected, or this node.
+    /// The address that this node's connection uses; `None`: not connected, or this node.
     #[serde(default)]
     pub via: Option<SocketAddr>,
     /// Carries no traffic.
     pub witness: bool,
     /// Votes.
     pub voter: bool,
-    /// How it counts; `None` where the list still stands in the nodes' files.
+    /// The member's voting status; `None` while the list is still in the nodes' files.
     pub standing: Option<Standing>,
     /// Can be reached now; true for this node.
     pub connected: bool,
-    /// When it was last heard, ms ago; 0 for this node.
+    /// Time since the member's last frame, ms; 0 for this node.
     pub last_heard_ms: Option<u64>,
     /// The last entry that it has; only the leader knows.
     pub matched: Option<u64>,
@@ -157,13 +157,13 @@ pub struct MemberStatus {
 }
 
 impl MemberStatus {
-    /// All its addresses, the first one first.
+    /// All addresses of the node, the preferred one first.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())
     }
 }
 
-/// What the raft thread publishes.
+/// The state that the raft thread publishes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CoreView {
     pub(super) role: RaftRole,

@@ -1,7 +1,7 @@
-//! The log goes over to another process of this node, and comes back if that one does not come up.
+//! Hands the log over to another process of this node, and takes it back if that one does not come up.
 //!
-//! The disk is the same, and so is the member: no other node learns of more than a connection that ended and came again. While nobody
-//! has the log nothing can be agreed on with this node; leadership is handed over before.
+//! The disk and the member stay the same, so peers see only a reconnect. While the log is closed this node takes no
+//! part in commits, so leadership is handed over first.
 
 use std::io;
 use std::net::TcpListener;
@@ -11,12 +11,12 @@ use tokio::runtime;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::handle::{Handle, StartError, open_core, talk};
+use super::handle::{Handle, StartError, open_core, spawn_connections};
 use super::limits::{STOP_TIMEOUT, TICK};
 use super::shared::Order;
 
 impl Handle {
-    /// Copies of the sockets on which the other nodes come in; none when this node takes part no more.
+    /// Copies of the listeners for peers; none if this node has left consensus.
     ///
     /// # Errors
     /// Out of descriptors.
@@ -25,11 +25,11 @@ impl Handle {
         running.iter().flat_map(|running| &running.listeners).map(TcpListener::try_clone).collect()
     }
 
-    /// Hands leadership over if it is here, closes the log and the connections to the other nodes. Another process may open the log
-    /// then. Who connects meanwhile waits in the queue of [`Handle::listeners`].
+    /// Hands leadership over if it is here, closes the log and the connections to the other nodes. Another process
+    /// may open the log then. Peers that connect meanwhile wait in the backlog of [`Handle::listeners`].
     ///
     /// # Errors
-    /// The thread is stuck, most likely in a write; [`Handle::resume`] makes good for that too.
+    /// The thread is stuck, most likely in a write; [`Handle::resume`] also recovers from that.
     pub async fn suspend(&self) -> Result<(), String> {
         self.hand_over().await;
         let tasks = {
@@ -45,7 +45,7 @@ impl Handle {
         self.run_order(|reply| Order::Suspend { reply }).await
     }
 
-    /// Goes on after [`Handle::suspend`]: nobody else may have the log open.
+    /// Continues after [`Handle::suspend`]. No other process may have the log open.
     ///
     /// # Errors
     /// The log cannot be opened; this node takes no part then, and traffic goes on.
@@ -62,7 +62,7 @@ impl Handle {
             runtime::Handle::try_current().map_err(|error| StartError::Thread(error.to_string()))?;
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let Some(running) = running.as_mut() else { return Ok(()) };
-        running.tasks = talk(&runtime, &self.shared, &running.listeners)
+        running.tasks = spawn_connections(&runtime, &self.shared, &running.listeners)
             .map_err(|error| StartError::Thread(error.to_string()))?;
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The keys of session tickets, as the rest of the node has them.
+//! The keys of session tickets, decrypted for the rest of the node.
 
 use std::fmt;
 use std::sync::atomic::Ordering;
@@ -6,48 +6,48 @@ use std::sync::atomic::Ordering;
 use cygnet_netlink::ssl::TicketKey;
 use serde::{Deserialize, Serialize};
 
+use super::encryption::SecretCipher;
 use super::handle::{Handle, ProposeError};
-use super::seal::Sealer;
 use super::shared::Shared;
 use crate::clock::unix_ms;
 use crate::state::{AnnounceTicketKey, Kind};
 
-/// Keys that sessions are sealed with on every node.
+/// The ticket keys that all nodes share.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TicketSet {
-    /// Seals and opens; `None`: nodes seal with their own.
+    /// Encrypts and decrypts; `None`: each node uses its own key.
     pub current: Option<TicketKey>,
-    /// Open only: the next one and the one before.
+    /// The next and the previous key, which only decrypt.
     pub others: Vec<TicketKey>,
 }
 
-/// A key without the key.
+/// A ticket key's number and age, without its secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TicketKeyAge {
-    /// Its number.
+    /// The key's number.
     pub number: u64,
     /// For how long it has been in use, or announced, by the clock of this node.
     pub age_ms: u64,
 }
 
-/// What a node shows of the keys.
+/// The status of the ticket keys on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TicketStatus {
-    /// A service here ends TLS.
+    /// A service on this node terminates TLS.
     pub wanted: bool,
-    /// Seals new tickets.
+    /// The key that encrypts new tickets.
     pub current: Option<TicketKeyAge>,
-    /// Comes next; opens tickets already.
+    /// The next key, which already decrypts tickets.
     pub next: Option<TicketKeyAge>,
-    /// Number of the one that still opens its tickets.
+    /// Number of the previous key, which still decrypts its tickets.
     pub previous: Option<u64>,
     /// The key in use should have been replaced by now.
     pub late: bool,
-    /// Why this node seals with a key of its own, if it does.
+    /// Why this node uses a key of its own, if it does.
     pub own: Option<OwnKeys>,
 }
 
-/// Why a node seals session tickets with a key of its own, so that another node does not open them.
+/// Why a node encrypts session tickets with its own key, so that other nodes cannot resume them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OwnKeys {
@@ -55,11 +55,11 @@ pub enum OwnKeys {
     PlainLinks,
     /// This node has no key of the authority, or not the right one.
     Locked,
-    /// No service of this node ends TLS.
+    /// No service of this node terminates TLS.
     Unwanted,
-    /// A member does not know such keys.
+    /// A member's version does not support shared keys.
     OlderMember,
-    /// None was agreed on yet.
+    /// No key was committed yet.
     NotYet,
 }
 
@@ -103,25 +103,25 @@ impl Shared {
         match used {
             true => None,
             false if !self.wants_tickets() => Some(OwnKeys::Unwanted),
-            false if self.surroundings().common_level() < TICKETS_LEVEL => Some(OwnKeys::OlderMember),
+            false if self.node_context().common_level() < TICKETS_LEVEL => Some(OwnKeys::OlderMember),
             false => Some(OwnKeys::NotYet),
         }
     }
 }
 
-/// Keys came with this feature level.
+/// The feature level that introduced shared ticket keys.
 const TICKETS_LEVEL: u32 = 4;
 
 impl Handle {
-    /// Whether a service of this node ends TLS: only then are keys made.
+    /// Sets whether a service of this node terminates TLS. Keys are generated only then.
     pub fn want_tickets(&self, wanted: bool) {
         self.shared.tickets_wanted.store(wanted, Ordering::Relaxed);
     }
 
-    /// Has a new key come into use before its time. Twice, and the one of now is forgotten.
+    /// Rotates the ticket keys early. After two rotations the current key is deleted.
     ///
     /// # Errors
-    /// Says why not, and what helps; within a bounded time.
+    /// The cause and its remedy, within a bounded time.
     pub async fn rotate_tickets(&self, author: &str) -> Result<(), ProposeError> {
         let status = self.shared.tickets();
         let security = self.shared.settings.security.as_ref();
@@ -131,11 +131,11 @@ impl Handle {
             return Err(ProposeError::OwnTicketKeys(status.own.unwrap_or(OwnKeys::Locked)));
         };
         let after = self.shared.published.load().newest_ticket_key;
-        let sealed = Sealer::new(signer, &self.shared.settings.cluster)
-            .and_then(|sealer| sealer.seal(after + 1, &TicketKey::random()?))
+        let encrypted = SecretCipher::new(signer, &self.shared.settings.cluster)
+            .and_then(|cipher| cipher.encrypt(after + 1, &TicketKey::random()?))
             .map_err(|error| ProposeError::Stopped(error.to_string()))?;
         let (unix_ms, author) = (unix_ms(), author.to_owned());
-        let announce = AnnounceTicketKey { after, unix_ms, sealed, hurry: true, author };
+        let announce = AnnounceTicketKey { after, unix_ms, encrypted, hurry: true, author };
         self.propose(Kind::AnnounceTicketKey(announce)).await.map(drop)
     }
 }

@@ -4,8 +4,8 @@
 //!  0            8                24                    56            60
 //!  | number (BE) | secret         | authority (SHA-256) | check       |
 //! ```
-//! It names the cluster's authority, so that the joining node talks to nobody else, and carries a secret of which the
-//! cluster keeps the hash. The check (of SHA-256 of all before) finds slips of the hand that copied it.
+//! The token identifies the cluster's authority, so that the joining node trusts no other, and carries a secret whose
+//! hash the cluster stores. The check bytes (from SHA-256 of the rest) detect copying mistakes.
 
 use openssl::base64;
 use openssl::error::ErrorStack;
@@ -20,9 +20,9 @@ const CHECKED: usize = BYTES - 4;
 /// A join token.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
-    /// Its number.
+    /// The token's ID.
     pub id: u64,
-    /// What only its bearer knows.
+    /// The secret, known only to the token's bearer.
     pub secret: [u8; SECRET],
     /// SHA-256 of the authority's certificate (DER).
     pub authority: [u8; 32],
@@ -31,7 +31,7 @@ pub struct JoinToken {
 /// Why text is not a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// Something else.
+    /// The text lacks the token's prefix.
     #[error(
         "this is not a token; it begins with `{PREFIX}` and comes from `cygnet cluster init` or `cygnet token create`"
     )]
@@ -53,7 +53,7 @@ impl JoinToken {
         Ok(Self { id: u64::from_be_bytes(id).max(1), secret, authority })
     }
 
-    /// What the cluster keeps of the secret.
+    /// The hash of the secret, which the cluster stores.
     #[must_use]
     pub fn hash(&self) -> [u8; 32] {
         sha256(&self.secret)
@@ -118,7 +118,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_token_survives_being_written(id in any::<u64>(), secret in any::<[u8; SECRET]>(), authority in any::<[u8; 32]>()) {
+        fn token_round_trips_through_text(id in any::<u64>(), secret in any::<[u8; SECRET]>(), authority in any::<[u8; 32]>()) {
             let token = JoinToken { id, secret, authority };
             let text = format!(" {token}\n");
             prop_assert_eq!(JoinToken::parse(&text), Ok(token));

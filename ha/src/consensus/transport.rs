@@ -1,4 +1,4 @@
-//! Connections between nodes. Each node opens one to each other and sends on it (`calling.rs`); what it receives comes over the
+//! Connections between nodes. Each node opens one to each other and sends on it (`outgoing.rs`); what it receives comes over the
 //! connections that the others opened.
 //!
 //! ```text
@@ -6,8 +6,8 @@
 //!   we <─ Welcome ─ peer
 //!   we ── frames ─> peer      a ping when there is nothing to say
 //! ```
-//! Under it lies TLS with certificates on both sides, unless the node's file says `insecure`; who a hello comes from
-//! must be who the certificate says.
+//! The links use mutual TLS, unless the node's file says `insecure`. The sender in a hello must match the
+//! certificate.
 
 use std::io;
 use std::net::{self, SocketAddr};
@@ -29,12 +29,13 @@ use super::frame::{
 use super::join::admit;
 use super::keeper;
 use super::limits::{
-    CONNECTIONS_PER_PEER, GREETING, READ_BODY, READ_IDLE, RECONNECT_FIRST, STRANGERS, UNACKNOWLEDGED,
+    CONNECTIONS_PER_PEER, HANDSHAKE_TIMEOUT, READ_BODY_TIMEOUT, READ_IDLE_TIMEOUT, RECONNECT_FIRST,
+    UNACKNOWLEDGED_TIMEOUT, UNKNOWN_CONNECTIONS_MAX,
 };
 use super::link::{Bytes, Link, accept};
+use super::paths::addresses_of;
 use super::shared::{Input, Member, Peer, Report, Shared};
 use super::store::Epoch;
-use super::ways::addresses_of;
 use crate::events::Severity;
 use crate::state::members::MEMBERS_MAX;
 
@@ -57,7 +58,7 @@ pub(super) fn listen(address: SocketAddr) -> io::Result<net::TcpListener> {
 /// Accepts the other nodes until it is dropped.
 pub(super) async fn accept_all(shared: Arc<Shared>, listener: TcpListener) {
     let members = Arc::new(Semaphore::new(CONNECTIONS_PER_PEER * MEMBERS_MAX));
-    let strangers = Arc::new(Semaphore::new(STRANGERS));
+    let strangers = Arc::new(Semaphore::new(UNKNOWN_CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
@@ -67,9 +68,9 @@ pub(super) async fn accept_all(shared: Arc<Shared>, listener: TcpListener) {
             continue;
         };
         // Members connect from the address that they listen on.
-        let known = shared.peers().values().any(|peer| peer.ways.has(from.ip()));
+        let known = shared.peers().values().any(|peer| peer.paths.has(from.ip()));
         let room = if known { &members } else { &strangers };
-        // Without room it is closed at once; a member comes again.
+        // At the limit the connection is closed at once; a member reconnects.
         let Ok(place) = Arc::clone(room).try_acquire_owned() else { continue };
         let shared = Arc::clone(&shared);
         connections.spawn(async move {
@@ -83,8 +84,10 @@ pub(super) async fn accept_all(shared: Arc<Shared>, listener: TcpListener) {
 
 async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     prepare(&stream)?;
-    let mut link = timeout(GREETING, accept(shared.settings.security.as_deref(), stream)).await??;
-    let greeting = timeout(GREETING, read_frame(&mut link.bytes, decode_first_header, READ_IDLE)).await??;
+    let mut link = timeout(HANDSHAKE_TIMEOUT, accept(shared.settings.security.as_deref(), stream)).await??;
+    let greeting =
+        timeout(HANDSHAKE_TIMEOUT, read_frame(&mut link.bytes, decode_first_header, READ_IDLE_TIMEOUT))
+            .await??;
     let hello = match greeting {
         Some(Frame::Hello(hello)) => hello,
         Some(Frame::JoinRequest(ask)) => {
@@ -94,34 +97,34 @@ async fn serve(shared: &Arc<Shared>, stream: TcpStream, from: SocketAddr) -> io:
         _ => return Err(io::Error::other("it did not begin with a hello")),
     };
     let epoch = shared.epoch();
-    // Before the answer: whoever is connected both ways knows what the other one can.
-    let peer = match greet(shared, &hello, link.who.take(), epoch) {
+    // Before the response, so that nodes connected both ways know each other's feature level.
+    let peer = match accept_hello(shared, &hello, link.who.take(), epoch) {
         Ok(peer) => peer,
         Err(refusal) => {
             if let Frame::Refused(reason) = &refusal {
-                refused(shared, &hello, from, reason);
+                report_refusal(shared, &hello, from, reason);
             }
             return reply(&mut link, &refusal).await;
         }
     };
     if !hello.addresses.is_empty() {
-        peer.ways.set_advertised(addresses_of(&hello));
+        peer.paths.set_advertised(addresses_of(&hello));
     }
     reply(&mut link, &Frame::Welcome).await?;
-    peer.ways.called.notify_one();
+    peer.paths.called.notify_one();
     peer.last.fetch_max(hello.last, Ordering::Relaxed);
     peer.mute.store(false, Ordering::Relaxed);
     shared.mark_seen(&peer);
-    shared.input_surely(|| Input::Connected { peer: hello.node, last: hello.last }).await;
+    shared.input_reliably(|| Input::Connected { peer: hello.node, last: hello.last }).await;
     loop {
-        let frame = read_frame(&mut link.bytes, decode_header, READ_IDLE).await?;
+        let frame = read_frame(&mut link.bytes, decode_header, READ_IDLE_TIMEOUT).await?;
         if shared.epoch_number() != epoch.number {
             return Err(io::Error::other("this node lives in another epoch now"));
         }
         if shared.peer(peer.member.id).is_none_or(|now| !Arc::ptr_eq(&now, &peer)) {
             return Err(io::Error::other("it was removed"));
         }
-        if let Some(reason) = shared.outdated(&peer) {
+        if let Some(reason) = shared.outdated_reason(&peer) {
             return Err(io::Error::other(reason));
         }
         shared.mark_seen(&peer);
@@ -136,11 +139,11 @@ pub(super) async fn reply(link: &mut Link, frame: &Frame) -> io::Result<()> {
         link.bytes.write_all(&frame.encode()).await?;
         link.bytes.flush().await
     };
-    timeout(GREETING, write).await?
+    timeout(HANDSHAKE_TIMEOUT, write).await?
 }
 
-/// Says once per reason that a node was refused, for it comes again and again.
-fn refused(shared: &Shared, hello: &Hello, from: SocketAddr, reason: &str) {
+/// Reports a refused node once per reason, because it keeps reconnecting.
+fn report_refusal(shared: &Shared, hello: &Hello, from: SocketAddr, reason: &str) {
     let mut last = shared.last_refusal.lock().unwrap_or_else(PoisonError::into_inner);
     let known = (from.ip(), reason.to_owned());
     if last.as_ref() != Some(&known) {
@@ -150,8 +153,8 @@ fn refused(shared: &Shared, hello: &Hello, from: SocketAddr, reason: &str) {
     }
 }
 
-/// The peer that a hello comes from, or the answer with which it is refused.
-fn greet(
+/// Checks a hello. Returns its peer, or the frame that refuses it.
+fn accept_hello(
     shared: &Arc<Shared>,
     hello: &Hello,
     proved: Option<Result<Who, String>>,
@@ -197,18 +200,18 @@ fn greet(
         );
         return Err(Frame::Removed);
     }
-    let peer = known(shared, hello, proved.is_some())?;
+    let peer = find_or_add_peer(shared, hello, proved.is_some())?;
     peer.level.store(u64::from(hello.level), Ordering::Relaxed);
     // Before the epoch: it could not follow either.
-    if let Some(reason) = shared.outdated(&peer) {
+    if let Some(reason) = shared.outdated_reason(&peer) {
         return refuse(reason);
     }
-    same_epoch(shared, hello, epoch)?;
+    check_epoch(shared, hello, epoch)?;
     Ok(peer)
 }
 
-/// The peer, or a new one: another member may have been let in while this node was away.
-fn known(shared: &Arc<Shared>, hello: &Hello, proved: bool) -> Result<Arc<Peer>, Frame> {
+/// Finds the peer, or adds it: a member may have joined while this node was away.
+fn find_or_add_peer(shared: &Arc<Shared>, hello: &Hello, proved: bool) -> Result<Arc<Peer>, Frame> {
     if let Some(peer) = shared.peer(hello.node) {
         return Ok(peer);
     }
@@ -218,11 +221,11 @@ fn known(shared: &Arc<Shared>, hello: &Hello, proved: bool) -> Result<Arc<Peer>,
         return Err(Frame::Refused(reason));
     };
     let (name, more) = (hello.name.clone(), more.to_vec());
-    Ok(shared.meet(Member { id: hello.node, name, address: *address, more, witness: false }))
+    Ok(shared.add_peer(Member { id: hello.node, name, address: *address, more, witness: false }))
 }
 
 /// Nodes of different epochs exchange nothing; the one that is behind follows.
-fn same_epoch(shared: &Shared, hello: &Hello, ours: Epoch) -> Result<(), Frame> {
+fn check_epoch(shared: &Shared, hello: &Hello, ours: Epoch) -> Result<(), Frame> {
     let theirs = hello.epoch.unwrap_or_default();
     if theirs == ours {
         return Ok(());
@@ -248,7 +251,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
     let lock_report = || peer.report.lock().unwrap_or_else(PoisonError::into_inner);
     let frame = match Input::of(from, epoch, frame) {
         Ok(input) => {
-            // A full inbox loses it; raft repeats its messages, and nodes their proposals.
+            // A full inbox drops the input; Raft repeats its messages, and nodes their proposals.
             shared.input(input);
             return;
         }
@@ -259,7 +262,7 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
         Frame::PreflightResponse { id, problem } => {
             let asked = shared.asked.lock().unwrap_or_else(PoisonError::into_inner).remove(&id);
             if let Some(asked) = asked {
-                // The asker may have given up.
+                // The caller may have timed out.
                 let _ = asked.send(problem);
             }
         }
@@ -282,11 +285,11 @@ fn receive(shared: &Arc<Shared>, peer: &Peer, frame: Frame, epoch: u64) {
             *lock_report() = Some(Report { bytes, age_when_received, received: Instant::now() });
         }
         Frame::Election(bytes) => {
-            // A full queue loses it: see WORDS_WAITING.
+            // A full queue drops the message: see MESSAGE_QUEUE_MAX.
             let _ = shared.words.try_send((from, bytes));
         }
         Frame::Connections(bytes) => {
-            // A full queue loses it: see CONNECTIONS_WAITING.
+            // A full queue drops the frame: see CONNECTIONS_WAITING.
             let _ = shared.connections.try_send((from, bytes));
         }
         _ => {}
@@ -300,7 +303,7 @@ fn serve_preflight(shared: &Arc<Shared>, from: u64, id: u64, text: String) {
         return;
     };
     let shared = Arc::clone(shared);
-    // The check may read files and ask the kernel.
+    // The check may read files and query the kernel.
     tokio::task::spawn_blocking(move || {
         let mut problem = (shared.preflight)(&text).err();
         if let Some(problem) = &mut problem {
@@ -317,32 +320,32 @@ pub(super) fn record(shared: &Shared, severity: Severity, what: String, why: &st
 
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED))
+    SockRef::from(stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_TIMEOUT))
 }
 
 /// Kind and length of a frame from its header.
 pub(super) type DecodeHeader = fn([u8; HEADER]) -> Result<(u8, usize), FrameError>;
 
-/// One frame; `None` if its kind is unknown. Memory grows with what arrives, not with what the header claims.
-/// `patience`: for the header; an answer that needs a commit takes longer than a ping.
+/// Reads one frame; `None` if its kind is unknown. Memory grows with the received bytes, not with the length in the
+/// header. `header_timeout` is longer than a ping interval if the response needs a commit.
 pub(super) async fn read_frame(
     stream: &mut Box<dyn Bytes>,
     header_of: DecodeHeader,
-    patience: Duration,
+    header_timeout: Duration,
 ) -> io::Result<Option<Frame>> {
     let mut header = [0; HEADER];
-    timeout(patience.min(READ_BODY), stream.read_exact(&mut header)).await??;
+    timeout(header_timeout.min(READ_BODY_TIMEOUT), stream.read_exact(&mut header)).await??;
     let (kind, length) = header_of(header).map_err(io::Error::other)?;
     let mut body = Vec::new();
     let mut rest = stream.take(length as u64);
     let read_all = async {
         while body.len() < length {
-            if timeout(READ_IDLE, rest.read_buf(&mut body)).await?? == 0 {
+            if timeout(READ_IDLE_TIMEOUT, rest.read_buf(&mut body)).await?? == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
         Ok::<(), io::Error>(())
     };
-    timeout(READ_BODY, read_all).await??;
+    timeout(READ_BODY_TIMEOUT, read_all).await??;
     decode(kind, &body).map_err(io::Error::other)
 }

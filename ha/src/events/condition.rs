@@ -11,7 +11,7 @@ pub const CLEARED: &str = "-cleared";
 
 macro_rules! kinds {
     ($($(#[$doc:meta])+ $name:ident = $word:literal, $severity:expr;)+) => {
-        /// The kind of a condition. The words are stable; docs/operation.md lists them.
+        /// The kind of a condition. The names are stable; docs/operation.md lists them.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum ConditionKind {
             $($(#[$doc])+ $name,)+

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use super::{Mutation, Violation, run};
 
-/// Which seeds to run.
+/// The seeds to run.
 #[derive(Clone, Debug)]
 pub struct Campaign {
-    /// The first one.
+    /// The first seed.
     pub from: u64,
     /// How many.
     pub seeds: u64,
     /// How many at the same time.
     pub jobs: usize,
-    /// With this fault in the program.
+    /// The deliberate fault in the program, if any.
     pub mutation: Option<Mutation>,
     /// End when this many have failed.
     pub failures: usize,
@@ -29,27 +29,27 @@ impl Default for Campaign {
     }
 }
 
-/// What came of them.
+/// The results of a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// Runs.
     pub seeds: u64,
     /// Events, over all runs.
     pub events: u64,
-    /// Changes whose result an operator was told.
+    /// Changes whose result was returned to an operator.
     pub answers: u64,
     /// The longest time to converge, and its seed.
     pub converged: (Duration, u64),
     /// The longest time with two holders in a network that was whole, and its seed.
     pub overlap: (Duration, u64),
-    /// The longest time without one.
+    /// The longest time without a holder, and its seed.
     pub gap: (Duration, u64),
     /// Seeds with a broken invariant, in ascending order.
     pub failed: Vec<(u64, Violation)>,
 }
 
 impl Campaign {
-    /// Runs them all.
+    /// Runs all seeds.
     #[must_use]
     pub fn run(&self) -> Report {
         let next = AtomicU64::new(self.from);

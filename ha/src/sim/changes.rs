@@ -1,4 +1,4 @@
-//! What operators and workers ask for.
+//! The requests of operators and workers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use super::process::{Input, change};
 use super::world::{Event, World};
-use crate::state::{Admin, AnnounceTicketKey, ClientFact, ConfirmConfig, Kind, PutConfig, SetServer};
+use crate::state::{Admin, AnnounceTicketKey, ClientRecord, ConfirmConfig, Kind, PutConfig, SetServer};
 
 /// The longest trial of a configuration, ms. Short enough to be over when the cluster has to have converged.
 const TRIAL_MS_MAX: u64 = 3000;
 
-/// Clients that come again and again.
+/// The number of distinct clients.
 const CLIENTS: u64 = 40;
 
 impl World {
-    /// A change or a fact at a random node, until all faults are over.
+    /// A change or a client record at a random node, until all faults are over.
     pub(super) fn next_change(&mut self) {
         if self.healed {
             return;
@@ -30,7 +30,7 @@ impl World {
             4 if self.random.per_mille(200) => self.hurry_tickets(node),
             4 => self.set_server(),
             5 => self.read(node),
-            _ => self.fact(),
+            _ => self.client_record(),
         };
         self.send_input(node, input);
     }
@@ -38,7 +38,7 @@ impl World {
     pub(super) fn burst(&mut self, node: u64) {
         let changes = self.random.between(10, 120);
         for _ in 0..changes {
-            let input = if self.random.per_mille(300) { self.put() } else { self.fact() };
+            let input = if self.random.per_mille(300) { self.put() } else { self.client_record() };
             self.send_input(node, input);
         }
     }
@@ -47,12 +47,12 @@ impl World {
         self.changes += 1;
         let length = usize::try_from(self.random.below(300)).unwrap_or(0);
         let text = format!("change {} {}", self.changes, "x".repeat(length));
-        // Now and then on the condition that nobody was quicker.
+        // Now and then with `if_version`.
         let if_version = self.random.per_mille(100).then(|| self.random.below(50));
         change(Kind::PutConfig(PutConfig { text, if_version, ..PutConfig::default() }))
     }
 
-    /// A configuration on trial, or the confirmation of the one that waits as far as this node knows, or of another one.
+    /// A configuration on trial, or a confirmation: of the version that this node sees on trial, or of another.
     fn on_trial(&mut self, node: u64) -> Input {
         let version = self.core(node).map_or(0, |core| core.state().version());
         if self.random.per_mille(300) {
@@ -73,7 +73,7 @@ impl World {
     fn hurry_tickets(&mut self, node: u64) -> Input {
         let after = self.core(node).map_or(0, |core| core.state().tickets().newest());
         let (unix_ms, author) = (self.now.0 / 1_000_000, "anna".to_owned());
-        let announce = AnnounceTicketKey { after, unix_ms, sealed: vec![0], hurry: true, author };
+        let announce = AnnounceTicketKey { after, unix_ms, encrypted: vec![0], hurry: true, author };
         change(Kind::AnnounceTicketKey(announce))
     }
 
@@ -84,13 +84,13 @@ impl World {
         change(Kind::SetServer(SetServer { service, server, state: state as i32 }))
     }
 
-    fn fact(&mut self) -> Input {
+    fn client_record(&mut self) -> Input {
         let client = IpAddr::from([10, 0, 0, u8::try_from(self.random.below(CLIENTS)).unwrap_or(0)]);
         let server: Arc<str> = format!("s{}", self.random.below(6)).into();
         // The wall clocks of the nodes differ, and are set back now and then.
         let seen = u32::try_from(self.now.0 / 1_000_000_000 + self.random.below(5)).unwrap_or(0);
-        let facts = vec![ClientFact { service: "web".into(), client, server, seen }];
-        Input::Clients { facts, dropped: 0 }
+        let records = vec![ClientRecord { service: "web".into(), client, server, seen }];
+        Input::Clients { records, dropped: 0 }
     }
 
     /// When all is well again, a change must be possible.

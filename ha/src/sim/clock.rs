@@ -13,19 +13,19 @@ pub(super) struct Clock {
     base: Time,
     /// ... the node's clock showed this.
     shown: Time,
-    /// How much faster it runs, parts in a million.
+    /// The clock's drift, parts per million.
     ppm: i64,
 }
 
 impl Clock {
-    /// What the clock shows.
+    /// The clock's time at `now`.
     pub(super) fn at(&self, now: Time) -> Time {
         let passed = i128::from(now.0.saturating_sub(self.base.0));
         let shown = passed * (MILLION + i128::from(self.ppm)) / MILLION;
         Time(self.shown.0 + u64::try_from(shown).unwrap_or(0))
     }
 
-    /// When it will show `local`; now or later.
+    /// When the clock will show `local`; now or later.
     pub(super) fn when(&self, local: Time, now: Time) -> Time {
         let ahead = i128::from(local.0.saturating_sub(self.shown.0)) * MILLION;
         let rate = MILLION + i128::from(self.ppm);
@@ -34,12 +34,12 @@ impl Clock {
         Time(self.base.0.saturating_add(passed)).max(now)
     }
 
-    /// From now on it runs so much faster.
+    /// Sets the drift from now on.
     pub(super) fn set_rate(&mut self, now: Time, ppm: i64) {
         *self = Self { base: now, shown: self.at(now), ppm };
     }
 
-    /// It skips so much time.
+    /// Skips the clock forward.
     pub(super) fn jump(&mut self, now: Time, by: Duration) {
         *self = Self { base: now, shown: self.at(now) + by, ppm: self.ppm };
     }
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_shows_what_it_promised_to_show() {
+    fn clock_reaches_the_time_that_it_predicted() {
         let mut clock = Clock::default();
         let mut now = Time::ZERO;
         for step in 1..100u64 {

@@ -1,4 +1,4 @@
-//! A node's disk: what has reached it, what is on its way, and how it fails.
+//! A node's disk: its durable data, its pending writes, and its faults.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -41,7 +41,7 @@ impl Written {
 
     fn apply_to(&self, stored: &mut Stored, keep_conflicts: bool) {
         if keep_conflicts && let Some(last) = stored.entries.back().map(|entry| entry.index) {
-            // Only what is beyond the end of the log arrives.
+            // Only entries beyond the end of the log arrive.
             let new: Vec<Entry> = self.entries.iter().filter(|entry| entry.index > last).cloned().collect();
             return stored.apply(&Batch { entries: &new, ..self.as_batch() });
         }
@@ -62,15 +62,15 @@ impl Written {
     }
 }
 
-/// What happens to the writes of a disk.
+/// The fault mode of a disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Health {
-    /// They succeed.
+    /// Writes succeed.
     #[default]
     Good,
-    /// The next one fails, and nothing of it is kept.
+    /// The next write fails, and nothing of it is kept.
     FailOnce,
-    /// The next one is kept, but its caller hears of a failure.
+    /// The next write is kept, but returns an error.
     KeepButFail,
     /// Each fails: the disk is full, or read-only.
     Full,
@@ -82,7 +82,7 @@ pub(super) struct Disk(Arc<Mutex<Inner>>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// What survives a loss of power.
+    /// The data that survives a loss of power.
     safe: Option<Stored>,
     /// Writes that are not safe yet, oldest first, and when they will be.
     waiting: VecDeque<(Time, Written)>,
@@ -94,10 +94,10 @@ struct Inner {
     busy_until: Time,
 }
 
-/// What a write takes on a good disk.
+/// The latency of a write on a good disk.
 pub(super) const USUAL_LATENCY: Duration = Duration::from_millis(1);
 
-/// So long the mutation that answers too early leaves a write in the cache of the system.
+/// How long the mutation that acknowledges too early leaves a write in the page cache.
 const WRITE_BACK: Duration = Duration::from_secs(2);
 
 impl Disk {
@@ -112,14 +112,14 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The core runs now; what was due has reached the disk.
+    /// Starts a turn of the core; the writes that were due have reached the disk.
     pub(super) fn begin(&self, now: Time) {
         let mut inner = self.lock();
         inner.busy_until = now;
         inner.settle(now);
     }
 
-    /// When all that was written in this turn is safe.
+    /// When all writes of this turn are durable.
     pub(super) fn busy_until(&self) -> Time {
         self.lock().busy_until
     }
@@ -132,7 +132,7 @@ impl Disk {
         self.lock().latency = latency;
     }
 
-    /// The power fails: of what had not reached the disk, as much as chance allows, in order, is there afterwards.
+    /// Simulates a power failure: a random prefix of the pending writes survives.
     pub(super) fn lose_power(&self, now: Time, random: &mut Random) {
         let mut inner = self.lock();
         inner.settle(now);
@@ -143,7 +143,7 @@ impl Disk {
         inner.waiting.clear();
     }
 
-    /// The process died; the system still has what it had been given.
+    /// Handles the death of the process; the page cache survives.
     pub(super) fn lose_process(&self, now: Time, random: &mut Random) {
         // A write in progress may not have begun: that is the same as lost power.
         let early = self.lock().mutation == Some(Mutation::AnswerBeforeFsync);

@@ -1,4 +1,4 @@
-//! Faults: what begins, for how long, and how it ends.
+//! Faults: their start, their duration, and their end.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::plan::Class;
 use super::process::Input;
 use super::station::Station;
 use super::world::{Event, World};
-use crate::consensus::limits::UNACKNOWLEDGED;
+use crate::consensus::limits::UNACKNOWLEDGED_TIMEOUT;
 use crate::vip::holder::{READD_SPACING, RETRY_MAX};
 
 /// How a fault ends.
@@ -19,11 +19,11 @@ use crate::vip::holder::{READD_SPACING, RETRY_MAX};
 pub(super) enum Ending {
     /// The machine has power again; the process is started.
     Power { node: u64 },
-    /// What was frozen goes on.
+    /// A frozen node resumes.
     Thaw { node: u64, life: u64 },
     /// These directions between logs carry again.
     Join { pairs: Vec<(u64, u64)> },
-    /// So do these on the segment.
+    /// These pairs are connected on the segment again.
     JoinSegment { pairs: Vec<(u64, u64)> },
     /// The links between logs are good again.
     Quality,
@@ -33,19 +33,19 @@ pub(super) enum Ending {
     Disk { node: u64 },
     /// The clock runs at its usual speed.
     Rate { node: u64 },
-    /// The kernel does as it is told.
+    /// The kernel works again.
     Kernel { node: u64 },
     /// The node can serve, with its usual priority.
     Ready { node: u64 },
     /// Nodes reach all servers again.
     Servers { nodes: Vec<u64> },
-    /// A node is on the network behind it again.
+    /// A node is on the backend network again.
     Back { node: u64, pairs: Vec<(u64, u64)> },
     /// A node notices which services it has lost.
     Notice { node: u64 },
-    /// A node that stood still hears what was wanted of it meanwhile.
+    /// A node that stood still receives the inputs that it has missed.
     Told { node: u64 },
-    /// The operator starts a process anew that has lost its voice.
+    /// The operator restarts a process that has left consensus.
     Restart { node: u64, life: u64 },
 }
 
@@ -150,7 +150,7 @@ impl World {
         }
     }
 
-    /// One direction, a pair, a node from all, or the cluster in two.
+    /// Picks the links to cut: one direction, a pair, one node from all, or the cluster in two.
     fn directions(&mut self, node: u64) -> Vec<(u64, u64)> {
         let pairs = self.network.pairs();
         let other = 1 + (node + self.random.below(self.plan.nodes - 1)) % self.plan.nodes;
@@ -197,7 +197,7 @@ impl World {
     /// A connection whose data is not acknowledged ends after a while.
     pub(super) fn give_up_later(&mut self, from: u64, to: u64) {
         let life = self.network.link(from, to).map_or(0, |link| link.life);
-        self.after(UNACKNOWLEDGED, Event::GiveUp { from, to, life });
+        self.after(UNACKNOWLEDGED_TIMEOUT, Event::GiveUp { from, to, life });
     }
 
     pub(super) fn join(&mut self, pairs: &[(u64, u64)]) {
@@ -294,7 +294,7 @@ impl World {
         let kernel = &mut self.machine(node).kernel;
         if meddle {
             kernel.clear(false);
-            // Against somebody who does this all the time it is added again once in so long.
+            // If another program keeps removing the address, it is restored only once in this time.
             self.disturb_for(READD_SPACING);
             return self.wake_vip(node);
         }
@@ -354,7 +354,7 @@ impl World {
                 }
             }
             Ending::SegmentQuality => {
-                // What is still on its way belongs to the fault.
+                // Packets still in flight belong to the fault.
                 self.disturb_for(self.segment.quality.slowest);
                 self.segment.quality = Quality::GOOD;
             }

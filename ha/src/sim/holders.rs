@@ -1,4 +1,4 @@
-//! Who holds the virtual address, for how long, and whether that is right.
+//! Checks which nodes hold the virtual address, and for how long.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::vip::holder::RETRY_MAX;
 /// Timers, delays and clocks that differ, on top of what the protocol allows.
 const SLACK: Duration = Duration::from_millis(120);
 
-/// What is remembered of the holders.
+/// The history of the holders.
 #[derive(Default)]
 pub(super) struct HolderWatch {
-    /// Since when several hold it, or nobody.
+    /// Since when several nodes hold the address, or none does.
     several: Option<Time>,
     nobody: Option<Time>,
     /// The last time at which something happened that may move the address.
     disturbed: Time,
-    /// ... beside a move that somebody wanted.
+    /// The last disturbance other than a requested move.
     troubled: Time,
     /// Since when the addresses of a group are on two nodes.
     pub(super) split: Option<Time>,
@@ -27,7 +27,7 @@ pub(super) struct HolderWatch {
     pub(super) worse: Option<Time>,
     /// The last time at which a node lost or found servers, or other nodes.
     views: Time,
-    /// Whose announcement the hosts have heard last.
+    /// The node whose announcement the hosts received last.
     pub(super) learnt: Option<u64>,
     /// The longest time, for the report.
     pub(super) longest_overlap: Duration,
@@ -40,7 +40,7 @@ impl HolderWatch {
         self.views.max(self.troubled)
     }
 
-    /// Since when all that the nodes know of each other is the same.
+    /// Since when the nodes' views of each other are unchanged.
     pub(super) fn views_changed(&self) -> Time {
         self.views.max(self.disturbed)
     }
@@ -52,22 +52,22 @@ impl World {
         self.watch.views = self.now;
     }
 
-    /// Two hold it since a moment ago.
+    /// Whether two nodes have held the address only for a moment.
     pub(super) fn is_moving(&self) -> bool {
         self.watch.several.is_some_and(|since| self.now.since(since) <= self.overlap_allowed())
     }
 
-    /// Something has happened that may move the address, or keep it from being moved.
+    /// Records an event that may move the address, or prevent a move.
     pub(super) fn disturb(&mut self) {
         self.disturb_for(Duration::ZERO);
     }
 
-    /// The address may move because somebody wants it to.
+    /// Records that a move of the address was requested.
     pub(super) fn stir(&mut self) {
         self.watch.disturbed = self.watch.disturbed.max(self.now);
     }
 
-    /// As [`World::disturb`], and it has its effect for as long as this.
+    /// Like [`World::disturb`], with an effect that lasts for `time`.
     pub(super) fn disturb_for(&mut self, time: Duration) {
         self.watch.disturbed = self.watch.disturbed.max(self.now + time);
         self.watch.troubled = self.watch.troubled.max(self.now + time);
@@ -80,12 +80,12 @@ impl World {
             && self.machines.iter().all(Machine::is_undisturbed)
     }
 
-    /// The nodes that hold it.
+    /// The nodes that hold the address.
     pub(super) fn holders(&self) -> Vec<u64> {
         self.machines.iter().filter(|machine| machine.holds()).map(|machine| machine.id).collect()
     }
 
-    /// Two holders see each other within an interval, and two that were frozen say nothing for one before.
+    /// Two holders see each other within an interval, and two that were frozen stay silent for one before.
     pub(super) fn overlap_allowed(&self) -> Duration {
         self.plan.interval * 2 + SLACK
     }

@@ -21,7 +21,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 const CONNECTIONS: u16 = 4;
 const LASTS: Duration = Duration::from_millis(1500);
 
-/// What the kernel has of one address.
+/// The kernel's state of one address.
 #[derive(Clone, Debug, Default)]
 struct Held {
     here: bool,
@@ -33,19 +33,19 @@ struct Held {
     forwards: BTreeSet<Flow>,
 }
 
-/// What the kernel has, and whether it does as it is told. It outlives the process.
+/// The kernel's state and its faults. It outlives the process.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Kernel {
     held: [Held; ADDRESSES.len()],
-    /// What the process was told of it.
+    /// The state last reported to the process.
     seen: Option<[bool; ADDRESSES.len()]>,
     pub(super) refuses_to_add: bool,
     pub(super) refuses_to_remove: bool,
-    /// It takes so long for each change.
+    /// The latency of each change.
     pub(super) takes: Duration,
     /// A removal was refused, and has not been made good yet.
     pub(super) stuck: bool,
-    /// What the guard says when the process has ended.
+    /// The hash of the guard's death notice.
     pub(super) last_word: Seal,
     /// Packets of clients.
     pub(super) received: u64,
@@ -60,7 +60,7 @@ impl Kernel {
         self.held.get(which).is_some_and(|held| held.here)
     }
 
-    /// Somebody takes the addresses away, and all rules if the process has ended.
+    /// Removes the addresses, and all rules if the process has ended.
     pub(super) fn clear(&mut self, ended: bool) {
         for held in &mut self.held {
             held.here = false;
@@ -70,7 +70,8 @@ impl Kernel {
         }
     }
 
-    /// Another process begins. It has seen nothing yet, and deletes the rules of the one before, whose connections ended with it.
+    /// Handles the start of another process. It has seen nothing yet, and deletes the rules of the one before, whose
+    /// connections ended with it.
     pub(super) fn meets_another(&mut self, last_word: Seal) {
         (self.seen, self.last_word) = (None, last_word);
         for held in &mut self.held {
@@ -78,7 +79,7 @@ impl Kernel {
         }
     }
 
-    /// Whether the process has not been told what is there.
+    /// Whether the state has changed since it was last reported.
     pub(super) fn is_news(&self) -> bool {
         self.seen != Some(self.here())
     }
@@ -97,7 +98,7 @@ impl Kernel {
         was
     }
 
-    /// Connections that end here, and those that are sent on.
+    /// The connections that end here, and those that are forwarded.
     pub(super) fn connections(&self, which: usize, local: Time) -> impl Iterator<Item = &Flow> {
         self.held[which].flows.iter().filter(move |(_, ends)| **ends > local).map(|(flow, _)| flow)
     }
@@ -106,7 +107,7 @@ impl Kernel {
         self.held[which].forwards.contains(flow)
     }
 
-    /// The connections of an address. Clients connect while it is here, and nobody else gets them.
+    /// The connections of an address. Clients connect while it is here, and no other node gets them.
     fn list(&mut self, which: usize, local: Time, mutation: Option<Mutation>) -> Vec<Flow> {
         let held = &mut self.held[which];
         if mutation != Some(Mutation::KeepFlows) {
@@ -138,7 +139,7 @@ impl Kernel {
         }
     }
 
-    /// Makes a change, and answers.
+    /// Makes a change, and returns the result.
     fn make(&mut self, order: &Order, which: usize, mutation: Option<Mutation>) -> Option<Input> {
         match *order {
             Order::AddAddress { router, address } => {
@@ -174,14 +175,14 @@ fn which(address: IpAddr) -> usize {
 #[derive(Debug)]
 struct PendingChange {
     order: Order,
-    /// The address that it is about.
+    /// The address concerned.
     which: usize,
-    /// It is made then. The driver may give it up before.
+    /// When the change completes. The driver may time out before.
     made: Time,
     answered: Time,
 }
 
-/// What one process has asked of its kernel: of addresses or of rules, one after the other.
+/// The queue of one process's kernel requests, for addresses or for rules.
 #[derive(Debug, Default)]
 pub(super) struct Lane {
     asked: VecDeque<PendingChange>,
@@ -190,7 +191,7 @@ pub(super) struct Lane {
 }
 
 impl Lane {
-    /// Whether the kernel is at nothing that was not answered.
+    /// Whether no request is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.asked.is_empty()
     }
@@ -210,17 +211,17 @@ impl Lane {
         mutation: Option<Mutation>,
     ) {
         let begins = self.asked.back().map_or(local, |before| before.answered.max(local));
-        let patience = match order {
+        let time_limit = match order {
             Order::AddAddress { .. } if mutation == Some(Mutation::AnswerEarly) => Duration::ZERO,
-            // Whoever wants a rule waits for it.
+            // A change of rules is always waited for.
             Order::Rules { .. } => kernel.takes,
             _ => REQUEST_TIMEOUT,
         };
-        let (made, answered) = (begins + kernel.takes, begins + kernel.takes.min(patience));
+        let (made, answered) = (begins + kernel.takes, begins + kernel.takes.min(time_limit));
         self.asked.push_back(PendingChange { order, which, made, answered });
     }
 
-    /// What has been answered by now.
+    /// The results that are ready by now.
     pub(super) fn answers(
         &mut self,
         local: Time,
@@ -230,7 +231,7 @@ impl Lane {
         let mut answers = Vec::new();
         while let Some(late) = self.late.pop_front_if(|late| late.made <= local || kernel.takes.is_zero()) {
             let _ = kernel.make(&late.order, late.which, mutation);
-            // Nobody is answered: the next picture shows it.
+            // No result is delivered: the next snapshot shows the change.
             kernel.seen = None;
         }
         while let Some(asked) = self.asked.pop_front_if(|asked| asked.answered <= local) {
@@ -251,7 +252,7 @@ impl Lane {
     }
 }
 
-/// The answer to [`Order::List`]. Lists are made beside all changes.
+/// The result of [`Order::List`]. Lists are made concurrently with all changes.
 pub(super) fn list(
     kernel: &mut Kernel,
     (router, which): (RouterId, usize),

@@ -1,4 +1,4 @@
-//! What must always be true of the log, written down as it happens and compared with what happens next.
+//! The invariants of the log: events are recorded as they happen, and compared with later ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::consensus::ProposeError;
 use crate::consensus::core::{AppliedEntry, Core};
 use crate::state::{Kind, Outcome, State};
 
-/// A broken invariant, in words.
+/// The description of a broken invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
@@ -24,19 +24,19 @@ pub(super) fn ensure(truth: bool, what: impl FnOnce() -> String) -> Checked {
 /// States are compared whenever two nodes rest at such an index.
 const COMPARE_EVERY: u64 = 16;
 
-/// What is known of each life of the log, by the number of its epoch.
+/// The ledger of each epoch, by its number.
 #[derive(Default)]
 pub(super) struct Ledgers {
     lives: BTreeMap<u64, Ledger>,
     pub(super) answers: u64,
-    /// Operators who saw the configuration that they had asked for.
+    /// The number of completed reads by operators.
     pub(super) looks: u64,
-    /// Texts of changes of which an operator was told that nothing will come of them.
+    /// The texts of changes that were reported to an operator as not made.
     denied: BTreeSet<String>,
 }
 
 impl Ledgers {
-    /// That of the life in which a node lives.
+    /// The ledger of a node's epoch.
     pub(super) fn of(&mut self, core: &Core<Disk>) -> &mut Ledger {
         self.lives.entry(core.epoch().number).or_default()
     }
@@ -50,14 +50,14 @@ impl Ledgers {
         self.lives.last_key_value().map_or(0, |(number, _)| *number)
     }
 
-    /// The node's disk was replaced: it may begin from nothing.
+    /// Records that the node's disk was replaced, so that it may start empty.
     pub(super) fn wiped(&mut self, node: u64) {
         for life in self.lives.values_mut() {
             life.nodes.insert(node, Seen::default());
         }
     }
 
-    /// A node has finished a turn, and has applied entries in it.
+    /// Checks the entries that a node has applied in a turn.
     pub(super) fn turned(
         &mut self,
         node: u64,
@@ -79,8 +79,8 @@ impl Ledgers {
         life.turned(node, core, restored)
     }
 
-    /// An operator is told of the result of his change, or sees the configuration that he asked for. `stream`: frames are not doubled, so
-    /// that a node knows what became of its changes.
+    /// Checks the result of an operator's change or read. `stream`: frames are not duplicated, so that a node knows
+    /// the fate of its changes.
     pub(super) fn answered(
         &mut self,
         node: u64,
@@ -123,11 +123,11 @@ fn is_final(error: &ProposeError) -> bool {
     }
 }
 
-/// What is known of all nodes together.
+/// The record of all nodes in one epoch.
 #[derive(Default)]
 pub(super) struct Ledger {
     leaders: BTreeMap<u64, u64>,
-    /// What was applied at each index, by whoever did it first.
+    /// The entry that was first applied at each index.
     applied: BTreeMap<u64, AppliedEntry>,
     /// Where a change was made: once.
     made: BTreeMap<(u64, u64), u64>,
@@ -135,7 +135,7 @@ pub(super) struct Ledger {
     states: BTreeMap<u64, u64>,
     /// The last entry that any node in a term knew to be committed, by term.
     committed: BTreeMap<u64, u64>,
-    /// What operators were told: version and text.
+    /// The changes that were confirmed to operators: version and text.
     promised: BTreeMap<u64, String>,
     nodes: BTreeMap<u64, Seen>,
     /// The newest version that any operator has seen, anywhere.
@@ -150,12 +150,13 @@ struct Seen {
     /// The newest key of session tickets.
     key: u64,
     leads: bool,
-    /// The version of the last change that an operator of this node was told of.
+    /// The version of the last change that was confirmed to an operator of this node.
     told: u64,
 }
 
 impl Ledger {
-    /// An operator has made this node the only voter: what it has counts from now on, and it has all that it knew to be agreed on.
+    /// Starts the ledger of a recovery. The survivor's log counts from now on, and must have every entry that it knew
+    /// to be committed.
     fn survived_by(&self, core: &Core<Disk>) -> Result<Self, Violation> {
         let node = core.epoch().node;
         let seen = self.nodes.get(&node).copied().unwrap_or_default();
@@ -239,7 +240,7 @@ impl Ledger {
             ensure(leader == node, || format!("nodes {leader} and {node} lead in term {term}"))?;
         }
         if began {
-            // One that was frozen may learn that it was elected when others are two terms further.
+            // A node that was frozen may learn of its election when others are two terms further.
             let (last, committed) = (core.last(), self.committed_until(term));
             ensure(last >= committed, || {
                 format!("node {node} leads with a log up to {last}; {committed} was committed")
@@ -255,14 +256,14 @@ impl Ledger {
         if !restored && !index.is_multiple_of(COMPARE_EVERY) {
             return Ok(());
         }
-        // Its own checksum stands in its head.
+        // The snapshot's checksum is in its header.
         let snapshot = state.snapshot();
         let sum = snapshot[16..24].iter().fold(0, |sum, byte| sum << 8 | u64::from(*byte));
         let known = *self.states.entry(index).or_insert(sum);
         ensure(known == sum, || format!("the state of node {node} at {index} is not that of the others"))
     }
 
-    /// An operator is told that his change is this version.
+    /// Checks a change that was confirmed to an operator as this version.
     fn promised(&mut self, node: u64, kind: &Kind, version: u64) -> Checked {
         self.seen = self.seen.max(version);
         if let Some(seen) = self.nodes.get_mut(&node) {
@@ -275,7 +276,7 @@ impl Ledger {
         })
     }
 
-    /// An operator sees the configuration: none that is older than what somebody had seen when he asked.
+    /// Checks an operator's read: it must not be older than any version seen before it began.
     fn looked(&mut self, node: u64, floor: u64, version: u64) -> Checked {
         self.seen = self.seen.max(version);
         ensure(version >= floor, || {
@@ -283,7 +284,7 @@ impl Ledger {
         })
     }
 
-    /// At the end: all that was promised is there.
+    /// Checks at the end that the state has every confirmed change.
     pub(super) fn kept(&self, state: &State) -> Checked {
         let index = state.index();
         let committed = self.committed();

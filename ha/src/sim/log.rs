@@ -6,11 +6,11 @@ use super::machine::Pause;
 use super::members::record;
 use super::mutation::Mutation;
 use super::network::Sent;
-use super::process::{Effects, FACTS_WAITING, Input, Requester};
+use super::process::{Effects, Input, RECORDS_WAITING, Requester};
 use super::world::{Event, World};
 use crate::consensus::frame::{self, Frame, HEADER};
 use crate::consensus::limits::{INBOX_INPUTS, PEER_STALE, PENDING_MAX, TICK};
-use crate::consensus::node::{Outgoing, Peer, Surroundings};
+use crate::consensus::node::{NodeContext, Outgoing, Peer};
 use crate::state::{FEATURE_LEVEL, MemberRecord};
 use crate::time::Time;
 
@@ -32,10 +32,10 @@ impl World {
         core.map_or(Ok(()), |core| self.ledgers.started(node, core))
     }
 
-    /// What a node sees of the others: whom it hears, and who takes part.
-    fn surroundings(&mut self, node: u64, local: Time) -> Surroundings {
+    /// A node's view of its peers: which are reachable, and which take part.
+    fn node_context(&mut self, node: u64, local: Time) -> NodeContext {
         let now = self.now;
-        let Some(process) = &self.machine(node).process else { return Surroundings::default() };
+        let Some(process) = &self.machine(node).process else { return NodeContext::default() };
         let mut heard = process.heard.clone();
         let mut peers = std::collections::BTreeMap::new();
         for (id, at) in &mut heard {
@@ -45,11 +45,11 @@ impl World {
             }
             let connected = self.network.link(node, *id).is_some_and(|link| link.open);
             let is_fresh = at.is_some_and(|at| now.since(at) < PEER_STALE);
-            let has_voice = connected && is_fresh && self.core(*id).is_some();
-            // By its hello.
+            let takes_part = connected && is_fresh && self.core(*id).is_some();
+            // The level from the peer's hello.
             let level = if at.is_some() { FEATURE_LEVEL } else { 0 };
             let listens_on = at.map(|_| self.machine(*id).address).into_iter().collect();
-            peers.insert(*id, Peer { name: format!("lb{id}"), has_voice, level, listens_on });
+            peers.insert(*id, Peer { name: format!("lb{id}"), takes_part, level, listens_on });
         }
         if let Some(process) = &mut self.machine(node).process {
             process.heard = heard;
@@ -57,7 +57,7 @@ impl World {
         // No key is made when all faults are over, so that the states can be compared.
         let wants_tickets = !self.healed;
         let listens_on = vec![self.machine(node).address];
-        Surroundings { unix_ms: local.ms(), level: FEATURE_LEVEL, listens_on, wants_tickets, peers }
+        NodeContext { unix_ms: local.ms(), level: FEATURE_LEVEL, listens_on, wants_tickets, peers }
     }
 
     pub(super) fn raft_turn(&mut self, node: u64, life: u64) -> Result<(), Violation> {
@@ -69,11 +69,11 @@ impl World {
         machine.raft_due = Time::ZERO;
         let local = machine.clock.at(now);
         machine.disk.begin(now);
-        let around = self.surroundings(node, local);
+        let context = self.node_context(node, local);
         let machine = self.machine(node);
         let Some(process) = &mut machine.process else { return Ok(()) };
         let took_part = process.core().is_some();
-        let effects = process.turn(local, around);
+        let effects = process.turn(local, context);
         let stopped = process.stopped().filter(|_| took_part).map(str::to_owned);
         let busy = machine.disk.busy_until();
         machine.busy_until = busy;
@@ -111,10 +111,10 @@ impl World {
         let Some(process) = machine.and_then(|machine| machine.process.as_mut()) else { return Ok(()) };
         let applied = std::mem::take(&mut process.applied);
         let restored = std::mem::take(&mut process.restored);
-        let (inputs, pending, facts) = process.waiting();
-        if inputs > INBOX_INPUTS || pending > PENDING_MAX || facts > FACTS_WAITING as u64 + 16 {
+        let (inputs, pending, records) = process.waiting();
+        if inputs > INBOX_INPUTS || pending > PENDING_MAX || records > RECORDS_WAITING as u64 + 16 {
             return Err(Violation(format!(
-                "node {node}: {inputs} inputs, {pending} changes, {facts} facts wait"
+                "node {node}: {inputs} inputs, {pending} changes, {records} facts wait"
             )));
         }
         for entry in &applied {
@@ -197,7 +197,7 @@ impl World {
         }
     }
 
-    /// Something for the raft thread of a node in its present life.
+    /// Sends an input to the raft thread of a node's current process.
     pub(super) fn send_input(&mut self, node: u64, input: Input) {
         let life = self.machine(node).life;
         self.input(node, life, input);
@@ -206,7 +206,7 @@ impl World {
     pub(super) fn input(&mut self, node: u64, life: u64, input: Input) {
         let machine = self.machine(node);
         let Some(process) = machine.process.as_mut().filter(|_| machine.life == life) else { return };
-        // Raft waits for these, so that the connections repeat them until there is room.
+        // Raft waits for these, so the connections repeat them until the inbox accepts them.
         let surely = matches!(input, Input::Connected { .. } | Input::SnapshotSent { .. });
         if !process.input(input.clone()) && surely {
             self.after(TICK, Event::Input { node, life, input });
@@ -217,7 +217,7 @@ impl World {
 
     pub(super) fn arrive(&mut self, from: u64, to: u64, life: u64, bytes: Vec<u8>) {
         if self.machine(to).paused == Some(Pause::Machine) && self.network.is_stream() {
-            // TCP sends it again.
+            // TCP retransmits the frame.
             self.after(TICK, Event::Arrive { from, to, life, bytes });
             return;
         }
@@ -232,7 +232,7 @@ impl World {
         }
     }
 
-    /// Nodes that live in different lives of the log exchange nothing; the one that is behind follows.
+    /// Whether two nodes are in the same epoch. Otherwise they exchange nothing, and the one that is behind follows.
     fn live_alike(&mut self, from: u64, to: u64) -> bool {
         let (ours, theirs) = (self.machine(from).epoch, self.machine(to).epoch);
         if ours.number < theirs.number {
@@ -283,7 +283,7 @@ impl World {
         self.after(pause, Event::Connect { from, to });
     }
 
-    /// An operator asks for the configuration.
+    /// An operator reads the configuration.
     pub(super) fn read(&mut self, node: u64) -> Input {
         let epoch = self.machine(node).epoch.number;
         Input::Read { reply: Requester::Read { floor: self.ledgers.seen(epoch), epoch } }

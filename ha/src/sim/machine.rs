@@ -16,9 +16,9 @@ use crate::time::Time;
 /// Why a machine does not turn.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pause {
-    /// Only the process is frozen; the kernel answers, and keeps what comes.
+    /// Only the process is frozen; the kernel responds, and buffers the input.
     Process,
-    /// The whole machine is; what comes is lost.
+    /// The whole machine is frozen; its input is lost.
     Machine,
 }
 
@@ -36,35 +36,35 @@ pub(super) struct Machine {
     pub(super) disk: Disk,
     pub(super) kernel: Kernel,
     pub(super) wish: Intent,
-    /// Services whose servers it does not reach.
+    /// The number of services whose servers the node cannot reach.
     pub(super) lost: usize,
-    /// Its link towards servers and other nodes is down, and its kernel says so.
+    /// The link towards servers and other nodes is down, and the kernel reports that.
     pub(super) unplugged: bool,
     pub(super) powered: bool,
     pub(super) paused: Option<Pause>,
-    /// Counts the lives of the process, so that what belongs to an old one reaches nobody.
+    /// Counts the process's restarts, so that events for an old process are dropped.
     pub(super) life: u64,
     pub(super) process: Option<Process>,
     pub(super) station: Option<Station>,
-    /// Since when this node holds the address, as its raft thread was told.
+    /// Since when this node holds the address, as reported to its raft thread.
     pub(super) active: Option<Time>,
     /// When the raft thread turns next, and until when the disk keeps it.
     pub(super) raft_due: Time,
     pub(super) busy_until: Time,
     /// When the thread of the virtual addresses turns next.
     pub(super) vip_due: Time,
-    /// The end of its log, and the life of it, as a greeting tells them.
+    /// The last index and the epoch of the log, as sent in a hello.
     pub(super) last: u64,
     pub(super) epoch: Epoch,
     /// The disk was lost, and not all is back yet.
     pub(super) catching_up: bool,
-    /// It has had a log: an empty disk is a lost one.
+    /// The node has had a log, so an empty disk is a lost one.
     pub(super) had_log: bool,
-    /// It stands in the rack; else in the cupboard.
+    /// The machine is a member; otherwise it is a spare.
     pub(super) admitted: bool,
-    /// Where its process listens for the other nodes: now and then elsewhere after a restart.
+    /// The process's listening address, which sometimes changes at a restart.
     pub(super) address: SocketAddr,
-    /// The members when it joined; none: it was there from the beginning.
+    /// The members when the node joined; empty for an initial member.
     pub(super) known: Vec<u64>,
 }
 
@@ -97,17 +97,17 @@ impl Machine {
         }
     }
 
-    /// The process runs and its threads turn.
+    /// Whether the process runs, and is not frozen.
     pub(super) fn runs(&self) -> bool {
         self.process.is_some() && self.paused.is_none()
     }
 
-    /// It stands still in no way, and has no address that it should not have.
+    /// Whether the machine is not frozen, and has no address that it should not have.
     pub(super) fn is_undisturbed(&self) -> bool {
         self.paused.is_none() && !self.kernel.stuck && self.kernel.takes.is_zero()
     }
 
-    /// The kernel is there and answers.
+    /// Whether the kernel is up and responds.
     pub(super) fn answers(&self) -> bool {
         self.powered && self.paused != Some(Pause::Machine)
     }
@@ -117,7 +117,7 @@ impl Machine {
         self.answers() && self.kernel.has(0)
     }
 
-    /// This node could take the address if nobody had it.
+    /// Whether this node could take the address if it had no holder.
     pub(super) fn could_hold(&self, plan: &Plan) -> bool {
         self.runs() && self.wish.ready && !self.kernel.refuses_to_add && plan.witness != Some(self.id)
     }

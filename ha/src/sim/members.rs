@@ -1,7 +1,7 @@
 //! Nodes that join and nodes that are removed, while all else goes on.
 //!
-//! Machines beyond the first voters stand in a cupboard. An operator lets one in, and starts it when he is told that the cluster knows it;
-//! it fetches the log, and the leader makes it a voter when it has caught up. Whom he removes, he stops a while later.
+//! Machines beyond the first voters are spares. An operator admits one, and starts it once that is confirmed; it
+//! fetches the log, and the leader promotes it when it has caught up. A removed node is stopped a while later.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::state::{
     AddMember, CreateToken, Kind, MemberId, MemberRecord, Members, Standing, State, Token, WireMember,
 };
 
-/// With fewer voters than this, only every fifth removal is tried: a cluster of one is a dull thing.
+/// With fewer voters than this, only every fifth removal is tried: a cluster of one tests little.
 const VOTERS_FEW: usize = 3;
 
 pub(super) fn record(id: u64, witness: bool) -> MemberRecord {
@@ -67,7 +67,7 @@ impl World {
         if few && !self.random.per_mille(200) {
             return;
         }
-        // Whoever is down is removed more often than others, and hears of it when it is back.
+        // Nodes that are down are removed more often, and learn of it when they return.
         let down: Vec<u64> = all.iter().copied().filter(|id| !self.machine(*id).runs()).collect();
         let among = if !down.is_empty() && self.random.per_mille(500) { down } else { all };
         if let Some(id) = self.random.pick(&among).copied() {
@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// He is told what came of it, and goes to the machine.
+    /// Handles the result of a membership change: the operator starts or stops the machine.
     pub(super) fn go_to_the_machine(&mut self, asked: u64, answer: &Response) {
         let (Requester::Change(kind), Ok(_)) = (&answer.to, &answer.result) else { return };
         let pause = Duration::from_millis(self.random.below(3000));
@@ -86,19 +86,19 @@ impl World {
                 self.machine(node).known = members.into_iter().flatten().map(|member| member.id).collect();
                 self.after(pause, Event::Admit { node });
             }
-            // It has time to hear of it.
+            // The node gets time to learn of its removal.
             Kind::RemoveMember(MemberId { id }) => self.after(pause * 5, Event::Retire { node: *id }),
             _ => {}
         }
     }
 
-    /// A node that was removed and is told so takes no part any more.
+    /// Whether a node was removed, and knows it.
     pub(super) fn is_expelled(&self, node: u64, by: u64) -> bool {
         self.core(by).is_some_and(|core| core.state().members().was_removed(node))
     }
 
-    /// When all is well again, the operator compares the machines with the list of the leader: his command may have been carried out
-    /// although nobody told him.
+    /// When all is well again, the operator compares the machines with the list of the leader: a command may have
+    /// succeeded without a response.
     pub(super) fn follow_the_list(&mut self) {
         let leader = self.machines.iter().find(|machine| self.core(machine.id).is_some_and(Core::is_leader));
         let Some(core) = leader.and_then(|machine| self.core(machine.id)) else { return };

@@ -70,37 +70,37 @@ const RUN_ENDS: Time = Time(60_000_000_000);
 /// tried again after at most 10 s (`vip::holder::RETRY_MAX`), all else takes less.
 pub const CONVERGE_WITHIN: Duration = Duration::from_millis(10_500);
 
-/// A node that has taken the address leads after so long.
+/// The time within which a node that has taken the address becomes the leader.
 const LEADS_WITHIN: Duration = Duration::from_secs(2);
 
-/// The last change is asked for at this time, and is to be everywhere at the end.
+/// The last change is proposed at this time, and must be on all nodes at the end.
 const LAST_CHANGE: Time = Time(56_000_000_000);
 
 /// Interval between checks whether the cluster has converged.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Run {
     /// Two runs of a seed have the same.
     pub hash: u64,
-    /// Things that happened.
+    /// The number of simulated events.
     pub events: u64,
-    /// Changes whose result an operator was told.
+    /// Changes whose result was returned to an operator.
     pub answers: u64,
-    /// How long it took after the last fault until all was well.
+    /// The time from the last fault to convergence.
     pub converged: Duration,
-    /// The longest time for which two nodes held the address, or none did, in a network that was whole.
+    /// The longest time for which two nodes held the address in a network that was whole.
     pub overlap: Duration,
-    /// As above.
+    /// The longest time for which no node held the address in a network that was whole.
     pub gap: Duration,
     /// The broken invariant, if one is.
     pub violation: Option<Violation>,
-    /// What happened, if it was asked for.
+    /// The trace, if requested.
     pub trace: String,
 }
 
-/// Runs a seed; with the text of what happens if `trace` is set.
+/// Runs a seed; with a text trace if `trace` is set.
 #[must_use]
 pub fn run(seed: u64, mutation: Option<Mutation>, trace: bool) -> Run {
     let mut world = World::new(seed, mutation, trace);
@@ -157,7 +157,7 @@ fn live(world: &mut World, converged: &mut Duration) -> Result<(), Violation> {
     world.ledgers.of(core).kept(core.state())
 }
 
-/// What is wrong with the cluster now, if anything is.
+/// Why the cluster has not converged yet, if so.
 fn unsettled(world: &World) -> Option<String> {
     let admitted = world.machines.iter().filter(|machine| machine.admitted);
     let admitted: Vec<u64> = admitted.map(|machine| machine.id).collect();
@@ -180,7 +180,7 @@ fn unsettled(world: &World) -> Option<String> {
     {
         return Some(format!("the voters are {voters:?}, not {admitted:?}"));
     }
-    // Nobody has to find a node that is alone.
+    // A lone node has no peers that need its address.
     let alone = members.iter().count() == 1;
     let is_lost = |machine: &&Machine| {
         !alone && members.get(machine.id).is_some_and(|member| !member.addresses().eq([machine.address]))
@@ -196,7 +196,7 @@ fn unsettled(world: &World) -> Option<String> {
         return Some(format!("v{} still waits for its confirmation", waiting.version));
     }
     let holders = world.holders();
-    // Two may have it for a moment while it moves.
+    // Two nodes may have the address for a moment while it moves.
     let moves = holders.len() == 2 && world.is_moving();
     if holders.len() != 1 && !moves {
         return Some(format!("the holders are {holders:?}"));

@@ -1,4 +1,4 @@
-//! Moves of the address that somebody wants, the connections that go on after them, and addresses that move as one.
+//! Requested moves of the address, the connections that continue after them, and sync groups.
 
 use std::time::Duration;
 
@@ -7,11 +7,12 @@ use super::ledger::{Violation, ensure};
 use super::machine::Machine;
 use super::world::{Event, World};
 
-/// The nodes know each other well enough to move an address without a loss when nothing has happened for so long: a standby that was
-/// worse for a while is believed after 10 s, and a move may be under way.
+/// After this long without an event, the nodes can move an address without a loss: a standby that was worse is
+/// trusted again after 10 s, and a move may be under way.
 const SETTLED: Duration = Duration::from_secs(15);
 
-/// The last connection of a move ends after 6 s, is noticed within a second, and nobody comes to the old holder any more after three.
+/// The last connection of a move ends after 6 s, is noticed within a second, and no client reaches the old holder any
+/// more after three.
 const MOVE_ENDS: Duration = Duration::from_secs(12);
 
 /// The addresses of a group may be on two nodes for so long, and eight intervals ([`crate::vip::group`]), until the kernels have followed.
@@ -25,7 +26,7 @@ impl World {
         self.after(time, Event::End(Ending::Kernel { node }));
     }
 
-    /// The operator moves the address away from whoever has it.
+    /// The operator moves the address away from its holder.
     pub(super) fn switch_over(&mut self) {
         let holders = self.holders();
         let Some(&node) = holders.first().filter(|node| self.machine(**node).runs()) else { return };
@@ -40,8 +41,8 @@ impl World {
         self.wake_vip(node);
     }
 
-    /// A node announces the address: clients' packets come to it from now on. Where nothing but a move has happened, it sends on what belongs to
-    /// the connections of the node before.
+    /// Checks a node that announces the address, and so gets the clients' packets. After a plain move it must forward
+    /// the previous holder's connections.
     pub(super) fn check_connections(&mut self, node: u64) -> Result<(), Violation> {
         let now = self.now;
         let Some(before) = self.watch.learnt.filter(|before| *before != node) else { return Ok(()) };
@@ -73,7 +74,7 @@ impl World {
         ensure(lasted <= MOVE_ENDS, || format!("a move of node {node} has not ended after {lasted:?}"))
     }
 
-    /// Addresses that move as one are on one node.
+    /// Checks that the addresses of a sync group are on one node.
     pub(super) fn check_group(&mut self) -> Result<(), Violation> {
         let now = self.now;
         let is_split = |machine: &Machine| machine.holds() != (machine.answers() && machine.kernel.has(1));
@@ -84,7 +85,7 @@ impl World {
         ensure(lasted <= SPLIT_MAX + self.plan.interval * 10, || {
             format!("the addresses of a group have been on two nodes for {lasted:?}")
         })?;
-        // The one that gives, and the one that takes.
+        // The old holder, and the new one.
         let holders = self.holders().len();
         ensure(holders <= 2 || now.since(self.watch.troubled()) < SETTLED, || {
             format!("{holders} nodes have the address at once where nothing has happened")

@@ -1,4 +1,4 @@
-//! Faults of the program itself, put in from outside, to show that the simulator would find them.
+//! Deliberate faults of the program, injected from outside, to show that the simulator would find them.
 //!
 //! No node knows of this: each mutation lives in what the simulator wraps around it, namely its store, its transport, its operators,
 //! its kernel or its timers. A core whose store forgets a vote behaves exactly like one that does not write it.
@@ -23,23 +23,23 @@ pub(super) const REPEAT: u64 = 1 << 63;
 pub enum Mutation {
     /// Term and vote are not written.
     SkipVote,
-    /// What was promised is not on the disk yet: a crash loses the last writes.
+    /// A write is acknowledged before it is on the disk, so a crash loses it.
     AnswerBeforeFsync,
     /// The commit index of a hard entry is not written with it.
     SkipCommit,
     /// A new leader's entries do not replace those that they contradict.
     KeepConflicts,
-    /// The log is cut, but the snapshot that takes its place is not written.
+    /// The log is truncated, but the snapshot that replaces it is not written.
     LoseSnapshot,
     /// A newer term is not noticed.
     IgnoreTerm,
-    /// Whoever asks for a vote gets it.
+    /// Every candidate gets the vote.
     GrantEveryVote,
     /// A leader takes a refused append for a success.
     AckRefused,
-    /// A follower commits all that it has when it hears the leader.
+    /// A follower commits its whole log at any message of the leader.
     CommitAll,
-    /// An entry is another one when it arrives.
+    /// An entry is altered in transit.
     AlterEntry,
     /// A repeated proposal is taken for a new one.
     ForgetRepeats,
@@ -49,42 +49,42 @@ pub enum Mutation {
     IgnoreBetter,
     /// A Standby node takes over after a tenth of the time.
     TakeOverEarly,
-    /// Nobody takes the address from a node that was killed.
+    /// No guard removes the address of a killed node.
     NoGuard,
-    /// What the kernel says of the address is not read.
+    /// The kernel's reports of the address are ignored.
     IgnoreKernel,
     /// A Standby node never takes over.
     NeverTakeOver,
-    /// A node that cannot serve, and hears no other one, advertises its usual priority.
+    /// A node that cannot serve, and reaches no peer, advertises its usual priority.
     KeepRank,
-    /// The kernel's answer to an address is not waited for.
+    /// The kernel's result of an address change is not awaited.
     AnswerEarly,
-    /// A node that hands its address over asks all others to take it.
+    /// A node that hands its address over requests all others to take it.
     GiveTwice,
-    /// Addresses that should move as one do not know of each other.
+    /// The addresses of a sync group are not grouped.
     StayBehind,
     /// The connections of a move are not sent on to the old holder.
     ForgetFlows,
     /// Connections never end for a node that serves them after a move.
     KeepFlows,
-    /// A leader does not take a configuration back that nobody has confirmed.
+    /// A leader does not roll back an unconfirmed configuration.
     NeverReturn,
-    /// A read is answered with what this node knows.
+    /// A read is served from local state.
     ReadHere,
-    /// A change that was given up is answered as made.
+    /// A change that timed out is reported as made.
     AnswerGivenUp,
-    /// Whoever gives up is told that nothing will come of a change that is still on its way.
+    /// A change that is still in flight is reported as not made.
     DenyTooEarly,
-    /// The node that holds the address is not let lead.
+    /// The node that holds the address is not given leadership.
     KeepLeading,
-    /// Nodes that live in different lives of the log talk to each other as if it were one.
+    /// Nodes of different epochs exchange messages.
     IgnoreEpoch,
     /// Some events of a node are taken for known to the others.
     SkipEvents,
 }
 
 impl Mutation {
-    /// All of them.
+    /// All mutations.
     pub const ALL: [Self; 30] = [
         Self::SkipVote,
         Self::AnswerBeforeFsync,
@@ -118,13 +118,13 @@ impl Mutation {
         Self::SkipEvents,
     ];
 
-    /// By its name in the code.
+    /// Looks a mutation up by its name in the code.
     #[must_use]
     pub fn by_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|mutation| format!("{mutation:?}").eq_ignore_ascii_case(name))
     }
 
-    /// Spoils what a core wants written.
+    /// Corrupts a core's write.
     pub(super) fn spoil_write(self, batch: &mut Written, before: Option<&raft::eraftpb::HardState>) {
         match (self, before, &mut batch.hard_state) {
             (Self::SkipVote, Some(before), Some(state)) => {
@@ -138,7 +138,7 @@ impl Mutation {
         }
     }
 
-    /// Spoils what a node is told; false if it does not hear of it.
+    /// Corrupts a node's input; false if it is dropped.
     pub(super) fn spoil_input(self, input: &mut Input, core: Option<&Core<Disk>>) -> bool {
         match (self, input) {
             (_, Input::Raft { message, epoch, .. }) => {
@@ -152,7 +152,8 @@ impl Mutation {
                     put.confirm_within_ms = put.confirm_within_ms.map(|_| CONFIRM_WITHIN_MAX_MS);
                 }
             }
-            (Self::KeepLeading, Input::LeadWish { .. }) | (Self::IgnoreEpoch, Input::Adopt { .. }) => {
+            (Self::KeepLeading, Input::LeadershipRequest { .. })
+            | (Self::IgnoreEpoch, Input::Adopt { .. }) => {
                 return false;
             }
             (Self::SkipEvents, Input::Events(events)) if events.len() > 1 => drop(events.remove(0)),
@@ -161,7 +162,7 @@ impl Mutation {
         true
     }
 
-    /// Spoils what comes of a turn. `sent`: proposals of this life that were sent once.
+    /// Corrupts the effects of a turn. `sent`: this process's proposals that were sent once.
     pub(super) fn spoil_effects(
         self,
         effects: &mut Effects,
@@ -194,7 +195,7 @@ impl Mutation {
         }
     }
 
-    /// Spoils a message before its receiver sees it. `term` and `last` are the receiver's.
+    /// Corrupts a message before its receiver sees it. `term` and `last` are the receiver's.
     fn spoil_message(self, message: &mut Message, term: u64, last: u64) {
         let kind = message.get_msg_type();
         match self {

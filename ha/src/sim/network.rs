@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use super::random::Random;
 use crate::consensus::frame::Frame;
-use crate::consensus::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, RECONNECT_FIRST, RECONNECT_MOST};
+use crate::consensus::limits::{OUTBOX_BYTES, OUTBOX_FRAMES, RECONNECT_FIRST, RECONNECT_MAX};
 use crate::consensus::outbox::Outbox;
 use crate::time::Time;
 
-/// Frames that a connection carries at the same time: what the socket's buffers hold.
+/// The frames that a connection carries at the same time, as the socket's buffers limit them.
 const WINDOW: u32 = 64;
 
-/// How a path treats what it carries.
+/// The loss, duplication and delay of a path.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Quality {
     /// Lost and doubled, per mille; a stream knows neither.
@@ -36,7 +36,7 @@ impl Quality {
 /// One direction between two nodes.
 pub(super) struct Link {
     pub(super) outbox: Outbox,
-    /// Counts the connections, so that what belongs to an old one reaches nobody.
+    /// Counts the connections, so that frames of an old one are dropped.
     pub(super) life: u64,
     pub(super) open: bool,
     /// Nothing passes in this direction.
@@ -45,7 +45,7 @@ pub(super) struct Link {
     in_flight: u32,
     /// A stream delivers in order.
     last_due: Time,
-    /// What a stream keeps sending while the path is cut.
+    /// The frames that a stream retransmits while the path is cut.
     held: VecDeque<Vec<u8>>,
     pause: Duration,
 }
@@ -56,11 +56,11 @@ pub(super) struct Sent {
     pub(super) bytes: Vec<u8>,
 }
 
-/// What the writer of a connection has taken out of its queue.
+/// The frames that a connection's writer has taken from its queue.
 #[derive(Default)]
 pub(super) struct Pumped {
     pub(super) sent: Vec<Sent>,
-    /// A snapshot was among it.
+    /// A snapshot was among them.
     pub(super) snapshot: bool,
 }
 
@@ -137,7 +137,7 @@ impl Network {
         pumped
     }
 
-    /// A frame has come to the end of the link: what arrives, if it does.
+    /// Handles a frame at the end of the link. Returns it unless it is lost.
     pub(super) fn arrive(&mut self, from: u64, to: u64, life: u64, bytes: Vec<u8>) -> Option<Vec<u8>> {
         let stream = self.stream;
         let link = self.links.get_mut(&(from, to)).filter(|link| link.open && link.life == life)?;
@@ -152,7 +152,7 @@ impl Network {
         None
     }
 
-    /// The path works again: what a stream has kept is on its way once more.
+    /// Handles a path that works again: a stream retransmits the frames that it has kept.
     pub(super) fn resume(&mut self, from: u64, to: u64, now: Time, random: &mut Random) -> Vec<Sent> {
         let Some(link) = self.links.get_mut(&(from, to)).filter(|link| !link.cut) else { return Vec::new() };
         let held = std::mem::take(&mut link.held);
@@ -202,7 +202,7 @@ impl Link {
     /// The pause before the next attempt.
     pub(super) fn next_pause(&mut self) -> Duration {
         let pause = self.pause;
-        self.pause = (pause * 2).min(RECONNECT_MOST);
+        self.pause = (pause * 2).min(RECONNECT_MAX);
         pause
     }
 }

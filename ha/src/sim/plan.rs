@@ -1,4 +1,4 @@
-//! What a seed decides before anything happens: the size of the cluster, its settings, and which faults it meets.
+//! The plan that a seed determines in advance: the size of the cluster, its settings, and its faults.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -24,13 +24,13 @@ pub(super) enum Class {
     FreezeMachine,
     /// Links between logs are cut, one way or both, of one node or between two.
     Cut,
-    /// The same on the segment with the virtual address.
+    /// A cut on the segment with the virtual address.
     CutSegment,
     /// Both networks at the same time.
     CutAll,
     /// Loss, doubles and delay between logs.
     Loss,
-    /// The same on the segment.
+    /// Packet loss on the segment.
     LossSegment,
     /// Each write takes long.
     SlowDisk,
@@ -46,7 +46,7 @@ pub(super) enum Class {
     Skew,
     /// The kernel refuses to add or to remove the address.
     Kernel,
-    /// Somebody else removes the address.
+    /// Another program removes the address.
     Meddle,
     /// The node cannot serve for a while, or has another priority.
     Readiness,
@@ -60,7 +60,7 @@ pub(super) enum Class {
     Switchover,
     /// The operator moves the leadership.
     Transfer,
-    /// Many changes and facts at once.
+    /// Many changes and client records at once.
     Burst,
     /// A node joins.
     Join,
@@ -71,7 +71,7 @@ pub(super) enum Class {
 }
 
 impl Class {
-    /// Without those that change the members: see [`Plan::draw_members`].
+    /// The faults that leave the members unchanged: see [`Plan::draw_members`].
     pub(super) const USUAL: [Self; 24] = [
         Self::Kill,
         Self::Power,
@@ -100,12 +100,12 @@ impl Class {
     ];
 }
 
-/// All that a seed decides beforehand.
+/// All that a seed determines in advance.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     /// Machines.
     pub(super) nodes: u64,
-    /// Those of them that begin as voters; the others may join.
+    /// The number of nodes that begin as voters; the others may join.
     pub(super) first: u64,
     pub(super) witness: Option<u64>,
     /// The connections between logs are streams; otherwise frames are lost, doubled and overtaken one by one.
@@ -174,15 +174,15 @@ impl Plan {
         plan.grouped = Random::new(seed.rotate_left(32)).per_mille(400);
         plan.draw_members(&mut Random::new(!seed));
         if Random::new(!seed.rotate_left(32)).per_mille(150) {
-            // Nobody but operators does anything: what they want goes without a loss.
+            // Only operators act, so their moves must lose nothing.
             plan.classes = vec![Class::Switchover, Class::Switchover, Class::Transfer, Class::Burst];
             plan.fault_gap = Duration::from_secs(8);
         }
         plan
     }
 
-    /// In a quarter of the runs the members change. A node whose disk is lost is removed there, and another one joins: what it was asked
-    /// for in an earlier life, it could not know.
+    /// In a quarter of the runs the members change. A node whose disk is lost is removed there, and another one
+    /// joins: it could not know its earlier votes.
     fn draw_members(&mut self, random: &mut Random) {
         if !random.per_mille(250) {
             // In a third of the others a cluster is recovered.

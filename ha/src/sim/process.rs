@@ -1,4 +1,4 @@
-//! The raft thread of one node: the production node, with what is put into it and taken out in a simulated cluster.
+//! The raft thread of one node: the production node, with its inputs and effects in a simulated cluster.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,7 +7,7 @@ use super::mutation::Mutation;
 use crate::consensus::Committed;
 use crate::consensus::core::{AppliedEntry, Core, CoreSettings};
 use crate::consensus::limits::INBOX_INPUTS;
-use crate::consensus::node::{self, Node, NodeSettings, Outgoing, Surroundings};
+use crate::consensus::node::{self, Node, NodeContext, NodeSettings, Outgoing};
 use crate::consensus::rotation::Times;
 use crate::consensus::store::Epoch;
 use crate::events::Event;
@@ -18,22 +18,22 @@ use crate::time::Time;
 /// As in the driver.
 const INPUTS_PER_TURN: usize = 256;
 
-/// Client facts that wait at most, and those in one entry. Less than in production, so that the bounds are met.
-pub(super) const FACTS_WAITING: usize = 64;
+/// Maximum queued client records, and those in one entry. Less than in production, so that the bounds are met.
+pub(super) const RECORDS_WAITING: usize = 64;
 const BATCH: usize = 16;
 
 /// Keys of session tickets live for seconds, not hours, so that many come and go in a run. ms.
 const TICKET_TIMES: Times = Times { life: 6000, before: 1500, settled: 300, late: 2000 };
 
-/// A node that does not lead waits so much longer before it makes one.
-const FOLLOWER_WAITS: std::time::Duration = std::time::Duration::from_secs(1);
+/// The extra delay before a follower generates a ticket key.
+const FOLLOWER_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// An operator who waits for a response.
 #[derive(Clone, Debug)]
 pub(super) enum Requester {
     /// He wants this change.
     Change(Box<Kind>),
-    /// He asked for the configuration when somebody had seen this version in this epoch.
+    /// A read that began when this version had been seen in this epoch.
     Read { floor: u64, epoch: u64 },
     /// He makes the node the only voter.
     Recover,
@@ -42,13 +42,13 @@ pub(super) enum Requester {
 pub(super) type Input = node::Input<Requester>;
 pub(super) type Response = node::Response<Requester>;
 
-/// An operator asks for a change.
+/// An operator's request for a change.
 pub(super) fn change(kind: Kind) -> Input {
     let kind = Box::new(kind);
     Input::Propose { reply: Requester::Change(kind.clone()), kind }
 }
 
-/// What a turn wants to happen when all that it wrote is on the disk.
+/// The effects of a turn, executed when its writes are on the disk.
 #[derive(Default)]
 pub(super) struct Effects {
     pub(super) epoch: Option<Epoch>,
@@ -56,17 +56,17 @@ pub(super) struct Effects {
     pub(super) answers: Vec<Response>,
 }
 
-/// One life of the process.
+/// One run of a node's process.
 pub(super) struct Process {
     id: u64,
     node: Node<Disk, Requester>,
-    /// What was applied since it was last asked.
+    /// The entries applied since the last query.
     pub(super) applied: Vec<AppliedEntry>,
     pub(super) restored: bool,
-    /// The other members, as the connections know them, and when they were heard last.
+    /// The other members, with the time of their last frame.
     pub(super) heard: BTreeMap<u64, Option<Time>>,
     inbox: VecDeque<Input>,
-    /// What happened in this life.
+    /// The events of this process.
     events: Vec<Event>,
     mutation: Option<Mutation>,
     /// Proposals that were sent to a leader once.
@@ -76,7 +76,7 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// Starts; `local` is what the node's clock shows, `drawn` is drawn anew in each life.
+    /// Starts the process; `local` is the node's clock, and `drawn` a random number.
     pub(super) fn start(
         settings: CoreSettings,
         disk: Disk,
@@ -91,16 +91,16 @@ impl Process {
             .map_err(|error| error.to_string())?;
         let heard = listed.iter().filter(|member| member.id != id).map(|member| (member.id, None)).collect();
         let settings = NodeSettings {
-            facts_max: FACTS_WAITING,
-            batch_facts: BATCH,
+            records_max: RECORDS_WAITING,
+            batch_records: BATCH,
             ticket_times: TICKET_TIMES,
-            follower_waits: FOLLOWER_WAITS,
+            follower_delay: FOLLOWER_DELAY,
             ..NodeSettings::new(id, listed, drawn >> 1, drawn)
         };
         let mut node = Node::new(settings, core, local);
-        node.update(Surroundings { unix_ms: local.ms(), ..Surroundings::default() });
+        node.update(NodeContext { unix_ms: local.ms(), ..NodeContext::default() });
         node.begin(local);
-        // One that was removed lives on without a part in the log.
+        // A removed node keeps running without a part in the log.
         if let Some(reason) = node.stopped.take_if(|reason| reason.contains("(simulated)")) {
             return Err(reason);
         }
@@ -118,17 +118,17 @@ impl Process {
         })
     }
 
-    /// `None`: the node takes no part any more.
+    /// The core; `None` if the node has left consensus.
     pub(super) fn core(&self) -> Option<&Core<Disk>> {
         self.node.core.as_ref()
     }
 
-    /// Why there is none.
+    /// Why the node has no core.
     pub(super) fn stopped(&self) -> Option<&str> {
         self.node.stopped.as_deref()
     }
 
-    /// Puts something into the inbox; false if it is full.
+    /// Queues an input; false if the inbox is full.
     pub(super) fn input(&mut self, input: Input) -> bool {
         let room = self.inbox.len() < INBOX_INPUTS;
         if room {
@@ -137,7 +137,7 @@ impl Process {
         room
     }
 
-    /// Tells the node at once.
+    /// Passes an input to the node at once.
     pub(super) fn take(&mut self, input: Input, local: Time) {
         match (self.mutation, input) {
             (Some(Mutation::ReadHere), Input::Read { reply }) => self.hasty.push(reply),
@@ -159,15 +159,15 @@ impl Process {
         !self.inbox.is_empty()
     }
 
-    /// Waiting inputs, changes and facts.
+    /// The numbers of pending inputs, changes and client records.
     pub(super) fn waiting(&self) -> (usize, usize, u64) {
-        let (changes, facts) = self.node.waiting();
-        (self.inbox.len(), changes, facts)
+        let (changes, records) = self.node.waiting();
+        (self.inbox.len(), changes, records)
     }
 
     /// One turn, as the driver does it.
-    pub(super) fn turn(&mut self, local: Time, around: Surroundings) -> Effects {
-        self.node.update(around);
+    pub(super) fn turn(&mut self, local: Time, context: NodeContext) -> Effects {
+        self.node.update(context);
         for _ in 0..INPUTS_PER_TURN {
             let Some(input) = self.inbox.pop_front() else { break };
             self.take(input, local);
@@ -196,8 +196,8 @@ impl Process {
                 let events = new.take(BATCH_EVENTS_MAX).cloned().collect();
                 self.take(Input::Events(events), local);
             }
-            if let Some(after) = effects.seal_after {
-                self.take(Input::TicketKey { after, sealed: vec![0] }, local);
+            if let Some(after) = effects.generate_key_after {
+                self.take(Input::TicketKey { after, encrypted: vec![0] }, local);
             }
             if !effects.again {
                 break;

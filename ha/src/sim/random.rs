@@ -1,4 +1,4 @@
-//! The one source of chance in a run: whoever has the seed has the run.
+//! The only source of randomness in a run, so that the seed determines the run.
 
 /// A generator by Blackman and Vigna's splitmix64: small, fast, good enough to break things.
 #[derive(Clone, Debug)]
@@ -29,12 +29,12 @@ impl Random {
         low + self.below(high.saturating_sub(low).saturating_add(1))
     }
 
-    /// True in so many of a thousand cases.
+    /// True in `chance` of a thousand cases.
     pub(super) fn per_mille(&mut self, chance: u64) -> bool {
         self.below(1000) < chance
     }
 
-    /// One of them; `None` of none.
+    /// A random item; `None` if there are none.
     pub(super) fn pick<'i, T>(&mut self, items: &'i [T]) -> Option<&'i T> {
         let at = usize::try_from(self.below(items.len() as u64)).ok()?;
         items.get(at)

@@ -28,7 +28,7 @@ impl World {
         let whole = self.core(node).is_some_and(|core| !core.is_waiting() && !core.is_incomplete());
         if !self.recovered && self.machine(node).runs() && whole && up <= self.plan.nodes / 2 {
             self.recovered = true;
-            // Nobody else has its log until they have fetched it.
+            // No other node has the survivor's log until it has fetched it.
             self.machines.iter_mut().for_each(|machine| machine.catching_up = machine.id != node);
             self.trace.note(self.now, node, format_args!("is made the only voter"));
             self.send_input(node, Input::Recover { reply: Requester::Recover });

@@ -1,4 +1,5 @@
-//! Who reaches which servers, what the nodes say to each other about it, and whether the address is where clients are served.
+//! Simulates which node reaches which servers, and the status messages about that. Checks that the address is where
+//! clients are served.
 
 use std::time::Duration;
 
@@ -13,17 +14,17 @@ use crate::vip::fitness::Fitness;
 /// Services of the cluster.
 pub(super) const SERVICES: u64 = 3;
 
-/// What a node has lost it notices within this time, by health checks or by trying: in ms.
+/// A node notices lost services within this many ms, by health checks or failed connections.
 const NOTICE_MS: u64 = 2500;
 
-/// ... and within this one where its kernel says that the link is down.
+/// The time to notice when the kernel reports that the link is down, ms.
 const NOTICE_AT_ONCE_MS: u64 = 100;
 
 /// Latency of an election message.
 const MESSAGE_LATENCY: Duration = Duration::from_micros(300);
 
-/// When nothing has changed for so long, the address is on a node that serves as much as any. It takes [`NOTICE_MS`], 2 s until the words of
-/// another node are old, 3 s of patience or 5 s until a standby is settled, and some intervals.
+/// After this long without a change, the address is on a node that serves as much as any. That takes [`NOTICE_MS`], 2
+/// s until a peer's status is stale, 3 s until a holder yields or 5 s until a standby is settled, and some intervals.
 const SERVED_WITHIN: Duration = Duration::from_secs(12);
 
 impl World {
@@ -45,7 +46,7 @@ impl World {
     pub(super) fn find_servers(&mut self, nodes: &[u64]) {
         for node in nodes {
             let machine = self.machine(*node);
-            // What is still unplugged reaches none.
+            // A node that is still unplugged reaches no server.
             machine.lost = if machine.unplugged { machine.lost } else { 0 };
             self.notice_later(*node, false);
         }
@@ -66,8 +67,8 @@ impl World {
     }
 
     pub(super) fn cut_back(&mut self, node: u64, seen: bool) -> Vec<(u64, u64)> {
-        let around = |(from, to): &(u64, u64)| *from == node || *to == node;
-        let pairs: Vec<(u64, u64)> = self.network.pairs().into_iter().filter(around).collect();
+        let involves_node = |(from, to): &(u64, u64)| *from == node || *to == node;
+        let pairs: Vec<(u64, u64)> = self.network.pairs().into_iter().filter(involves_node).collect();
         self.part(&pairs);
         let machine = self.machine(node);
         (machine.lost, machine.unplugged) = (usize::try_from(SERVICES).unwrap_or(1), seen);
@@ -98,11 +99,11 @@ impl World {
             let lost = (0..lost).map(|service| format!("s{service}")).collect();
             station.notice(local, Fitness { lost }, unplugged);
         }
-        // It may not have turned since its clock was changed.
+        // The node may not have turned since its clock was changed.
         self.wake_vip(node);
     }
 
-    /// Tells each node who the others are.
+    /// Gives each node its list of peers.
     pub(super) fn introduce(&mut self) {
         let witness = self.plan.witness;
         let is_node = |machine: &&Machine| machine.admitted && witness != Some(machine.id);
@@ -154,7 +155,8 @@ impl World {
         }
     }
 
-    /// The address is on a node that serves less than another one could, although they hear each other's advertisements: not for long.
+    /// Checks that the address does not stay on a node that serves less than another, while they receive each other's
+    /// advertisements.
     pub(super) fn check_service(&mut self) -> Result<(), Violation> {
         let now = self.now;
         let able = self.machines.iter().filter(|machine| machine.could_hold(&self.plan));

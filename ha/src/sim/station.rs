@@ -1,4 +1,5 @@
-//! The virtual addresses on one node: the production station with its watcher, and what stands for its driver. The kernel is in `kernel.rs`.
+//! The virtual addresses on one node: the production station with its watcher, and a simulated driver. The kernel is
+//! in `kernel.rs`.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -26,10 +27,10 @@ const PROTOCOL: u8 = 112;
 /// Maximum packets, and messages, queued while the process does not run; more are dropped.
 const RECEIVE_QUEUE_MAX: usize = 256;
 
-/// A thread that turns so often without anything having happened keeps a processor busy.
+/// A thread that turns this often without any event is spinning.
 const SPINS_MAX: u32 = 500;
 
-/// As the driver leases the address from its guard: so many intervals, and at least so long.
+/// The guard's lease as the driver computes it: this many intervals, and at least [`LEASE_MIN`].
 const LEASE_INTERVALS: u32 = 4;
 const LEASE_MIN: Duration = Duration::from_millis(200);
 
@@ -43,12 +44,12 @@ pub(super) struct Station {
     mac: Mac,
     heard: VecDeque<(Mac, Vec<u8>)>,
     words: VecDeque<(u64, Vec<u8>)>,
-    /// What was wanted between two turns.
+    /// The orders between two turns.
     orders: VecDeque<Order>,
-    /// What the kernel was asked of addresses, and of rules.
+    /// The pending kernel requests for addresses, and for rules.
     addresses: Lane,
     rules: Lane,
-    /// When the guard last heard of us, by the node's clock.
+    /// When the lease was last renewed, by the node's clock.
     told: Time,
     /// Turns in one moment.
     spins: u32,
@@ -58,17 +59,17 @@ pub(super) struct Station {
 /// The output of one turn.
 #[derive(Debug, Default)]
 pub(super) struct TurnOutput {
-    /// IP packets for everybody on the segment.
+    /// IP packets for all hosts on the segment.
     pub(super) packets: Vec<Vec<u8>>,
     /// The address was announced to the hosts.
     pub(super) announced: bool,
-    /// It was added.
+    /// The address was added.
     pub(super) added: bool,
-    /// Words for one of the other nodes, or for all.
+    /// Election messages for one peer, or for all.
     pub(super) words: Vec<(Option<u64>, Vec<u8>)>,
     /// The node has another rank now, or wants to hand over: the address may move.
     pub(super) stirred: bool,
-    /// Something was said in the wrong order.
+    /// Describes an action that came in the wrong order.
     pub(super) wrong: Option<String>,
 }
 
@@ -108,7 +109,7 @@ impl Station {
         }
     }
 
-    /// The process has just started: what is configured, what the interface is like, and what is on it.
+    /// Feeds a new process its configuration, the state of the interface, and its addresses.
     pub(super) fn begin(&mut self, local: Time, kernel: &mut Kernel, ready: bool) -> TurnOutput {
         let mut said = TurnOutput::default();
         let mut seal = Seal::default();
@@ -128,7 +129,7 @@ impl Station {
         said
     }
 
-    /// The place of a virtual router in the plan: none of them ever leaves.
+    /// The index of a virtual router in the plan, which never changes.
     fn which(&self, router: RouterId) -> usize {
         self.core.routers().iter().position(|known| known.id() == router).unwrap_or(0)
     }
@@ -137,7 +138,7 @@ impl Station {
         self.core.routers().iter().map(Router::id).collect()
     }
 
-    /// What is wanted is done in the next turn.
+    /// Feeds an input; its orders are executed in the next turn.
     fn input(&mut self, local: Time, input: Input) {
         self.orders.extend(self.core.input(local, input));
     }
@@ -158,19 +159,19 @@ impl Station {
         self.input(local, Input::Configure(self.settings.clone()));
     }
 
-    /// These are the other nodes that hold addresses.
+    /// Sets the peers that can hold addresses.
     pub(super) fn meet(&mut self, local: Time, others: impl Iterator<Item = u64>) {
         let nodes = others.map(|id| PeerNode { id, name: format!("lb{id}") }).collect();
         self.input(local, Input::Cluster(nodes));
     }
 
-    /// What it has noticed of the services that it has lost, and whether its kernel says that the link to the others is down.
+    /// Feeds the services that the node has lost, and whether the cluster link is down.
     pub(super) fn notice(&mut self, local: Time, fitness: Fitness, cut_off: bool) {
         self.input(local, Input::Fitness(fitness));
         self.input(local, Input::CutOff(cut_off));
     }
 
-    /// The operator moves the first address to another node, and with it all that moves along.
+    /// Hands the first address, and its sync group, over to another node.
     pub(super) fn switch_over(&mut self, local: Time) {
         let vips = self.settings.first().map(|settings| settings.name.clone()).into_iter().collect();
         self.input(local, Input::HandOver { ticket: 0, what: HandOver { vips, ..HandOver::default() } });
@@ -222,13 +223,13 @@ impl Station {
         self.holder().map_or(Role::Down, Holder::role)
     }
 
-    /// How long the guard trusts this process without a word.
+    /// The length of the guard's lease.
     fn lease(&self) -> Duration {
         let interval = self.settings.first().map(|settings| settings.interval).unwrap_or_default();
         (interval * LEASE_INTERVALS).max(LEASE_MIN)
     }
 
-    /// When the guard takes the address away if nothing more is heard, by the node's clock.
+    /// When the guard removes the address without a renewal, by the node's clock.
     pub(super) fn lease_ends(&self) -> Time {
         self.told + self.lease()
     }
@@ -249,14 +250,14 @@ impl Station {
         self.mutation == Some(Mutation::NeverTakeOver) && self.role() == Role::Standby
     }
 
-    /// When a Standby node takes over that does not wait as long as it should.
+    /// When a Standby that takes over too early does so.
     fn early(&self) -> Option<Time> {
         let is_early = self.mutation == Some(Mutation::TakeOverEarly) && self.role() == Role::Standby;
         let due = self.holder()?.poll_timeout().filter(|_| is_early)?;
         Some(self.told.max(due - due.since(self.told) * 9 / 10))
     }
 
-    /// One turn, in the order of the driver: the freeze, the kernel's answers, what was heard, then the timers.
+    /// One turn, in the order of the driver: the freeze, the kernel's results, the received packets, then the timers.
     pub(super) fn turn(&mut self, local: Time, kernel: &mut Kernel) -> TurnOutput {
         let mut said = TurnOutput::default();
         let priority = self.holder().map(|holder| holder.settings().priority);
@@ -290,7 +291,7 @@ impl Station {
             said.wrong = Some("wants to be asked again and again".to_owned());
         }
         self.told = local;
-        // Nobody looks at it.
+        // The views are not used here.
         let _ = self.core.has_changed();
         said.stirred |= self.holder().map(|holder| holder.settings().priority) != priority;
         said
@@ -306,7 +307,7 @@ impl Station {
         }
     }
 
-    /// The kernel has answered.
+    /// Feeds the kernel's results to the station.
     fn answer(&mut self, local: Time, kernel: &mut Kernel) {
         let mut answers = self.addresses.answers(local, kernel, self.mutation);
         answers.extend(self.rules.answers(local, kernel, self.mutation));

@@ -4,10 +4,10 @@ use super::*;
 
 mod rows;
 
-/// What `make test` and CI run, unless `CYGNET_SEEDS` says another number.
+/// The number of seeds in `make test` and CI, unless `CYGNET_SEEDS` sets another.
 const SEEDS: u64 = 300;
 
-/// A mutation that none of so many seeds finds is not found.
+/// Each mutation must be detected within this many seeds.
 const MUTATION_SEEDS: u64 = 200;
 
 #[test]
@@ -41,7 +41,7 @@ fn no_invariant_is_broken_and_all_runs_converge() {
 #[test]
 fn every_mutation_of_the_cores_is_found() {
     let mut missed = String::new();
-    // Random runs are seldom quiet for so long as the last one needs: `rows` finds it.
+    // Random runs are seldom quiet for long enough to detect the last one; `rows` does.
     for mutation in Mutation::ALL.into_iter().filter(|mutation| *mutation != Mutation::KeepRank) {
         let campaign =
             Campaign { seeds: MUTATION_SEEDS, mutation: Some(mutation), failures: 1, ..Campaign::default() };
@@ -83,7 +83,7 @@ fn with_one_disk_that_takes_500_ms_for_each_write_changes_are_made_and_the_addre
 }
 
 #[test]
-fn with_all_disks_that_slow_the_address_stays_and_all_is_well_when_they_are_quick_again() {
+fn slow_disks_on_all_nodes_keep_the_address_and_the_cluster_recovers() {
     for seed in 0..20 {
         let mut world = with_slow_disks(seed, |_| true);
         world.heal().unwrap();
@@ -94,7 +94,7 @@ fn with_all_disks_that_slow_the_address_stays_and_all_is_well_when_they_are_quic
 
 /// A simulator in which nothing happens finds nothing.
 #[test]
-fn the_runs_meet_what_they_are_made_for() {
+fn runs_cover_the_intended_situations() {
     let traces: Vec<String> = (0..60).map(|seed| run(seed, None, true).trace).collect();
     let met = |what: &str| traces.iter().filter(|trace| trace.contains(what)).count();
     let wanted = [

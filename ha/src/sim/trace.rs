@@ -1,12 +1,11 @@
-//! What happened in a run, as a hash, and on demand as text.
+//! The trace of a run, as a hash, and on demand as text.
 
 use std::collections::BTreeMap;
 use std::fmt::{Arguments, Write};
 
 use crate::time::Time;
 
-/// The record of a run. The hash covers what the text says, and what is not
-/// worth a line.
+/// The record of a run. The hash covers the text, and details that get no line.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Trace {
     hash: u64,
@@ -23,7 +22,7 @@ impl Trace {
         Self { hash: 0xcbf2_9ce4_8422_2325, text: keep.then(String::new), ..Self::default() }
     }
 
-    /// One event; `node` 0 is nobody in particular.
+    /// Records an event; `node` 0 is no particular node.
     pub(super) fn note(&mut self, now: Time, node: u64, what: Arguments<'_>) {
         self.line.clear();
         let (seconds, micros) = (now.0 / 1_000_000_000, now.0 / 1_000 % 1_000_000);
@@ -40,14 +39,14 @@ impl Trace {
         }
     }
 
-    /// Numbers that are not worth a line.
+    /// Hashes numbers that get no line.
     pub(super) fn mix(&mut self, node: u64, numbers: &[u64]) {
         for number in std::iter::once(&node).chain(numbers) {
             self.hash = (self.hash ^ number).wrapping_mul(0x0000_0100_0000_01b3).rotate_left(23);
         }
     }
 
-    /// The role of somebody, noted when it is another than before.
+    /// Records a role if it has changed.
     pub(super) fn role(&mut self, now: Time, who: u64, role: Arguments<'_>) {
         self.line.clear();
         let _ = write!(self.line, "{role}");

@@ -1,4 +1,4 @@
-//! The event loop: one queue, one clock, one source of chance.
+//! The event loop: one queue, one clock, one random generator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,13 +26,13 @@ use crate::vip::Role;
 /// A process that was killed leaves its address to its guard for this long.
 const GUARD_REACTS: Duration = Duration::from_millis(5);
 
-/// What happens at some moment.
+/// A scheduled event.
 pub(super) enum Event {
     /// The raft thread of this life turns.
     Raft { node: u64, life: u64 },
-    /// Its thread of the virtual addresses turns.
+    /// A turn of a node's `vip` thread.
     Vip { node: u64, life: u64 },
-    /// What a turn wrote is on the disk; what it promised may be said.
+    /// A turn's writes are on the disk, so its effects may be executed.
     Release { node: u64, life: u64, effects: Effects },
     /// A frame reaches the end of its link.
     Arrive { from: u64, to: u64, life: u64, bytes: Vec<u8> },
@@ -44,9 +44,9 @@ pub(super) enum Event {
     Input { node: u64, life: u64, input: Input },
     /// A packet on the segment reaches a node.
     Packet { to: u64, mac: Mac, bytes: Vec<u8> },
-    /// A word of another node's elections.
+    /// A peer's election message.
     PeerMessage { from: u64, to: u64, bytes: Vec<u8> },
-    /// The guard of a process that has died says so.
+    /// The death notice of a process's guard.
     DeathNotice { to: u64, seal: Seal },
     /// The guard of this life acts.
     Guard { node: u64, life: u64 },
@@ -54,7 +54,7 @@ pub(super) enum Event {
     Start { node: u64 },
     /// The operator starts a machine that has joined.
     Admit { node: u64 },
-    /// He stops one that was removed, for good.
+    /// The operator permanently stops a machine that was removed.
     Retire { node: u64 },
     /// The operator makes a node the only voter.
     Recover { node: u64 },
@@ -62,7 +62,7 @@ pub(super) enum Event {
     Fault,
     /// A fault ends.
     End(Ending),
-    /// The next change or fact.
+    /// The next change or client record.
     Change,
     /// The last change, when all is well again.
     LastChange,
@@ -97,7 +97,7 @@ pub(super) struct World {
     pub(super) recovered: bool,
     pub(super) watch: super::holders::HolderWatch,
     pub(super) changes: u64,
-    /// The text of the last change, once it was asked for.
+    /// The text of the last change, once it was proposed.
     pub(super) last_change: Option<String>,
 }
 
@@ -291,7 +291,7 @@ impl World {
             if from == node {
                 self.after(TICK, Event::Connect { from, to });
             } else if to == node {
-                // The kernel answers what belongs to an earlier life with a reset.
+                // The kernel resets the connections of an earlier process.
                 self.disconnect(from, to);
             }
         }
@@ -301,7 +301,7 @@ impl World {
     fn did_not_start(&mut self, node: u64, error: &str) -> Result<(), Violation> {
         self.trace.note(self.now, node, format_args!("does not start: {error}"));
         if error.contains("Full") || error.contains("Fail") {
-            // The operator makes room, and tries again.
+            // The operator frees disk space, and tries again.
             let pause = Duration::from_millis(self.random.between(500, 3000));
             self.after(pause, Event::Start { node });
             return Ok(());
@@ -309,7 +309,7 @@ impl World {
         Err(Violation(format!("node {node} does not start: {error}")))
     }
 
-    /// Ends the process; what it had promised to write may be lost.
+    /// Ends the process; its pending writes may be lost.
     pub(super) fn stop(&mut self, node: u64, power: bool) {
         let (now, mutation) = (self.now, self.mutation);
         let mut random = self.random.clone();

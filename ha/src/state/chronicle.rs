@@ -1,6 +1,5 @@
-//! What happened on any node, as all nodes remember it: bounded. A node's events come from its own
-//! memory ([`crate::events`]) in batches, soft: what a node that dies has not sent yet is missing, and what both have not
-//! written yet when both die.
+//! The bounded history of all nodes' events. Each node proposes its own ([`crate::events`]) in batches, as soft
+//! state: a crash loses those not yet sent, and a crash of all nodes those not yet written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,7 +12,7 @@ use crate::events::{Census, Event, Severity};
 
 /// How many events the nodes remember together. At some 250 bytes each: 512 KiB of each snapshot; with the longest texts
 /// ([`TEXT_MAX`]) 4 MiB.
-pub const CHRONICLE_MAX: usize = 2048;
+pub const HISTORY_EVENTS_MAX: usize = 2048;
 
 /// The longest text of an event that goes into the log, bytes: two of them and the names stay below 2 KiB.
 pub const TEXT_MAX: usize = 768;
@@ -21,14 +20,14 @@ pub const TEXT_MAX: usize = 768;
 /// The most events in one entry: with the longest texts 128 KiB, which a slow link carries within a heartbeat.
 pub const BATCH_EVENTS_MAX: usize = 64;
 
-/// An event, with whose it is.
+/// An event, with its node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
-    /// Counts from 1 over the life of the cluster, in the order in which the nodes agreed on the events; not that of time.
+    /// Counts from 1 in the order of the log, which may differ from the order in time.
     pub number: u64,
-    /// The node that tells it, by its number in the cluster.
+    /// The ID of the node on which the event happened.
     pub node: u64,
-    /// Drawn anew at each start of that node: its sequence begins again.
+    /// A random ID of that node's process, whose sequence starts at 1.
     pub life: u64,
     /// The event, with that node's sequence and clock.
     #[serde(flatten)]
@@ -40,7 +39,7 @@ pub struct Remembered {
 pub struct Chronicle {
     newest: u64,
     events: VecDeque<Arc<Remembered>>,
-    /// Per node: its life, and the last event of it that is in. What arrives twice is taken once.
+    /// For each node: its process ID, and its last recorded event. Duplicates are dropped by it.
     heard: BTreeMap<u64, (u64, u64)>,
     census: Census,
 }
@@ -73,7 +72,7 @@ pub struct WireEvent {
 
 /// A remembered event in a snapshot.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WireRemembered {
+pub(super) struct WireHistoryEntry {
     #[prost(uint64, tag = "1")]
     number: u64,
     #[prost(uint64, tag = "2")]
@@ -95,19 +94,19 @@ pub(super) struct WireCursor {
     sequence: u64,
 }
 
-/// The chronicle in a snapshot.
+/// The history in a snapshot.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct WireChronicle {
+pub(super) struct WireHistory {
     #[prost(uint64, tag = "1")]
     newest: u64,
     #[prost(message, repeated, tag = "2")]
-    events: Vec<WireRemembered>,
+    events: Vec<WireHistoryEntry>,
     #[prost(message, repeated, tag = "3")]
     heard: Vec<WireCursor>,
 }
 
 impl Chronicle {
-    /// Nothing was ever remembered.
+    /// Whether no event was ever recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.newest == 0
@@ -125,14 +124,14 @@ impl Chronicle {
         self.events.range(at..)
     }
 
-    /// The last event of this life of `node` that is in.
+    /// The last recorded event of this process of `node`.
     pub(crate) fn known(&self, node: u64, life: u64) -> u64 {
         self.heard.get(&node).filter(|(heard, _)| *heard == life).map_or(0, |(_, sequence)| *sequence)
     }
 
     /// Whether `count` more events would evict others.
     pub(crate) fn overflows_with(&self, count: usize) -> bool {
-        self.events.len() + count > CHRONICLE_MAX
+        self.events.len() + count > HISTORY_EVENTS_MAX
     }
 
     /// Whether an event was evicted before an older one, which takes [`HISTORY_LEVEL`].
@@ -140,7 +139,7 @@ impl Chronicle {
         self.events.front().is_some_and(|oldest| self.newest - oldest.number >= self.events.len() as u64)
     }
 
-    /// Takes the events of `node` that are new, from an entry of this feature level; how many.
+    /// Adds the new events of `node` from an entry of this feature level. Returns their number.
     pub(super) fn put(&mut self, node: u64, batch: &EventBatch, level: u32) -> usize {
         let before = self.newest;
         for wire in &batch.events {
@@ -151,18 +150,18 @@ impl Chronicle {
             self.newest += 1;
             let event = wire.to_event();
             let remembered = Remembered { number: self.newest, node, life: batch.life, event };
-            self.make_room(level);
+            self.evict(level);
             self.push(Arc::new(remembered));
         }
         usize::try_from(self.newest - before).unwrap_or(usize::MAX)
     }
 
-    /// A node that is no member any more is not heard of again; what it told stays.
+    /// Forgets the position of a removed member; its events stay.
     pub(super) fn forget(&mut self, node: u64) {
         self.heard.remove(&node);
     }
 
-    fn make_room(&mut self, level: u32) {
+    fn evict(&mut self, level: u32) {
         if !self.overflows_with(1) {
             return;
         }
@@ -178,31 +177,31 @@ impl Chronicle {
         self.events.push_back(event);
     }
 
-    pub(super) fn to_wire(&self) -> WireChronicle {
+    pub(super) fn to_wire(&self) -> WireHistory {
         let event = |event: &Arc<Remembered>| {
             let Remembered { number, node, life, event } = event.as_ref();
-            WireRemembered { number: *number, node: *node, life: *life, event: Some(WireEvent::of(event)) }
+            WireHistoryEntry { number: *number, node: *node, life: *life, event: Some(WireEvent::of(event)) }
         };
         let heard = |(node, (life, sequence)): (&u64, &(u64, u64))| WireCursor {
             node: *node,
             life: *life,
             sequence: *sequence,
         };
-        WireChronicle {
+        WireHistory {
             newest: self.newest,
             events: self.events.iter().map(event).collect(),
             heard: self.heard.iter().map(heard).collect(),
         }
     }
 
-    /// `None`: out of order, or more than is kept.
-    pub(super) fn from_wire(wire: WireChronicle) -> Option<Self> {
-        if wire.events.len() > CHRONICLE_MAX {
+    /// `None` if the events are out of order, or too many.
+    pub(super) fn from_wire(wire: WireHistory) -> Option<Self> {
+        if wire.events.len() > HISTORY_EVENTS_MAX {
             return None;
         }
         let mut chronicle = Self { newest: wire.newest, ..Self::default() };
         let mut last = 0;
-        for WireRemembered { number, node, life, event } in wire.events {
+        for WireHistoryEntry { number, node, life, event } in wire.events {
             if number <= last || number > wire.newest {
                 return None;
             }
@@ -216,7 +215,7 @@ impl Chronicle {
 }
 
 impl WireEvent {
-    /// The event for the wire: a long text is cut.
+    /// Converts an event for the wire, and truncates long texts.
     #[must_use]
     pub fn of(event: &Event) -> Self {
         Self {
@@ -244,14 +243,14 @@ impl WireEvent {
         Event { sequence, unix_ms, severity, subject, kind, what, why }
     }
 
-    /// Its longest text, bytes.
+    /// The length of the longest text, bytes.
     pub(super) fn longest(&self) -> usize {
         let Self { subject, kind, what, why, .. } = self;
         [subject, kind, what, why].into_iter().map(String::len).max().unwrap_or(0)
     }
 }
 
-/// At most [`TEXT_MAX`] bytes, with a sign where something is missing.
+/// Truncates a text to [`TEXT_MAX`] bytes, and marks the cut.
 fn cut(text: &str) -> String {
     const SIGN: &str = "...";
     if text.len() <= TEXT_MAX {

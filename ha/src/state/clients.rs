@@ -9,18 +9,18 @@ use lru::LruCache;
 
 /// How many clients are remembered over all services in a new cluster. At some 130 bytes in memory and 16 to 30 in a snapshot:
 /// 32 MiB and 4 to 8 MiB.
-const CLIENTS_FIRST: usize = 262_144;
+const CLIENTS_INITIAL_LIMIT: usize = 262_144;
 
-/// How many at most: once the table is half full, and every node can do it, there is room for so many. 130 MiB, and 16 to 30 MiB in
-/// a snapshot.
+/// The largest table of clients, used once the first is half full and every node supports it. 130 MiB, and 16 to 30
+/// MiB in a snapshot.
 pub const CLIENTS_MAX: usize = 1 << 20;
 
 /// The name table is cleaned when it has grown beyond this and beyond twice what the last cleaning left.
-const NAMES_CLEAN: usize = 1024;
+const NAMES_CLEANUP_THRESHOLD: usize = 1024;
 
 /// A client of a service was sent to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct ClientFact {
+pub struct ClientRecord {
     /// Name of the service.
     pub service: Arc<str>,
     /// Address of the client, without port.
@@ -55,12 +55,12 @@ pub struct Clients {
 
 impl Default for Clients {
     fn default() -> Self {
-        Self::with_limit(CLIENTS_FIRST)
+        Self::with_limit(CLIENTS_INITIAL_LIMIT)
     }
 }
 
 impl PartialEq for Clients {
-    /// The same facts in the same order; how they are stored does not matter.
+    /// Compares the records and their order, not how they are stored.
     fn eq(&self, other: &Self) -> bool {
         self.limit == other.limit && self.slots.len() == other.slots.len() && self.iter().eq(other.iter())
     }
@@ -72,10 +72,10 @@ impl Clients {
     pub fn with_limit(limit: usize) -> Self {
         Self {
             limit: limit.max(1),
-            // It grows with its clients; the limit is ours.
+            // The table grows on demand; this module enforces the limit.
             slots: LruCache::unbounded_with_hasher(RandomState::new()),
             names: HashSet::new(),
-            names_clean_at: NAMES_CLEAN,
+            names_clean_at: NAMES_CLEANUP_THRESHOLD,
         }
     }
 
@@ -85,64 +85,64 @@ impl Clients {
         self.slots.len()
     }
 
-    /// Whether none is.
+    /// Whether no client is remembered.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// How many there is room for.
+    /// The maximum number of clients.
     #[must_use]
     pub fn limit(&self) -> usize {
         self.limit
     }
 
-    /// Whether it is time for more room.
+    /// Whether the limit should be raised.
     #[must_use]
     pub fn is_crowded(&self) -> bool {
         self.limit < CLIENTS_MAX && self.slots.len() > self.limit / 2
     }
 
-    /// There is room for so many clients from now on; never for fewer than before.
-    pub(super) fn widen(&mut self, limit: u64) {
+    /// Raises the limit; a lower value has no effect.
+    pub(super) fn raise_limit(&mut self, limit: u64) {
         self.limit = usize::try_from(limit).unwrap_or(usize::MAX).min(CLIENTS_MAX).max(self.limit);
     }
 
     /// The server of a client.
     #[must_use]
-    pub fn get(&self, service: &str, client: IpAddr) -> Option<ClientFact> {
+    pub fn get(&self, service: &str, client: IpAddr) -> Option<ClientRecord> {
         let key = Key { service: Arc::from(service), client };
-        self.slots.peek(&key).map(|slot| fact(&key, slot))
+        self.slots.peek(&key).map(|slot| client_record(&key, slot))
     }
 
-    /// All facts, the one written longest ago first.
-    pub fn iter(&self) -> impl Iterator<Item = ClientFact> + '_ {
-        self.slots.iter().rev().map(|(key, slot)| fact(key, slot))
+    /// All records, the least recently written first.
+    pub fn iter(&self) -> impl Iterator<Item = ClientRecord> + '_ {
+        self.slots.iter().rev().map(|(key, slot)| client_record(key, slot))
     }
 
-    /// Takes a fact over unless a newer one is known. True if it was taken. Names should come from
+    /// Stores a record unless a newer one is known. True if it was stored. Names should come from
     /// [`Clients::intern`], or each client would hold its own copy.
-    pub(super) fn put(&mut self, fact: &ClientFact) -> bool {
-        let key = Key { service: Arc::clone(&fact.service), client: fact.client };
-        if self.slots.peek(&key).is_some_and(|known| known.seen > fact.seen) {
+    pub(super) fn put(&mut self, record: &ClientRecord) -> bool {
+        let key = Key { service: Arc::clone(&record.service), client: record.client };
+        if self.slots.peek(&key).is_some_and(|known| known.seen > record.seen) {
             return false;
         }
-        self.slots.put(key, Slot { server: Arc::clone(&fact.server), seen: fact.seen });
+        self.slots.put(key, Slot { server: Arc::clone(&record.server), seen: record.seen });
         while self.slots.len() > self.limit {
             self.slots.pop_lru();
         }
         true
     }
 
-    /// The one copy of a name.
+    /// Returns the shared copy of a name.
     pub(super) fn intern(&mut self, name: &str) -> Arc<str> {
         if let Some(known) = self.names.get(name) {
             return Arc::clone(known);
         }
         if self.names.len() >= self.names_clean_at {
-            // Nobody but this table holds the name any more.
+            // Frees the names that only this table refers to.
             self.names.retain(|name| Arc::strong_count(name) > 1);
-            self.names_clean_at = NAMES_CLEAN.max(2 * self.names.len());
+            self.names_clean_at = NAMES_CLEANUP_THRESHOLD.max(2 * self.names.len());
         }
         let name: Arc<str> = Arc::from(name);
         self.names.insert(Arc::clone(&name));
@@ -150,8 +150,8 @@ impl Clients {
     }
 }
 
-fn fact(key: &Key, slot: &Slot) -> ClientFact {
-    ClientFact {
+fn client_record(key: &Key, slot: &Slot) -> ClientRecord {
+    ClientRecord {
         service: Arc::clone(&key.service),
         client: key.client,
         server: Arc::clone(&slot.server),

@@ -1,4 +1,4 @@
-//! Commands: what a log entry says. Protobuf by hand-written structs, so that old and new versions read each other.
+//! The commands in log entries. Protobuf by hand-written structs, so that old and new versions read each other.
 //!
 //! Tags are for ever: a removed field's tag is never used again. A new kind of command gets a new tag and raises
 //! [`FEATURE_LEVEL`]; the leader proposes it only when every member has announced that level. A node that meets
@@ -11,21 +11,22 @@ use std::sync::Arc;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
-use super::certificates::{CERTIFICATES_MAX, SEALED_CERTIFICATE_MAX};
+use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
-use super::clients::ClientFact;
+use super::clients::ClientRecord;
 use super::configuration::CONFIRM_WITHIN_MAX_MS;
-use super::keys::SEALED_MAX;
+use super::keys::ENCRYPTED_KEY_MAX;
 use super::machines::SetMachine;
 use super::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, Token, WireMember};
 use super::names::{self, SetNames};
 use super::servers::Admin;
 
-/// What this version understands: the newest kind of command, or of question between nodes. Announced to the other nodes on every connection.
+/// The newest kind of command, or of request between nodes, that this version supports. Announced to the peers on
+/// every connection.
 ///
 /// 1: configuration, drained servers, sticky clients. 2: members and tokens in the log. 3: a configuration that returns
-/// unless it is confirmed. 4: keys of session tickets. 5: what happened. 6: reads that a quorum confirms ([`READS_LEVEL`]).
-/// 7: certificates with their keys. 8: room for more sticky clients.
+/// unless it is confirmed. 4: keys of session tickets. 5: the event history. 6: reads that a quorum confirms ([`READS_LEVEL`]).
+/// 7: certificates with their keys. 8: more sticky clients.
 /// 9: several addresses of a member, and other ones than it has joined with ([`ADDRESSES_LEVEL`]).
 /// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
@@ -35,13 +36,13 @@ pub const FEATURE_LEVEL: u32 = 12;
 /// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
 pub const HISTORY_LEVEL: u32 = 12;
 
-/// From this level on a node answers what was committed when it is asked.
+/// From this level on a node responds to ReadIndex requests.
 pub const READS_LEVEL: u32 = 6;
 
-/// From this level on the log says where a member listens now.
+/// From this level on the log has a member's current addresses.
 pub const ADDRESSES_LEVEL: u32 = 9;
 
-/// From this level on a server may have a host name, and the log says its addresses.
+/// From this level on a server may have a host name, and the log has its addresses.
 pub const NAMES_LEVEL: u32 = 10;
 
 /// From this level on a machine can be drained in all services at once.
@@ -57,9 +58,9 @@ pub const CONFIG_TEXT_MAX: usize = 1024 * 1024;
 /// The longest name or comment in a command, bytes.
 pub const NAME_MAX: usize = 1024;
 
-/// The most client facts in one entry. At some 20 bytes each an entry stays near 64 KiB, which a slow link carries
+/// The most client records in one entry. At some 20 bytes each an entry stays near 64 KiB, which a slow link carries
 /// within a heartbeat.
-pub const BATCH_FACTS_MAX: usize = 3072;
+pub const BATCH_RECORDS_MAX: usize = 3072;
 
 /// One log entry.
 #[derive(Clone, PartialEq, Message)]
@@ -67,10 +68,10 @@ pub struct Command {
     /// A node below this feature level must not apply the entry.
     #[prost(uint32, tag = "1")]
     pub level: u32,
-    /// Who proposed it. An entry that arrives twice with the same origin is applied once.
+    /// The proposer. An entry that arrives twice with the same origin is applied once.
     #[prost(message, optional, tag = "2")]
     pub origin: Option<Origin>,
-    /// What is to be done.
+    /// The command itself.
     #[prost(
         oneof = "Kind",
         tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
@@ -84,7 +85,7 @@ pub struct Origin {
     /// The node.
     #[prost(uint64, tag = "1")]
     pub node: u64,
-    /// Begins anywhere in each life of that node and grows with each proposal.
+    /// Starts at a random value in each process, and grows with each proposal.
     #[prost(uint64, tag = "2")]
     pub sequence: u64,
 }
@@ -116,30 +117,30 @@ pub enum Kind {
     /// A learner becomes a voter (level 2).
     #[prost(message, tag = "17")]
     PromoteMember(MemberId),
-    /// A configuration that waits for it is confirmed (level 3).
+    /// A configuration on trial is confirmed (level 3).
     #[prost(message, tag = "18")]
     ConfirmConfig(ConfirmConfig),
-    /// It is not, and the one before comes back (level 3).
+    /// A configuration on trial is rolled back (level 3).
     #[prost(message, tag = "19")]
     ReturnConfig(ReturnConfig),
-    /// A new key for session tickets, which opens from now on (level 4).
+    /// A new key for session tickets, which decrypts from now on (level 4).
     #[prost(message, tag = "20")]
     AnnounceTicketKey(AnnounceTicketKey),
-    /// It seals from now on (level 4).
+    /// The announced key encrypts from now on (level 4).
     #[prost(message, tag = "21")]
     UseTicketKey(UseTicketKey),
-    /// What happened on the node that proposes it, many events at once (level 5).
+    /// A batch of the proposer's events (level 5).
     #[prost(message, tag = "22")]
     Events(EventBatch),
-    /// A certificate with its key is kept, or replaced (level 7).
+    /// A certificate with its key is stored, or replaced (level 7).
     #[prost(message, tag = "23")]
     PutCertificate(PutCertificate),
-    /// It is kept no more (level 7).
+    /// A stored certificate is removed (level 7).
     #[prost(message, tag = "24")]
     RemoveCertificate(RemoveCertificate),
-    /// Room for more sticky clients (level 8).
+    /// The limit of sticky clients is raised (level 8).
     #[prost(message, tag = "25")]
-    MoreClients(ClientRoom),
+    MoreClients(ClientLimit),
     /// A member listens on other addresses than before (level 9).
     #[prost(message, tag = "26")]
     SetAddresses(MemberAddresses),
@@ -151,10 +152,10 @@ pub enum Kind {
     SetMachine(SetMachine),
 }
 
-/// Where a member listens from now on.
+/// A member's new listening addresses.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct MemberAddresses {
-    /// Its number.
+    /// The member's node ID.
     #[prost(uint64, tag = "1")]
     pub id: u64,
     /// Addresses with their ports as text, the first one first.
@@ -162,18 +163,18 @@ pub struct MemberAddresses {
     pub addresses: Vec<String>,
 }
 
-/// How many sticky clients are remembered from now on.
+/// A new limit of sticky clients.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub struct ClientRoom {
-    /// So many; fewer than before change nothing.
+pub struct ClientLimit {
+    /// The limit; a lower one than before has no effect.
     #[prost(uint64, tag = "1")]
     pub limit: u64,
 }
 
-/// What happened on one node, oldest first; which one, the origin says.
+/// Events of the proposing node, oldest first.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct EventBatch {
-    /// Drawn anew at each start of the node: its events are counted from 1 again.
+    /// A random ID of the node's process, whose events are counted from 1.
     #[prost(fixed64, tag = "1")]
     pub life: u64,
     /// The events.
@@ -184,7 +185,7 @@ pub struct EventBatch {
 /// The first members, as the nodes' files list them.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AdoptMembers {
-    /// All of them, voters.
+    /// The members, all of them voters.
     #[prost(message, repeated, tag = "1")]
     pub members: Vec<WireMember>,
 }
@@ -195,7 +196,7 @@ pub struct CreateToken {
     /// The token, without its secret.
     #[prost(message, optional, tag = "1")]
     pub token: Option<Token>,
-    /// By the clock of the node that was asked, ms since 1970: tokens that ended before make room.
+    /// The proposer's time, ms since 1970. Tokens that expired before may be evicted.
     #[prost(uint64, tag = "2")]
     pub unix_ms: u64,
 }
@@ -203,13 +204,13 @@ pub struct CreateToken {
 /// A node is let in.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct AddMember {
-    /// The node; what its standing is, the token decides.
+    /// The new member; the token decides its voting status.
     #[prost(message, optional, tag = "1")]
     pub member: Option<WireMember>,
-    /// The token that it has shown.
+    /// The token that the node has presented.
     #[prost(fixed64, tag = "2")]
     pub token: u64,
-    /// By the clock of the node that was asked, ms since 1970.
+    /// The proposer's time, ms since 1970.
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
 }
@@ -228,22 +229,22 @@ pub struct PutConfig {
     /// The TOML text, as the operator wrote it.
     #[prost(string, tag = "1")]
     pub text: String,
-    /// Who applied it.
+    /// The operator who applied the configuration.
     #[prost(string, tag = "2")]
     pub author: String,
-    /// When, by the clock of the node that was asked; milliseconds since 1970. Information only.
+    /// The proposer's time, ms since 1970. Information only.
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
-    /// Why.
+    /// The operator's comment.
     #[prost(string, tag = "4")]
     pub comment: String,
     /// Refuse unless this is the current version.
     #[prost(uint64, optional, tag = "5")]
     pub if_version: Option<u64>,
-    /// Unless it is confirmed within so many milliseconds, the version before comes back. Level 3.
+    /// The previous version is restored unless this one is confirmed within this many milliseconds. Level 3.
     #[prost(uint64, optional, tag = "6")]
     pub confirm_within_ms: Option<u64>,
-    /// The certificates of the cluster that the text names. Refused if one of them is not kept. Level 7.
+    /// The cluster's certificates that the text uses. Refused if one of them is not stored. Level 7.
     #[prost(string, repeated, tag = "7")]
     pub certificates: Vec<String>,
     /// The host names of servers that the text has. Level 10.
@@ -251,31 +252,31 @@ pub struct PutConfig {
     pub names: Vec<String>,
 }
 
-/// The version that waits for it is confirmed.
+/// Confirms the version on trial.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ConfirmConfig {
-    /// Which; refused if another one, or none, waits.
+    /// The version to confirm; refused unless it is on trial.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// Who confirms it.
+    /// The operator who confirms it.
     #[prost(string, tag = "2")]
     pub author: String,
 }
 
-/// The version that waits for its confirmation gives way to the one before. Proposed by an operator, or by whichever node
-/// leads when the time is over; the second of two such commands finds nothing to do.
+/// Rolls back the version on trial. Proposed by an operator, or by the leader when the time is up; a second such
+/// command has no effect.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct ReturnConfig {
-    /// Which one gives way; refused if another one, or none, waits.
+    /// The version to roll back; refused unless it is on trial.
     #[prost(uint64, tag = "1")]
     pub version: u64,
-    /// Who wants it, for the history; empty: nobody confirmed it in time.
+    /// The operator, for the history; empty if the confirmation timed out.
     #[prost(string, tag = "2")]
     pub author: String,
     /// When, by the clock of the node that proposes it; milliseconds since 1970. Information only.
     #[prost(uint64, tag = "3")]
     pub unix_ms: u64,
-    /// Why, for the history.
+    /// The reason, for the history.
     #[prost(string, tag = "4")]
     pub comment: String,
 }
@@ -289,21 +290,21 @@ pub struct AnnounceTicketKey {
     /// When, by the clock of the node that made it; ms since 1970.
     #[prost(uint64, tag = "2")]
     pub unix_ms: u64,
-    /// The key, sealed for the nodes of the cluster.
+    /// The key, encrypted for the nodes of the cluster.
     #[prost(bytes = "vec", tag = "3")]
-    pub sealed: Vec<u8>,
-    /// It comes into use as soon as every node can have it. If one is announced already, that one does.
+    pub encrypted: Vec<u8>,
+    /// Use the key as soon as every node can have it. If one is announced already, that one is used.
     #[prost(bool, tag = "4")]
     pub hurry: bool,
-    /// Who wants that; empty: nobody, it is time.
+    /// The operator who requested the rotation; empty for a scheduled one.
     #[prost(string, tag = "5")]
     pub author: String,
 }
 
-/// The key that was announced seals from now on.
+/// Starts encrypting with the announced key.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub struct UseTicketKey {
-    /// Which; refused if another one, or none, is announced.
+    /// The key's number; refused unless it is the announced one.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// When, by the clock of the node that proposes it; ms since 1970.
@@ -314,27 +315,27 @@ pub struct UseTicketKey {
 /// A certificate with its chain and its key.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct PutCertificate {
-    /// Its name in the cluster.
+    /// The certificate's name in the cluster.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// All of it, sealed for the nodes of the cluster.
+    /// The PEM text, encrypted for the nodes of the cluster.
     #[prost(bytes = "vec", tag = "2")]
-    pub sealed: Vec<u8>,
-    /// It takes the place of the one of this name; refused if there is none, as it is if there is one otherwise.
+    pub encrypted: Vec<u8>,
+    /// Replace the certificate of this name, which must exist. Otherwise it must not exist.
     #[prost(bool, tag = "3")]
     pub replace: bool,
-    /// Whose wish.
+    /// The operator who stores it.
     #[prost(string, tag = "4")]
     pub author: String,
-    /// When, by the clock of the node that was asked; ms since 1970. Information only.
+    /// The proposer's time, ms since 1970. Information only.
     #[prost(uint64, tag = "5")]
     pub unix_ms: u64,
 }
 
-/// A certificate is kept no more; refused while the configuration names it.
+/// Removes a stored certificate; refused while the configuration uses it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct RemoveCertificate {
-    /// Its name.
+    /// The certificate's name.
     #[prost(string, tag = "1")]
     pub name: String,
 }
@@ -348,25 +349,25 @@ pub struct SetServer {
     /// Name of the server.
     #[prost(string, tag = "2")]
     pub server: String,
-    /// The wish.
+    /// The server's new administrative state.
     #[prost(enumeration = "Admin", tag = "3")]
     pub state: i32,
 }
 
-/// Client facts, with the names given once per batch.
+/// Client records, with the names given once per batch.
 #[derive(Clone, PartialEq, Message)]
 pub struct ClientBatch {
     /// Names of services and servers, referred to by position.
     #[prost(string, repeated, tag = "1")]
     pub names: Vec<String>,
-    /// The facts, in the order in which they are applied.
+    /// The records, in the order in which they are applied.
     #[prost(message, repeated, tag = "2")]
-    pub facts: Vec<WireFact>,
+    pub records: Vec<WireClientRecord>,
 }
 
-/// One fact on the wire. Exactly one of `v4` and `v6` is set.
+/// One client record on the wire. Exactly one of `v4` and `v6` is set.
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct WireFact {
+pub struct WireClientRecord {
     /// Position of the service in `names`.
     #[prost(uint32, tag = "1")]
     pub service: u32,
@@ -399,12 +400,12 @@ pub enum CommandError {
     /// A kind that this version does not know.
     #[error("the entry holds a command that this version does not know; update this node")]
     Unknown,
-    /// Over one of the limits.
+    /// The command exceeds a limit.
     #[error("{what} is {size} bytes or items long, the limit is {limit}")]
     TooLong {
-        /// Which part.
+        /// The part that is too long.
         what: &'static str,
-        /// Its size.
+        /// The size of that part.
         size: usize,
         /// The limit.
         limit: usize,
@@ -469,8 +470,8 @@ impl Command {
                 within("the server name", set.server.len(), NAME_MAX)
             }
             Some(Kind::Clients(batch)) => {
-                within("the batch of clients", batch.facts.len(), BATCH_FACTS_MAX)?;
-                within("the dictionary of names", batch.names.len(), 2 * BATCH_FACTS_MAX)?;
+                within("the batch of clients", batch.records.len(), BATCH_RECORDS_MAX)?;
+                within("the dictionary of names", batch.names.len(), 2 * BATCH_RECORDS_MAX)?;
                 let longest = batch.names.iter().map(String::len).max().unwrap_or(0);
                 within("a name", longest, NAME_MAX)
             }
@@ -485,11 +486,11 @@ impl Command {
             }
             Some(Kind::AddMember(add)) => add.member.as_ref().map_or(Ok(()), check_member),
             Some(Kind::AnnounceTicketKey(announce)) => {
-                within("the sealed key", announce.sealed.len(), SEALED_MAX)?;
+                within("the sealed key", announce.encrypted.len(), ENCRYPTED_KEY_MAX)?;
                 within("the author", announce.author.len(), NAME_MAX)
             }
             Some(Kind::PutCertificate(put)) => {
-                within("the sealed certificate", put.sealed.len(), SEALED_CERTIFICATE_MAX)?;
+                within("the sealed certificate", put.encrypted.len(), ENCRYPTED_CERTIFICATE_MAX)?;
                 within("the name of a certificate", put.name.len(), NAME_MAX)?;
                 within("the author", put.author.len(), NAME_MAX)
             }
@@ -510,7 +511,8 @@ impl Command {
         }
     }
 
-    /// Whether this is soft state: its loss costs a client its server, or an event its place in the memory of all.
+    /// Whether this is soft state: its loss only sends a client to another server, or drops an event from the shared
+    /// history.
     #[must_use]
     pub fn is_soft(&self) -> bool {
         matches!(self.kind, Some(Kind::Clients(_) | Kind::Events(_)))
@@ -579,45 +581,51 @@ impl Dictionary {
         position
     }
 
-    pub(super) fn fact(&mut self, fact: &ClientFact) -> WireFact {
-        let (v4, v6) = match fact.client {
+    pub(super) fn client_record(&mut self, record: &ClientRecord) -> WireClientRecord {
+        let (v4, v6) = match record.client {
             IpAddr::V4(address) => (Some(u32::from(address)), Vec::new()),
             IpAddr::V6(address) => (None, address.octets().to_vec()),
         };
-        WireFact {
-            service: self.position(&fact.service),
-            server: self.position(&fact.server),
+        WireClientRecord {
+            service: self.position(&record.service),
+            server: self.position(&record.server),
             v4,
             v6,
-            seen: fact.seen,
+            seen: record.seen,
         }
     }
 }
 
 impl ClientBatch {
-    /// Packs facts; the caller keeps to [`BATCH_FACTS_MAX`].
+    /// Packs records; the caller keeps to [`BATCH_RECORDS_MAX`].
     #[must_use]
-    pub fn pack(facts: &[ClientFact]) -> Self {
+    pub fn pack(records: &[ClientRecord]) -> Self {
         let mut dictionary = Dictionary::default();
-        let facts = facts.iter().map(|fact| dictionary.fact(fact)).collect();
-        Self { names: dictionary.names, facts }
+        let records = records.iter().map(|record| dictionary.client_record(record)).collect();
+        Self { names: dictionary.names, records }
     }
 
-    /// The facts that make sense; one with a bad position or address is passed over, on every node alike. `name` keeps the names.
-    pub(super) fn unpack_with(&self, name: impl FnMut(&str) -> Arc<str>) -> Vec<ClientFact> {
+    /// Unpacks the valid records. One with a bad position or address is skipped, on every node alike. `name` interns
+    /// the names.
+    pub(super) fn unpack_with(&self, name: impl FnMut(&str) -> Arc<str>) -> Vec<ClientRecord> {
         let names: Vec<Arc<str>> = self.names.iter().map(String::as_str).map(name).collect();
-        self.facts.iter().filter_map(|fact| fact.resolve(&names)).collect()
+        self.records.iter().filter_map(|record| record.resolve(&names)).collect()
     }
 }
 
-impl WireFact {
-    pub(super) fn resolve(&self, names: &[Arc<str>]) -> Option<ClientFact> {
+impl WireClientRecord {
+    pub(super) fn resolve(&self, names: &[Arc<str>]) -> Option<ClientRecord> {
         let name = |position: u32| names.get(usize::try_from(position).ok()?).cloned();
         let client = match (self.v4, self.v6.len()) {
             (Some(v4), 0) => IpAddr::V4(Ipv4Addr::from(v4)),
             (None, 16) => IpAddr::V6(Ipv6Addr::from(<[u8; 16]>::try_from(self.v6.as_slice()).ok()?)),
             _ => return None,
         };
-        Some(ClientFact { service: name(self.service)?, client, server: name(self.server)?, seen: self.seen })
+        Some(ClientRecord {
+            service: name(self.service)?,
+            client,
+            server: name(self.server)?,
+            seen: self.seen,
+        })
     }
 }

@@ -14,12 +14,11 @@ pub const HISTORY_VERSIONS: usize = 32;
 /// How many bytes of text are kept over all versions; the current one is always kept.
 pub const HISTORY_BYTES: usize = 8 * 1024 * 1024;
 
-/// The longest time that a configuration may wait for its confirmation, ms: a day. Whoever tries something does not try
-/// for longer.
+/// The longest time that a configuration may await confirmation, ms: a day.
 pub const CONFIRM_WITHIN_MAX_MS: u64 = 24 * 3600 * 1000;
 
-/// Whose version it is that came back because nobody confirmed the one after it.
-pub const NOBODY: &str = "cygnet";
+/// The author of a version that was restored because a confirmation timed out.
+pub const ROLLBACK_AUTHOR: &str = "cygnet";
 
 /// One version of the cluster configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,11 +27,11 @@ pub struct Version {
     pub version: u64,
     /// The TOML text.
     pub text: Arc<str>,
-    /// Who applied it.
+    /// The operator who applied the configuration.
     pub author: String,
-    /// When, milliseconds since 1970, by the clock of the node that was asked.
+    /// When it was applied, by the proposer's clock; ms since 1970.
     pub unix_ms: u64,
-    /// Why.
+    /// The operator's comment.
     pub comment: String,
     /// The certificates of the cluster that the text names.
     pub certificates: Vec<String>,
@@ -45,9 +44,9 @@ pub struct Version {
 pub struct Unconfirmed {
     /// The version that waits: always the current one.
     pub version: u64,
-    /// How long it waits, from the moment when it is applied; ms.
+    /// The timeout, counted from when the version is applied; ms.
     pub within_ms: u64,
-    /// What comes back. Kept here, for the history may have forgotten it by then.
+    /// The version to restore. Kept here, because the history may have evicted it by then.
     pub back_to: Version,
 }
 
@@ -71,7 +70,7 @@ impl Configuration {
         self.versions.back()
     }
 
-    /// Tells two configurations apart that have the same number; 0 before the first.
+    /// Distinguishes two configurations with the same number; 0 before the first.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let Some(Version { version, text, author, unix_ms, .. }) = self.current() else { return 0 };
@@ -99,7 +98,7 @@ impl Configuration {
         self.unconfirmed.as_ref()
     }
 
-    /// Whether the current version names this certificate of the cluster, or the one that may come back.
+    /// Whether the current version uses this stored certificate, or the version that a rollback would restore.
     #[must_use]
     pub fn names_certificate(&self, name: &str) -> bool {
         let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
@@ -107,7 +106,7 @@ impl Configuration {
         versions.any(|version| version.certificates.iter().any(|known| known == name))
     }
 
-    /// Whether the current version has a host name, or the one that may come back.
+    /// Whether the current version has this host name, or the version that a rollback would restore.
     pub(super) fn needs_name(&self, name: &str) -> bool {
         let back = self.unconfirmed.as_ref().map(|waiting| &waiting.back_to);
         self.current().into_iter().chain(back).any(|version| version.names.iter().any(|known| known == name))
@@ -140,8 +139,8 @@ impl Configuration {
         Ok(current + 1)
     }
 
-    /// What the version that `put` makes has to wait for. One trial may follow another, and what comes back is what was
-    /// there before the first; a change for good on top of a trial would settle it by the way, and is refused.
+    /// The confirmation that `put` will await. After several trials in a row, a rollback restores the version before
+    /// the first. A permanent change during a trial would confirm it implicitly, and is refused.
     fn to_confirm(&self, put: &PutConfig) -> Result<Option<Unconfirmed>, Refusal> {
         let version = self.version() + 1;
         match (put.confirm_within_ms, &self.unconfirmed, self.current()) {
@@ -163,10 +162,10 @@ impl Configuration {
         Ok(self.version())
     }
 
-    pub(super) fn return_back(&mut self, back: &ReturnConfig) -> Result<u64, Refusal> {
+    pub(super) fn roll_back(&mut self, back: &ReturnConfig) -> Result<u64, Refusal> {
         let old = self.waiting(back.version)?.back_to.clone();
         let version = self.version() + 1;
-        let author = if back.author.is_empty() { NOBODY } else { &back.author }.to_owned();
+        let author = if back.author.is_empty() { ROLLBACK_AUTHOR } else { &back.author }.to_owned();
         self.push(Version { version, author, unix_ms: back.unix_ms, comment: back.comment.clone(), ..old });
         self.unconfirmed = None;
         Ok(version)
@@ -182,7 +181,7 @@ impl Configuration {
         }
     }
 
-    /// From a snapshot; false if it makes no sense.
+    /// Restores the trial from a snapshot; false if it is invalid.
     pub(super) fn restore_unconfirmed(&mut self, unconfirmed: Unconfirmed) -> bool {
         let fits = unconfirmed.version == self.version() && unconfirmed.back_to.version < unconfirmed.version;
         if fits {

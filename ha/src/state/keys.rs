@@ -1,32 +1,32 @@
-//! The keys of TLS session tickets, as the nodes agreed on them: announced first, in use later, so that a node which meets a
-//! ticket has had its key for a while. What is here is sealed; only a node that has the key of the cluster's authority opens
-//! it (`consensus::seal`).
+//! The replicated keys of TLS session tickets. Each is announced first and used later, so that every node has it
+//! before it sees a ticket. They are encrypted; only a node with the key of the cluster's authority can decrypt them
+//! (`consensus::encryption`).
 
 use std::fmt;
 
 use super::Refusal;
 use super::command::{AnnounceTicketKey, UseTicketKey};
 
-/// The longest sealed key, bytes. One of today has 108: a nonce, the 80 bytes of the key, and a tag.
-pub const SEALED_MAX: usize = 256;
+/// The longest encrypted key, bytes. A current one has 108: a nonce, the 80 bytes of the key, and a tag.
+pub const ENCRYPTED_KEY_MAX: usize = 256;
 
 /// A key with its number.
 #[derive(Clone, PartialEq, Eq)]
-pub struct SealedKey {
+pub struct EncryptedKey {
     /// Counts from 1 over the life of the cluster.
     pub number: u64,
     /// When it was announced, by the clock of the node that made it; ms since 1970.
     pub announced_ms: u64,
-    /// When it came into use, by the clock of the node that asked for it; ms since 1970, 0 before.
+    /// When it came into use, by the proposer's clock; ms since 1970, 0 before.
     pub used_ms: u64,
-    /// The key, sealed.
-    pub sealed: Vec<u8>,
+    /// The encrypted key.
+    pub encrypted: Vec<u8>,
 }
 
-impl fmt::Debug for SealedKey {
+impl fmt::Debug for EncryptedKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { number, announced_ms, used_ms, .. } = self;
-        write!(f, "SealedKey({number}, announced {announced_ms}, used {used_ms})")
+        write!(f, "EncryptedKey({number}, announced {announced_ms}, used {used_ms})")
     }
 }
 
@@ -35,13 +35,13 @@ impl fmt::Debug for SealedKey {
 pub struct TicketKeyring {
     newest: u64,
     hurry: bool,
-    next: Option<SealedKey>,
-    current: Option<SealedKey>,
-    previous: Option<SealedKey>,
+    next: Option<EncryptedKey>,
+    current: Option<EncryptedKey>,
+    previous: Option<EncryptedKey>,
 }
 
 impl TicketKeyring {
-    /// No key was ever agreed on.
+    /// Whether no key was ever committed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.newest == 0
@@ -53,39 +53,39 @@ impl TicketKeyring {
         self.newest
     }
 
-    /// Announced and not in use yet: opens tickets.
+    /// The announced key, which only decrypts so far.
     #[must_use]
-    pub fn next(&self) -> Option<&SealedKey> {
+    pub fn next(&self) -> Option<&EncryptedKey> {
         self.next.as_ref()
     }
 
-    /// Seals new tickets.
+    /// The key that encrypts new tickets.
     #[must_use]
-    pub fn current(&self) -> Option<&SealedKey> {
+    pub fn current(&self) -> Option<&EncryptedKey> {
         self.current.as_ref()
     }
 
-    /// The one before: opens the tickets that were sealed with it.
+    /// The previous key, which still decrypts its tickets.
     #[must_use]
-    pub fn previous(&self) -> Option<&SealedKey> {
+    pub fn previous(&self) -> Option<&EncryptedKey> {
         self.previous.as_ref()
     }
 
-    /// The one that is announced is to come into use before its time: an operator wants it.
+    /// Whether an operator has requested the early use of the announced key.
     #[must_use]
     pub fn hurries(&self) -> bool {
         self.hurry
     }
 
     /// All keys, the one in use first.
-    pub fn keys(&self) -> impl Iterator<Item = &SealedKey> {
+    pub fn keys(&self) -> impl Iterator<Item = &EncryptedKey> {
         self.current.iter().chain(&self.next).chain(&self.previous)
     }
 
-    /// Takes a new key in. The number of the key that comes next.
+    /// Stores a new key. Returns the number of the key that comes next.
     pub(super) fn announce(&mut self, announce: &AnnounceTicketKey) -> Result<u64, Refusal> {
         if let Some(next) = self.next.as_ref().filter(|_| announce.hurry) {
-            // One that every node may know already is better than another.
+            // Prefer the announced key, which every node may have already.
             self.hurry = true;
             return Ok(next.number);
         }
@@ -94,38 +94,38 @@ impl TicketKeyring {
         }
         self.newest += 1;
         self.hurry = announce.hurry;
-        self.next = Some(SealedKey {
+        self.next = Some(EncryptedKey {
             number: self.newest,
             announced_ms: announce.unix_ms,
             used_ms: 0,
-            sealed: announce.sealed.clone(),
+            encrypted: announce.encrypted.clone(),
         });
         Ok(self.newest)
     }
 
-    /// Has the announced key seal from now on; the one before the current is forgotten.
+    /// Makes the announced key the current one, and deletes the previous one.
     pub(super) fn switch(&mut self, switch: &UseTicketKey) -> Result<u64, Refusal> {
         match self.next.take_if(|next| next.number == switch.number) {
             None => Err(Refusal::TicketKeyUnknown { number: switch.number }),
             Some(next) => {
                 self.hurry = false;
-                self.previous = self.current.replace(SealedKey { used_ms: switch.unix_ms, ..next });
+                self.previous = self.current.replace(EncryptedKey { used_ms: switch.unix_ms, ..next });
                 Ok(switch.number)
             }
         }
     }
 
     /// From a snapshot; `None` if the parts do not belong together.
-    pub(super) fn restore(newest: u64, hurry: bool, keys: [Option<SealedKey>; 3]) -> Option<Self> {
+    pub(super) fn restore(newest: u64, hurry: bool, keys: [Option<EncryptedKey>; 3]) -> Option<Self> {
         let [next, current, previous] = keys;
-        let number = |key: &Option<SealedKey>| key.as_ref().map(|key| key.number);
+        let number = |key: &Option<EncryptedKey>| key.as_ref().map(|key| key.number);
         let numbers: Vec<u64> = [&previous, &current, &next].into_iter().filter_map(number).collect();
         let ascending = numbers.windows(2).all(|pair| pair[0] < pair[1]) && numbers.first() != Some(&0);
         let whole = current.is_some() || previous.is_none();
         let fits = ascending && whole && numbers.last().copied().unwrap_or(0) == newest;
         let short = [&next, &current, &previous]
             .iter()
-            .all(|key| key.as_ref().is_none_or(|key| key.sealed.len() <= SEALED_MAX));
+            .all(|key| key.as_ref().is_none_or(|key| key.encrypted.len() <= ENCRYPTED_KEY_MAX));
         (fits && short).then_some(Self { newest, hurry, next, current, previous })
     }
 }

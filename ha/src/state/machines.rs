@@ -10,18 +10,18 @@ use super::command::{CommandError, NAME_MAX, within};
 /// How many machines can be drained at the same time.
 pub const MACHINES_DRAINED_MAX: usize = 1024;
 
-/// The operator's wish for a machine, with its reason.
+/// An operator's drain of a machine, with its reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DrainedMachine {
-    /// Its name.
+    /// The machine's name.
     pub name: String,
     /// The operator who drained it.
     pub author: String,
-    /// Why.
+    /// The operator's comment.
     pub comment: String,
-    /// Since when, by the clock of the node that was asked; ms since 1970. Information only.
+    /// When it was drained, by the proposer's clock; ms since 1970. Information only.
     pub unix_ms: u64,
-    /// Its clients go elsewhere at once, also those that are connected or remembered.
+    /// The machine's clients go elsewhere at once, also connected and sticky ones.
     pub moves: bool,
 }
 
@@ -33,7 +33,7 @@ pub struct SetMachine {
     high: u64,
     #[prost(fixed64, tag = "2")]
     low: u64,
-    /// `None`: it is ready.
+    /// `None` if the machine is ready.
     #[prost(message, optional, tag = "3")]
     drained: Option<WireDrain>,
 }
@@ -60,7 +60,7 @@ impl SetMachine {
         Self { drained: Some(WireDrain { name, author, comment, unix_ms, moves }), ..Self::ready(address) }
     }
 
-    /// Makes it ready again.
+    /// Makes the machine with this address ready again.
     #[must_use]
     pub fn ready(address: IpAddr) -> Self {
         let bits = match address {
@@ -91,24 +91,24 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// All are ready.
+    /// Whether no machine is drained.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.drained.is_empty()
     }
 
-    /// The operator's wish for the machine with this address; `None`: it is ready.
+    /// The drain of the machine with this address; `None` if it is ready.
     #[must_use]
     pub fn get(&self, address: IpAddr) -> Option<&DrainedMachine> {
         self.drained.get(&address.to_canonical())
     }
 
-    /// All that are drained, by address.
+    /// All drained machines, by address.
     pub fn iter(&self) -> impl Iterator<Item = (IpAddr, &DrainedMachine)> {
         self.drained.iter().map(|(address, wish)| (*address, wish))
     }
 
-    /// False if there is no room for another one.
+    /// Applies the command. False if too many machines are drained.
     pub(super) fn set(&mut self, set: &SetMachine) -> bool {
         let address = set.address();
         let Some(WireDrain { name, author, comment, unix_ms, moves }) = set.drained.clone() else {
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drained_machine_outlives_a_snapshot_which_only_nodes_read_that_know_of_it() {
+    fn drained_machine_survives_a_snapshot_in_the_newer_format() {
         let mut state = State::default();
         let [v4, v6]: [IpAddr; 2] = ["10.0.0.13", "fd00::13"].map(|address| address.parse().unwrap());
         for address in [v4, v6] {
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_an_end_to_the_machines_and_to_their_comments() {
+    fn drained_machines_and_their_comments_are_bounded() {
         let mut state = State::default();
         let address = |last: usize| IpAddr::from(u32::try_from(last).unwrap().to_be_bytes());
         for last in 0..MACHINES_DRAINED_MAX {

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster, and who may join it.
+//! The members of the cluster, and the tokens for joining it.
 //!
 //! A node comes in as a learner with a token that is used once, and becomes a voter when it has caught up. Raft's own
 //! list of voters is changed by the same log entry as this one; the two always say the same.
@@ -27,7 +27,7 @@ pub const ADDRESSES_MAX: usize = 4;
 /// Length of a hash (SHA-256), bytes.
 pub const HASH_BYTES: usize = 32;
 
-/// How a member counts.
+/// A member's voting status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, prost::Enumeration)]
 #[serde(rename_all = "lowercase")]
 #[repr(i32)]
@@ -43,18 +43,18 @@ pub enum Standing {
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberRecord {
-    /// Its number, from 1; never given to another node.
+    /// The node ID, from 1; never reused.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it listens for the other nodes.
+    /// The address on which the node listens for its peers.
     pub address: SocketAddr,
-    /// Where it listens too, over other links.
+    /// The node's further addresses, on other links.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub more: Vec<SocketAddr>,
-    /// It votes and stores the log, but carries no traffic.
+    /// The node votes and stores the log, but carries no traffic.
     pub witness: bool,
-    /// How it counts.
+    /// The member's voting status.
     pub standing: Standing,
     /// SHA-256 of its public key; empty where the link is not encrypted.
     pub key: Vec<u8>,
@@ -75,7 +75,7 @@ pub struct WireMember {
     /// Without traffic.
     #[prost(bool, tag = "4")]
     pub witness: bool,
-    /// How it counts.
+    /// The member's voting status.
     #[prost(enumeration = "Standing", tag = "5")]
     pub standing: i32,
     /// SHA-256 of its public key.
@@ -89,7 +89,7 @@ pub struct WireMember {
 /// A token that lets one node in, once.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct Token {
-    /// Its number, drawn at random.
+    /// The token's random ID.
     #[prost(fixed64, tag = "1")]
     pub id: u64,
     /// SHA-256 of its secret.
@@ -101,13 +101,13 @@ pub struct Token {
     /// For a node that stays a learner.
     #[prost(bool, tag = "4")]
     pub learner: bool,
-    /// When it ends, ms since 1970.
+    /// When the token expires, ms since 1970.
     #[prost(uint64, tag = "5")]
     pub expires_unix_ms: u64,
-    /// Who made it.
+    /// The operator who created the token.
     #[prost(string, tag = "6")]
     pub author: String,
-    /// The member that used it; 0: nobody yet.
+    /// The member that used the token; 0 if it is unused.
     #[prost(uint64, tag = "7")]
     pub used_by: u64,
 }
@@ -153,7 +153,7 @@ impl From<&MemberRecord> for WireMember {
 }
 
 impl MemberRecord {
-    /// All its addresses, the first one first.
+    /// All addresses of the node, the preferred one first.
     pub fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
         std::iter::once(self.address).chain(self.more.iter().copied())
     }
@@ -169,7 +169,7 @@ impl Members {
         Self { members, last_id, tokens: Vec::new() }
     }
 
-    /// Whether the list still stands in the nodes' files only.
+    /// Whether the list is still only in the nodes' files.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -180,19 +180,19 @@ impl Members {
         self.members.values()
     }
 
-    /// One of them.
+    /// Looks a member up by ID.
     #[must_use]
     pub fn get(&self, id: u64) -> Option<&MemberRecord> {
         self.members.get(&id)
     }
 
-    /// One of them.
+    /// Looks a member up by name.
     #[must_use]
     pub fn by_name(&self, name: &str) -> Option<&MemberRecord> {
         self.members.values().find(|member| member.name == name)
     }
 
-    /// Whether this number once was a member's and is none now.
+    /// Whether this ID belongs to a removed member.
     #[must_use]
     pub fn was_removed(&self, id: u64) -> bool {
         id != 0 && id <= self.last_id && !self.members.is_empty() && !self.members.contains_key(&id)
@@ -210,7 +210,7 @@ impl Members {
         self.with(true)
     }
 
-    /// Those that do not vote, by number.
+    /// The members that do not vote, by ID.
     #[must_use]
     pub fn learners(&self) -> Vec<u64> {
         self.with(false)
@@ -236,7 +236,7 @@ impl Members {
     /// Whether a token may be used at `unix_ms`.
     ///
     /// # Errors
-    /// Unknown, used, or ended.
+    /// The token is unknown, used, or expired.
     pub fn usable(&self, id: u64, unix_ms: u64) -> Result<&Token, Refusal> {
         let token = self.token(id).ok_or(Refusal::UnknownToken)?;
         if token.used_by != 0 {
@@ -287,7 +287,7 @@ impl Members {
         if self.members.len() >= MEMBERS_MAX {
             return Err(Refusal::TooManyMembers);
         }
-        // Two nodes that let somebody in at the same moment chose the same number; the later one chooses anew.
+        // Two members that admitted nodes at the same moment chose the same ID; the later one tries again.
         if member.id != self.next_id() {
             return Err(Refusal::IdTaken { next: self.next_id() });
         }
@@ -299,7 +299,7 @@ impl Members {
         Ok(())
     }
 
-    /// None of these addresses may be that of another member than `id`.
+    /// Checks that no member other than `id` has one of these addresses.
     fn is_free(&self, mut addresses: impl Iterator<Item = SocketAddr>, id: u64) -> Result<(), Refusal> {
         let owner = |address| {
             let has =
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_has_the_addresses_that_it_says_unless_another_one_has_them() {
+    fn member_can_change_addresses_unless_another_member_has_them() {
         let mut members = Members::of([record(1), record(2)]);
         members.set_addresses(&set(2, &["10.5.0.2:7300", "192.0.2.2:7300"])).unwrap();
         let now: Vec<String> = members.members[&2].addresses().map(|address| address.to_string()).collect();
@@ -410,13 +410,13 @@ mod tests {
     }
 
     #[test]
-    fn what_an_older_node_would_pass_over_needs_the_level_and_the_format_that_it_refuses() {
+    fn further_addresses_raise_the_feature_level_and_the_snapshot_format() {
         let mut state = State::begin([record(1), record(2)], &[]).unwrap();
         let older = state.snapshot();
         assert!(state.level() < ADDRESSES_LEVEL && older[4] < 6);
         let command = Command::new(Kind::SetAddresses(set(2, &["10.0.0.2:7300", "192.0.2.2:7300"])));
         assert_eq!(command.level, ADDRESSES_LEVEL);
-        // For ever: a later version reads it as this one does.
+        // These bytes are fixed: a later version must read them as this one does.
         let stored = b"\x08\x09\xd2\x01\x21\x08\x02\x12\x0d10.0.0.2:7300\x12\x0e192.0.2.2:7300";
         assert_eq!(command.encode(), stored);
         state.apply_bytes(1, &command.encode()).unwrap();

@@ -1,4 +1,4 @@
-//! What the nodes agree on: the replicated state and the commands that change it.
+//! The replicated state, and the commands that change it.
 //!
 //! [`State::apply`] is deterministic: no clock, no I/O, no randomness. Two nodes that applied the same entries have
 //! equal states.
@@ -22,17 +22,17 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use certificates::{Certificates, SealedCertificate};
+pub use certificates::{Certificates, EncryptedCertificate};
 pub use chronicle::{Chronicle, Remembered, WireEvent};
-pub use clients::{CLIENTS_MAX, ClientFact, Clients};
+pub use clients::{CLIENTS_MAX, ClientRecord, Clients};
 pub use command::{
-    ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientRoom, Command,
+    ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit, Command,
     CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind,
     LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId, NAMES_LEVEL, Origin, PutCertificate,
     PutConfig, READS_LEVEL, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
 pub use configuration::{Configuration, Unconfirmed, Version};
-pub use keys::{SealedKey, TicketKeyring};
+pub use keys::{EncryptedKey, TicketKeyring};
 pub use machines::{DrainedMachine, Machines, SetMachine};
 pub use members::{MemberRecord, Members, Standing, Token, WireMember};
 pub use names::{Names, ResolvedAddress, ResolvedAddresses, SetNames, Slot};
@@ -52,46 +52,46 @@ pub struct State {
     clients: Clients,
     members: Members,
     tickets: TicketKeyring,
-    /// Shared with whoever shows it: a batch of events copies it, nothing else does.
+    /// Shared with its readers; only a batch of events copies it.
     chronicle: Arc<Chronicle>,
-    /// Shared in the same way.
+    /// Shared with readers, and copied on write.
     certificates: Arc<Certificates>,
-    /// Shared in the same way.
+    /// Shared with readers, and copied on write.
     names: Arc<Names>,
     machines: Machines,
     results: VecDeque<(Origin, Result<u64, Refusal>)>,
 }
 
-/// What an entry did.
+/// The effect of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// There is a new configuration.
     Config {
-        /// Its version.
+        /// The new version.
         version: u64,
     },
     /// The current version was confirmed.
     Confirmed {
-        /// Which.
+        /// The confirmed version.
         version: u64,
-        /// By whom.
+        /// The operator who confirmed it.
         author: String,
     },
-    /// The version that waited for its confirmation has given way to the one before.
+    /// The version on trial was rolled back.
     Returned {
         /// The new version.
         version: u64,
-        /// The one whose text it has.
+        /// The version whose text was restored.
         back_to: u64,
-        /// Nobody asked for it: the time was over.
+        /// The confirmation timed out; no operator requested the rollback.
         unasked: bool,
     },
-    /// The wish for a server, or for a machine, was noted.
+    /// A server or a machine was drained, or made ready.
     Server {
         /// The configuration version at that moment.
         version: u64,
     },
-    /// Members or tokens are others than before.
+    /// The members or the tokens have changed.
     Members {
         /// The configuration version at that moment.
         version: u64,
@@ -100,33 +100,33 @@ pub enum Outcome {
     TicketKeyAnnounced {
         /// The key that comes next.
         number: u64,
-        /// Who wants it before its time; empty: nobody.
+        /// The operator who requested the rotation; empty for a scheduled one.
         author: String,
         /// The configuration version at that moment.
         version: u64,
     },
-    /// It is in use.
+    /// The announced ticket key is now in use.
     TicketKeyUsed {
-        /// Which.
+        /// The key's number.
         number: u64,
         /// The configuration version at that moment.
         version: u64,
     },
-    /// The certificates that are kept are others than before.
+    /// The stored certificates have changed.
     Certificates {
         /// The configuration version at that moment.
         version: u64,
     },
-    /// Host names have other addresses than before.
+    /// The addresses of host names have changed.
     Names {
         /// The configuration version at that moment.
         version: u64,
     },
-    /// These facts were taken over; older ones than those known were not.
-    Clients(Vec<ClientFact>),
-    /// So many events were new.
+    /// These client records were stored; those older than the known ones were dropped.
+    Clients(Vec<ClientRecord>),
+    /// Events were added to the history.
     Events {
-        /// How many.
+        /// The number of new events.
         new: usize,
     },
     /// The command was understood and refused; nothing changed.
@@ -144,9 +144,9 @@ pub enum Refusal {
         "the configuration is at version {current}, not {expected}; look at the difference and apply again"
     )]
     VersionMismatch {
-        /// What the operator expected.
+        /// The version that the operator expected.
         expected: u64,
-        /// What there is.
+        /// The current version.
         current: u64,
     },
     /// Another version is on trial.
@@ -155,7 +155,7 @@ pub enum Refusal {
          this one with --confirm-within too"
     )]
     Unconfirmed {
-        /// Which.
+        /// The version on trial.
         version: u64,
     },
     /// No version waits for a confirmation.
@@ -169,37 +169,37 @@ pub enum Refusal {
         "there is no configuration yet that could come back; apply the first one without --confirm-within"
     )]
     NothingToReturnTo,
-    /// Over one of the limits.
+    /// The command exceeds a limit.
     #[error("{0}")]
     TooLong(String),
-    /// No room for another drained server.
+    /// Too many servers are drained.
     #[error("{} servers are drained already; make some of them ready first", servers::DRAINED_MAX)]
     TooManyDrained,
-    /// No room for another drained machine.
+    /// Too many machines are drained.
     #[error("{} machines are drained already; make some of them ready first", machines::MACHINES_DRAINED_MAX)]
     TooManyMachines,
-    /// A wish that this version does not know.
+    /// An administrative state that this version does not know.
     #[error("a server state with the number {0} is not known to this version")]
     UnknownAdmin(i32),
     /// The members were adopted before.
     #[error("the members are known already")]
     MembersKnown,
-    /// A member or token whose parts make no sense.
+    /// A member or a token is malformed.
     #[error("a member or token that makes no sense; update the older node")]
     BadMember,
     /// Too many tokens at a time.
     #[error("there are {} tokens that were not used yet; wait until some have ended", members::TOKENS_MAX)]
     TooManyTokens,
-    /// Nobody made this token here, or it was forgotten.
+    /// The token was not created here, or was evicted.
     #[error("the token is not known here; make a new one with `cygnet token create`")]
     UnknownToken,
-    /// A token lets one node in.
+    /// The token was used already.
     #[error("the token was used already, by {by}; make a new one with `cygnet token create`")]
     TokenUsed {
-        /// Whom it let in.
+        /// The node that used it.
         by: String,
     },
-    /// The token's time is over.
+    /// The token has expired.
     #[error("the token has ended; make a new one with `cygnet token create`")]
     TokenEnded,
     /// The token is for the other kind of node.
@@ -209,7 +209,7 @@ pub enum Refusal {
         if *witness { "" } else { " --witness" }
     )]
     WitnessMismatch {
-        /// What the token is for.
+        /// Whether the token is for a witness.
         witness: bool,
     },
     /// A member of that name is there.
@@ -228,7 +228,7 @@ pub enum Refusal {
     AddressTaken {
         /// The address.
         address: std::net::SocketAddr,
-        /// Whose.
+        /// The member that has the address.
         name: String,
     },
     /// Another node was let in at the same moment.
@@ -237,13 +237,13 @@ pub enum Refusal {
         /// The number that is free.
         next: u64,
     },
-    /// No room for another member.
+    /// The cluster has the maximum number of members.
     #[error("there are {} members already; remove one first", members::MEMBERS_MAX)]
     TooManyMembers,
-    /// No room for another voter.
+    /// The cluster has the maximum number of voters.
     #[error("there are {} voters already; remove one first", members::VOTERS_MAX)]
     TooManyVoters,
-    /// It is not there.
+    /// No member has this ID.
     #[error("node {id} is no member; see `cygnet cluster members`")]
     UnknownMember {
         /// The number.
@@ -255,57 +255,57 @@ pub enum Refusal {
     /// Without a voter with traffic the witness would be alone.
     #[error("only witnesses would be left to vote; add another node first")]
     OnlyWitnessesLeft,
-    /// Another node has made one at the same moment.
+    /// Another node has announced a ticket key at the same moment.
     #[error("ticket key {newest} was made meanwhile; nothing needs to be done")]
     TicketKeyKnown {
         /// The newest key.
         newest: u64,
     },
-    /// It is in use already, or was never announced.
+    /// The ticket key is in use already, or was never announced.
     #[error("ticket key {number} does not wait to be used")]
     TicketKeyUnknown {
-        /// Which.
+        /// The key's number.
         number: u64,
     },
-    /// Whoever adds a certificate does not mean to replace one.
+    /// A certificate of this name exists already.
     #[error(
         "the cluster keeps a certificate {name} already; `cygnet certificate replace {name}` replaces it"
     )]
     CertificateKnown {
-        /// Its name.
+        /// The certificate's name.
         name: String,
     },
-    /// It is not there.
+    /// No certificate has this name.
     #[error(
         "the cluster keeps no certificate {name}; `cygnet certificate add {name}` puts it there, `cygnet \
          certificate list` shows what it keeps"
     )]
     CertificateUnknown {
-        /// Its name.
+        /// The certificate's name.
         name: String,
     },
-    /// A service needs it.
+    /// A service uses the certificate.
     #[error(
         "the configuration names certificate {name}; give its services another one first (`certificate` in \
          [service.tls]), or replace it"
     )]
     CertificateUsed {
-        /// Its name.
+        /// The certificate's name.
         name: String,
     },
-    /// No room for another certificate.
+    /// The cluster stores the maximum number of certificates.
     #[error(
         "the cluster keeps {} certificates already; remove one first, or put some into a `names` directory",
         certificates::CERTIFICATES_MAX
     )]
     TooManyCertificates,
-    /// Nothing to do.
+    /// The member is a voter already.
     #[error("{name} is a voter already")]
     VoterAlready {
-        /// Who.
+        /// The member's name.
         name: String,
     },
-    /// A newer version refused it, and this one has only its word, as JSON.
+    /// A refusal of a newer version, kept as JSON.
     #[error("refused for a reason that this version does not know ({0}); update this node")]
     Newer(String),
 }
@@ -316,17 +316,17 @@ pub enum ApplyError {
     /// The entry does not decode, or is newer than this version.
     #[error("log entry {index}: {error}")]
     Command {
-        /// Where.
+        /// The entry's index.
         index: u64,
-        /// Why.
+        /// The cause.
         error: CommandError,
     },
     /// An entry out of order.
     #[error("log entry {index} does not come after {applied}")]
     OutOfOrder {
-        /// Where.
+        /// The entry's index.
         index: u64,
-        /// What was applied last.
+        /// The last applied index.
         applied: u64,
     },
 }
@@ -344,7 +344,7 @@ impl State {
         self.configuration.version()
     }
 
-    /// The feature level of what is in it: every member has to know that level already, whoever can be asked now.
+    /// The feature level that this state needs. Every member supports it, whether or not it is reachable now.
     #[must_use]
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
@@ -416,7 +416,7 @@ impl State {
         &self.names
     }
 
-    /// What happened on any node.
+    /// The event history of all nodes.
     #[must_use]
     pub fn chronicle(&self) -> &Arc<Chronicle> {
         &self.chronicle
@@ -425,7 +425,7 @@ impl State {
     /// The state in which a cluster of these members begins, with these tokens.
     ///
     /// # Errors
-    /// Too many tokens, or a token that makes no sense.
+    /// Too many tokens, or a malformed one.
     pub fn begin(
         members: impl IntoIterator<Item = MemberRecord>,
         tokens: &[CreateToken],
@@ -435,7 +435,7 @@ impl State {
         Ok(state)
     }
 
-    /// Takes the members from the nodes' files, outside of the log: for the same.
+    /// Sets the members from the nodes' files, outside of the log: for a recovery.
     pub fn set_members(&mut self, members: Members) {
         self.members = members;
     }
@@ -472,9 +472,9 @@ impl State {
         };
         self.index = index;
         if let Kind::Clients(batch) = kind {
-            let mut facts = batch.unpack_with(|name| self.clients.intern(name));
-            facts.retain(|fact| self.clients.put(fact));
-            return Ok(Outcome::Clients(facts));
+            let mut records = batch.unpack_with(|name| self.clients.intern(name));
+            records.retain(|record| self.clients.put(record));
+            return Ok(Outcome::Clients(records));
         }
         if let Kind::Events(batch) = kind {
             let node = command.origin.filter(|_| command.check().is_ok()).map(|origin| origin.node);
@@ -513,7 +513,7 @@ impl State {
             }
             Kind::ReturnConfig(back) => {
                 let back_to = self.configuration.unconfirmed().map_or(0, |waiting| waiting.back_to.version);
-                let version = self.configuration.return_back(back)?;
+                let version = self.configuration.roll_back(back)?;
                 Ok(Outcome::Returned { version, back_to, unasked: back.author.is_empty() })
             }
             Kind::SetServer(set) => {
@@ -553,10 +553,10 @@ impl State {
                 Ok(Outcome::Names { version })
             }
             Kind::MoreClients(room) => {
-                self.clients.widen(room.limit);
+                self.clients.raise_limit(room.limit);
                 Ok(Outcome::Clients(Vec::new()))
             }
-            // They are soft, and were applied before.
+            // Soft commands are handled earlier.
             Kind::Clients(_) | Kind::Events(_) => Ok(Outcome::Clients(Vec::new())),
         }
     }

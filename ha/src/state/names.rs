@@ -1,7 +1,7 @@
-//! The addresses of host names that servers have in the configuration, as the nodes agreed on them. One node looks names up and
-//! proposes what is new; all others take it from here, so that each has the same servers.
+//! The replicated addresses of the servers' host names. One node resolves the names and proposes the changes; all
+//! others take them from here, so that each has the same servers.
 //!
-//! Each machine of a name has a number, from which its server is named: see [`ResolvedAddresses::renewed`].
+//! Each address of a name has a number, from which its server is named: see [`ResolvedAddresses::renewed`].
 //!
 //! `former` and `target` of [`WireResolvedAddress`] are hints for the next renewal and for display. No entry is applied differently because of
 //! them, so a version that drops them has the same servers, and they need no feature level.
@@ -29,8 +29,8 @@ pub const BATCH_NAMES_MAX: usize = 32;
 /// The longest host name, bytes.
 pub const HOST_MAX: usize = 255;
 
-/// After so many names those are forgotten that no configuration needs which runs or may come back. Until then an older version of the
-/// configuration finds its addresses, whether or not a resolver answers.
+/// Beyond this many names, those are evicted that neither the current configuration nor a rollback needs. Until then
+/// an older configuration finds its addresses, even without a resolver.
 pub const NAMES_KEPT: usize = 2 * NAMES_MAX;
 
 /// An address of a name.
@@ -40,9 +40,9 @@ pub struct ResolvedAddress {
     pub priority: u16,
     /// The address.
     pub address: IpAddr,
-    /// The port, if an SRV record says one; else 0.
+    /// The port of the SRV record; else 0.
     pub port: u16,
-    /// Its weight.
+    /// The weight of the SRV record.
     pub weight: u16,
     /// The host name in the SRV record.
     pub target: Option<Arc<str>>,
@@ -88,12 +88,12 @@ impl Slot {
 pub struct ResolvedAddresses {
     /// By number, from 0.
     pub numbered: Arc<[Slot]>,
-    /// The number of the address that counts where one is wanted.
+    /// The number of the address to use where only one is wanted.
     pub first: usize,
 }
 
 impl ResolvedAddresses {
-    /// The address that counts where one is wanted.
+    /// The address to use where only one is wanted.
     #[must_use]
     pub fn first(&self) -> Option<&ResolvedAddress> {
         self.numbered.get(self.first)?.present()
@@ -104,7 +104,7 @@ impl ResolvedAddresses {
         self.numbered.iter().enumerate().filter_map(|(number, slot)| Some((number, slot.present()?)))
     }
 
-    /// The same name after a new response.
+    /// Renumbers the addresses after a new DNS response.
     ///
     /// A known address keeps its number, whatever else has changed in its record, also after an absence. A new address takes the number
     /// of its SRV target, or else the lowest free one, but never a reserved one: a drain is kept by the number.
@@ -139,7 +139,7 @@ impl ResolvedAddresses {
     }
 }
 
-/// The feature level that a name with so many numbers needs.
+/// The feature level that a name with this many numbers needs.
 fn level(numbers: usize) -> u32 {
     if numbers > ADDRESSES_PER_NAME_MAX { LARGE_POOLS_LEVEL } else { NAMES_LEVEL }
 }
@@ -195,10 +195,10 @@ pub struct NameResolution {
     /// The name, in ASCII.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Its addresses by number.
+    /// The name's addresses, by number.
     #[prost(message, repeated, tag = "2")]
     pub places: Vec<WireResolvedAddress>,
-    /// The number of the address that counts where one is wanted.
+    /// The number of the address to use where only one is wanted.
     #[prost(uint32, tag = "3")]
     pub first: u32,
 }
@@ -215,7 +215,7 @@ pub struct WireResolvedAddress {
     /// The priority of an SRV record.
     #[prost(uint32, tag = "3")]
     pub priority: u32,
-    /// Its weight.
+    /// The weight of an SRV record.
     #[prost(uint32, tag = "4")]
     pub weight: u32,
     /// Without `address`: the address that had this number last, to which the other fields belong.
@@ -247,7 +247,8 @@ impl WireResolvedAddress {
         }
     }
 
-    /// `None`: it is malformed. A malformed hint is only dropped, for an older version does not see it.
+    /// Decodes the slot; `None` if it is malformed. A malformed hint is only dropped, because an older version does
+    /// not see it.
     fn slot(&self) -> Option<Slot> {
         if self.address.is_empty() {
             return Some(self.place(&self.former).map_or(Slot::Empty, Slot::Absent));
@@ -272,7 +273,7 @@ impl WireResolvedAddress {
     }
 }
 
-/// What was found for several names.
+/// The resolved addresses of several names.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct SetNames {
     /// Each name once.
@@ -280,7 +281,7 @@ pub struct SetNames {
     pub answers: Vec<NameResolution>,
 }
 
-/// The names of a configuration.
+/// Checks the host names of a configuration against the limits.
 pub(super) fn check(names: &[String]) -> Result<(), CommandError> {
     within("the list of host names", names.len(), NAMES_MAX)?;
     within("a host name", names.iter().map(String::len).max().unwrap_or(0), HOST_MAX)
@@ -318,7 +319,7 @@ impl NameResolution {
         }
     }
 
-    /// `None`: it makes no sense, on every node alike.
+    /// Decodes the addresses; `None` if they are invalid, on every node alike.
     fn places(&self) -> Option<ResolvedAddresses> {
         let numbered = self.places.iter().map(WireResolvedAddress::slot).collect::<Option<_>>()?;
         let places = ResolvedAddresses { numbered, first: usize::try_from(self.first).ok()? };
@@ -326,14 +327,14 @@ impl NameResolution {
     }
 }
 
-/// What the nodes know of names.
+/// The resolved addresses of all host names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Names {
     known: BTreeMap<Arc<str>, ResolvedAddresses>,
 }
 
 impl Names {
-    /// No name was ever found.
+    /// Whether no name was ever resolved.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.known.is_empty()
@@ -344,13 +345,13 @@ impl Names {
         self.known.values().map(ResolvedAddresses::level).max().unwrap_or(NAMES_LEVEL)
     }
 
-    /// What a name leads to.
+    /// The addresses of a name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&ResolvedAddresses> {
         self.known.get(name)
     }
 
-    /// Takes over what was found. `needed`: the names of the configurations that run or may come back.
+    /// Stores resolved addresses. `needed`: the names of the current configuration, and of a possible rollback.
     pub(super) fn set(&mut self, set: &SetNames, needed: impl Fn(&str) -> bool) {
         for answer in &set.answers {
             if let Some(places) = answer.places() {
@@ -367,7 +368,7 @@ impl Names {
         self.known.iter().map(|(name, places)| NameResolution::new(name, places)).collect()
     }
 
-    /// `None`: an answer that makes no sense.
+    /// `None` if a resolution is invalid.
     pub(super) fn from_wire(answers: &[NameResolution]) -> Option<Self> {
         let entry = |answer: &NameResolution| Some((Arc::from(answer.name.as_str()), answer.places()?));
         Some(Self { known: answers.iter().map(entry).collect::<Option<_>>()? })

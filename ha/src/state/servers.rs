@@ -1,4 +1,4 @@
-//! What the operator wants of single servers, beside the configuration.
+//! The administrative state of single servers, beside the configuration.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 /// How many servers can be drained at the same time over all services.
 pub const DRAINED_MAX: usize = 4096;
 
-/// The operator's wish for a server.
+/// The administrative state of a server.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize, prost::Enumeration,
 )]
 #[repr(i32)]
 #[serde(rename_all = "lowercase")]
 pub enum Admin {
-    /// Takes part, as far as it is healthy. What every server starts as.
+    /// Gets clients while it is healthy. The default.
     Ready = 0,
     /// Gets no new clients; running connections and known clients stay.
     Drain = 1,
@@ -28,7 +28,7 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// The state of a server; one that nobody spoke of is ready.
+    /// The state of a server; ready by default.
     #[must_use]
     pub fn get(&self, service: &str, server: &str) -> Admin {
         self.drained.get(&(Arc::from(service), Arc::from(server))).copied().unwrap_or(Admin::Ready)
@@ -39,7 +39,7 @@ impl Servers {
         self.drained.iter().map(|((service, server), admin)| (&**service, &**server, *admin))
     }
 
-    /// False if there is no room for another one.
+    /// Sets a server's state. False if too many servers are drained.
     pub(super) fn set(&mut self, service: &str, server: &str, admin: Admin) -> bool {
         let key = (Arc::from(service), Arc::from(server));
         if admin == Admin::Ready {

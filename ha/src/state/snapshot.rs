@@ -11,31 +11,31 @@ use std::sync::Arc;
 use prost::Message;
 
 use super::certificates::{Certificates, WireCertificates};
-use super::chronicle::{Chronicle, WireChronicle};
-use super::command::{Dictionary, Origin, WireFact};
-use super::keys::{SealedKey, TicketKeyring};
+use super::chronicle::{Chronicle, WireHistory};
+use super::command::{Dictionary, Origin, WireClientRecord};
+use super::keys::{EncryptedKey, TicketKeyring};
 use super::machines::SetMachine;
 use super::members::{Members, Token, WireMember};
 use super::names::{NameResolution, Names};
 use super::{Admin, Clients, RESULTS_KEPT, Refusal, State, Unconfirmed, Version};
 
 const MAGIC: &[u8; 4] = b"CYGS";
-/// What every version reads.
+/// The format that every version reads.
 const FORMAT_FIRST: u32 = 1;
-/// With what a version that only knows [`FORMAT_FIRST`] would pass over, and then apply the log to another state: a
-/// configuration that waits for its confirmation.
+/// Adds a configuration on trial. A version that only knows [`FORMAT_FIRST`] would skip it, and apply the log to a
+/// different state.
 const FORMAT_TRIAL: u32 = 2;
-/// The same with keys of session tickets.
+/// Adds the keys of session tickets.
 const FORMAT_TICKETS: u32 = 3;
-/// The same with what happened.
+/// Adds the event history.
 const FORMAT_EVENTS: u32 = 4;
-/// The same with certificates.
+/// Adds certificates.
 const FORMAT_CERTIFICATES: u32 = 5;
-/// The same with members that have several addresses.
+/// Adds members with several addresses.
 const FORMAT_ADDRESSES: u32 = 6;
-/// The same with host names of servers.
+/// Adds host names of servers.
 const FORMAT_NAMES: u32 = 7;
-/// The same with drained machines.
+/// Adds drained machines.
 const FORMAT: u32 = 8;
 const HEADER: usize = 24;
 
@@ -48,18 +48,18 @@ pub enum SnapshotError {
     /// Written by a newer version.
     #[error("the snapshot has format {0}, this version reads {FORMAT}; update this node")]
     TooNew(u32),
-    /// Cut off or longer than it says.
+    /// The length differs from the one in the header.
     #[error("the snapshot should be {expected} bytes long and is {found}")]
     Length {
-        /// By its header.
+        /// The length in the header.
         expected: u64,
-        /// In fact.
+        /// The actual length.
         found: u64,
     },
     /// The checksum does not match.
     #[error("the snapshot is damaged: its checksum does not match")]
     Checksum,
-    /// The content makes no sense.
+    /// The content is invalid.
     #[error("the snapshot cannot be decoded: {0}")]
     Content(String),
 }
@@ -75,7 +75,7 @@ struct Content {
     #[prost(string, repeated, tag = "4")]
     names: Vec<String>,
     #[prost(message, repeated, tag = "5")]
-    clients: Vec<WireFact>,
+    clients: Vec<WireClientRecord>,
     #[prost(message, repeated, tag = "6")]
     results: Vec<WireResult>,
     #[prost(uint64, tag = "7")]
@@ -94,7 +94,7 @@ struct Content {
     tickets: Option<WireTickets>,
     /// Format 4.
     #[prost(message, optional, tag = "13")]
-    chronicle: Option<WireChronicle>,
+    chronicle: Option<WireHistory>,
     /// Format 5.
     #[prost(message, optional, tag = "14")]
     certificates: Option<WireCertificates>,
@@ -129,7 +129,7 @@ struct WireTicketKey {
     #[prost(uint64, tag = "3")]
     used_ms: u64,
     #[prost(bytes = "vec", tag = "4")]
-    sealed: Vec<u8>,
+    encrypted: Vec<u8>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -234,7 +234,7 @@ impl State {
 
     fn content(&self) -> Content {
         let mut dictionary = Dictionary::default();
-        let clients = self.clients.iter().map(|fact| dictionary.fact(&fact)).collect();
+        let clients = self.clients.iter().map(|record| dictionary.client_record(&record)).collect();
         Content {
             index: self.index,
             versions: self.configuration.history().map(WireVersion::from_version).collect(),
@@ -286,10 +286,10 @@ impl State {
             }
         }
         let names: Vec<Arc<str>> = content.names.iter().map(|name| state.clients.intern(name)).collect();
-        for fact in content.clients {
+        for record in content.clients {
             state
                 .clients
-                .put(&fact.resolve(&names).ok_or_else(|| wrong("a client without name or address"))?);
+                .put(&record.resolve(&names).ok_or_else(|| wrong("a client without name or address"))?);
         }
         state.members = Members::restore(&content.members, content.last_member, content.tokens)
             .ok_or_else(|| wrong("the members"))?;
@@ -328,7 +328,7 @@ fn is_known(header: &[u8]) -> Result<(), SnapshotError> {
     }
 }
 
-/// That a newer version wrote these bytes, if it did.
+/// The error for a snapshot that a newer version wrote; otherwise `None`.
 #[must_use]
 pub fn is_too_new(bytes: &[u8]) -> Option<SnapshotError> {
     let error = bytes.starts_with(MAGIC).then(|| is_known(bytes).err())??;
@@ -376,9 +376,9 @@ impl WireUnconfirmed {
 
 impl WireTickets {
     fn from_keyring(keyring: &TicketKeyring) -> Self {
-        let wire = |key: &SealedKey| {
-            let SealedKey { number, announced_ms, used_ms, sealed } = key.clone();
-            WireTicketKey { number, announced_ms, used_ms, sealed }
+        let wire = |key: &EncryptedKey| {
+            let EncryptedKey { number, announced_ms, used_ms, encrypted } = key.clone();
+            WireTicketKey { number, announced_ms, used_ms, encrypted }
         };
         Self {
             newest: keyring.newest(),
@@ -391,11 +391,11 @@ impl WireTickets {
 
     fn into_keyring(self) -> Option<TicketKeyring> {
         let key = |wire: Option<WireTicketKey>| {
-            wire.map(|WireTicketKey { number, announced_ms, used_ms, sealed }| SealedKey {
+            wire.map(|WireTicketKey { number, announced_ms, used_ms, encrypted }| EncryptedKey {
                 number,
                 announced_ms,
                 used_ms,
-                sealed,
+                encrypted,
             })
         };
         let keys = [key(self.next), key(self.current), key(self.previous)];
@@ -416,7 +416,8 @@ impl WireResult {
     fn into_result(self) -> Option<(Origin, Result<u64, Refusal>)> {
         let result = match self.refusal {
             None => Ok(self.version),
-            // A newer version refuses for reasons of its own. Its word is kept as it is: the rest of the state is good.
+            // A newer version may have other refusals. Their JSON is kept unchanged, because the rest of the state is
+            // valid.
             Some(refusal) => Err(serde_json::from_str(&refusal).unwrap_or(Refusal::Newer(refusal))),
         };
         Some((self.origin?, result))

@@ -7,7 +7,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::clients::Clients;
-use super::command::{BATCH_FACTS_MAX, CONFIG_TEXT_MAX};
+use super::command::{BATCH_RECORDS_MAX, CONFIG_TEXT_MAX};
 use super::configuration::{HISTORY_BYTES, HISTORY_VERSIONS};
 use super::*;
 
@@ -44,21 +44,21 @@ fn refused(outcome: Outcome) -> Refusal {
     reason
 }
 
-fn fact(client: u8, server: &str, seen: u32) -> ClientFact {
+fn client_record(client: u8, server: &str, seen: u32) -> ClientRecord {
     let client = IpAddr::V4(Ipv4Addr::new(10, 0, 0, client));
-    ClientFact { service: "web".into(), client, server: server.into(), seen }
+    ClientRecord { service: "web".into(), client, server: server.into(), seen }
 }
 
-fn clients(facts: &[ClientFact]) -> Command {
-    Command::new(Kind::Clients(ClientBatch::pack(facts)))
+fn clients(records: &[ClientRecord]) -> Command {
+    Command::new(Kind::Clients(ClientBatch::pack(records)))
 }
 
-fn any_fact() -> impl Strategy<Value = ClientFact> {
+fn any_record() -> impl Strategy<Value = ClientRecord> {
     let address = prop_oneof![
         (0u8..12).prop_map(|n| IpAddr::V4(Ipv4Addr::new(10, 0, 0, n))),
         (0u16..4).prop_map(|n| IpAddr::V6(Ipv6Addr::new(0xfd00, 0, 0, 0, 0, 0, 0, n))),
     ];
-    ("[ab]", address, "s[1-3]", 0u32..6).prop_map(|(service, client, server, seen)| ClientFact {
+    ("[ab]", address, "s[1-3]", 0u32..6).prop_map(|(service, client, server, seen)| ClientRecord {
         service: service.into(),
         client,
         server: server.into(),
@@ -85,8 +85,8 @@ fn any_command() -> impl Strategy<Value = Command> {
                 .renewed(&[ResolvedAddress::from(IpAddr::V4(Ipv4Addr::LOCALHOST))], |_| false);
             Kind::SetNames(SetNames::new([(name.as_str(), &places)]))
         }),
-        ("[ab]", any::<bool>(), vec(any::<u8>(), 0..9)).prop_map(|(name, replace, sealed)| {
-            let put = PutCertificate { name, replace, sealed, ..PutCertificate::default() };
+        ("[ab]", any::<bool>(), vec(any::<u8>(), 0..9)).prop_map(|(name, replace, encrypted)| {
+            let put = PutCertificate { name, replace, encrypted, ..PutCertificate::default() };
             Kind::PutCertificate(put)
         }),
         "[ab]".prop_map(|name| Kind::RemoveCertificate(RemoveCertificate { name })),
@@ -99,8 +99,8 @@ fn any_command() -> impl Strategy<Value = Command> {
             server,
             state
         })),
-        vec(any_fact(), 0..8).prop_map(|facts| Kind::Clients(ClientBatch::pack(&facts))),
-        (0u64..20).prop_map(|limit| Kind::MoreClients(ClientRoom { limit })),
+        vec(any_record(), 0..8).prop_map(|records| Kind::Clients(ClientBatch::pack(&records))),
+        (0u64..20).prop_map(|limit| Kind::MoreClients(ClientLimit { limit })),
     ];
     (kind, option::of((1u64..3, 0u64..6))).prop_map(|(kind, origin)| {
         let origin = origin.map(|(node, sequence)| Origin { node, sequence });
@@ -176,8 +176,8 @@ proptest! {
     }
 
     #[test]
-    fn facts_survive_a_batch(facts in vec(any_fact(), 0..50)) {
-        prop_assert_eq!(ClientBatch::pack(&facts).unpack_with(|name| Arc::from(name)), facts);
+    fn client_records_survive_a_batch(records in vec(any_record(), 0..50)) {
+        prop_assert_eq!(ClientBatch::pack(&records).unpack_with(|name| Arc::from(name)), records);
     }
 }
 
@@ -195,7 +195,7 @@ fn versions_count_from_one_and_a_wrong_if_version_is_refused_with_the_reason() {
 }
 
 #[test]
-fn a_configuration_on_trial_comes_back_once_unless_it_was_confirmed() {
+fn unconfirmed_configuration_is_rolled_back_once() {
     let mut state = State::default();
     assert_eq!(refused(state.apply(1, &trial("a")).unwrap()), Refusal::NothingToReturnTo);
     state.apply(2, &put("a")).unwrap();
@@ -217,7 +217,7 @@ fn a_configuration_on_trial_comes_back_once_unless_it_was_confirmed() {
 }
 
 #[test]
-fn a_trial_may_follow_a_trial_and_a_change_for_good_has_to_wait_for_its_end() {
+fn trial_allows_another_trial_but_no_permanent_change() {
     let mut state = State::default();
     state.apply(1, &put("a")).unwrap();
     state.apply(2, &trial("b")).unwrap();
@@ -239,7 +239,7 @@ fn a_trial_may_follow_a_trial_and_a_change_for_good_has_to_wait_for_its_end() {
 }
 
 #[test]
-fn what_comes_back_is_kept_when_the_history_has_forgotten_it_and_over_a_snapshot() {
+fn rollback_version_survives_history_eviction_and_a_snapshot() {
     let mut state = State::default();
     state.apply(1, &put("good")).unwrap();
     for index in 2..60 {
@@ -258,7 +258,7 @@ fn what_comes_back_is_kept_when_the_history_has_forgotten_it_and_over_a_snapshot
 }
 
 #[test]
-fn a_snapshot_has_the_old_format_until_it_holds_what_an_older_version_would_pass_over() {
+fn snapshot_uses_the_oldest_format_that_holds_its_content() {
     let format = |state: &State| state.snapshot()[4];
     let mut state = State::default();
     state.apply(1, &put("a")).unwrap();
@@ -327,7 +327,7 @@ fn a_configuration_over_the_limit_is_refused() {
     let outcome = state.apply(1, &put(&"x".repeat(CONFIG_TEXT_MAX + 1))).unwrap();
     assert!(matches!(outcome, Outcome::Refused(Refusal::TooLong(_))), "{outcome:?}");
     assert_eq!(state.version(), 0);
-    assert!(clients(&vec![fact(1, "s1", 1); BATCH_FACTS_MAX + 1]).check().is_err());
+    assert!(clients(&vec![client_record(1, "s1", 1); BATCH_RECORDS_MAX + 1]).check().is_err());
 }
 
 #[test]
@@ -357,36 +357,39 @@ fn an_unknown_command_stops_the_apply_and_changes_nothing() {
 }
 
 #[test]
-fn an_older_fact_does_not_overwrite_a_newer_one() {
+fn older_client_record_does_not_overwrite_a_newer_one() {
     let mut state = State::default();
-    state.apply(1, &clients(&[fact(1, "s1", 100)])).unwrap();
-    let outcome = state.apply(2, &clients(&[fact(1, "s2", 99), fact(2, "s2", 1)])).unwrap();
-    assert_eq!(outcome, Outcome::Clients(vec![fact(2, "s2", 1)]));
-    assert_eq!(state.clients().get("web", fact(1, "", 0).client), Some(fact(1, "s1", 100)));
-    state.apply(3, &clients(&[fact(1, "s3", 101)])).unwrap();
-    assert_eq!(&*state.clients().get("web", fact(1, "", 0).client).unwrap().server, "s3");
+    state.apply(1, &clients(&[client_record(1, "s1", 100)])).unwrap();
+    let outcome = state.apply(2, &clients(&[client_record(1, "s2", 99), client_record(2, "s2", 1)])).unwrap();
+    assert_eq!(outcome, Outcome::Clients(vec![client_record(2, "s2", 1)]));
+    assert_eq!(state.clients().get("web", client_record(1, "", 0).client), Some(client_record(1, "s1", 100)));
+    state.apply(3, &clients(&[client_record(1, "s3", 101)])).unwrap();
+    assert_eq!(&*state.clients().get("web", client_record(1, "", 0).client).unwrap().server, "s3");
 }
 
 #[test]
 fn a_full_client_table_forgets_the_one_written_longest_ago() {
     let mut table = Clients::with_limit(3);
     for n in 1..=3 {
-        assert!(table.put(&fact(n, "s1", 500)));
+        assert!(table.put(&client_record(n, "s1", 500)));
     }
-    assert!(table.put(&fact(1, "s1", 500)), "refreshed: now 2 is the oldest");
-    assert!(table.put(&fact(4, "s1", 1)));
-    let kept: Vec<ClientFact> = table.iter().collect();
-    assert_eq!(kept, vec![fact(3, "s1", 500), fact(1, "s1", 500), fact(4, "s1", 1)]);
+    assert!(table.put(&client_record(1, "s1", 500)), "refreshed: now 2 is the oldest");
+    assert!(table.put(&client_record(4, "s1", 1)));
+    let kept: Vec<ClientRecord> = table.iter().collect();
+    assert_eq!(
+        kept,
+        vec![client_record(3, "s1", 500), client_record(1, "s1", 500), client_record(4, "s1", 1)]
+    );
 }
 
 #[test]
-fn there_is_room_for_more_clients_once_and_for_good_when_the_table_is_half_full() {
+fn client_limit_is_raised_once_when_the_table_is_half_full() {
     let mut state = State { clients: Clients::with_limit(4), ..State::default() };
-    state.apply(1, &clients(&[fact(1, "s1", 1), fact(2, "s1", 1)])).unwrap();
+    state.apply(1, &clients(&[client_record(1, "s1", 1), client_record(2, "s1", 1)])).unwrap();
     assert!(!state.clients().is_crowded());
-    state.apply(2, &clients(&[fact(3, "s1", 1)])).unwrap();
+    state.apply(2, &clients(&[client_record(3, "s1", 1)])).unwrap();
     assert!(state.clients().is_crowded());
-    let room = |limit| Command::new(Kind::MoreClients(ClientRoom { limit }));
+    let room = |limit| Command::new(Kind::MoreClients(ClientLimit { limit }));
     state.apply(3, &room(u64::MAX)).unwrap();
     state.apply(4, &room(1)).unwrap();
     assert!(!state.clients().is_crowded());

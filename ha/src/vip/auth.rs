@@ -1,21 +1,21 @@
-//! Signed adverts of VRRP (the trailer of keepalived 2.4): which keys there are, what counts without them, and the stamps of what
-//! this node sends. Pure: the time of day is given from outside, as the time since 1970 (UTC).
+//! Signed VRRP adverts (the trailer of keepalived 2.4): the keys, the modes, and the timestamps of this node's
+//! adverts. Pure: the time of day is an input, as the time since 1970 (UTC).
 //!
-//! - **enforce**: what is not signed under a known key, is too old or too new, or came before, is discarded like any other
-//!   junk: no timer moves for it.
-//! - **permissive**: this node signs. Everything is heard as if there were no keys; what enforce would discard is named. So
-//!   nothing can go wrong that would not without keys, and it shows whether enforce would do harm.
-//! - **receive-only**: the same, and this node does not sign: speakers that know nothing of trailers (keepalived before 2.4, and
-//!   later ones without keys) discard what is signed.
+//! - **enforce**: an advert that is not signed with a known key, is outside the time window, or is a replay, is
+//!   discarded and moves no timer.
+//! - **permissive**: this node signs, and accepts adverts as if there were no keys. It reports those that enforce
+//!   would discard, which shows without risk whether enforce would do harm.
+//! - **receive-only**: like permissive, but this node does not sign. Routers without support for trailers (keepalived
+//!   before 2.4, and later ones without keys) discard signed adverts.
 //!
-//! keepalived is stricter in the last two: what is signed wrongly it discards there as well. Whoever can send may leave out the
-//! trailer, so that protects nobody; but a wrong key, or a wrong clock, on one node makes two holders of a pair that is being
-//! changed over.
+//! keepalived is stricter in the last two modes: it discards wrongly signed adverts there too. An attacker can omit
+//! the trailer, so that gives no protection; but during a migration, a wrong key or clock on one node makes two
+//! holders.
 //!
-//! With enforce, two speakers whose clocks differ by more than the window do not hear each other, and both take the address. That
-//! is what a window is; it is named on both as an alert, and before that from half the window on. Nodes of one cluster tell each
-//! other what time they have over their own connection ([`crate::vip::peers`]): a wrong clock of theirs is an alert and
-//! does no harm. Where clocks cannot be trusted otherwise there is [`Freshness::Monotonic`].
+//! With enforce, two routers whose clocks differ by more than the window discard each other's adverts, and both take
+//! the address. Both raise an alert, and report the drift from half the window on. Nodes of one cluster exchange
+//! their time over the cluster link ([`crate::vip::peers`]), so a wrong clock there raises an alert and does no harm.
+//! Where clocks cannot be trusted, use [`Freshness::Monotonic`].
 
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -25,42 +25,42 @@ use cygnet_netlink::wire::trailer::{Key, Stamp, Trailer};
 
 use crate::time::Time;
 
-/// What the window may be: keepalived's limits.
+/// The allowed time windows: keepalived's limits.
 pub const WINDOW_S: RangeInclusive<u16> = 1..=300;
 /// The window is at least this, unless it is given: clocks that NTP sets are some milliseconds apart, and stamps are compared
 /// in whole seconds.
 const WINDOW_USUAL_S_MIN: u64 = 5;
-/// The window is so many intervals, unless it is given: what would be missed anyway need not be believed.
+/// The default window in advertisement intervals: an older advert would have timed out anyway.
 const WINDOW_INTERVALS: u32 = 3;
 
-/// A clock that was set by no more than this was not set: NTP slews, and stamps are compared in whole seconds.
+/// A smaller change of the clock is no step: NTP slews, and stamps are compared in whole seconds.
 const STEP_MS_MIN: i128 = 100;
 
 /// Keys of one virtual router: one signs, the others are accepted as well, so that keys can be replaced while it runs.
 pub const KEYS_MAX: usize = 8;
 
-/// What becomes of adverts that are not signed as they should be, and whether this node signs.
+/// How adverts without a valid signature are treated, and whether this node signs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AuthMode {
-    /// They are discarded. This node signs.
+    /// Discards them, and signs.
     #[default]
     Enforce,
-    /// They count, and are named. This node signs.
+    /// Accepts and reports them, and signs.
     Permissive,
-    /// They count, and are named. This node does not sign.
+    /// Accepts and reports them, and does not sign.
     ReceiveOnly,
 }
 
-/// How an old advert is told from a new one.
+/// How replayed adverts are detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// By the time at which it was made, which is at most so many seconds from our own, and by order. Clocks must agree.
+    /// By the timestamp, which must be within a window around our time, and by order. Clocks must agree.
     Time {
         /// [`WINDOW_S`].
         window_s: u16,
     },
-    /// By order alone: each is later than the one before. What was not heard can be sent later; a sender whose clock was set
-    /// back and that starts again is not heard until its clock is where it was.
+    /// By order alone. An advert that we missed can be replayed later. A sender that restarts after its clock was set
+    /// back is ignored until the clock has caught up.
     Monotonic,
 }
 
@@ -85,18 +85,18 @@ impl Freshness {
 /// How adverts of one virtual router are signed. `Debug` shows no secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthSettings {
-    /// What counts.
+    /// The treatment of adverts without a valid signature.
     pub mode: AuthMode,
-    /// How old ones are known.
+    /// The replay detection.
     pub freshness: Freshness,
     /// All keys that are accepted, 1..=[`KEYS_MAX`], with identifiers of their own.
     pub keys: Vec<Key>,
-    /// The identifier of the one that signs.
+    /// The identifier of the signing key.
     pub send: u8,
 }
 
 impl AuthSettings {
-    /// The key that signs what this node sends; `None`: nothing does.
+    /// The key that signs this node's adverts, if they are signed.
     #[must_use]
     pub fn signs_with(&self) -> Option<&Key> {
         if self.mode == AuthMode::ReceiveOnly { None } else { self.key(self.send) }
@@ -119,15 +119,15 @@ impl AuthSettings {
     }
 }
 
-/// The stamps of what this node sends for one virtual router: those of the clock, but each later than the one before.
+/// The timestamps of this node's adverts for one virtual router: the clock's, but strictly increasing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Stamps {
     last: Option<Stamp>,
 }
 
 impl Stamps {
-    /// The stamp of the next advert. After the clock was set back by more than the window they begin again: no receiver
-    /// would take those that go on from before, and none remembers them ([`crate::vip::watch`]).
+    /// The stamp of the next advert. After the clock was set back by more than the window, the stamps restart: no
+    /// receiver would accept or remember the old series ([`crate::vip::watch`]).
     pub fn next(&mut self, utc: Duration, freshness: Freshness) -> Stamp {
         let clock = Stamp::at(utc);
         let next = match self.last {
@@ -142,7 +142,7 @@ impl Stamps {
         next
     }
 
-    /// The one that would follow, if the clock stood still.
+    /// The next stamp if the clock stood still.
     #[must_use]
     pub fn after_last(&self) -> Option<Stamp> {
         self.last.map(Stamp::next)
@@ -157,13 +157,14 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Says what time of day it is now, since 1970 (UTC). `Some`: the clock was set forward by so many milliseconds since (or back).
+    /// Sets the time of day, since 1970 (UTC). Returns the step in milliseconds if the clock has jumped since the
+    /// last call.
     pub fn set(&mut self, now: Time, utc: Duration) -> Option<i128> {
         let origin = utc.saturating_sub(now.since(Time::ZERO));
         let millis = |origin: Duration| i128::try_from(origin.as_millis()).unwrap_or(i128::MAX);
         let step_ms = self.origin.map(|before| millis(origin) - millis(before));
         match step_ms {
-            // As it runs: a little faster or slower than ours. What adds up counts as a step.
+            // Normal drift. It accumulates until it counts as a step.
             Some(step_ms) if step_ms.abs() <= STEP_MS_MIN => None,
             _ => {
                 self.origin = Some(origin);
@@ -172,7 +173,7 @@ impl Clock {
         }
     }
 
-    /// The time of day now, since 1970 (UTC); 1970 if it was never told.
+    /// The time of day now, since 1970 (UTC); 1970 if it was never set.
     #[must_use]
     pub fn utc(&self, now: Time) -> Duration {
         self.origin.unwrap_or_default() + now.since(Time::ZERO)
@@ -187,7 +188,7 @@ mod tests {
     const TIME: Freshness = Freshness::Time { window_s: 5 };
 
     #[test]
-    fn stamps_are_those_of_the_clock_and_grow_while_it_stands_still() {
+    fn stamps_follow_the_clock_and_increase_while_it_stands_still() {
         let mut stamps = Stamps::default();
         let first = stamps.next(NOON, TIME);
         assert_eq!(first, Stamp::at(NOON));
@@ -198,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_grow_though_the_clock_was_set_back_within_the_window_and_begin_again_beyond_it() {
+    fn stamps_increase_after_a_small_clock_step_back_and_restart_after_a_large_one() {
         let back = |s| NOON - Duration::from_secs(s);
         let mut stamps = Stamps::default();
         let first = stamps.next(NOON, TIME);
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_is_set_tells_by_how_much_and_one_that_runs_does_not() {
+    fn clock_reports_steps_but_not_drift() {
         let at = |ms| Time::ZERO + Duration::from_millis(ms);
         let mut clock = Clock::default();
         assert_eq!(clock.utc(at(7)), Duration::from_millis(7));
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_only_receives_signs_with_nothing() {
+    fn receive_only_mode_does_not_sign() {
         let keys = vec![Key::new(1, &[1; 32]).unwrap(), Key::new(2, &[2; 32]).unwrap()];
         let signs = |mode| {
             let settings = AuthSettings { mode, freshness: TIME, keys: keys.clone(), send: 2 };

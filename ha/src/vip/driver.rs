@@ -1,5 +1,6 @@
-//! The driver of the virtual addresses: one thread with its own runtime that owns sockets and clock, and carries out what the
-//! station orders (`vip::station`). It decides nothing. A second thread talks with the kernel, which may keep it waiting (`kernel.rs`).
+//! The driver of the virtual addresses: one thread with its own runtime that owns sockets and clock, and executes the
+//! station's orders (`vip::station`). It decides nothing. A second thread makes the kernel requests, which may block
+//! (`kernel.rs`).
 //!
 //! ```text
 //!   capture (one task an interface) --> bounded queue --+
@@ -8,16 +9,16 @@
 //!   kernel's answers -----------------------------------+                     +-- answers -+--> sockets, kernel, guard
 //! ```
 //!
-//! What was heard is dealt with before a timer acts: a thread that the scheduler kept waiting must not take an address over
-//! while the adverts of its holder lie unread in the socket.
+//! Received adverts are handled before timers: a thread that the scheduler has delayed must not take an address over
+//! while its holder's adverts lie unread in the socket.
 
 mod addresses;
 mod adverts;
 mod cluster;
-mod facts;
 mod guardian;
 mod home;
 mod kernel;
+mod kernel_state;
 mod monitor;
 mod port;
 mod resignation;
@@ -53,23 +54,23 @@ use super::station::Readiness;
 use super::{Mode, Protocol, VipSettings, VipView};
 use crate::events::{EventLog, Severity};
 
-/// Virtual addresses that one node handles; what comes after is refused with an event. VRRP has 255 identifiers on an
+/// Maximum virtual routers on one node; further ones are refused with an event. VRRP has 255 identifiers on an
 /// interface; the driver looks through a list of this length for each advert.
 pub const VIPS_MAX: usize = 256;
 
 /// Addresses of one virtual router (RFC 9568 section 5.2.5), if the interface takes packets that are long enough.
 pub const ADDRESSES_MAX: usize = 255;
 
-/// So many fit every link (IPv6: 20 x 16 bytes).
-const ADDRESSES_EVERYWHERE: usize = 20;
+/// This many addresses fit into an advert on every link (IPv6: 20 x 16 bytes).
+const ADDRESSES_ALWAYS_FIT: usize = 20;
 
-/// The packets of Ethernet, bytes: of an interface that is not there yet.
+/// The MTU assumed for an interface that does not exist yet.
 const MTU: u32 = 1500;
 
-/// The interface that no neighbour is on.
+/// The loopback interface, whose addresses no neighbour can see.
 const LOOPBACK: &str = "lo";
 
-/// What the driver needs from the start.
+/// The initial settings of the driver.
 pub struct DriverSettings {
     /// The guard, started; the driver keeps it alive. Without one a killed process leaves its addresses behind.
     pub guard: Option<Guard>,
@@ -77,12 +78,11 @@ pub struct DriverSettings {
     pub events: EventLog,
     /// Addresses of this node that the operator has named as its own (`source`): preferred as the source of adverts.
     pub own_fixed: Vec<IpAddr>,
-    /// How a word is said to the other nodes; `None`: there are none.
+    /// Sends election messages to the peers; `None` if there are none.
     pub say: Option<SendMessage>,
-    /// Another process of this node holds these addresses, by their names in the configuration, and hands over: they are no
-    /// leftovers, and this one begins as Active. Until [`VipHandle::settle`] it has no part in what the nodes say to each other, and
-    /// until [`VipHandle::arm`] its guard touches nothing.
-    /// `None`: there is no such process.
+    /// The names of the addresses that a predecessor process holds and hands over; `None` without one. They are not
+    /// stale, and this process begins as Active. It sends no election messages until [`VipHandle::settle`], and its
+    /// guard is inactive until [`VipHandle::arm`].
     pub succeeds: Option<BTreeSet<String>>,
 }
 
@@ -95,7 +95,8 @@ enum Request {
     Announce,
 }
 
-/// The door to the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and ends.
+/// The handle of the thread `vip`. Clones share it; when the last is dropped the thread gives up its addresses and
+/// ends.
 #[derive(Clone)]
 pub struct VipHandle {
     inputs: Arc<Inputs>,
@@ -120,11 +121,11 @@ struct Inputs {
 enum End {
     /// Resigns, and removes the addresses.
     GivesUp,
-    /// Another process of this node has taken over: says nothing, and leaves the addresses where they are.
+    /// Another process of this node has taken over: sends nothing, and leaves the addresses where they are.
     Cedes,
 }
 
-/// The other ends.
+/// The thread's ends of the handle's channels.
 struct Outputs {
     settings: watch::Receiver<Arc<Vec<VipSettings>>>,
     ready: watch::Receiver<Readiness>,
@@ -148,10 +149,10 @@ impl VipHandle {
         let (started, start) = std::sync::mpsc::sync_channel(1);
         std::thread::Builder::new().name("vip".to_owned()).spawn(move || {
             let events = settings.events.clone();
-            let life = AssertUnwindSafe(|| live(settings, outputs, &started));
+            let life = AssertUnwindSafe(|| run_thread(settings, outputs, &started));
             if std::panic::catch_unwind(life).is_err() {
-                // An address that nobody advertises, on a node that looks alive, is the worst of both: end, and let
-                // the guard take the address away.
+                // A node that looks alive must not keep an address that it does not advertise. Exit, and let the
+                // guard remove the address.
                 let what = "the election has failed by a fault of this program, which ends itself";
                 events.record(Severity::Alert, "vip", what, "so that the address can move");
                 std::process::abort();
@@ -190,10 +191,10 @@ impl VipHandle {
         (Self { inputs: Arc::new(inputs), views, known, ended }, outputs, alive)
     }
 
-    /// Replaces the set of virtual addresses. Elections whose settings are the same go on undisturbed; what need not end an
-    /// election ([`super::holder::Holder::can_retune`]) changes in the running one.
+    /// Replaces the set of virtual addresses. Elections with unchanged settings continue, and so do those whose
+    /// settings can change at run time ([`super::holder::Holder::can_retune`]).
     pub fn configure(&self, vips: Vec<VipSettings>) {
-        // At once: whoever chooses a source address next must not have to wait for the thread.
+        // Updated at once, so that the next choice of a source address need not wait for the thread.
         self.known.rcu(|known| {
             let configured = vips.iter().flat_map(|vip| &vip.addresses).copied();
             known.iter().copied().chain(configured).collect::<BTreeSet<_>>()
@@ -201,12 +202,13 @@ impl VipHandle {
         self.inputs.settings.send_replace(Arc::new(vips));
     }
 
-    /// Says whether this node can serve. Until it can it does not contend, and `reason` is shown.
+    /// Sets whether this node can serve. Until it can it stays out of the elections, and `reason` is shown.
     pub fn set_ready(&self, ready: bool, reason: &str) {
         self.inputs.ready.send_modify(|known| (known.ready, known.reason) = (ready, reason.to_owned()));
     }
 
-    /// Says why no node may hand an address over to this one yet; empty: it may. The address of a dead node is taken all the same.
+    /// Sets why no peer may hand an address over to this node yet; empty: peers may. The address of a dead node is
+    /// still taken.
     pub fn set_not_yet(&self, why: &str) {
         self.inputs.ready.send_if_modified(|known| {
             let changed = known.not_yet != why;
@@ -228,12 +230,12 @@ impl VipHandle {
         let _ = self.inputs.asked.try_send(Request::Announce);
     }
 
-    /// Names the other nodes, and the address on which their last words are heard.
+    /// Sets the peers, and the address on which their death notices arrive.
     pub fn set_cluster(&self, cluster: Cluster) {
         self.inputs.cluster.send_replace(Some(Arc::new(cluster)));
     }
 
-    /// What this node cannot do, to be compared with what the others can: who is worse yields.
+    /// Sets the services that this node cannot serve. A node yields to a peer that can serve more.
     pub fn set_fitness(&self, fitness: Fitness) {
         self.inputs.fitness.send_if_modified(|old| {
             let changed = *old != fitness;
@@ -248,8 +250,8 @@ impl VipHandle {
         let _ = self.inputs.words.try_send((from, message));
     }
 
-    /// Hands addresses over to another node of the cluster: that one takes each, announces it, and only then this one lets go.
-    /// What cannot be handed over stays here, with the reason. Returns within some seconds.
+    /// Hands addresses over to a peer, which takes and announces each before this node releases it. An address that
+    /// cannot move stays here, with the reason. Returns within some seconds.
     pub async fn hand_over(&self, what: HandOver) -> HandOverReply {
         let (reply, answer) = oneshot::channel();
         let refused = |vip: &String| Kept { vip: vip.clone(), why: "the elections have ended".to_owned() };
@@ -261,7 +263,7 @@ impl VipHandle {
         answer.await.unwrap_or(ended)
     }
 
-    /// The connections that go on here although their address was moved: of all addresses at most `limit` one by one.
+    /// The connections that continue here although their address has moved; at most `limit` are listed in total.
     pub async fn left(&self, limit: usize) -> Vec<Leftover> {
         let (reply, answer) = oneshot::channel();
         if self.inputs.asked.send(Request::Left { limit, reply }).await.is_err() {
@@ -270,13 +272,13 @@ impl VipHandle {
         answer.await.unwrap_or_default()
     }
 
-    /// What is known of each virtual address, refreshed on change and at least every 200 ms.
+    /// The state of each virtual address, refreshed on change and at least every 200 ms.
     #[must_use]
     pub fn views(&self) -> watch::Receiver<Arc<Vec<VipView>>> {
         self.views.clone()
     }
 
-    /// Every address that is known to be virtual: configured, or heard in a valid advert.
+    /// Every address that is known to be virtual: configured, or seen in a valid advert.
     #[must_use]
     pub fn known_virtual(&self) -> Arc<BTreeSet<IpAddr>> {
         self.known.load_full()
@@ -288,14 +290,14 @@ impl VipHandle {
         self.end(End::GivesUp).await;
     }
 
-    /// Ends the thread as it is: another process of this node holds the addresses now. They stay, nothing is said on the wire, and the
-    /// guard is told that there is nothing left to guard.
+    /// Ends the thread without resigning, because another process of this node holds the addresses now. They stay on
+    /// the interface, and the guard is released.
     pub async fn cede(&self) {
         self.end(End::Cedes).await;
     }
 
-    /// Has the guard take the addresses away from now on should this process die, although the process before still holds them: to be
-    /// called before that one lets go, for its guard ends then. Returns when the guard was told.
+    /// Makes the guard remove the addresses if this process dies. Call it before the predecessor process releases
+    /// them, because its guard ends then. Returns when the guard is notified.
     pub async fn arm(&self) {
         let (reply, armed) = oneshot::channel();
         if self.inputs.asked.send(Request::Arm { reply }).await.is_ok() {
@@ -304,7 +306,8 @@ impl VipHandle {
         }
     }
 
-    /// The process before this one has let go ([`DriverSettings::succeeds`]), or has died.
+    /// Notifies the driver that the predecessor process ([`DriverSettings::succeeds`]) has released its addresses, or
+    /// has died.
     pub async fn settle(&self) {
         // The thread may have ended.
         let _ = self.inputs.asked.send(Request::Settle).await;
@@ -318,8 +321,8 @@ impl VipHandle {
     }
 }
 
-/// The thread's work is small, and must not wait behind the data path's. Says so if it may.
-fn hurry(events: &EventLog) -> Urgency {
+/// Raises the thread's scheduling priority, so that it does not wait behind the data path. Reports a failure.
+fn raise_priority(events: &EventLog) -> Urgency {
     let (urgency, why) = match scheduling::make_urgent() {
         Ok(urgency @ (Urgency::RealTime | Urgency::Early)) => return urgency,
         Ok(Urgency::Ordinary) => (Urgency::Ordinary, "real-time scheduling is not allowed".to_owned()),
@@ -331,8 +334,12 @@ fn hurry(events: &EventLog) -> Urgency {
     urgency
 }
 
-/// The life of the thread.
-fn live(settings: DriverSettings, outputs: Outputs, started: &std::sync::mpsc::SyncSender<io::Result<()>>) {
+/// The main function of the thread.
+fn run_thread(
+    settings: DriverSettings,
+    outputs: Outputs,
+    started: &std::sync::mpsc::SyncSender<io::Result<()>>,
+) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let (runtime, kernel) = match runtime.and_then(|runtime| Ok((runtime, kernel::thread()?))) {
         Ok(both) => both,
@@ -341,7 +348,7 @@ fn live(settings: DriverSettings, outputs: Outputs, started: &std::sync::mpsc::S
             return;
         }
     };
-    let urgency = hurry(&settings.events);
+    let urgency = raise_priority(&settings.events);
     runtime.block_on(async {
         match run::Driver::new(settings, outputs, urgency, kernel.handle().clone()) {
             Ok(driver) => {
@@ -353,17 +360,17 @@ fn live(settings: DriverSettings, outputs: Outputs, started: &std::sync::mpsc::S
             }
         }
     });
-    // Either may have something that still waits for the kernel; nobody waits for it.
+    // A task of either runtime may still be blocked in the kernel; do not wait for it.
     runtime.shutdown_background();
     kernel.shutdown_background();
 }
 
-/// Whether this host can do what is asked. Whether it makes sense at all was seen when the configuration was read.
+/// Checks that this host supports the settings. Their consistency was checked when the configuration was read.
 ///
 /// # Errors
-/// What cannot be done, and what can, in one line.
+/// The unsupported setting and an alternative, in one line.
 pub fn supported(vip: &VipSettings) -> Result<(), String> {
-    fits_a_packet(vip)?;
+    check_packet_size(vip)?;
     if let Some(auth) = &vip.auth {
         auth.check()?;
     }
@@ -378,17 +385,18 @@ pub fn supported(vip: &VipSettings) -> Result<(), String> {
     if vip.virtual_mac && vip.interface == LOOPBACK {
         return Err(format!("{LOOPBACK} carries no virtual MAC; name an Ethernet interface"));
     }
-    if vip.protocol == Protocol::Carp { can_sign(vip) } else { Ok(()) }
+    if vip.protocol == Protocol::Carp { check_signing(vip) } else { Ok(()) }
 }
 
-/// An advertisement of VRRP has all addresses, and must not be cut into fragments, which nobody puts together before they are judged.
-fn fits_a_packet(vip: &VipSettings) -> Result<(), String> {
+/// Checks that a VRRP advert with all addresses fits into one packet. Receivers do not reassemble fragments before
+/// they check them.
+fn check_packet_size(vip: &VipSettings) -> Result<(), String> {
     let version = match vip.protocol {
         Protocol::Carp => return Ok(()),
         Protocol::Vrrp2 => Version::V2,
         Protocol::Vrrp3 => Version::V3,
     };
-    if vip.addresses.len() <= ADDRESSES_EVERYWHERE {
+    if vip.addresses.len() <= ADDRESSES_ALWAYS_FIT {
         return Ok(());
     }
     let mtu = kernel_mtu(&vip.interface).unwrap_or(MTU);
@@ -405,7 +413,7 @@ fn fits_a_packet(vip: &VipSettings) -> Result<(), String> {
 }
 
 /// CARP signs with SHA-1, which a policy of the system may forbid.
-fn can_sign(vip: &VipSettings) -> Result<(), String> {
+fn check_signing(vip: &VipSettings) -> Result<(), String> {
     let password = vip.password.as_deref().unwrap_or_default();
     let mut probe = carp::Advertisement {
         vhid: vip.id,

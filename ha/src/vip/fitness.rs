@@ -8,8 +8,8 @@
 //!             not worse than any peer for [`BETTER_FOR`]
 //! ```
 //!
-//! A node that yields has a priority below that of the better peer, and hands over what it holds. What is broken for both is no
-//! reason to move: only the difference counts. A peer that was not heard just now is compared with nobody.
+//! A node that yields has a priority below that of the better peer, and hands over what it holds. A fault of both
+//! nodes is no reason to move: only the difference counts. A peer without a recent status is not compared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,36 +17,38 @@ use std::time::Duration;
 use crate::names::FirstNames;
 use crate::time::Time;
 
-/// A holder must have been worse for so long: what is broken for both is not noticed by both in the same moment.
+/// A holder must be worse for this long before it yields, because two nodes do not notice a common fault at the same
+/// moment.
 pub const WORSE_FOR: Duration = Duration::from_secs(3);
 
-/// A node that yields must have been no worse for so long: a server that comes and goes must not take the address along.
+/// A node stops yielding after it has been no worse for this long, so that a flapping server does not move the
+/// address.
 pub const BETTER_FOR: Duration = Duration::from_secs(10);
 
-/// Services that are told by name; beyond that a node counts as having lost so many.
+/// Maximum lost services that are reported by name; a node with more counts as having lost this many.
 pub const LOST_MAX: usize = 64;
 
-/// What a node cannot do.
+/// The services that a node cannot serve.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fitness {
     /// Services that no client gets through this node: no listener, or no server within reach. At most [`LOST_MAX`].
     pub lost: BTreeSet<String>,
 }
 
-/// Another node, as it was heard just now.
+/// A peer, according to its recent status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rival {
-    /// Its number in the cluster.
+    /// The peer's node ID.
     pub node: u64,
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// Its priority, lowered if it yields itself.
+    /// The peer's priority, lowered if it yields itself.
     pub priority: u8,
-    /// What it cannot do.
+    /// The services that the peer cannot serve.
     pub fitness: Fitness,
 }
 
-/// To whom this node yields.
+/// The node to which this one yields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Yield {
     /// The best of the better nodes.
@@ -57,12 +59,12 @@ pub struct Yield {
     pub priority: u8,
 }
 
-/// A change.
+/// A change in whether this node yields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// This node yields from now on.
     Yields(Yield),
-    /// It does not any more; why.
+    /// This node no longer yields, for this reason.
     Recovers(String),
 }
 
@@ -75,7 +77,7 @@ pub struct FitnessMonitor {
 }
 
 impl FitnessMonitor {
-    /// To whom this node yields at this moment.
+    /// The node to which this one currently yields.
     #[must_use]
     pub fn yields(&self) -> Option<&Yield> {
         self.yields.as_ref()
@@ -98,12 +100,12 @@ impl FitnessMonitor {
             }
             (Some(best), false) => {
                 let since = *self.since.get_or_insert(now);
-                let patience = if holds { WORSE_FOR } else { Duration::ZERO };
-                (now.since(since) >= patience).then(|| self.give_way(own, best))
+                let extra_delay = if holds { WORSE_FOR } else { Duration::ZERO };
+                (now.since(since) >= extra_delay).then(|| self.give_way(own, best))
             }
             (Some(best), true) => {
                 self.since = None;
-                // The better one may be another by now; the reason that was told stands.
+                // The better node may have changed; the reported reason stays.
                 let priority = best.priority.saturating_sub(1).max(1);
                 if let Some(yields) = &mut self.yields {
                     (yields.to, yields.priority) = (best.node, priority);
@@ -157,19 +159,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_for_both_moves_nothing_although_one_notices_it_first() {
+    fn common_fault_moves_nothing_even_if_one_node_notices_first() {
         let mut judge = FitnessMonitor::default();
         assert_eq!(judge.update(s(0), &lost(&["web"]), true, &[rival(100, &[])]), None);
         assert_eq!(judge.update(s(2), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
         assert_eq!(judge.update(s(20), &lost(&["web"]), true, &[rival(100, &["web"])]), None);
         assert_eq!(judge.priority(150), 150);
-        // Nobody to compare with.
+        // There is no peer to compare with.
         assert_eq!(judge.update(s(30), &lost(&["web"]), true, &[]), None);
         assert_eq!(judge.update(s(90), &lost(&["web"]), true, &[]), None);
     }
 
     #[test]
-    fn a_holder_that_is_worse_yields_after_a_while_with_its_reason_and_takes_back_after_a_longer_one() {
+    fn worse_holder_yields_after_a_delay_and_recovers_after_a_longer_one() {
         let mut judge = FitnessMonitor::default();
         let (own, other) = (lost(&["web"]), [rival(100, &[])]);
         assert_eq!(judge.update(s(0), &own, true, &other), None);
@@ -215,10 +217,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Whatever happens: it yields only to a node that is better at this moment, is never raised above what was
-        /// configured nor lowered to nothing, and does not change back within [`BETTER_FOR`].
+        /// For any inputs: a node yields only to one that is currently better, its priority stays between 1 and the
+        /// configured one, and it does not change back within [`BETTER_FOR`].
         #[test]
-        fn it_never_yields_to_a_node_that_is_no_better_and_does_not_flap(steps in prop::collection::vec(step(), 1..60)) {
+        fn node_yields_only_to_a_better_one_and_does_not_flap(steps in prop::collection::vec(step(), 1..60)) {
             let mut judge = FitnessMonitor::default();
             let (mut now, mut yielded) = (Time::ZERO, None::<Time>);
             for (wait_ms, own, holds, rivals) in steps {

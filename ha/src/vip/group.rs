@@ -17,13 +17,13 @@
 //!                                          +--------------+
 //! ```
 //!
-//! Three rules keep it from swinging. A member takes over only when each of the others would, or does already: as keepalived has
-//! it, rather Standby than a half. None claims anything before all have their addresses, and one that could not be added the last
-//! time is tried first: what a node cannot hold it does not take from another, and not for a moment. And one that gave way because of the
-//! others takes over only with them.
+//! Three rules prevent oscillation. A member takes over only when each of the others would, or has: as in keepalived,
+//! Standby is better than half a group. No member claims its address before all have theirs, and one that failed to
+//! add it last time goes first, so a node never takes an address that it cannot keep. And a member that gave way
+//! because of the others takes over only with them.
 //!
-//! Two roles at once are there only for a while: when a planned move, which goes router by router, is under way; and when a router is new
-//! in its group. Whoever has not come along by [`Group::split_timeout`] takes the others with it.
+//! Roles differ only briefly: during a planned move, which goes router by router, and when a router is new in its
+//! group. If they still differ after [`Group::split_timeout`], the Active members step down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -38,7 +38,7 @@ const SPLIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Twice the time after which a silent holder counts as gone (three intervals and a skew), in intervals.
 const SPLIT_TIMEOUT_INTERVALS: u32 = 8;
 
-/// What is to be done with a member.
+/// An action for one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
     /// [`Holder::bar`].
@@ -49,23 +49,23 @@ pub enum Step {
     Claim,
     /// [`Holder::step_down`].
     StepDown(String),
-    /// Tell the operator that nobody holds it, and why this node does not.
+    /// Report that the address has no holder, and why this node does not take it.
     Report(String),
 }
 
-/// What one group remembers.
+/// The state of one group.
 #[derive(Clone, Debug, Default)]
 pub struct Group {
-    /// The roles of the members at the last look.
+    /// The roles of the members at the last step.
     roles: BTreeMap<String, Role>,
-    /// Who gave way first since all had one role, and why.
+    /// The member that gave way first since all had one role, and why.
     gave_way: Option<(String, String)>,
     /// Since when there are two roles.
     mixed: Option<Time>,
     /// Since when a member would take over and another would not.
     waits: Option<Time>,
     told: bool,
-    /// The last look. What was due by then has come, or is kept back by a move.
+    /// The time of the last step. Deadlines before it have fired, or are delayed by a move.
     looked: Time,
 }
 
@@ -101,7 +101,7 @@ impl Group {
         let is_active = |member: &&&Holder| member.role() == Role::Active;
         let is_standby = |member: &&&Holder| member.role() == Role::Standby;
         if members.iter().any(|member| member.role() == Role::Down) {
-            // One that is barred says why; the others follow in this turn or the next.
+            // A barred member reports the reason; the others follow in this turn or the next.
             return None;
         }
         if members.iter().all(|member| is_active(&member)) {
@@ -144,7 +144,7 @@ impl Group {
         }
     }
 
-    /// Some are Active and some are not: why the former step down now.
+    /// The reason why the Active members must step down now, if only some are Active.
     fn parts(
         &self,
         now: Time,
@@ -164,8 +164,8 @@ impl Group {
         late.then(|| format!("{} has not come along: {}", behind.settings().name, behind.reason()))
     }
 
-    /// Some would take over and some would not. That is so for a moment at every take-over; when it lasts, nobody holds the
-    /// address.
+    /// Handles a group in which only some members would take over. That is normal for a moment; if it lasts, the
+    /// address has no holder.
     fn waits(
         &mut self,
         now: Time,
@@ -192,7 +192,7 @@ impl Group {
     }
 }
 
-/// Each member has the reason of the first of the others that cannot take part.
+/// Bars each member with the reason of the first other member that cannot take part.
 fn bar(name: &str, members: &[&Holder]) -> Option<(usize, Step)> {
     let obstacles: Vec<Option<String>> = members.iter().map(|member| member.obstacle()).collect();
     members.iter().enumerate().find_map(|(which, member)| {

@@ -8,18 +8,18 @@
 //!   watch mode:  link, what the kernel has ---------> role --> events, nothing else
 //! ```
 //!
-//! **Take-over**: add the addresses; if that worked, announce them, then advertise. The RFC has the advert first, but who
-//! cannot add an address must not claim it; and all three are one step, within the millisecond. One that cannot be added
-//! is enough to give up all: they move together.
+//! **Take-over**: add the addresses; if that worked, announce them, then advertise. The RFC has the advert first, but
+//! a node that cannot add an address must not claim it, and all three steps take under a millisecond. If one address
+//! cannot be added, all are given up: they move together.
 //!
-//! **Giving up**: remove the addresses, then say so on the wire. The other way round gains nothing (the new holder waits
-//! for its skew time anyway) and loses much: a peer with a short skew would add and announce the address
-//! while we still answer ARP for it, and hosts would learn the wrong one last.
+//! **Giving up**: remove the addresses, then resign. The other way round gains nothing (the new holder waits for its
+//! skew time anyway) and loses much: a peer with a short skew would add and announce the address while we still
+//! answer ARP for it, and hosts would learn the wrong one last.
 //!
-//! **Whose address is it?** What we added is ours, and so is a /32 that was there when we became Active (adopted, with an
-//! event): from then on it goes when the role goes, for two holders are worse than a surprise. A /32 that is there while
-//! we are not Active is removed only if it carries our mark, that is, an earlier process of ours left it; without the mark
-//! it is reported and left alone ([`Stray`]). The address with a shorter prefix is never touched.
+//! **Ownership**: an address that we added is ours, and so is a /32 that was there when we became Active (adopted,
+//! with an event). It is removed when the role ends, to avoid two holders. A /32 that is there while we are not
+//! Active is removed only if it carries our mark, which shows that an earlier process left it; otherwise it is
+//! reported and left alone ([`Stray`]). The address with a shorter prefix is never touched.
 
 mod adding;
 mod election;
@@ -46,7 +46,7 @@ pub use stray::Stray;
 pub use types::{Action, Ground, Link, Presence};
 
 use adding::Pending;
-use election::spoken;
+use election::protocol_settings;
 use handover::Linger;
 use retry::Retry;
 use slot::AddressSlot;
@@ -60,7 +60,7 @@ use crate::time::Time;
 /// lost, and a switch may still be learning.
 pub const ANNOUNCE_AGAIN: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(1)];
 
-/// The address is announced so often while all is quiet: bounds what a host believes wrongly, whatever the cause.
+/// Interval of announcements in normal operation. It bounds how long a host can keep a wrong MAC.
 pub const ANNOUNCE_REFRESH: Duration = Duration::from_secs(60);
 
 /// One virtual router on this node.
@@ -71,21 +71,21 @@ pub struct Holder {
     ground: Ground,
     /// Why this node cannot serve; `None` if it can.
     unready: Option<String>,
-    /// Why its group keeps it out.
+    /// Why the sync group keeps this router out of the election.
     barred: Option<String>,
-    /// What is taken over now waits for the group.
+    /// A takeover waits for the rest of the group.
     holds_back: bool,
     /// Why this holder takes part no more.
     stopped: Option<&'static str>,
     places: Vec<AddressSlot>,
-    /// Where else on this node the addresses are.
+    /// The addresses that other programs have put on this node.
     found: Vec<Stray>,
     adding: Option<Pending>,
     add_retry: Option<Retry>,
-    /// Another has it already; it is removed here when this is over.
+    /// Another node has taken the address; it is removed here when this delay ends.
     linger: Option<Linger>,
-    /// The last word, for when the address is gone.
-    last_word: Option<Message>,
+    /// The final advert, sent after the address is removed.
+    final_advert: Option<Message>,
     readd_not_before: Time,
     /// When to announce, and how many of [`ANNOUNCE_AGAIN`] are done.
     announce: Option<(Time, usize)>,
@@ -97,11 +97,11 @@ pub struct Holder {
 }
 
 impl Holder {
-    /// A holder that waits for its first look at the kernel, and for readiness. `salt` is a random number, for what must
-    /// not repeat itself after a restart (the counter of CARP).
+    /// A holder that waits for the first kernel snapshot, and for readiness. `salt` is a random number for the
+    /// counter of CARP, which must not repeat after a restart.
     #[must_use]
     pub fn new(now: Time, settings: VipSettings, salt: u64) -> Self {
-        let mut speaker = Speaker::new(spoken(&settings, salt));
+        let mut speaker = Speaker::new(protocol_settings(&settings, salt));
         speaker.require_consent(settings.sync_group.is_some());
         Self {
             places: AddressSlot::of(&settings),
@@ -116,7 +116,7 @@ impl Holder {
             adding: None,
             add_retry: None,
             linger: None,
-            last_word: None,
+            final_advert: None,
             readd_not_before: Time::ZERO,
             announce: None,
             role: Role::Down,
@@ -126,7 +126,7 @@ impl Holder {
         }
     }
 
-    /// What it was made of, with the priority of this moment.
+    /// The holder's settings, with the current priority.
     #[must_use]
     pub fn settings(&self) -> &VipSettings {
         &self.settings
@@ -138,13 +138,13 @@ impl Holder {
         self.role
     }
 
-    /// Why it has this role.
+    /// The reason for the current role.
     #[must_use]
     pub fn reason(&self) -> &str {
         &self.reason
     }
 
-    /// Since when it has this role.
+    /// When the current role began.
     #[must_use]
     pub fn since(&self) -> Time {
         self.since
@@ -156,25 +156,25 @@ impl Holder {
         self.ground.source
     }
 
-    /// Whether all addresses are on the interface, by what was last said of them.
+    /// Whether all addresses are on the interface, according to the kernel's last report.
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.places.iter().all(|place| place.presence.any())
     }
 
-    /// Whether some address is on the interface through us.
+    /// Whether this holder has added or adopted any address on the interface.
     #[must_use]
     pub fn is_ours(&self) -> bool {
         self.places.iter().any(|place| place.ours)
     }
 
-    /// Whether this address is on the interface through us.
+    /// Whether this holder has added or adopted this address.
     #[must_use]
     pub fn holds(&self, address: IpAddr) -> bool {
         self.places.iter().any(|place| place.ours && place.address == address)
     }
 
-    /// Another holder looks after these from now on: they are not removed by this one.
+    /// Passes these addresses to another holder, so that this one does not remove them.
     pub fn cede(&mut self, addresses: &[IpAddr]) {
         for place in self.places.iter_mut().filter(|place| addresses.contains(&place.address)) {
             (place.ours, place.remove_retry) = (false, None);
@@ -199,7 +199,7 @@ impl Holder {
             .min()
     }
 
-    /// The interface, the source or the sockets have changed, or may have.
+    /// Handles a possible change of the interface, the source or the sockets.
     pub fn ground(&mut self, now: Time, ground: Ground) -> Vec<Action> {
         if let Some(source) = ground.source {
             self.speaker.set_source(source);
@@ -211,8 +211,8 @@ impl Holder {
         self.settle(now)
     }
 
-    /// What the kernel has of each address, in the order of the settings. Must not be older than the last change that we made
-    /// ourselves.
+    /// Handles the kernel's state of each address, in the order of the settings. It must not be older than our last
+    /// change.
     pub fn presence_seen(&mut self, now: Time, presences: &[Presence]) -> Vec<Action> {
         let mut actions = Vec::new();
         for (which, presence) in presences.iter().enumerate().take(self.places.len()) {
@@ -242,7 +242,7 @@ impl Holder {
         }
     }
 
-    /// This node can serve (listeners up), or cannot, and why.
+    /// Sets whether this node can serve (listeners up), and why.
     pub fn ready(&mut self, now: Time, ready: bool, why: &str) -> Vec<Action> {
         let was_ready = self.unready.is_none();
         self.unready = if ready { None } else { Some(why.to_owned()) };
@@ -254,13 +254,13 @@ impl Holder {
         actions
     }
 
-    /// Takes part no more, for good. `why`: for the operator.
+    /// Leaves the election permanently. `why`: for the operator.
     pub fn stop(&mut self, now: Time, why: &'static str) -> Vec<Action> {
         self.stopped = Some(why);
         self.settle(now)
     }
 
-    /// A valid advert of another router for this one.
+    /// Handles another router's valid advert.
     pub fn advert(&mut self, now: Time, source: IpAddr, advert: &Message) -> Vec<Action> {
         if self.settings.mode == Mode::Watch {
             return Vec::new();
@@ -276,14 +276,14 @@ impl Holder {
         self.follow(now, said)
     }
 
-    /// Says whether this node wants to be replaced by whoever is there, preempting or not. Only CARP can say so.
+    /// Sets whether this node wants to be replaced by any other, preempting or not. Only CARP can signal that.
     pub fn demote(&mut self, now: Time, demoted: bool) -> Vec<Action> {
         let said = self.speaker.demote(now, demoted);
         self.follow(now, said)
     }
 
-    /// This process did not run, for so long, and the guard has taken the addresses away meanwhile, or may have. What is
-    /// missing is added again after an interval in which nobody claims it: a peer may hold it.
+    /// Handles a stall of this process, during which the guard may have removed the addresses. A peer may hold them
+    /// now, so they are added again only after an interval without a claim.
     pub fn frozen(&mut self, now: Time, time: Duration) -> Vec<Action> {
         if self.settings.mode == Mode::Watch || self.role != Role::Active || self.speaker.listens().is_some()
         {
@@ -300,12 +300,13 @@ impl Holder {
         follows.then(|| self.settings.interval * 3 / 2)
     }
 
-    /// This host did not run for more than half an interval, whatever it waited for: the silence of others may be its own.
+    /// Handles a stall of this host of more than half an interval, which may have caused the silence of other
+    /// routers.
     pub fn kept_waiting(&mut self, now: Time) {
         self.speaker.kept_waiting(now);
     }
 
-    /// The time that [`Holder::poll_timeout`] named has come.
+    /// Runs the timers. Call it at [`Holder::poll_timeout`].
     pub fn timeout(&mut self, now: Time) -> Vec<Action> {
         let listened = self.speaker.listens();
         let said = self.speaker.timeout(now);
@@ -328,13 +329,13 @@ impl Holder {
         actions.extend(self.settle(now));
         if let Some((_, done)) = self.announce.filter(|(due, _)| *due <= now) {
             self.announce = Some(Self::next_announcement(now, done));
-            // What is being added again is announced when it is there, if it can be added at all.
+            // An address that is being added again is announced once it is there.
             actions.extend((self.adding.is_none() && self.is_present()).then_some(Action::Announce));
         }
         actions
     }
 
-    /// Joins or leaves the election as the obstacles say, and puts right what the kernel has.
+    /// Joins or leaves the election depending on the obstacles, and corrects the addresses in the kernel.
     fn settle(&mut self, now: Time) -> Vec<Action> {
         let obstacle = self.obstacle().or_else(|| self.barred.clone());
         if self.settings.mode == Mode::Watch {
@@ -358,7 +359,7 @@ impl Holder {
         actions
     }
 
-    /// Turns what the speaker says into actions.
+    /// Converts the speaker's actions into the holder's.
     fn follow(&mut self, now: Time, said: Vec<speaker::Action>) -> Vec<Action> {
         let mut actions = Vec::new();
         let mut claimed = true;
@@ -371,19 +372,19 @@ impl Holder {
                 speaker::Action::BecomeDown(reason) => {
                     claimed = self.give_up(now, Role::Down, &reason, &mut actions);
                 }
-                // What is not there is announced when it has been added.
+                // A missing address is announced after it has been added.
                 speaker::Action::Announce if self.adding.is_some() || !self.is_present() => {}
                 speaker::Action::Announce => {
                     self.announce = Some(Self::next_announcement(now, 0));
                     actions.push(Action::Announce);
                 }
-                // Who has claimed nothing has nothing to resign from.
+                // A router that has claimed nothing need not resign.
                 speaker::Action::Send(_) if !claimed => {}
                 speaker::Action::Send(advert) => match &mut self.adding {
                     Some(pending) if self.role == Role::Active => pending.advert = Some(advert),
                     _ => match &mut self.linger {
-                        // The last word comes after the address is gone.
-                        Some(linger) if self.role == Role::Standby => linger.last_word = Some(advert),
+                        // The final advert is sent after the address is removed.
+                        Some(linger) if self.role == Role::Standby => linger.final_advert = Some(advert),
                         _ => actions.push(Action::SendAdvert(advert)),
                     },
                 },
@@ -395,7 +396,7 @@ impl Holder {
     fn take_over(&mut self, now: Time, reason: Reason, actions: &mut Vec<Action>) {
         self.enter(now, Role::Active, reason.to_string());
         self.places.iter_mut().for_each(|place| place.remove_retry = None);
-        (self.linger, self.last_word) = (None, None);
+        (self.linger, self.final_advert) = (None, None);
         self.readd_not_before = now;
         let missing = self.places.iter().filter(|place| !place.is_own()).map(|place| place.address);
         let waiting: Vec<IpAddr> = missing.collect();
@@ -409,13 +410,13 @@ impl Holder {
         }
     }
 
-    /// Whether anything was claimed.
+    /// Gives up the addresses. Returns whether any was claimed.
     fn give_up(&mut self, now: Time, role: Role, reason: &Reason, actions: &mut Vec<Action>) -> bool {
         let claimed = self.adding.take().is_none_or(|pending| pending.taken_over.is_none());
         let held = self.role == Role::Active && claimed;
         self.enter(now, role, reason.to_string());
         self.announce = None;
-        self.last_word = None;
+        self.final_advert = None;
         let lingers = held && self.is_ours() && reason.has_successor();
         self.linger = lingers.then(|| self.begin_linger(now, reason));
         if !lingers {

@@ -38,13 +38,13 @@ use auth::AuthSettings;
 use transfer::{AtDeadline, DrainPolicy};
 pub use wire_view::{AnomalyView, ClaimantView, WireView};
 
-/// A node's priority, unless it is told another (RFC 9568 section 5.2.4).
+/// The default priority (RFC 9568 section 5.2.4).
 pub const DEFAULT_PRIORITY: u8 = 100;
-/// Between two adverts, unless another interval is given (RFC 9568 section 6.1).
+/// The default advertisement interval (RFC 9568 section 6.1).
 pub const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 /// Unicast peers may be beyond routers, as keepalived has it.
 pub const MIN_TTL: u8 = 1;
-/// Addresses that a line of text names one by one.
+/// Maximum addresses listed in a line of text.
 const SHOWN_MAX: usize = 3;
 
 /// The protocol that decides who holds the address.
@@ -59,7 +59,7 @@ pub enum Protocol {
     Carp,
 }
 
-/// Who moves the address.
+/// Which program moves the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -77,7 +77,7 @@ pub struct VipSettings {
     /// The virtual addresses, in the order in which they are advertised; at least one, and of one family but with CARP. Held as /32
     /// or /128, so that the kernel never picks one as a source.
     pub addresses: Vec<IpAddr>,
-    /// The interface on which it lives here.
+    /// The interface of the addresses on this node.
     pub interface: String,
     /// VRID or vhid, 1..=255.
     pub id: u8,
@@ -91,25 +91,27 @@ pub struct VipSettings {
     pub interval: Duration,
     /// Whether this node takes the address from a living node of lower priority.
     pub preempt: bool,
-    /// For so long such a node is heard before the address is taken from it.
+    /// How long such a node must advertise before it is preempted.
     pub preempt_delay: Duration,
-    /// CARP: what signs the adverts; needed to hold. VRRPv2: sent and expected in plain text. VRRPv3 has none.
+    /// CARP: the key that signs the adverts; needed to hold. VRRPv2: sent and expected in plain text. VRRPv3 has
+    /// none.
     pub password: Option<String>,
-    /// VRRP: how adverts are signed, and what counts that is not; `None`: none are, and what is signed counts like the rest.
+    /// VRRP: the signing of adverts. With `None` ours are unsigned, and received signatures are ignored.
     pub auth: Option<AuthSettings>,
-    /// VRRPv3 over IPv4: what the checksum that we send covers; `None`: as the router that was heard last has it. Both forms
-    /// are heard.
+    /// VRRPv3 over IPv4: the checksum form to send; `None`: that of the last received advert. Both forms are
+    /// accepted.
     pub checksum: Option<ChecksumForm>,
-    /// The speakers, if they are unicast peers and not a multicast group: adverts go to each that is not this node, and only
-    /// theirs are heard. One that is an address of this node is the source.
+    /// The unicast peers; empty for multicast. Adverts go to each that is not this node, and only theirs are
+    /// accepted. One that is an address of this node is the source.
     pub peers: Vec<IpAddr>,
     /// Adverts of a peer with a lower TTL or hop limit are discarded; 1: none.
     pub min_ttl: u8,
     /// How long connections may go on through this node after the address was moved.
     pub drain_policy: DrainPolicy,
-    /// The group whose members have one role on a node, whatever becomes of one of them; `None`: it moves alone.
+    /// The sync group, whose members always have the same role on a node; `None`: the router moves alone.
     pub sync_group: Option<String>,
-    /// Whether it has the MAC of the virtual router (RFC 9568 section 7.3), on a link of its own, and not that of the interface.
+    /// Whether to use the virtual router's MAC (RFC 9568 section 7.3), on a link of its own, instead of the
+    /// interface's.
     pub virtual_mac: bool,
 }
 
@@ -144,21 +146,21 @@ impl VipSettings {
         }
     }
 
-    /// Whether it speaks over IPv4; if it does over both families (CARP), this is the one by which its speakers are known.
+    /// Whether the router advertises over IPv4. With both families (CARP), the IPv4 source identifies a host.
     #[must_use]
     pub fn is_ipv4(&self) -> bool {
         families(&self.addresses).next().unwrap_or(true)
     }
 
-    /// Whether it has addresses of both families, and speaks over both.
+    /// Whether the router has addresses of both families, and advertises over both.
     #[must_use]
     pub fn has_both_families(&self) -> bool {
         families(&self.addresses).count() > 1
     }
 }
 
-/// The families over which a virtual router with these addresses is advertised: whether it is IPv4, which comes first. The hosts of a
-/// vhid send over each family that it has, and OpenBSD and FreeBSD wait for each: silence over one is a dead holder to them.
+/// The families over which a virtual router with these addresses is advertised: true for IPv4, which comes first.
+/// OpenBSD and FreeBSD expect adverts over each family of a vhid, and take silence over one for a dead holder.
 pub fn families(addresses: &[IpAddr]) -> impl Iterator<Item = bool> {
     let has = |is_ipv4: &bool| addresses.iter().any(|address| address.is_ipv4() == *is_ipv4);
     [true, false].into_iter().filter(has)
@@ -186,7 +188,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Its stable word.
+    /// The role's stable name.
     #[must_use]
     pub const fn word(self) -> &'static str {
         match self {
@@ -197,8 +199,8 @@ impl Role {
     }
 }
 
-/// What this node knows of one virtual address, for status, CLI and tests. Times are ages in milliseconds, so that
-/// the view means the same wherever it is read.
+/// This node's view of one virtual address, for status, CLI and tests. Times are ages in milliseconds, so that the
+/// view means the same wherever it is read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VipView {
     /// The name in the configuration.
@@ -219,41 +221,42 @@ pub struct VipView {
     /// The MAC of the virtual router, where it has one of its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtual_mac: Option<String>,
-    /// The group with which it moves.
+    /// The router's sync group.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_group: Option<String>,
     /// This node's role. In watch mode: `Active` when the address is on our interface, else `Standby`.
     pub role: Role,
-    /// Why it has this role, in one line.
+    /// The reason for the role, in one line.
     pub reason: String,
-    /// For how long it has had this role, ms.
+    /// Time since the role began, ms.
     pub role_age_ms: u64,
     /// This node's priority.
     pub priority: u8,
-    /// The source address of whoever advertises as active (our own address when it is us); `None` when nobody is heard.
+    /// The source address of the active router, which may be our own; `None` if no router advertises.
     pub holder: Option<IpAddr>,
     /// The holder's priority (VRRP) or advskew (CARP).
     pub holder_priority: Option<u8>,
     /// Age of the holder's last valid advertisement, ms.
     pub holder_heard_ms: Option<u64>,
-    /// More than one speaker claims the address at this moment: their sources.
+    /// The sources of the routers that claim the address at the same time, if there are several.
     pub rivals: Vec<IpAddr>,
-    /// Whether the addresses are on the interface now, all of them, by the kernel's word.
+    /// Whether the kernel has all addresses on the interface.
     pub address_present: bool,
-    /// Valid advertisements heard since start.
+    /// Valid advertisements received since start.
     pub adverts_heard: u64,
     /// Advertisements sent since start.
     pub adverts_sent: u64,
     /// Discarded packets, by reason, in alphabetical order.
     pub discarded: Vec<(String, u64)>,
-    /// What else was heard of it.
+    /// Further observations of the watcher.
     #[serde(default)]
     pub wire: WireView,
-    /// What is left of moves.
+    /// The connections and rules that remain after moves.
     #[serde(default)]
     pub moved: MovedView,
-    /// Virtual addresses that are on this node without having been put there by this program, which does not remove them. While another node
-    /// holds the address both answer for it; on the active node they stay behind when the address moves.
+    /// Virtual addresses that are on this node without having been put there by this program, which does not remove
+    /// them. While another node holds the address both answer ARP for it; on the active node they stay behind when
+    /// the address moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strays: Vec<holder::Stray>,
 }
@@ -261,20 +264,20 @@ pub struct VipView {
 /// Connections of a virtual address that a move has left on another node than the address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MovedView {
-    /// The address has gone unasked, and the new holder is still being told of the connections here.
+    /// The address has moved unplanned, and the list of our connections is still being sent to the new holder.
     #[serde(default)]
     pub under_way: bool,
-    /// Those that go on here although the address has moved.
+    /// The connections that continue here although the address has moved.
     pub left: Option<LeftView>,
-    /// Those of another node whose packets this one sends on.
+    /// The connections of another node whose packets this one forwards.
     pub sends_on: Option<SendsOnView>,
-    /// What stands for it in nf_tables, as nft names it: family, table, chain.
+    /// The router's chains in nf_tables, as nft names them: family, table, chain.
     pub rules: Vec<String>,
 }
 
 impl MovedView {
-    /// How many connections go on through this node that would be lost without it; `None`: there is no move that is not over
-    /// altogether. One without connections is over when no neighbour can believe the old holder any more.
+    /// The number of connections that would be lost without this node; `None` if all moves are complete. A move
+    /// without connections is complete when no neighbour can have the old holder's MAC cached.
     #[must_use]
     pub fn connections(&self) -> Option<usize> {
         let left = self.left.as_ref().map(|left| left.left);
@@ -286,28 +289,28 @@ impl MovedView {
 /// Connections that go on here although the address has moved.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeftView {
-    /// The node that has the address, and sends their packets on.
+    /// The node that has the address, and forwards their packets.
     pub through: String,
     /// Since the move, ms.
     pub since_ms: u64,
-    /// So many there were then.
+    /// The number of connections at the move.
     pub of: usize,
-    /// So many are left; looked at every second.
+    /// The number of remaining connections, updated every second.
     pub left: usize,
     /// Until the deadline, ms; 0: it is over; `None`: there is none.
     pub deadline_ms: Option<u64>,
-    /// What happens then.
+    /// The action at the deadline.
     pub at_deadline: AtDeadline,
-    /// So many were closed at the deadline.
+    /// The number of connections closed at the deadline.
     pub closed: usize,
 }
 
-/// Connections of another node whose packets this one sends on.
+/// Connections of another node whose packets this one forwards.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SendsOnView {
-    /// That node.
+    /// The node that serves the connections.
     pub to: String,
-    /// How many, by its own word.
+    /// The number of connections that it reports.
     pub connections: usize,
     /// Since the move was begun, ms.
     pub since_ms: u64,

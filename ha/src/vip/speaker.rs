@@ -1,7 +1,8 @@
 //! The election for one virtual address, pure: adverts and the time go in, actions come out.
 //!
-//! VRRP and CARP have the same three states, and the same additions of ours; this is the machine of both. What differs is in [`vrrp`] and
-//! [`carp`]: the timers, what is advertised, and which of two is the better one. The diagrams are there, too.
+//! VRRP and CARP have the same three states, and the same additions of ours; this is the machine of both. The
+//! differences are in [`vrrp`] and [`carp`]: the timers, the adverts, and the ranking of two routers. The diagrams
+//! are there, too.
 
 pub mod carp;
 mod cluster;
@@ -18,17 +19,16 @@ pub use reason::{Rank, Reason};
 use super::Role;
 use crate::time::Time;
 
-/// Who finds its timer less late than this was not frozen but waits for a CPU: a busy machine without real-time scheduling
-/// keeps a thread waiting that long now and then, and with short intervals the time that a Backup waits (36 ms at 10 ms) is
-/// less.
+/// A timer that is less late than this was delayed by the scheduler, not by a freeze. That happens on a busy machine
+/// without real-time scheduling, and may exceed the time that a Backup waits (36 ms at an interval of 10 ms).
 pub const STALL_MIN: Duration = Duration::from_millis(200);
 
 /// Minimum time between two responses to foreign claims: the shortest interval of VRRP. A flood of claims causes at
 /// most 100 adverts and announcements a second; the response to a claim within the pause is sent at its end.
 pub const CLAIM_RESPONSE_SPACING: Duration = Duration::from_millis(10);
 
-/// Whoever hands over to us advertises until it hears us: for so long, or an interval if that is less, its adverts may have crossed
-/// ours. Its elections may be late by some tens of milliseconds on a busy machine, hardly by more.
+/// A router that hands over to us advertises until it receives our advert. For this long, or one interval if that is
+/// less, its adverts may have crossed ours. A busy machine delays them by some tens of milliseconds.
 pub const CROSSING_MAX: Duration = Duration::from_millis(200);
 
 /// The router that has handed over to us, and until when its adverts count as stale.
@@ -43,18 +43,18 @@ impl Predecessor {
         Self { from, until: now + interval.min(CROSSING_MAX) }
     }
 
-    /// Whether an advert is no claim: it was on its way when we took over.
+    /// Whether an advert was already in flight when we took over, and so is no claim.
     fn is_from_before(self, now: Time, source: IpAddr) -> bool {
         source == self.from && now < self.until
     }
 }
 
-/// What the driver is to do, in this order.
+/// An action for the driver. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Send this advert.
     Send(Message),
-    /// Announce the address again (gratuitous ARP): somebody else claimed it, or has just let go of it.
+    /// Announce the address again (gratuitous ARP): another router has claimed it, or has just released it.
     Announce,
     /// Hold the address from now on, and announce it.
     BecomeActive(Reason),
@@ -69,14 +69,14 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, Default)]
 struct PreemptTimer {
     since: Option<Time>,
-    /// So much longer: the holder knows that it is worse, and hands over by itself.
+    /// Extra time in which a holder that knows that it is worse can hand over.
     grace: Duration,
     /// No holder is preempted, because its connections would break.
     is_deferred: bool,
 }
 
 impl PreemptTimer {
-    /// A worse holder is heard: whether it is still to be left alone.
+    /// Handles a worse holder's advert. True while that holder must not be preempted yet.
     fn lasts(&mut self, now: Time, delay: Duration) -> bool {
         if self.is_deferred {
             self.end();
@@ -85,7 +85,7 @@ impl PreemptTimer {
         now.since(*self.since.get_or_insert(now)) < delay + self.grace
     }
 
-    /// Another one is heard, or none.
+    /// Resets the timer, because the holder has changed or is gone.
     fn end(&mut self) {
         self.since = None;
     }
@@ -101,21 +101,21 @@ struct TakeoverRequest {
 
 /// The settings of an election in the terms of its protocol.
 #[derive(Clone, Debug)]
-pub enum Spoken {
-    /// Of version 2 or 3.
+pub enum ProtocolSettings {
+    /// VRRP version 2 or 3.
     Vrrp(vrrp::Settings),
-    /// Of CARP.
+    /// CARP.
     Carp(carp::Settings),
 }
 
-/// What only one of the protocols has.
+/// The protocol-specific state.
 #[derive(Clone, Debug)]
 enum Rules {
     Vrrp(vrrp::Router),
     Carp(carp::Host),
 }
 
-/// The same of either protocol.
+/// Evaluates one expression for either protocol.
 macro_rules! both {
     ($rules:expr, $its:ident => $what:expr) => {
         match $rules {
@@ -137,19 +137,20 @@ enum State {
 struct Backup {
     /// When the timer was set.
     set: Time,
-    /// Whose advert set it.
+    /// The source of the advert that set the timer.
     heard: Option<IpAddr>,
     /// The Active router resigned: the timer runs for the skew only.
     resigned: Option<IpAddr>,
-    /// It would take over, but has to ask.
+    /// A takeover that waits for the group's consent.
     wish: Option<TakeoverRequest>,
     /// VRRP: the last advert that was ignored because its priority is lower than ours.
     lower: Option<(IpAddr, u8)>,
-    /// VRRP: it was kept waiting, and listens until then before it acts; so often since the timer was set.
+    /// VRRP: after a stall, the router listens until then before it acts; and the number of such extensions since the
+    /// timer was set.
     listens: Option<Time>,
     delays: u8,
-    /// CARP: that host was our equal, and may have given way to us at the same moment. A BSD does so whoever the other is, and ucarp has
-    /// another order of addresses.
+    /// CARP: that host was our equal, and may have given way to us at the same moment. A BSD gives way to any equal,
+    /// and ucarp has another order of addresses.
     equal: bool,
 }
 
@@ -162,15 +163,15 @@ impl Backup {
 #[derive(Clone, Debug, Default)]
 struct Active {
     advert_due: Time,
-    /// Before this time no claim is answered.
-    answer_not_before: Time,
-    /// A claim came within the pause; it is answered when the pause is over.
-    answer_owed: bool,
-    /// We were frozen, by so much, and listen until `advert_due` whether somebody has taken over.
+    /// The earliest time for the next response to a claim.
+    respond_not_before: Time,
+    /// A claim came within the pause, and gets a response when the pause ends.
+    response_pending: bool,
+    /// The length of a freeze, after which we listen until `advert_due` for a router that has taken over.
     frozen: Option<Duration>,
-    /// Whom we have asked to take over.
+    /// The router that we are handing over to.
     successor: Option<IpAddr>,
-    /// Who has asked us.
+    /// The router that has handed over to us.
     giver: Option<Predecessor>,
     /// VRRP: the shorter interval from before, and for how many adverts it still counts.
     former: Option<(Duration, u8)>,
@@ -179,7 +180,7 @@ struct Active {
 }
 
 impl Active {
-    /// Until the advert after the one that is due.
+    /// The time from the advert that is due to the next one.
     fn pace(&mut self, interval: Duration) -> Duration {
         let Some((former, left)) = self.former.take() else { return interval };
         self.former = Some((former, left - 1)).filter(|(_, left)| *left > 0);
@@ -192,20 +193,20 @@ impl Active {
 pub struct Speaker {
     rules: Rules,
     state: State,
-    /// We have handed over on purpose, or could not keep it: who has it now is not preempted.
+    /// We have handed over on purpose, or could not keep the address, so its holder is not preempted.
     stands_back: bool,
     preempt_timer: PreemptTimer,
-    /// It does not take over before it is told to.
+    /// A takeover needs the group's consent.
     asks: bool,
 }
 
 impl Speaker {
-    /// One that takes no part yet.
+    /// A speaker that has not joined the election yet.
     #[must_use]
-    pub fn new(settings: Spoken) -> Self {
+    pub fn new(settings: ProtocolSettings) -> Self {
         let rules = match settings {
-            Spoken::Vrrp(settings) => Rules::Vrrp(vrrp::Router::new(settings)),
-            Spoken::Carp(settings) => Rules::Carp(carp::Host::new(settings)),
+            ProtocolSettings::Vrrp(settings) => Rules::Vrrp(vrrp::Router::new(settings)),
+            ProtocolSettings::Carp(settings) => Rules::Carp(carp::Host::new(settings)),
         };
         let preempt_timer = PreemptTimer::default();
         Self { rules, state: State::Down, stands_back: false, preempt_timer, asks: false }
@@ -221,7 +222,7 @@ impl Speaker {
         }
     }
 
-    /// Active, but silent: it was frozen, for so long, and listens whether somebody has taken over.
+    /// The length of a freeze after which this Active router silently listens for another that has taken over.
     #[must_use]
     pub fn listens(&self) -> Option<Duration> {
         if let State::Active(active) = &self.state { active.frozen } else { None }
@@ -236,8 +237,8 @@ impl Speaker {
             State::Backup(backup) => {
                 Some((backup.set + self.wait(backup)).max(backup.listens.unwrap_or_default()))
             }
-            State::Active(active) if active.answer_owed => {
-                Some(active.advert_due.min(active.answer_not_before))
+            State::Active(active) if active.response_pending => {
+                Some(active.advert_due.min(active.respond_not_before))
             }
             State::Active(active) => Some(active.advert_due),
         }
@@ -252,18 +253,20 @@ impl Speaker {
             return self.become_active(now, Reason::Owner);
         }
         self.forget_interval();
-        // Whoever was away has heard nobody meanwhile.
+        // The router received no adverts while it was out of the election.
         self.preempt_timer.end();
         self.state = State::Backup(Backup::new(now, None));
         vec![Action::BecomeStandby(Reason::Started)]
     }
 
-    /// Joins as Active, because another process of this node is: to the others it is one router that advertises all the while.
+    /// Joins as Active, because another process of this node is: other routers see one router that advertises without
+    /// a gap.
     pub fn succeed(&mut self, now: Time) -> Vec<Action> {
         if self.role() == Role::Down { self.become_active(now, Reason::Succeeds) } else { Vec::new() }
     }
 
-    /// Leaves the election; who is Active resigns. The address goes first, then the advert; `why` comes from the holder.
+    /// Leaves the election; an Active router resigns. The address goes first, then the advert; `why` comes from the
+    /// holder.
     pub fn stop(&mut self, why: &str) -> Vec<Action> {
         self.stands_back = false;
         if self.role() == Role::Down {
@@ -274,14 +277,14 @@ impl Speaker {
         std::iter::once(Action::BecomeDown(Reason::Withdrawn(why.to_owned()))).chain(resigns).collect()
     }
 
-    /// What it would say if it ended now, if it holds the address: for somebody who says it should this process be killed.
+    /// The resignation advert of an Active router, for the guard to send if this process is killed.
     #[must_use]
     pub fn resignation(&self) -> Option<Message> {
         let State::Active(_) = self.state else { return None };
         both!(&self.rules, rules => rules.resignation())
     }
 
-    /// A valid advert from another router; one of another protocol is nobody's.
+    /// Handles another router's valid advert. One of another protocol is ignored.
     pub fn advert(&mut self, now: Time, source: IpAddr, message: &Message) -> Vec<Action> {
         match message {
             Message::Vrrp(advert) => self.vrrp_advert(now, source, advert),
@@ -289,9 +292,9 @@ impl Speaker {
         }
     }
 
-    /// The time that [`Speaker::poll_timeout`] named has come. Harmless if it has not.
+    /// Runs the timers. Call it at [`Speaker::poll_timeout`]; an earlier call is harmless.
     pub fn timeout(&mut self, now: Time) -> Vec<Action> {
-        let mut actions = self.notice_a_stall(now);
+        let mut actions = self.detect_stall(now);
         if self.poll_timeout().is_none_or(|due| now < due) {
             return actions;
         }
@@ -310,8 +313,9 @@ impl Speaker {
         actions
     }
 
-    /// Changes the priority of a running election (1..=255). An Active router tells at once, so that a better one need not wait; the
-    /// timer of a Backup runs on from where it was set, with the new skew, unless it was to preempt a router that is as good by now.
+    /// Changes the priority of a running election (1..=255). An Active router advertises at once, so that a better
+    /// one need not wait; the timer of a Backup runs on from where it was set, with the new skew, unless it was to
+    /// preempt a router that is as good by now.
     pub fn set_priority(&mut self, now: Time, priority: u8) -> Vec<Action> {
         if !both!(&mut self.rules, rules => rules.set_priority(priority)) {
             return Vec::new();
@@ -337,13 +341,13 @@ impl Speaker {
         }
     }
 
-    /// Takes over what of these settings may change while the election runs. Identifier and addresses are those of another election;
-    /// source and priority have functions of their own: these count for nothing here.
-    pub fn retune(&mut self, now: Time, new: Spoken) -> Vec<Action> {
-        let mut actions = self.notice_a_stall(now);
+    /// Applies the settings that may change while the election runs. Ignores identifier and addresses, which define
+    /// the election, and source and priority, which have their own setters.
+    pub fn retune(&mut self, now: Time, new: ProtocolSettings) -> Vec<Action> {
+        let mut actions = self.detect_stall(now);
         let other_advert = match new {
-            Spoken::Vrrp(new) => self.retune_vrrp(now, new),
-            Spoken::Carp(new) => self.retune_carp(now, new),
+            ProtocolSettings::Vrrp(new) => self.retune_vrrp(now, new),
+            ProtocolSettings::Carp(new) => self.retune_carp(now, new),
         };
         if other_advert && self.role() == Role::Active && self.listens().is_none() {
             actions.extend(self.own_advert());
@@ -351,7 +355,7 @@ impl Speaker {
         actions
     }
 
-    /// Preemption and its delay are this router's own: nobody else knows of them.
+    /// Sets preemption and its delay, which are local to this router.
     fn set_preemption(&mut self, now: Time, preempt: bool, delay: Duration) {
         let (before, delay_before) = both!(&mut self.rules, rules => {
             let settings = &mut rules.settings;
@@ -364,7 +368,7 @@ impl Speaker {
             self.preempt_timer.end();
         }
         let patient = (before && !preempt) || delay > delay_before;
-        // Whoever is about to preempt goes on as a Backup of the one that it would have preempted.
+        // A router that was about to preempt follows the current holder instead.
         if patient
             && !self.is_owner()
             && let State::Backup(backup) = &mut self.state
@@ -380,17 +384,17 @@ impl Speaker {
         }
     }
 
-    /// Our own address on the interface has changed.
+    /// Sets our own address on the interface.
     pub fn set_source(&mut self, source: IpAddr) {
         both!(&mut self.rules, rules => rules.settings.source = source);
     }
 
-    /// Between two adverts.
+    /// The advertisement interval.
     fn interval(&self) -> Duration {
         both!(&self.rules, rules => rules.interval())
     }
 
-    /// What a router that is not as good waits longer.
+    /// The extra time that a worse router waits.
     fn skew(&self) -> Duration {
         both!(&self.rules, rules => rules.skew())
     }
@@ -408,7 +412,7 @@ impl Speaker {
         }
     }
 
-    /// Not if it cannot be signed.
+    /// The action that sends our advert; `None` if signing fails.
     fn own_advert(&mut self) -> Option<Action> {
         both!(&mut self.rules, rules => rules.own_advert()).map(Action::Send)
     }
@@ -419,7 +423,7 @@ impl Speaker {
         both!(&mut self.rules, rules => rules.resigns()).map(Action::Send)
     }
 
-    /// This process did not run, for so long: whoever was Backup may have taken over.
+    /// Handles a freeze of this process, during which a Backup may have taken over.
     pub fn frozen(&mut self, now: Time, late: Duration) -> Vec<Action> {
         let next = now + self.interval();
         match &mut self.state {
@@ -430,22 +434,22 @@ impl Speaker {
                 vec![Action::BecomeStandby(Reason::Stalled { late })]
             }
             State::Active(active) => {
-                (active.advert_due, active.answer_owed, active.frozen) = (next, false, Some(late));
+                (active.advert_due, active.response_pending, active.frozen) = (next, false, Some(late));
                 Vec::new()
             }
         }
     }
 
-    /// A timer that is overdue by more than a Backup waits says that we did not run. Whoever was Backup may have taken over by now, so
-    /// the old timers are worth nothing.
-    fn notice_a_stall(&mut self, now: Time) -> Vec<Action> {
+    /// Detects a freeze by a timer that is later than a Backup waits. A Backup may have taken over by now, so the old
+    /// timers are discarded.
+    fn detect_stall(&mut self, now: Time) -> Vec<Action> {
         let Some(due) = self.poll_timeout() else { return Vec::new() };
         let late = now.since(due);
         if late <= self.down_interval().max(STALL_MIN) { Vec::new() } else { self.frozen(now, late) }
     }
 
-    /// What an Active router does because of an advert that is no claim. `None`: it is one.
-    fn unless_claim(&mut self, now: Time, source: IpAddr, resigns: bool) -> Option<Vec<Action>> {
+    /// An Active router's actions for an advert that is no claim; `None` if it is one.
+    fn handle_non_claim(&mut self, now: Time, source: IpAddr, resigns: bool) -> Option<Vec<Action>> {
         let State::Active(Active { frozen, giver, successor, .. }) = self.state else {
             return Some(Vec::new());
         };
@@ -455,9 +459,9 @@ impl Speaker {
         if frozen.is_none() && giver.is_some_and(|giver| giver.is_from_before(now, source)) {
             return Some(Vec::new());
         }
-        let (reason, last_word) = match frozen {
-            // Somebody holds the address since then. Our kernel answered ARP for it all the while: the new holder announces again when it
-            // hears that we resign.
+        let (reason, final_advert) = match frozen {
+            // Another router took the address during the freeze, while our kernel still answered ARP for it. Our
+            // resignation makes the new holder announce again.
             Some(late) => (Reason::Stalled { late }, self.resigns()),
             None if successor == Some(source) => {
                 self.stands_back = true;
@@ -466,7 +470,7 @@ impl Speaker {
             None => return None,
         };
         self.state = State::Backup(Backup::new(now, Some(source)));
-        Some(std::iter::once(Action::BecomeStandby(reason)).chain(last_word).collect())
+        Some(std::iter::once(Action::BecomeStandby(reason)).chain(final_advert).collect())
     }
 
     /// Responds to a worse router that claims or releases the address: the advert corrects that router, and the
@@ -474,18 +478,18 @@ impl Speaker {
     fn respond_to_claim(&mut self, now: Time, restart: bool) -> Vec<Action> {
         let next = now + self.interval();
         let State::Active(active) = &mut self.state else { return Vec::new() };
-        if now < active.answer_not_before {
-            active.answer_owed = true;
+        if now < active.respond_not_before {
+            active.response_pending = true;
             return Vec::new();
         }
-        (active.answer_not_before, active.answer_owed) = (now + CLAIM_RESPONSE_SPACING, false);
+        (active.respond_not_before, active.response_pending) = (now + CLAIM_RESPONSE_SPACING, false);
         if restart {
             active.advert_due = next;
         }
         std::iter::once(Action::Announce).chain(self.own_advert()).collect()
     }
 
-    /// Nobody better is there: takes over, or asks for leave.
+    /// Takes over, or requests the group's consent, because no better router is there.
     fn elected(&mut self, now: Time, reason: Reason) -> Vec<Action> {
         if !self.asks {
             return self.become_active(now, reason);
@@ -502,26 +506,26 @@ impl Speaker {
         self.preempt_timer.end();
         self.forget_interval();
         let advert_due = now + self.interval();
-        self.state = State::Active(Active { advert_due, answer_not_before: now, ..Active::default() });
+        self.state = State::Active(Active { advert_due, respond_not_before: now, ..Active::default() });
         // The holder adds and announces the address before the advert goes out; RFC 9568 has the advert first, but a router that cannot
         // add the address must not have claimed it.
         std::iter::once(Action::BecomeActive(reason)).chain(self.own_advert()).collect()
     }
 
-    /// An advert is due, or the answer that is owed.
+    /// Sends the advert that is due, or the delayed response to a claim.
     fn advert_timer(&mut self, now: Time) -> Vec<Action> {
         let interval = self.interval();
         let State::Active(active) = &mut self.state else { return Vec::new() };
-        let mut announces = active.answer_owed && active.answer_not_before <= now;
+        let mut announces = active.response_pending && active.respond_not_before <= now;
         if announces {
-            (active.answer_not_before, active.answer_owed) = (now + CLAIM_RESPONSE_SPACING, false);
+            (active.respond_not_before, active.response_pending) = (now + CLAIM_RESPONSE_SPACING, false);
         }
         if active.advert_due <= now {
             // From the time that it was due, so that small delays do not add up; unless one is missed altogether.
             let pace = active.pace(interval);
             let steady = active.advert_due + pace;
             active.advert_due = if steady > now { steady } else { now + pace };
-            // Nobody took over while we were frozen; hosts may have lost us all the same.
+            // No router took over during the freeze, but hosts may still have lost our MAC.
             announces |= active.frozen.take().is_some();
         }
         announces.then_some(Action::Announce).into_iter().chain(self.own_advert()).collect()

@@ -1,4 +1,4 @@
-//! What was heard of a virtual address on the wire, beyond who holds it: plain data for status, CLI and tests.
+//! The watcher's observations of a virtual address, beyond its holder: plain data for status, CLI and tests.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,57 +6,57 @@ use super::watch::{RouterView, Tallies};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
 
-/// What the watcher knows of one virtual address. Times are ages or lengths, so that the view means the same wherever it is
-/// read.
+/// The watcher's view of one virtual address. Times are ages or lengths, so that the view means the same wherever it
+/// is read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct WireView {
-    /// For how long the holder that is heard has held the address, ms.
+    /// Time since the observed holder took the address, ms.
     pub holder_since_ms: Option<u64>,
-    /// What the holder says of its interval, µs.
+    /// The holder's advertised interval, µs.
     pub interval_us: Option<u64>,
-    /// How far the time between its advertisements is from that, in the running mean, µs.
+    /// The running mean of the deviation from that interval, µs.
     pub jitter_us: Option<u64>,
-    /// The longest time between two of them, µs; 0 before the second.
+    /// The longest time between two advertisements, µs; 0 before the second.
     pub longest_us: Option<u64>,
-    /// Its advertisements that did not come in time since it holds the address.
+    /// The holder's advertisements that did not come in time.
     pub missed: u64,
-    /// Who said by ARP or neighbour advertisement that it has the address.
+    /// The hosts that have claimed the address by ARP or neighbour advertisement.
     pub answers: Vec<ClaimantView>,
-    /// What was wrong with it since it is watched, by name.
+    /// The address's anomalies since the watch began, by name.
     pub anomalies: Vec<AnomalyView>,
-    /// What was wrong on its interface besides, and is about no virtual address of ours.
+    /// The anomalies on the interface that concern none of our virtual addresses.
     pub segment: Vec<AnomalyView>,
 }
 
-/// A MAC that says it has the address.
+/// A MAC that claims the address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClaimantView {
     /// The MAC.
     pub mac: String,
-    /// When it said so last, ms ago.
+    /// Time since the last claim, ms.
     pub heard_ms: u64,
-    /// How often it did.
+    /// The number of claims.
     pub count: u64,
 }
 
-/// Something wrong, and how often.
+/// An anomaly, with its count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AnomalyView {
-    /// A short stable word.
+    /// A short stable name.
     pub name: String,
-    /// The last of its kind, in words.
+    /// The description of the last occurrence.
     pub what: String,
-    /// How much it matters.
+    /// The severity.
     pub severity: Severity,
-    /// How often it was noticed; events are rarer.
+    /// The number of occurrences; events are rate-limited, and so fewer.
     pub count: u64,
-    /// When last, ms ago.
+    /// Time since the last occurrence, ms.
     pub last_ms: u64,
 }
 
 impl WireView {
-    /// The view at this moment. `segment`: what is wrong on the interface besides.
+    /// Builds the current view. `segment`: the other anomalies on the interface.
     #[must_use]
     pub fn of(now: Time, router: &RouterView, segment: &Tallies) -> Self {
         let rhythm = router.holder.is_some().then_some(router.rhythm);

@@ -1,4 +1,4 @@
-//! What elections, log and state do as others see them: whole drivers in network namespaces, and any bytes.
+//! External tests of elections, log and state: whole drivers in network namespaces, and arbitrary input.
 
 mod link_any_bytes;
 mod state_any_bytes;

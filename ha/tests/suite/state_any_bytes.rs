@@ -19,8 +19,8 @@ fn nearly_an_entry() -> impl Strategy<Value = Vec<u8>> {
         (0u64..4)
             .prop_map(|version| Kind::ConfirmConfig(ConfirmConfig { version, ..ConfirmConfig::default() })),
         (0u64..4).prop_map(|version| Kind::ReturnConfig(ReturnConfig { version, ..ReturnConfig::default() })),
-        any::<Vec<u8>>().prop_map(|sealed| {
-            Kind::PutCertificate(PutCertificate { name: "a".into(), sealed, ..PutCertificate::default() })
+        any::<Vec<u8>>().prop_map(|encrypted| {
+            Kind::PutCertificate(PutCertificate { name: "a".into(), encrypted, ..PutCertificate::default() })
         }),
         Just(Kind::RemoveCertificate(RemoveCertificate { name: "a".into() })),
     ];

@@ -1,4 +1,4 @@
-//! The body of the fuzz target for words about planned moves, under proptest.
+//! The body of the fuzz target for messages about planned moves, under proptest.
 
 #[path = "../../../fuzz/bodies/transfer_word.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz target, where it is a module of a binary")]
@@ -9,7 +9,7 @@ use cygnet_ha::vip::peers::transfer_message::Flows;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-/// A word of whole flows or nearly, with anything said beside them, and perhaps one byte changed.
+/// A nearly valid message with flows and other fields, perhaps with one byte changed.
 fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
     let flows = (0u64..3, any::<bool>(), any::<bool>(), vec(any::<u8>(), 0..5), 0usize..4);
     let flows = flows.prop_map(|(number, last, v6, add, times)| {
@@ -35,12 +35,12 @@ fn nearly_a_word() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn any_bytes_are_a_word_or_none(bytes in vec(any::<u8>(), 0..120)) {
+    fn decoding_any_bytes_as_a_peer_message_never_panics(bytes in vec(any::<u8>(), 0..120)) {
         transfer_word::transfer_word(&bytes);
     }
 
     #[test]
-    fn a_word_about_a_move_may_be_garbled(bytes in nearly_a_word()) {
+    fn garbled_transfer_message_never_panics(bytes in nearly_a_word()) {
         transfer_word::transfer_word(&bytes);
     }
 }

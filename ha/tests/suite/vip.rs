@@ -1,7 +1,7 @@
 //! The driver at work: nodes in network namespaces on a bridge, which elect, move, die and freeze.
 //!
-//! Each test runs again inside namespaces of its own. A node is a process of this very binary (`node_process`), told what
-//! to do by lines; its guard is another (`guard_process`).
+//! Each test runs again inside namespaces of its own. A node is a process of this very binary (`node_process`),
+//! controlled by lines on its input; its guard is another (`guard_process`).
 
 mod carp;
 mod election;

@@ -12,18 +12,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(150))]
 
     #[test]
-    fn any_story_keeps_the_watcher_in_order(bytes in vec(any::<u8>(), 0..2000)) {
+    fn any_packet_sequence_keeps_the_watcher_consistent(bytes in vec(any::<u8>(), 0..2000)) {
         watch::watch(&bytes);
     }
 
     #[test]
-    fn any_bytes_are_a_word_of_another_node_or_none(bytes in vec(any::<u8>(), 0..300)) {
+    fn decoding_any_bytes_as_an_election_message_never_panics(bytes in vec(any::<u8>(), 0..300)) {
         watch::message(&bytes);
     }
 
     /// Few senders that speak often: more elections, fewer accidents.
     #[test]
-    fn a_quarrel_keeps_the_watcher_in_order(
+    fn competing_senders_keep_the_watcher_consistent(
         steps in vec((0u8..3, 0u8..120, 1u8..4, any::<u8>(), any::<u8>(), 0u8..3, any::<u8>()), 0..300),
     ) {
         let bytes: Vec<u8> = steps

@@ -42,7 +42,7 @@ fn an_advertisement_arrives_with_ttl_255_and_the_chosen_source() {
 }
 
 #[test]
-fn a_socket_that_cannot_be_is_refused_and_a_dead_link_is_an_error() {
+fn invalid_socket_is_refused_and_a_dead_link_is_an_error() {
     in_namespace(|| {
         veth("eth0", "eth1");
         let absent = AdvertSocket::open("eth0", IpAddr::V4(OWN)).expect_err("an address of nobody");

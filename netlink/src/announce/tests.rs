@@ -27,7 +27,7 @@ fn an_announcement_arrives_at_the_other_end() {
 }
 
 #[test]
-fn a_neighbour_that_knows_the_old_place_learns_the_new_one() {
+fn announcement_updates_the_arp_cache_of_a_neighbour() {
     in_namespace(|| {
         veth("eth0", "eth1");
         ip("address add 192.0.2.1/24 dev eth1");
@@ -53,7 +53,7 @@ fn a_link_without_arp_is_refused() {
 }
 
 #[test]
-fn an_ipv6_neighbour_that_knows_the_old_place_learns_the_new_one() {
+fn announcement_updates_the_ipv6_cache_of_a_neighbour() {
     in_namespace(|| {
         veth("eth0", "eth1");
         ip("address add 2001:db8::1/64 nodad dev eth1");

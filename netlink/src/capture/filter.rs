@@ -45,7 +45,7 @@ impl Program {
         self.0.push(op(libc::BPF_RET | libc::BPF_K, 0, 0, value));
     }
 
-    /// Returns `answer` if the test is true.
+    /// Makes the filter return `answer` if the test is true.
     fn ends_if(&mut self, test: u32, value: u32, answer: u32) {
         self.0.push(op(libc::BPF_JMP | test | libc::BPF_K, 0, 1, value));
         self.ret(answer);

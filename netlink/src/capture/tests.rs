@@ -96,7 +96,7 @@ fn advertisement_of(address: [u8; 16], mark: u8) -> Vec<u8> {
 }
 
 #[test]
-fn who_says_that_it_has_a_watched_address_is_heard_and_nobody_else() {
+fn only_claims_to_watched_addresses_pass_the_filter() {
     const ARP: [u8; 2] = [0x08, 0x06];
     const IPV6: [u8; 2] = [0x86, 0xdd];
     in_namespace(|| {

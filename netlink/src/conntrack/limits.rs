@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-/// How full the table is. It holds the connections of all programs on the host.
+/// The usage of the table, which holds the connections of all programs on the host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
     /// The number of entries.
@@ -27,7 +27,7 @@ impl Usage {
 pub struct Timeouts {
     /// An established TCP connection.
     pub established: Duration,
-    /// The same with unacknowledged data, retransmissions or a zero window.
+    /// The timeout with unacknowledged data, retransmissions or a zero window.
     pub stalled: Duration,
     /// A half-closed TCP connection.
     pub close_wait: Duration,

@@ -199,7 +199,7 @@ pub(super) fn entry(body: &[u8]) -> Option<Entry> {
     parse(body, IPS_DST_NAT)
 }
 
-/// The same for an entry whose destination is not translated.
+/// Parses an entry whose destination is not translated.
 pub(super) fn untranslated(body: &[u8]) -> Option<Entry> {
     parse(body, 0)
 }

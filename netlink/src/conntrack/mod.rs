@@ -66,12 +66,12 @@ pub enum Event {
     Closed {
         /// The connection.
         connection: Connection,
-        /// One end has reset it; the kernel does not report which.
+        /// One end has reset the connection; the kernel does not report which.
         reset: bool,
     },
     /// The entry has expired, or was deleted.
     Ended(Counted),
-    /// The same for an entry that the server has refused, or never replied to.
+    /// Like `Ended`, for an entry that the server has refused, or never replied to.
     Unreplied(Counted),
     /// The socket's buffer has overflowed: the table must be listed again.
     Lost,

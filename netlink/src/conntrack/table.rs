@@ -12,12 +12,12 @@ use crate::netfilter::Netfilter;
 
 /// Requests per write. The socket's buffer holds an error for each of them.
 const BATCH: usize = 200;
-/// The same where each response is a whole entry, for which the kernel may charge 8 KiB.
+/// The batch size where each response is a whole entry, for which the kernel may charge 8 KiB.
 const GET_BATCH: usize = 20;
 
 /// A connection to the kernel's table. All methods block, for some 5 us an entry.
 ///
-/// They fail if the process lacks `CAP_NET_ADMIN`, or the kernel the module `nf_conntrack_netlink`.
+/// Its methods fail if the process lacks `CAP_NET_ADMIN`, or the kernel the module `nf_conntrack_netlink`.
 #[derive(Debug)]
 pub struct Table {
     netfilter: Netfilter,

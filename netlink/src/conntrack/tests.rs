@@ -55,7 +55,7 @@ fn thousands_of_connections_are_inserted_listed_and_deleted_in_a_moment() {
 }
 
 #[test]
-fn a_client_that_has_gone_to_another_server_since_then_is_not_mistaken_for_its_former_connection() {
+fn connection_to_a_new_server_is_not_mistaken_for_the_old_one() {
     in_namespace(|| {
         let table = Table::open().expect("ctnetlink");
         let old = connections(4);
@@ -75,7 +75,7 @@ fn a_client_that_has_gone_to_another_server_since_then_is_not_mistaken_for_its_f
 }
 
 #[test]
-fn what_this_node_has_done_itself_is_no_event() {
+fn own_changes_cause_no_events() {
     in_namespace(|| {
         runtime().block_on(async {
             let table = Table::open().expect("ctnetlink");
@@ -135,7 +135,7 @@ proptest! {
 }
 
 #[test]
-fn messages_are_as_long_as_they_say() {
+fn message_lengths_match_their_headers() {
     for connection in connections(4) {
         let mut bytes = Vec::new();
         insert(&mut bytes, 1, &connection, Duration::ZERO);

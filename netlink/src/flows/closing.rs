@@ -43,7 +43,7 @@ fn has_no_file(message: &DiagMessage) -> bool {
 }
 
 /// Closes the connections of these addresses that match `such`, and returns how many there were.
-pub(super) fn close_such(addresses: &[IpAddr], such: impl Fn(&DiagMessage) -> bool) -> io::Result<usize> {
+pub(super) fn close_matching(addresses: &[IpAddr], such: impl Fn(&DiagMessage) -> bool) -> io::Result<usize> {
     close_with(addresses, such, closes_orphans)
 }
 
@@ -91,15 +91,15 @@ fn close_each(
 /// know is to try it once, on a connection of our own.
 pub(super) fn closes_orphans() -> bool {
     static CLOSES: OnceLock<bool> = OnceLock::new();
-    *CLOSES.get_or_init(|| try_an_orphan().unwrap_or(false))
+    *CLOSES.get_or_init(|| probe_orphan_close().unwrap_or(false))
 }
 
-fn try_an_orphan() -> io::Result<bool> {
+fn probe_orphan_close() -> io::Result<bool> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     let client = listener.local_addr()?;
     let mut own = TcpStream::connect_timeout(&client, LOOPBACK_TIMEOUT)?;
     let flow_of_own = Flow { client, service: own.local_addr()? };
-    // Nobody reads, so unsent data remains. Should the connection still exist at the end, closing the
+    // The peer does not read, so unsent data remains. Should the connection still exist at the end, closing the
     // listener resets it.
     own.set_nonblocking(true)?;
     while own.write(&[0; FILL]).is_ok() {}
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_an_older_kernel_cannot_close_and_that_ends_by_itself_does_not_keep_the_others() {
+    fn half_closed_socket_on_an_older_kernel_does_not_stop_closing_the_others() {
         let ask = |message: &DiagMessage| match message[1] {
             HALF_CLOSED => Err(io::Error::from_raw_os_error(libc::EOPNOTSUPP)),
             _ => Ok(()),
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_process_has_is_left_to_end_by_itself_where_the_kernel_would_keep_it_for_ever() {
+    fn orphans_are_left_alone_if_the_kernel_cannot_close_them_properly() {
         let sockets =
             [message(UNCONFIRMED[0], false), message(UNCONFIRMED[0], true), message(ESTABLISHED, true)];
         assert_eq!(close_each(&sockets, || false, |_| Ok(())).expect("closed"), 2);
@@ -159,9 +159,9 @@ mod tests {
     }
 
     #[test]
-    fn the_trial_of_the_kernel_leaves_no_connection() {
+    fn kernel_probe_leaves_no_connection() {
         in_namespace(|| {
-            println!("this kernel closes orphans: {}", try_an_orphan().expect("tried"));
+            println!("this kernel closes orphans: {}", probe_orphan_close().expect("tried"));
             assert_eq!(crate::flows::of(&[Ipv4Addr::LOCALHOST.into()], 10).expect("listed"), (vec![], 0));
         });
     }

@@ -69,7 +69,7 @@ fn sixteen_thousand_connections_are_listed_in_a_moment() {
 }
 
 #[test]
-fn what_a_process_has_closed_and_no_client_can_answer_is_closed_and_no_other() {
+fn only_orphaned_connections_are_closed() {
     in_namespace(|| {
         ip("address add 192.0.2.100/32 dev lo");
         let service = "192.0.2.100".parse().expect("an address");
@@ -94,7 +94,7 @@ fn what_a_process_has_closed_and_no_client_can_answer_is_closed_and_no_other() {
 }
 
 #[test]
-fn a_connection_tells_its_idle_time_and_is_reset_when_it_is_closed_and_no_other() {
+fn connection_reports_its_idle_time_and_close_resets_only_it() {
     use std::io::{Read, Write};
     in_namespace(|| {
         ip("address add 192.0.2.100/32 dev lo");
@@ -140,12 +140,12 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_an_answer_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn any_bytes_are_a_response_or_an_error(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = understood(&bytes);
     }
 
     #[test]
-    fn a_connection_with_any_attributes_is_read_or_passed_over(body in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn connection_with_any_attributes_is_parsed_or_skipped(body in prop::collection::vec(any::<u8>(), 0..200)) {
         let mut bytes = u32::try_from(16 + body.len()).expect("short").to_ne_bytes().to_vec();
         bytes.extend(BY_FAMILY.to_ne_bytes());
         bytes.extend([0; 10]);

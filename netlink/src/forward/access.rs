@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_before_its_network_counts() {
+    fn exception_before_its_network_takes_precedence() {
         let entries = vec![(false, network("10.1.0.0/16")), (true, network("10.0.0.0/8"))];
         let of = |address: [u8; 4]| u128::from(Ipv4Addr::from(address).to_bits());
         let expected =
@@ -102,7 +102,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranges_say_the_same_as_the_list(
+        fn ranges_match_the_same_addresses_as_the_list(
             entries in prop::collection::vec((any::<bool>(), any::<bool>(), 0..4_u8, 0..=8_u8), 0..12),
             otherwise: bool,
         ) {

@@ -44,7 +44,7 @@ pub fn stop_forwarding(journal: Option<&Path>) -> io::Result<Vec<Change>> {
 /// Removes the rules and conntrack entries of kernel forwarding, and restores the sysctls. Forwarded connections break.
 ///
 /// # Errors
-/// The kernel's. It is no error if there is nothing to remove.
+/// The kernel refuses. Having nothing to remove is no error.
 pub fn remove(journal: Option<&Path>) -> io::Result<Removed> {
     let router = Router::open(&Kernel::connect(OURS)?, journal)?;
     // Forwarding goes first, as the guard goes with the tables.
@@ -65,7 +65,7 @@ pub fn remove(journal: Option<&Path>) -> io::Result<Removed> {
     Ok(removed)
 }
 
-/// The same, and removes the tables of the proxy's planned moves. For a node that is stopped.
+/// Like [`remove`], and also removes the tables of the proxy's planned moves. For a node that is stopped.
 ///
 /// # Errors
 /// The kernel's.

@@ -19,9 +19,9 @@ pub(super) const PASSED: &str = "passed";
 
 #[derive(Debug, Default)]
 pub(super) struct Counts {
-    /// What was counted before the present tables.
+    /// The totals of earlier tables.
     before: BTreeMap<String, u64>,
-    /// What the present tables have counted when they were last read.
+    /// The counters of the current tables, as last read.
     now: BTreeMap<Family, BTreeMap<String, u64>>,
     /// Connections that were dropped before the present tables.
     dropped: u64,
@@ -46,7 +46,7 @@ impl Counts {
         Ok(())
     }
 
-    /// The table of this family was replaced, or deleted by somebody else.
+    /// Handles a table of this family that was replaced, or deleted by another program.
     pub(super) fn restart(&mut self, family: Family) {
         let gone = self.now.remove(&family).unwrap_or_default();
         if family != Family::Netdev {

@@ -259,7 +259,7 @@ impl Forward {
             }
         }
         let untracked = if exempts {
-            self.proxied.apart_from(services, &(&self.translated | &self.former_services))
+            self.proxied.excluding(services, &(&self.translated | &self.former_services))
         } else {
             Proxied::default()
         };

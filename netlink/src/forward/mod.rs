@@ -83,7 +83,7 @@ pub struct Service {
     pub buckets: Buckets,
     /// All servers that may still have connections, also those that get no new ones.
     pub servers: Vec<SocketAddr>,
-    /// Those of them that run on this node.
+    /// The servers that run on this node.
     pub local_servers: Vec<SocketAddr>,
     /// The addresses that servers see as their client, at most one of each family. The default is the address that the
     /// client connected to. A source must move together with that address.
@@ -125,7 +125,7 @@ pub struct Access {
 /// A network. Bits of the address behind the prefix do not matter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// Any address in it.
+    /// Any address in the network.
     pub address: IpAddr,
     /// The length of its prefix, bits.
     pub prefix: u8,
@@ -153,7 +153,7 @@ pub struct Counters {
 /// A sysctl that was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// As `sysctl` names it.
+    /// The setting's name for `sysctl`.
     pub setting: String,
     /// The value before.
     pub from: String,

@@ -67,13 +67,14 @@ pub(super) struct Chain {
 pub(super) enum RuleSpec {
     /// Goes to the chain.
     GoTo(String),
-    /// The same for packets from this host to itself.
+    /// Goes to the chain for packets from this host to itself.
     OwnGoTo(String),
     /// Goes to the chain of the packet's destination.
     Dispatch(BTreeMap<Endpoint, String>),
     /// Counts and accepts clients outside these ranges, so that `silent` refuses them.
     Permit(Vec<Range>, String),
-    /// The same for clients that exceed the rate. The fields are the rate set, the rate and the counter.
+    /// Counts and accepts clients that exceed the rate, so that `silent` refuses them. The fields are the rate set,
+    /// the rate and the counter.
     Limit(String, Rate, String),
     /// Accepts segments of a connection that a local socket has.
     AcceptOwnSockets,
@@ -114,7 +115,7 @@ pub(super) enum RuleSpec {
     CaptureProbeReplies(u16),
     /// Accepts packets of established and related connections.
     AcceptKnown,
-    /// The same, and untracked packets.
+    /// Accepts the packets of known connections, and untracked packets.
     AcceptKnownOrUntracked,
     /// Accepts packets to any other address.
     AcceptOtherAddresses(BTreeSet<IpAddr>),
@@ -130,7 +131,7 @@ pub(super) enum RuleSpec {
     AcceptOtherInterfaces(BTreeSet<String>),
     /// Accepts both directions of connections with a translated destination.
     AcceptTranslated,
-    /// The same, and counts them as passed.
+    /// Accepts the packets of translated connections, and counts them as passed.
     CountTranslated,
     /// Accepts both directions of connections with a translated source, such as those of containers.
     AcceptMasqueraded,
@@ -145,7 +146,7 @@ pub(super) enum RuleSpec {
     Drop,
     /// Keeps packets from, or to, these endpoints untracked.
     Untrack(End, BTreeSet<Endpoint>),
-    /// The same if that end has one of these addresses, and the other end is one of the endpoints.
+    /// Skips tracking if that end has one of these addresses, and the other end is one of the endpoints.
     UntrackBetween(End, BTreeSet<IpAddr>, BTreeSet<Endpoint>),
 }
 

@@ -26,7 +26,7 @@ const ROUNDS: [([u8; 2], Duration); 3] = [
     ([ACK, ACK], Duration::from_millis(550)),
     ([SYN, SYN | ACK], Duration::from_millis(300)),
 ];
-/// The time that servers get to respond. They are nearby.
+/// The timeout for a server's response. Servers are nearby.
 const SERVER_TIMEOUT: Duration = Duration::from_millis(50);
 /// Connections that are probed before the responses are read.
 const BATCH: usize = 64;

@@ -6,22 +6,22 @@ use crate::nft::rule::{Base, End, FIRST};
 use crate::nft::set::{Type, new_dynamic};
 use crate::nft::{Batch, Family, Rule};
 
-/// So many clients are counted at a time, in 13 MiB. Further ones are not limited.
+/// Maximum clients counted at a time, in 13 MiB. Further ones are not limited.
 const CLIENTS_MAX: u32 = 1 << 16;
 /// A host has a whole /64 of IPv6 addresses (RFC 4291 section 2.5.4), and counts as one client.
 const HOST6: [u8; 16] = [255, 255, 255, 255, 255, 255, 255, 255, 0, 0, 0, 0, 0, 0, 0, 0];
 
-/// How many connections a client may begin. One that was quiet may make up to twice as many within one such time.
+/// How many connections a client may open. One that was quiet may open up to twice as many within one period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// So many, more than 0,
+    /// The number of connections per period; more than 0.
     pub connections: u16,
     /// within this time, of at least a millisecond and at most a week.
     pub within: Duration,
 }
 
 impl Rate {
-    /// The rate in one of the units that nft knows: so many in so many seconds.
+    /// The rate in a unit that nft knows: a count, and a period in seconds.
     fn in_unit(self) -> (u64, u64) {
         const WEEK: u64 = 604_800;
         let within = u64::try_from(self.within.as_millis()).unwrap_or(u64::MAX).max(1);
@@ -32,7 +32,8 @@ impl Rate {
     }
 }
 
-/// Creates the set of clients. Who has begun nothing for the time of the rate is forgotten, as it has all its tokens again.
+/// Creates the set of clients. A client that was idle for a whole period is forgotten, as it has all its tokens
+/// again.
 pub(super) fn new_clients(batch: &mut Batch, family: Family, name: &str, rate: Rate) {
     new_dynamic(batch, family, name, Type::Address, (CLIENTS_MAX, Some(rate.within)));
 }
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rate_is_said_in_a_unit_of_nft_and_never_less_than_it_was() {
+    fn rate_converts_to_an_nft_unit_without_rounding_down() {
         for (connections, within, said) in [
             (100, 10_000, (10, 1)),
             (5, 10_000, (30, 60)),

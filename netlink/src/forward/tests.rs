@@ -55,7 +55,7 @@ fn load_again(shown: &str) {
 }
 
 #[test]
-fn the_kernel_leads_clients_to_their_servers() {
+fn kernel_forwards_clients_to_their_servers() {
     in_namespace(|| {
         lab();
         let mut forward = open("a", &services(&SERVERS));
@@ -85,7 +85,7 @@ fn the_kernel_leads_clients_to_their_servers() {
         let listed =
             || inside("a", || conntrack::Table::open().expect("ctnetlink").list(from_there).expect("listed"));
         assert_eq!(listed().len(), 4);
-        // The kernel keeps a connection for two minutes after its end, but it needs to be told to nobody.
+        // The kernel keeps a connection for two minutes after its end, but that must cause no event.
         drop(streams);
         let start = std::time::Instant::now();
         while listed().len() > 2 {
@@ -116,7 +116,7 @@ fn connections_go_on_when_the_other_node_takes_the_address() {
 }
 
 #[test]
-fn a_client_that_waits_for_a_dead_server_is_led_to_another_one_at_its_next_try() {
+fn syn_retransmission_to_a_dead_server_goes_to_another() {
     in_namespace(|| {
         lab();
         let mut forward = open("a", &services(&[SERVERS[0], SERVERS[2]]));
@@ -132,7 +132,7 @@ fn a_client_that_waits_for_a_dead_server_is_led_to_another_one_at_its_next_try()
 }
 
 #[test]
-fn servers_that_answer_through_this_host_see_their_clients() {
+fn transparent_servers_see_client_addresses() {
     in_namespace(|| {
         lab();
         // Another way to the nodes, from a network that the servers do not have.
@@ -182,12 +182,12 @@ fn servers_that_answer_through_this_host_see_their_clients() {
             told.iter().all(|it| it.source == it.client && it.client.ip() != it.service.ip()),
             "{told:?}"
         );
-        // It goes on through the other node, whoever speaks first.
+        // The connection continues through the other node, whichever end sends first.
         take_over();
         by_way_of("b", 2);
         assert_eq!(streams.each_mut().map(|stream| request(stream, 2)), before);
         assert_eq!(flows.each_ref().map(|flow| request_udp(flow, 2)), of_flows);
-        // A client in the network of the servers is answered through the node, too.
+        // Responses to a client in the servers' network pass the node too.
         ip("route del 192.0.2.100/32");
         ip("route del 2001:db8::100/128");
         for vip in [VIP, VIP6] {
@@ -238,7 +238,7 @@ fn a_change_of_buckets_moves_new_clients_and_no_old_ones() {
 }
 
 #[test]
-fn clients_are_refused_at_once_if_nobody_can_serve_or_the_access_list_forbids_them() {
+fn clients_are_refused_at_once_without_a_server_or_by_the_access_list() {
     in_namespace(|| {
         lab();
         ip("address add 192.0.2.77/24 dev br0");
@@ -271,7 +271,7 @@ fn clients_are_refused_at_once_if_nobody_can_serve_or_the_access_list_forbids_th
 }
 
 #[test]
-fn what_another_program_has_flushed_is_installed_again_and_its_own_table_is_left_alone() {
+fn flushed_rules_are_reinstalled_and_foreign_tables_are_left_alone() {
     in_namespace(|| {
         lab();
         let mut forward = open("a", &services(&SERVERS));
@@ -382,7 +382,7 @@ fn connections_that_another_firewall_drops_are_counted_and_those_of_a_server_on_
 }
 
 #[test]
-fn a_firewall_that_drops_what_is_forwarded_is_found_before_the_first_connection() {
+fn firewall_that_drops_forwarded_packets_is_detected_before_the_first_connection() {
     in_namespace(|| {
         let interfaces = ["eth0".to_owned()].into();
         let of = |vip| Firewall::read(&interfaces).expect("read").obstacle(addresses(&[vip])[0].ip());
@@ -390,7 +390,7 @@ fn a_firewall_that_drops_what_is_forwarded_is_found_before_the_first_connection(
         let nft = |command: &str| _ = run("nft", command);
         let _forward = open_here();
         assert_eq!(found(), None, "our own table is not in the way");
-        // As Docker has it.
+        // The rules that Docker installs.
         for command in [
             "add table ip filter",
             "add chain ip filter FORWARD { type filter hook forward priority filter ; policy drop ; }",
@@ -407,7 +407,7 @@ fn a_firewall_that_drops_what_is_forwarded_is_found_before_the_first_connection(
         nft("insert rule ip filter DOCKER-USER ct status dnat accept");
         assert_eq!(found(), None);
         nft("flush chain ip filter DOCKER-USER");
-        // What cannot be judged may let packets through.
+        // A rule that cannot be evaluated may let packets through.
         nft("add rule ip filter FORWARD ip daddr 192.0.2.0/24 accept");
         assert_eq!(found(), None);
         nft("flush chain ip filter FORWARD");
@@ -415,7 +415,7 @@ fn a_firewall_that_drops_what_is_forwarded_is_found_before_the_first_connection(
         nft("add rule ip filter FORWARD meta l4proto icmp accept");
         assert!(found().is_some());
         nft("delete table ip filter");
-        // As firewalld has it.
+        // The rules that firewalld installs.
         nft("add table inet firewalld");
         nft("add chain inet firewalld forward { type filter hook forward priority 10 ; }");
         nft("add rule inet firewalld forward iifname lo accept");
@@ -431,7 +431,7 @@ fn connections_of_the_proxy_stay_with_it_when_the_kernel_takes_over_and_the_othe
     in_namespace(|| {
         lab();
         let vips = addresses(&[VIP, VIP6]);
-        // The proxy answers with the last digit of the virtual address.
+        // The proxy responds with the last digit of the virtual address.
         let listeners = inside("a", || vips.iter().map(|vip| proxy(*vip)).collect::<Vec<_>>());
         let mut old = [VIP, VIP6].map(connect);
         assert_eq!(old.each_mut().map(|stream| request(stream, 1)), [b'0'; 2]);
@@ -469,7 +469,7 @@ fn clients_on_the_node_itself_are_served_too_and_its_own_connections_to_servers_
 }
 
 #[test]
-fn the_beginning_and_the_end_of_a_connection_are_told_once() {
+fn start_and_end_of_a_connection_are_reported_once() {
     in_namespace(|| {
         lab();
         let _forward = open("a", &services(&SERVERS));

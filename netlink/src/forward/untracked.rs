@@ -20,7 +20,7 @@ use crate::nft::{Family, Kernel};
 pub struct Proxied {
     /// Where its clients come to.
     pub listen: BTreeSet<Endpoint>,
-    /// Its servers.
+    /// The service's servers.
     pub servers: BTreeSet<Endpoint>,
     /// The addresses from which it connects to them. None of them is virtual.
     pub sources: BTreeSet<IpAddr>,
@@ -29,7 +29,7 @@ pub struct Proxied {
 impl Proxied {
     /// Leaves out what may belong to a translated connection, which would break without its entry. `led`: the addresses of services that
     /// the kernel forwards, or has forwarded.
-    pub(super) fn apart_from(&self, services: &[Service], translated: &BTreeSet<Endpoint>) -> Self {
+    pub(super) fn excluding(&self, services: &[Service], translated: &BTreeSet<Endpoint>) -> Self {
         let mut rest = Self {
             listen: &self.listen - translated,
             servers: &self.servers - translated,

@@ -66,7 +66,7 @@ fn frames_for_the_service_come_in_and_no_others() {
 }
 
 #[test]
-fn a_frame_goes_on_or_is_answered_as_the_judge_says() {
+fn frame_is_forwarded_or_replied_to_according_to_the_verdict() {
     in_namespace(|| {
         veth("left", "right");
         let mut ours = Frames::open("left", Wanted { address: SERVICE, all_tcp: false }).expect("open");
@@ -94,7 +94,7 @@ fn a_frame_goes_on_or_is_answered_as_the_judge_says() {
 }
 
 #[test]
-fn an_interface_that_is_none_or_no_ethernet_is_refused() {
+fn missing_or_non_ethernet_interface_is_refused() {
     in_namespace(|| {
         let wanted = Wanted { address: SERVICE, all_tcp: false };
         let error = Frames::open("none", wanted).expect_err("there is none");

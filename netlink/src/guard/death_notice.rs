@@ -16,7 +16,7 @@ use std::time::Duration;
 use openssl::rand::rand_bytes;
 use openssl::sha::sha256;
 
-/// Length of the secret, bytes: more than anybody can guess.
+/// Length of the secret, bytes: too long to guess.
 const SECRET_LEN: usize = 32;
 
 /// Start of the datagram: the program, and the version of the format.
@@ -32,7 +32,7 @@ pub const PEERS_MAX: usize = 32;
 /// over anyhow.
 const AGAIN: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(20)];
 
-/// The SHA-256 of the secret, by which peers recognise a last word.
+/// The SHA-256 of the secret, by which peers recognise a death notice.
 pub type Seal = [u8; 32];
 
 /// The secret of one process of a node.
@@ -59,7 +59,7 @@ impl DeathNotice {
         Ok(Self { secret })
     }
 
-    /// The hash that the peers are told in advance.
+    /// The hash that the peers get in advance.
     #[must_use]
     pub fn seal(&self) -> Seal {
         sha256(&self.secret)
@@ -92,7 +92,7 @@ impl DeathNotice {
     }
 }
 
-/// The hash of the word in a datagram; `None` if it is not a last word. The caller must check that a peer has
+/// The hash of the secret in a datagram; `None` if that is no death notice. The caller must check that a peer has
 /// announced this hash.
 #[must_use]
 pub fn seal_of(datagram: &[u8]) -> Option<Seal> {
@@ -100,7 +100,7 @@ pub fn seal_of(datagram: &[u8]) -> Option<Seal> {
     (secret.len() == SECRET_LEN).then(|| sha256(secret))
 }
 
-/// Sends the word to all peers from `own`, several times. Peers that cannot be reached are skipped.
+/// Sends the notice to all peers from `own`, several times. Peers that cannot be reached are skipped.
 pub(super) fn send(word: &DeathNotice, own: SocketAddr, peers: &[SocketAddr]) -> io::Result<()> {
     // The source is the node's own address, by which a firewall knows it, with any port.
     let socket = UdpSocket::bind(SocketAddr::new(own.ip(), 0))?;

@@ -35,7 +35,7 @@ const CHECKS_PER_LEASE: u32 = 3;
 /// Attempts to remove an address, as the kernel may refuse for the moment (out of memory, for instance).
 const ATTEMPTS: usize = 3;
 
-/// Guards the process that started this one, and returns when it has died or said `bye`.
+/// Guards the process that started this one, and returns when it has died or sent `bye`.
 ///
 /// Errors: only at the start (no netlink socket, no session), before anything is guarded.
 pub fn run() -> io::Result<()> {
@@ -57,16 +57,16 @@ pub fn run() -> io::Result<()> {
         lease_end: None,
         next_look: Instant::now(),
     };
-    watch.until_the_end()
+    watch.run_until_exit()
 }
 
 /// The process of the node.
 enum Parent {
-    /// Its pidfd.
+    /// The node's pidfd.
     Known(OwnedFd),
-    /// It was gone before its pidfd could be opened.
+    /// The node was gone before its pidfd could be opened.
     Gone,
-    /// There is no pidfd (Linux before 5.3); the end of the input tells of the node's death.
+    /// There is no pidfd (Linux before 5.3); the end of the input signals the node's death.
     Unwatched,
 }
 
@@ -89,11 +89,11 @@ enum Input {
 }
 
 impl Watch {
-    fn until_the_end(mut self) -> io::Result<()> {
+    fn run_until_exit(mut self) -> io::Result<()> {
         loop {
             let due = self.lease_end.map(|end| end.min(self.next_look));
             let timeout = due.map(|due| due.saturating_duration_since(Instant::now()));
-            // Without a pidfd (yet), the input takes its place: polling it twice does no harm.
+            // Without a pidfd (yet), the input replaces it: polling it twice does no harm.
             let process = match &self.parent {
                 Some(Parent::Known(process)) => process.as_fd(),
                 _ => self.input.as_fd(),
@@ -143,8 +143,8 @@ impl Watch {
             return Ok(());
         }
         self.lease_end = None;
-        // A frozen node may wake up, so there is no last word. It must announce its resignations again then,
-        // as another node may hold the addresses by now.
+        // A frozen node may wake up, so there is no death notice. It must announce its resignations again then, as
+        // another node may hold the addresses by now.
         self.remove_all("the node is frozen", |_| {});
         self.state.resignations.clear();
         Ok(())
@@ -182,8 +182,8 @@ impl Watch {
         Input::Open
     }
 
-    /// Sends the resignations, once no address of the dead node answers any more. Each is sent once: the
-    /// peers would miss an advertisement only a moment later anyway.
+    /// Sends the resignations, once no address of the dead node answers ARP any more. Each is sent once: the peers
+    /// would miss an advertisement only a moment later anyway.
     fn resign(&self) {
         for Resignation { interface, source, destination, payload, mac } in &self.state.resignations {
             let sent = match mac {
@@ -206,8 +206,7 @@ impl Watch {
         }
     }
 
-    /// Removes the links last: without an address nobody asks for them, and a removal takes the kernel some
-    /// 10 ms.
+    /// Removes the links last: without an address they get no traffic, and a removal takes the kernel some 10 ms.
     fn remove_links(&self) {
         let names: Vec<String> = self.state.links.iter().cloned().collect();
         if let Err(error) = virtual_mac::remove(&names, &virtual_mac::Before::new()) {

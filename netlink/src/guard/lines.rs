@@ -15,9 +15,9 @@ pub const RESIGNATION_MAX: usize = 1900;
 /// How many advertisements a guard can hold, as many as there can be virtual routers.
 pub const RESIGNATIONS_MAX: usize = 256;
 
-/// Total length of the resignation lines, bytes. Together with all addresses and links (120 KiB) and a last
-/// word, they fit into an unread pipe ([`super::PIPE`]). 256 resignations with one IPv4 address each (about
-/// 80 bytes) take 20 KiB.
+/// Total length of the resignation lines, bytes. Together with all addresses and links (120 KiB) and a death notice,
+/// they fit into an unread pipe ([`super::PIPE`]). 256 resignations with one IPv4 address each (about 80 bytes) take
+/// 20 KiB.
 pub(super) const RESIGNATION_LINES_MAX: usize = 100_000;
 
 /// The longest line, bytes. It is a resignation: two digits for each byte, and some 120 bytes for its
@@ -124,7 +124,7 @@ pub(super) struct Notice {
     pub(super) peers: Vec<SocketAddr>,
 }
 
-/// Everything that the node has told the guard.
+/// Everything that the node has registered with the guard.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct GuardState {
     /// The node's process.
@@ -138,7 +138,7 @@ pub(super) struct GuardState {
     pub(super) lease: Option<Duration>,
     /// Number of leases received, so that a new one is noticed.
     pub(super) leases: u64,
-    /// The last word; a newer one replaces it.
+    /// The death notice; a newer one replaces it.
     pub(super) notice: Option<Notice>,
     /// Advertisements to send if the node dies. At most [`RESIGNATIONS_MAX`].
     pub(super) resignations: BTreeSet<Resignation>,
@@ -152,8 +152,8 @@ pub(super) struct GuardState {
 }
 
 impl GuardState {
-    /// Processes what was read, in pieces of any size. A malformed line is skipped: nobody would read a
-    /// complaint, and the other lines still count.
+    /// Processes what was read, in pieces of any size. A malformed line is skipped: there is no place to report it,
+    /// and the other lines still count.
     pub(super) fn receive(&mut self, bytes: &[u8]) {
         for &byte in bytes {
             match byte {

@@ -47,9 +47,9 @@ use crate::{descriptors, sys};
 /// possible. Their lines of at most 60 bytes fit into an unread pipe (`PIPE`) together.
 pub const HELD_MAX: usize = 2048;
 
-/// Wanted capacity of the pipe, bytes. The default is 64 KiB, and a process may ask for more (pipe(7)). If
-/// the kernel refuses, a starting guard can be told fewer than a thousand addresses, and is restarted until
-/// it knows all of them.
+/// Wanted capacity of the pipe, bytes. The default is 64 KiB, and a process may request more (pipe(7)). If the kernel
+/// refuses, a starting guard can receive fewer than a thousand addresses, and is restarted until it knows all of
+/// them.
 const PIPE: libc::c_int = 1 << 18;
 
 /// The index of the loopback interface, in each network namespace.
@@ -58,7 +58,7 @@ pub const LOOPBACK: u32 = 1;
 /// How long [`Guard::bye`] waits for the guard's end before it kills it.
 const BYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The node's end: starts a guard and tells it what to remove.
+/// The node's end: starts a guard, and registers with it what it must remove.
 ///
 /// Dropping it without [`Guard::bye`] has the guard remove the addresses, as if the node had died: a node that panics
 /// must not keep them.
@@ -71,13 +71,13 @@ pub struct Guard {
     held: BTreeSet<(u32, IpAddr)>,
     /// Names of links.
     links: BTreeSet<String>,
-    /// The protocol line of the last word.
+    /// The protocol line of the death notice.
     notice: Option<String>,
     resignations: BTreeSet<Resignation>,
     /// Total length of the resignation lines.
     resignation_bytes: usize,
     rules: bool,
-    /// Whether the guard is told what to remove.
+    /// Whether registrations are sent to the guard.
     armed: bool,
 }
 
@@ -111,8 +111,7 @@ impl Guard {
         self.armed = false;
     }
 
-    /// Tells the guard everything it has to remove, unless it knows already. Never blocks. Errors as in
-    /// [`Guard::hold`].
+    /// Sends all registrations to the guard, unless it has them already. Never blocks. Errors as in [`Guard::hold`].
     pub fn arm(&mut self) -> io::Result<()> {
         if std::mem::replace(&mut self.armed, true) { Ok(()) } else { self.write_all_state() }
     }
@@ -125,13 +124,13 @@ impl Guard {
     /// remembered.
     pub fn hold(&mut self, interface: u32, address: IpAddr) -> io::Result<()> {
         if !self.held.contains(&(interface, address)) {
-            self.has_room()?;
+            self.check_capacity()?;
         }
         self.held.insert((interface, address));
         self.write_line(&lines::hold(interface, address))
     }
 
-    fn has_room(&self) -> io::Result<()> {
+    fn check_capacity(&self) -> io::Result<()> {
         if self.held.len() + self.links.len() < HELD_MAX {
             return Ok(());
         }
@@ -143,29 +142,29 @@ impl Guard {
     /// [`crate::virtual_mac`]. Call it before creating the link. Never blocks. Errors as in [`Guard::hold`].
     pub fn link(&mut self, name: &str) -> io::Result<()> {
         if !self.links.contains(name) {
-            self.has_room()?;
+            self.check_capacity()?;
         }
         self.links.insert(name.to_owned());
         self.write_line(&lines::link(name))
     }
 
-    /// Tells the guard that the link is gone. Never blocks. Errors as in [`Guard::hold`].
+    /// Notifies the guard that the link is gone. Never blocks. Errors as in [`Guard::hold`].
     pub fn unlink(&mut self, name: &str) -> io::Result<()> {
         self.links.remove(name);
         self.write_line(&lines::unlink(name))
     }
 
-    /// Tells the guard that the address is no longer held. Call it after removing the address. Never blocks.
+    /// Notifies the guard that the address is no longer held. Call it after removing the address. Never blocks.
     /// Errors as in [`Guard::hold`].
     pub fn release(&mut self, interface: u32, address: IpAddr) -> io::Result<()> {
         self.held.remove(&(interface, address));
         self.write_line(&lines::release(interface, address))
     }
 
-    /// Tells the guard that the node is not frozen, and will renew this lease within `time`. If it does not,
-    /// the guard removes the addresses, as the peers will have taken over by then. The guard stays, and the
-    /// next lease is valid again; the node sees the loss of its addresses like any other change. There is no
-    /// limit before the first call, and a `time` of zero ends it. Never blocks. Errors as in [`Guard::hold`].
+    /// Notifies the guard that the node is not frozen, and will renew this lease within `time`. If it does not, the
+    /// guard removes the addresses, as the peers will have taken over by then. The guard stays, and the next lease is
+    /// valid again; the node sees the loss of its addresses like any other change. There is no limit before the first
+    /// call, and a `time` of zero ends it. Never blocks. Errors as in [`Guard::hold`].
     pub fn lease(&mut self, time: Duration) -> io::Result<()> {
         self.write(&lines::lease(time))
     }
@@ -205,7 +204,7 @@ impl Guard {
         self.write_line(&line)
     }
 
-    /// Withdraws it: the node no longer holds the address, or may have lost it. Never blocks. Errors as in
+    /// Withdraws a resignation: the node no longer holds the address, or may have lost it. Never blocks. Errors as in
     /// [`Guard::hold`].
     pub fn unresign(&mut self, resignation: &Resignation) -> io::Result<()> {
         if !self.resignations.remove(resignation) {
@@ -231,8 +230,8 @@ impl Guard {
         self.child.id()
     }
 
-    /// Starts another guard in place of one that is gone or does not read, and tells it everything it has to
-    /// remove. The lease must be renewed by the caller.
+    /// Starts another guard in place of one that is gone or does not read, and sends it all registrations. The lease
+    /// must be renewed by the caller.
     ///
     /// Errors: the program cannot be started.
     pub fn respawn(&mut self) -> io::Result<()> {
@@ -268,7 +267,7 @@ impl Guard {
         told
     }
 
-    /// Writes about things to remove, unless the guard is disarmed.
+    /// Sends a registration, if the guard is armed.
     fn write_line(&mut self, text: &str) -> io::Result<()> {
         if self.armed { self.write(text) } else { Ok(()) }
     }
@@ -284,7 +283,7 @@ fn start(program: &Path, args: &[String]) -> io::Result<(Child, ChildStdin)> {
     let mut command = Command::new(program);
     command.args(args).stdin(Stdio::piped()).stdout(Stdio::null());
     let mut child = sys::start_in_own_session(&mut command).spawn()?;
-    match introduce(&mut child) {
+    match send_parent_id(&mut child) {
         Ok(pipe) => Ok((child, pipe)),
         Err(error) => {
             // The child is useless without its pipe, and must not be left behind.
@@ -295,8 +294,8 @@ fn start(program: &Path, args: &[String]) -> io::Result<(Child, ChildStdin)> {
     }
 }
 
-/// Tells a new guard the process that it guards.
-fn introduce(child: &mut Child) -> io::Result<ChildStdin> {
+/// Sends a new guard the ID of the process that it guards.
+fn send_parent_id(child: &mut Child) -> io::Result<ChildStdin> {
     let pipe = child.stdin.take().ok_or_else(|| io::Error::from(io::ErrorKind::BrokenPipe))?;
     sys::set_nonblocking(&pipe)?;
     // Most nodes do not need the larger capacity.

@@ -15,9 +15,9 @@ use crate::kernel::Kernel;
 use crate::testns::{DEADLINE, in_namespace, ip, run as program, runtime, veth};
 use crate::virtual_mac::VirtualMac;
 
-/// Tells a process of the tests below its role.
+/// The environment variable with the role of a child process of these tests.
 const ROLE: &str = "CYGNET_TEST_GUARD_ROLE";
-/// The port to which the guard of a test sends its last word.
+/// The port to which the guard of a test sends its death notice.
 const PEER: &str = "CYGNET_TEST_GUARD_PEER";
 const HELD: &str = "10.9.0.100";
 /// An address on a link of its own.
@@ -79,7 +79,7 @@ fn helper_a_node() {
         guard.lease(LEASE).expect("told");
     }
     if role == "word" {
-        leave_a_word(&mut guard);
+        register_death_notice(&mut guard);
     }
     if role == "link" {
         make_a_link(&mut guard, index);
@@ -111,7 +111,7 @@ fn helper_a_node() {
     let _ = io::stdin().read_line(&mut String::new());
 }
 
-fn leave_a_word(guard: &mut Guard) {
+fn register_death_notice(guard: &mut Guard) {
     let last = DeathNotice::new().expect("random");
     let peer = std::env::var(PEER).expect("a peer").parse().expect("an address");
     let own = "10.9.0.1:7300".parse().expect("an address");
@@ -269,7 +269,7 @@ fn a_node_killed_with_9_leaves_no_address_behind() {
     });
 }
 
-/// The datagrams that a peer receives within a short while. The word is sent several times.
+/// The datagrams that a peer receives within a short while. The notice is sent several times.
 fn heard(peer: &UdpSocket) -> Option<String> {
     let mut buffer = [0; 64];
     let length = peer.recv(&mut buffer).ok()?;
@@ -278,7 +278,7 @@ fn heard(peer: &UdpSocket) -> Option<String> {
 }
 
 #[test]
-fn the_peers_hear_the_last_word_of_a_dead_node_when_its_addresses_are_gone_and_not_before() {
+fn death_notice_is_sent_only_after_the_addresses_are_gone() {
     in_namespace(|| {
         veth("eth0", "eth1");
         ip("address add 10.9.0.1/24 dev eth0");
@@ -373,7 +373,7 @@ fn the_guard_survives_a_kill_of_the_nodes_whole_group() {
 }
 
 #[test]
-fn the_nodes_death_is_noticed_also_while_somebody_keeps_the_pipe_open() {
+fn death_is_noticed_while_another_process_keeps_the_pipe_open() {
     in_namespace(|| {
         let mut node = node("hold");
         let pipe = fs::read_link(format!("/proc/{}/fd/0", node.guard)).expect("the guard's input");
@@ -390,7 +390,7 @@ fn the_nodes_death_is_noticed_also_while_somebody_keeps_the_pipe_open() {
 }
 
 #[test]
-fn polite_signals_do_not_end_the_guard() {
+fn termination_signals_do_not_end_the_guard() {
     in_namespace(|| {
         let mut node = node("hold");
         wait_until("it ignores them", || {
@@ -464,7 +464,7 @@ fn a_frozen_node_loses_its_addresses_when_its_lease_ends() {
 }
 
 #[test]
-fn a_guard_that_was_frozen_with_its_node_gives_it_time_to_speak_once() {
+fn guard_frozen_with_its_node_waits_for_one_renewal() {
     in_namespace(|| {
         let mut node = node("lease");
         let both = |signal: &str| program("kill", &format!("-{signal} {} {}", node.process.id(), node.guard));
@@ -491,7 +491,7 @@ fn a_guard_that_was_frozen_with_its_node_gives_it_time_to_speak_once() {
 }
 
 #[test]
-fn the_guard_is_as_urgent_as_the_system_allows() {
+fn guard_gets_the_highest_allowed_priority() {
     in_namespace(|| {
         let mut node = node("hold");
         let allowed = std::thread::spawn(crate::scheduling::make_urgent).join().expect("no panic");
@@ -526,7 +526,7 @@ fn guard_with_open_input() -> Child {
 }
 
 #[test]
-fn a_node_that_died_before_the_guard_looked_is_dead() {
+fn death_before_the_guard_starts_is_detected() {
     in_namespace(|| {
         veth("eth0", "eth1");
         ip("address add 10.9.0.100/32 dev eth0");
@@ -545,7 +545,7 @@ fn a_node_that_died_before_the_guard_looked_is_dead() {
 }
 
 #[test]
-fn a_full_pipe_is_an_error_and_not_a_wait() {
+fn full_pipe_fails_instead_of_blocking() {
     in_namespace(|| {
         let words = helper("helper_the_guard_itself");
         let script = format!("{ROLE}=guard exec /proc/{}/exe {}", std::process::id(), words.join(" "));

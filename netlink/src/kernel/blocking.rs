@@ -16,7 +16,7 @@ impl Rtnetlink {
         let mut socket = Socket::new(NETLINK_ROUTE)?;
         socket.bind_auto()?;
         socket.connect(&SocketAddr::new(0, 0))?;
-        // The answer is there when `send` returns, so a read must never wait for one.
+        // The response is queued when `send` returns, so a read must never wait for one.
         socket.set_non_blocking(true)?;
         Ok(Self { socket })
     }

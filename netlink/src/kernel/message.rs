@@ -22,9 +22,9 @@ use crate::wire::Mac;
 /// reserves 0 to 3; daemons may use any other number, and this one is not in iproute2's list.
 const ADDED_BY_CYGNET: u8 = 199;
 
-/// The same mark for kernels before 5.18, which ignore IFA_PROTO: the metric of the address's prefix route
-/// (IFA_RT_PRIORITY, since 4.18). Our addresses are /32 and /128 and have no prefix route, so the metric has
-/// no other effect. It is VRRP's protocol number and the number above.
+/// The mark of our addresses on kernels before 5.18, which ignore IFA_PROTO: the metric of the address's prefix route
+/// (IFA_RT_PRIORITY, since 4.18). Our addresses are /32 and /128 and have no prefix route, so the metric has no other
+/// effect. It is VRRP's protocol number and the number above.
 const METRIC_OF_CYGNET: u32 = 112_199;
 
 /// Infinity as an address lifetime.

@@ -51,7 +51,7 @@ impl Kernel {
         let runtime = tokio::runtime::Handle::try_current().map_err(io::Error::other)?;
         // The third value is a stream of multicast messages; this socket joins no group, so there are none.
         let (mut connection, handle, _) = rtnetlink::new_connection()?;
-        // Otherwise an answer that breaks off looks like a short one.
+        // Otherwise a truncated response looks like a short one.
         connection.set_forward_done(true);
         runtime.spawn(connection);
         Ok(Self { handle })
@@ -59,8 +59,8 @@ impl Kernel {
 
     /// Reads all links and addresses, but no routes, which may be very many.
     ///
-    /// The kernel answers one request at a time: a change in between gives a snapshot of two moments, and a
-    /// wake-up of [`Changes`].
+    /// The kernel handles one request at a time: a change in between gives a snapshot of two moments, and a wake-up
+    /// of [`Changes`].
     pub async fn interfaces(&self) -> io::Result<Snapshot> {
         let mut snapshot = Snapshot::default();
         let links = RouteNetlinkMessage::GetLink(LinkMessage::default());
@@ -105,14 +105,16 @@ impl Kernel {
     /// detection, which would delay a take-over by a second. The address is marked as ours
     /// ([`Address::ours`]).
     ///
-    /// `Ok(true)`: it is new. `Ok(false)`: it was there. Errors: no such interface (`ENODEV`), no permission.
+    /// `Ok(true)`: the address is new. `Ok(false)`: it was there. Errors: no such interface (`ENODEV`), no
+    /// permission.
     pub async fn add_address(&self, interface: u32, address: IpAddr) -> io::Result<bool> {
         let mut request = self.handle.address().add(interface, address, message::host_prefix(address));
         *request.message_mut() = message::own_address(interface, address);
         match request.execute().await.map_err(io_error) {
             Ok(()) => {
                 if let IpAddr::V6(address) = address {
-                    let _ = tokio::time::timeout(LOCAL_ROUTE_TIMEOUT, self.takes_packets(address)).await;
+                    let _ =
+                        tokio::time::timeout(LOCAL_ROUTE_TIMEOUT, self.wait_for_local_route(address)).await;
                 }
                 Ok(true)
             }
@@ -124,7 +126,7 @@ impl Kernel {
     /// Waits for the local route of an IPv6 address. The kernel reports the address as added, but inserts the
     /// route later from a work queue (`addrconf_dad_work` in net/ipv6/addrconf.c). A client's first packet in
     /// between would be dropped, and the next one follows after a second.
-    async fn takes_packets(&self, address: Ipv6Addr) {
+    async fn wait_for_local_route(&self, address: Ipv6Addr) {
         loop {
             let request = RouteMessageBuilder::<Ipv6Addr>::new().destination_prefix(address, 128).build();
             let mut answer = std::pin::pin!(self.handle.route().get(request).execute());
@@ -138,7 +140,7 @@ impl Kernel {
     /// Removes an address from the interface with this index if it is there as exactly /32 or /128. The same
     /// address with a shorter prefix belongs to another program and stays.
     ///
-    /// `Ok(true)`: it was there. `Ok(false)`: it was not, or the interface is gone.
+    /// `Ok(true)`: the address was there. `Ok(false)`: it was not, or the interface is gone.
     pub async fn remove_address(&self, interface: u32, address: IpAddr) -> io::Result<bool> {
         let message = message::exact_address(interface, address);
         match self.handle.address().del(message).execute().await.map_err(io_error) {
@@ -148,9 +150,8 @@ impl Kernel {
         }
     }
 
-    /// Reads the answers to one request into a list of up to `limit` items. Returns whether some were left
-    /// out. A list that changed during the dump may lack entries that were there all the time, and is read
-    /// again.
+    /// Reads the responses to one request into a list of up to `limit` items. Returns whether some were left out. A
+    /// list that changed during the dump may lack entries that were there all the time, and is read again.
     async fn gather<T>(
         &self,
         question: &RouteNetlinkMessage,
@@ -195,8 +196,8 @@ impl Kernel {
     }
 }
 
-/// The MTU of an interface, bytes. Asked directly, from any thread. `None`: the interface does not exist, or
-/// the kernel does not answer.
+/// The MTU of an interface, bytes. Queries the kernel directly, from any thread. `None` if the interface does not
+/// exist, or the kernel does not respond.
 #[must_use]
 pub fn mtu(name: &str) -> Option<u32> {
     let links = crate::virtual_mac::links().ok()?;

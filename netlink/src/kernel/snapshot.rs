@@ -75,10 +75,10 @@ pub struct Address {
     pub ours: bool,
 }
 
-/// What a route does with a packet.
+/// The action of a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouteKind {
-    /// Forwards it.
+    /// Forwards the packet.
     Unicast,
     /// Refuses or drops it (`unreachable`, `blackhole`, `prohibit`).
     Reject,
@@ -95,7 +95,7 @@ pub struct Route {
     pub gateway: Option<IpAddr>,
     /// The interface's index; 0 for [`RouteKind::Reject`].
     pub interface: u32,
-    /// The source address that this route asks for.
+    /// The route's preferred source address.
     pub preferred_source: Option<IpAddr>,
     /// Of routes with equal prefixes the lowest metric wins.
     pub metric: u32,

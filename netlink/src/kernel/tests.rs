@@ -66,7 +66,7 @@ fn an_interface_is_found_by_each_of_its_names() {
 
 /// Linux before 5.18 does not know the attribute that marks an address, and omits it.
 #[test]
-fn an_address_of_ours_is_known_on_a_kernel_that_forgets_who_added_it() {
+fn own_address_is_recognised_on_a_kernel_without_ifa_proto() {
     in_namespace(|| {
         with_kernel(|kernel, index| async move {
             for wanted in [address("10.9.0.100"), address("fd00::100")] {
@@ -190,7 +190,7 @@ fn v4_routes(snapshot: &Snapshot) -> Vec<String> {
     lines
 }
 
-async fn is_told(changes: &mut Changes) -> bool {
+async fn is_notified(changes: &mut Changes) -> bool {
     match tokio::time::timeout(DEADLINE, changes.changed()).await {
         Ok(result) => result.map(|()| true).expect("a working socket"),
         Err(_) => false,
@@ -219,7 +219,7 @@ fn each_kind_of_change_wakes_the_watcher() {
                 "link delete eth0",
             ] {
                 ip(change);
-                assert!(is_told(&mut changes).await, "{change}");
+                assert!(is_notified(&mut changes).await, "{change}");
                 while !is_quiet(&mut changes).await {}
             }
         });
@@ -235,14 +235,14 @@ fn a_burst_is_one_wake_up() {
             for host in 1..20 {
                 ip(&format!("address add 10.9.0.{host}/32 dev eth0"));
             }
-            assert!(is_told(&mut changes).await);
+            assert!(is_notified(&mut changes).await);
             assert!(is_quiet(&mut changes).await, "everything was taken");
         });
     });
 }
 
 #[test]
-fn news_that_the_kernel_had_to_drop_is_a_wake_up() {
+fn dropped_kernel_notifications_cause_a_wake_up() {
     in_namespace(|| {
         veth("eth0", "eth1");
         runtime().block_on(async {
@@ -261,10 +261,10 @@ fn news_that_the_kernel_had_to_drop_is_a_wake_up() {
             for host in 1..40 {
                 ip(&format!("address add 10.9.1.{host}/32 dev eth0"));
             }
-            assert!(is_told(&mut changes).await, "the overflow itself is news");
+            assert!(is_notified(&mut changes).await, "the overflow itself is news");
             while !is_quiet(&mut changes).await {}
             ip("address add 10.9.2.1/32 dev eth0");
-            assert!(is_told(&mut changes).await, "and it goes on");
+            assert!(is_notified(&mut changes).await, "and it goes on");
         });
     });
 }

@@ -111,7 +111,7 @@ impl Kernel {
         Ok(all)
     }
 
-    /// Deletes our tables of these families. It is no error if they are gone.
+    /// Deletes our tables of these families. Missing tables are no error.
     pub(crate) fn delete(&self, families: impl IntoIterator<Item = Family>) -> io::Result<()> {
         for family in families {
             let mut batch = Batch::new(self.table);

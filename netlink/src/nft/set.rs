@@ -147,7 +147,8 @@ pub(crate) fn new_chain_map(
     set
 }
 
-/// Creates a set with a name, to which rules add keys. It has room for `size` keys, and each is forgotten after `timeout`.
+/// Creates a set with a name, to which rules add keys. It holds up to `size` keys, and each is forgotten after
+/// `timeout`.
 pub(crate) fn new_dynamic(
     batch: &mut Batch,
     family: Family,

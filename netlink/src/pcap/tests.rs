@@ -58,7 +58,7 @@ fn other_files_are_refused_with_the_reason() {
 }
 
 #[test]
-fn a_damaged_record_ends_the_reading_with_its_place() {
+fn damaged_record_ends_the_reading_with_its_position() {
     let file = write(LITTLE, &[(1, 2, vec![7; 10]), (1, 3, vec![8; 10])]);
     let second = 24 + 16 + 10;
     let outcome: Vec<_> = Reader::new(&file[..file.len() - 1]).unwrap().collect();
@@ -75,7 +75,7 @@ fn a_damaged_record_ends_the_reading_with_its_place() {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(
+    fn capture_round_trips(
         big_endian: bool,
         nanoseconds: bool,
         records in proptest::collection::vec(

@@ -2,7 +2,7 @@ use std::process::Command;
 
 use super::*;
 
-/// Tells the test's other process its task.
+/// The environment variable with the task of the test's child process.
 const PART: &str = "CYGNET_TEST_PROCESS";
 
 /// Runs a test of this file again in its own process, where it sees `part`.
@@ -59,10 +59,10 @@ fn a_group_is_killed_with_what_its_leader_left_behind() {
 }
 
 #[test]
-fn the_zone_is_kept_when_its_files_are_out_of_reach() {
+fn time_zone_is_kept_when_its_files_are_unreachable() {
     if std::env::var_os(PART).is_none() {
         alone(
-            "the_zone_is_kept_when_its_files_are_out_of_reach",
+            "time_zone_is_kept_when_its_files_are_unreachable",
             "zone",
             &[("TZ", "CET-1CEST,M3.5.0,M10.5.0/3")],
         );
@@ -75,10 +75,10 @@ fn the_zone_is_kept_when_its_files_are_out_of_reach() {
 }
 
 #[test]
-fn after_becoming_a_user_nothing_of_root_is_left() {
+fn changing_user_drops_all_root_privileges() {
     assert!(is_root(), "the test needs root");
     if std::env::var_os(PART).is_none() {
-        alone("after_becoming_a_user_nothing_of_root_is_left", "user", &[]);
+        alone("changing_user_drops_all_root_privileges", "user", &[]);
         return;
     }
     become_user(User { uid: 65534, gid: 65534 }).expect("root may");

@@ -71,7 +71,7 @@ fn an_absent_address_can_be_listened_to_and_serves_once_it_arrives() {
 }
 
 #[test]
-fn whoever_looks_without_being_seen_leaves_nothing_to_accept() {
+fn unseen_connect_leaves_nothing_to_accept() {
     in_namespace(|| {
         let listener = listen(at("127.0.0.1:80")).expect("a listener");
         let look = || {
@@ -97,7 +97,7 @@ fn whoever_looks_without_being_seen_leaves_nothing_to_accept() {
 }
 
 #[test]
-fn nobody_is_connected_to_himself_where_no_server_listens() {
+fn socket_never_connects_to_itself_on_a_closed_port() {
     in_namespace(|| {
         let ports = "/proc/sys/net/ipv4/ip_local_port_range";
         std::fs::write(ports, "40000 40001").expect("two ports for connections to start from");
@@ -212,7 +212,7 @@ fn one_socket_may_take_clients_of_both_families() {
 }
 
 #[test]
-fn a_connection_that_is_to_speak_stands_for_the_other_side_with_its_first_word() {
+fn delayed_handshake_completes_with_the_first_data() {
     in_namespace(|| {
         let listener = listen(at("127.0.0.1:0")).expect("a listener");
         let target = listener.local_addr().expect("bound");
@@ -248,7 +248,7 @@ fn a_foreign_source_needs_no_address_of_this_node() {
 }
 
 #[test]
-fn accepted_connections_inherit_keepalive_and_those_who_say_nothing_wait_when_deferred() {
+fn accepted_connections_inherit_keepalive_and_silent_ones_are_deferred() {
     in_namespace(|| {
         let how = Listening { backlog: Some(128), keepalive: true, defer: 5, ..Listening::default() };
         let listener = TcpListener::from(super::listen(at("127.0.0.1:0"), how).expect("a listener"));
@@ -279,7 +279,7 @@ fn a_socket_file_that_is_left_over_is_replaced_and_another_file_is_not() {
 }
 
 #[test]
-fn what_the_other_side_has_taken_is_on_its_way_no_more() {
+fn acknowledged_bytes_no_longer_count_as_in_flight() {
     const MUCH: usize = 32 << 20;
     let listener = TcpListener::bind("127.0.0.1:0").expect("a listener");
     let mut ours = TcpStream::connect(listener.local_addr().expect("bound")).expect("connected");

@@ -1,5 +1,5 @@
-//! Asks the kernel for its route to a target, as `ip route get` does (RTM_GETROUTE; linux/rtnetlink.h). This
-//! takes routing rules, all tables and preferred sources into account.
+//! Queries the kernel for its route to a target, as `ip route get` does (RTM_GETROUTE; linux/rtnetlink.h). This takes
+//! routing rules, all tables and preferred sources into account.
 
 use std::io;
 use std::net::IpAddr;
@@ -57,7 +57,7 @@ pub enum RouteError {
     NoRoute,
     /// A route or a rule rejects packets to the target.
     Rejected,
-    /// The kernel could not be asked.
+    /// The query has failed.
     Unknown(String),
 }
 
@@ -74,14 +74,14 @@ impl From<io::Error> for RouteError {
 /// Looks up the kernel's route to `target`. Needs no privilege and does not block.
 ///
 /// # Errors
-/// There is no route, or the kernel could not be asked.
+/// There is no route, or the query has failed.
 pub fn resolve_route(target: IpAddr) -> Result<ResolvedRoute, RouteError> {
     let socket = Socket::new(NETLINK_ROUTE)?;
-    // The answer is there before `send` returns. Nonblocking, so that nobody waits in any case.
+    // The response is queued before `send` returns. Nonblocking, so that a read cannot wait in any case.
     socket.set_non_blocking(true)?;
     socket.connect(&SocketAddr::new(0, 0))?;
     let mut route = query_route(&socket, target, 0)?;
-    // Without this answer, addresses are judged by their own subnets alone.
+    // Without this response, addresses are judged by their own subnets alone.
     let subnet = || query_route(&socket, target, ROUTE_ITSELF).ok()?.subnet;
     route.subnet = if route.gateway.is_none() { subnet() } else { None };
     Ok(route)

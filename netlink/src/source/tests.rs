@@ -182,7 +182,7 @@ fn own_and_loopback_targets_are_their_own_source_unless_virtual() {
 }
 
 #[test]
-fn each_refusal_says_what_helps() {
+fn each_refusal_has_a_remedy() {
     let own = [address(ETH0, "10.9.0.100/24"), address(ETH0, "10.9.0.101/32")];
     let reject = Route { kind: RouteKind::Reject, interface: 0, ..on_link(0, "10.66.0.0/16") };
     let mut s = snapshot(&own, &[on_link(ETH0, "10.9.0.0/24"), reject]);

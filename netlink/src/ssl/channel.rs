@@ -234,7 +234,8 @@ fn method() -> Result<*const ffi::BIO_METHOD, ErrorStack> {
 /// # Safety
 /// Only within [`Channel::call`], and only one at a time.
 unsafe fn wire<'a>(bio: *mut ffi::BIO) -> Option<&'a mut dyn Wire> {
-    // SAFETY: the BIO is alive, and its data is null or the address of a live `&mut dyn Wire` that nobody else uses.
+    // SAFETY: the BIO is alive, and its data is null or the address of a live `&mut dyn Wire` that no other code
+    // uses.
     unsafe { ffi::BIO_get_data(bio).cast::<&mut dyn Wire>().as_mut().map(|wire| &mut **wire) }
 }
 
@@ -279,10 +280,10 @@ extern "C" fn control(_: *mut ffi::BIO, command: c_int, _: c_long, _: *mut c_voi
 mod tests {
     use super::*;
 
-    /// Claims to have read more than there was room for.
-    struct Boaster;
+    /// A wire that claims to have read more than the buffer holds.
+    struct OverreportingWire;
 
-    impl Wire for Boaster {
+    impl Wire for OverreportingWire {
         fn read(&mut self, into: &mut [u8]) -> usize {
             into.len() + 1
         }
@@ -291,9 +292,9 @@ mod tests {
     }
 
     #[test]
-    fn the_library_is_never_told_of_more_octets_than_it_had_room_for() {
+    fn read_never_reports_more_than_the_buffer_holds() {
         let bio = Bio::new().expect("a BIO");
-        let mut wire: &mut dyn Wire = &mut Boaster;
+        let mut wire: &mut dyn Wire = &mut OverreportingWire;
         let mut room = [0; 4];
         // SAFETY: the BIO is alive, `wire` outlives the call, and there is room for that many bytes.
         let count = unsafe {

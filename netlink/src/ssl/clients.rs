@@ -1,7 +1,7 @@
 //! Limits sessions of clients with a certificate to the lifetime of that certificate.
 //!
-//! A resumed session relies on the certificate of the first handshake, which nobody checks again. Once the
-//! session has expired, the client makes a full handshake with its current certificate.
+//! A resumed session relies on the certificate of the first handshake, which is not checked again. Once the session
+//! has expired, the client makes a full handshake with its current certificate.
 
 use std::ffi::c_int;
 

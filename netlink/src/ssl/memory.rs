@@ -64,7 +64,7 @@ impl FreeLists {
         if block.is_null() {
             return None;
         }
-        // SAFETY: the block is in the list, so nobody else uses it, and `keep` has written its link.
+        // SAFETY: the block is in the list, so no other code uses it, and `keep` has written its link.
         first.set(masked(block, unsafe { *block }) as *mut Link);
         self.kept.set(self.kept.get() - class * STEP);
         Some(block.cast())
@@ -129,14 +129,14 @@ pub fn reusing_memory<T>(work: impl FnOnce() -> T) -> T {
 
 /// Replaces `malloc`.
 fn allocate(size: usize) -> *mut c_void {
-    // SAFETY: any size may be asked for.
+    // SAFETY: any size may be requested.
     FREE_LISTS.with(|lists| lists.take(size)).unwrap_or_else(|| unsafe { libc::malloc(size) })
 }
 
 /// The usable size of a block, bytes.
 ///
 /// # Safety
-/// `block` comes from `malloc`, and nobody has freed it.
+/// `block` comes from `malloc`, and has not been freed.
 unsafe fn usable(block: *mut c_void) -> usize {
     // SAFETY: by this function's contract.
     unsafe { libc::malloc_usable_size(block) }
@@ -194,7 +194,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_block_is_ever_given_to_two(
+        fn no_block_is_allocated_twice(
             steps in prop::collection::vec((0usize..24_000, 0usize..64, any::<bool>()), 1..400),
         ) {
             reusing_memory(|| {
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_back_is_used_again_and_only_inside() {
+    fn freed_blocks_are_reused_only_within_the_scope() {
         for size in [0, 1, 8, 24, 25, 1000, 17_000] {
             let block = get(size);
             put(block);
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_that_are_too_large_and_those_of_other_threads_are_no_trouble() {
+    fn oversized_blocks_and_blocks_of_other_threads_are_handled() {
         reusing_memory(|| {
             let large = get(64 * 1024);
             put(large);

@@ -88,7 +88,7 @@ fn context(groups: &str) -> SslContext {
 }
 
 #[test]
-fn sessions_of_a_thread_take_turns_and_none_gets_what_is_anothers() {
+fn interleaved_sessions_of_a_thread_do_not_mix_data() {
     let context = context("X25519:P-256");
     let mut pairs: Vec<Pair> = (0..5).map(|_| Pair::new(&context)).collect();
     // All handshakes are in progress at the same time; one ends there.
@@ -109,7 +109,7 @@ fn sessions_of_a_thread_take_turns_and_none_gets_what_is_anothers() {
 
 #[test]
 #[cfg(not(feature = "fast-tls"))]
-fn the_keys_of_an_exchange_are_gone_when_they_are_forgotten_and_the_session_goes_on() {
+fn session_continues_after_its_key_exchange_secrets_are_freed() {
     for group in ["X25519", "P-256"] {
         let mut pair = Pair::new(&context(group));
         while !pair.step() {}

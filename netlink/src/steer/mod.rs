@@ -18,7 +18,7 @@
 //! the old holder; a flow that its client begins anew moves to the set `anew_ADDRESS` |
 //! | `hand_ADDRESS` | prerouting | adds new connections to the set of the same name, and forwards the flows
 //! in it to the new holder |
-//! | `still_ADDRESS` | output | drops answers to new connections: the new holder answers |
+//! | `still_ADDRESS` | output | drops responses to new connections: the new holder responds |
 //! | `reset_ADDRESS` | output | drops resets for connections that this node does not know: another node may
 //! have them |
 //! | `ask_ADDRESS`, `say_ADDRESS` | arp input, output | drops ARP requests for the address; our own requests
@@ -111,9 +111,9 @@ pub struct Flow {
 pub struct Neighbour {
     /// The node's own address on the link, of the same family as the forwarded packets.
     pub address: IpAddr,
-    /// Its MAC.
+    /// The neighbour's MAC.
     pub mac: Mac,
-    /// The index of the local interface to it.
+    /// The index of the local interface that reaches the neighbour.
     pub interface: u32,
 }
 
@@ -177,7 +177,7 @@ impl Steer {
     /// and earlier ones for this address are forgotten.
     ///
     /// # Errors
-    /// The kernel's, in which case nothing has changed. The same holds for the methods below.
+    /// The kernel refuses, in which case nothing has changed. The same holds for the methods below.
     pub fn forward(&mut self, address: IpAddr, to: &Neighbour) -> io::Result<()> {
         let to = *to;
         self.install(Part::Keep, address, move |batch| {
@@ -242,8 +242,8 @@ impl Steer {
         self.remove_flows(address, &both)
     }
 
-    /// Lists the flows that their clients have begun anew with this host within the last seconds. The old
-    /// holder still has the previous connection, which no client answers any more.
+    /// Lists the flows whose clients have reconnected to this host within the last seconds. The old holder still has
+    /// the previous connection, on which no client responds any more.
     ///
     /// # Errors
     /// The kernel's.
@@ -290,9 +290,9 @@ impl Steer {
         })
     }
 
-    /// Drops our answers to new connections: the new holder answers. The first packets may have been
-    /// forwarded before, so these are retransmissions. Answers to clients on this host are not dropped, as
-    /// they reach no other node.
+    /// Drops our responses to new connections: the new holder responds. The first packets may have been forwarded
+    /// before, so these are retransmissions. Responses to clients on this host are not dropped, as they reach no
+    /// other node.
     ///
     /// # Errors
     /// The kernel's.
@@ -300,7 +300,7 @@ impl Steer {
         self.hold_back(Part::Still, address, |it| _ = it.syn(true))
     }
 
-    /// Drops the resets with which this host answers packets of unknown connections. Resets of its own
+    /// Drops the resets with which this host responds to packets of unknown connections. Resets of its own
     /// connections are sent.
     ///
     /// # Errors

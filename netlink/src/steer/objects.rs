@@ -87,7 +87,7 @@ mod tests {
         }
 
         #[test]
-        fn a_flow_is_read_as_it_is_written(client: SocketAddr, service: SocketAddr) {
+        fn flow_round_trips(client: SocketAddr, service: SocketAddr) {
             let same = client.is_ipv4() == service.is_ipv4();
             let asked = Flow { client, service };
             let bytes = request(MessageType::NewElements as u16, 0, 0, |it| {

@@ -35,8 +35,8 @@ impl Rule<'_, '_> {
         self.load(Base::Link, 6, 6, FIRST).compare(Is::Equal, &mac.0)
     }
 
-    /// Matches the reset with which a host answers a segment of an unknown connection: it has no ACK flag
-    /// (RFC 9293 section 3.5.2). Resets of a socket have it.
+    /// Matches the reset with which a host responds to a segment of an unknown connection: it has no ACK flag (RFC
+    /// 9293 section 3.5.2). Resets of a socket have it.
     pub(super) fn bare_reset(&mut self) -> &mut Self {
         self.flags(RST | ACK, RST)
     }

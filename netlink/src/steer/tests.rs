@@ -80,7 +80,7 @@ fn nft_lists_the_rules_as_they_were_meant() {
 }
 
 #[test]
-fn each_part_goes_alone_and_the_table_with_the_last_of_them_and_nothing_else_is_touched() {
+fn parts_are_removed_one_by_one_and_the_table_with_the_last() {
     in_namespace(|| {
         run("nft", "add table ip filter");
         let mut steer = Steer::open().expect("nf_tables");
@@ -115,7 +115,7 @@ fn each_part_goes_alone_and_the_table_with_the_last_of_them_and_nothing_else_is_
 }
 
 #[test]
-fn a_table_of_our_name_that_another_has_made_is_neither_used_nor_deleted() {
+fn foreign_table_with_our_name_is_neither_used_nor_deleted() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
         for (family, comment) in [("ip", ""), ("arp", "{ comment \"an administrator\" ; }")] {
@@ -186,7 +186,7 @@ fn every_change_is_made_also_where_another_program_has_just_flushed_all_rules() 
 }
 
 #[test]
-fn what_another_program_has_flushed_is_laid_again_with_its_flows() {
+fn flushed_rules_are_restored_with_their_flows() {
     in_namespace(|| {
         let mut steer = Steer::open().expect("nf_tables");
         let one = flows(1, false);
@@ -320,9 +320,9 @@ fn an_old_connection_goes_on_through_the_new_holder_and_a_new_one_is_handed_over
     });
 }
 
-/// The old holder's half of the connection would wait for an answer that never comes.
+/// The old holder's half of the connection would wait for a response that never comes.
 #[test]
-fn a_client_that_begins_anew_with_the_new_holder_is_named_to_tell_the_old_one() {
+fn reconnected_client_is_listed_for_the_old_holder() {
     in_namespace(|| {
         two_hosts();
         for host in ["a", "b"] {
@@ -382,16 +382,16 @@ fn a_client_that_begins_anew_with_the_new_holder_is_named_to_tell_the_old_one() 
         named.sort();
         assert_eq!(named, of(&[1001, 1002]));
         assert_eq!(steer.members(address(VIP), &Part::Keep.name(address(VIP))).expect("listed"), of(&[1003]));
-        // The old holder has all three until it is told.
+        // The old holder has all three until it is notified.
         let closed = inside("a", || crate::flows::close(&named).expect("closed"));
         assert_eq!(closed, 2);
         assert_eq!(inside("a", || crate::flows::of(&[address(VIP)], 10).expect("listed").0), of(&[1003]));
     });
 }
 
-/// Nobody has asked the old holder, and the new one learns of its connections later.
+/// The move is unplanned, and the new holder learns of the old one's connections later.
 #[test]
-fn a_connection_outlives_a_move_that_is_noticed_afterwards_where_resets_are_withheld() {
+fn connection_survives_an_unplanned_move_while_resets_are_suppressed() {
     in_namespace(|| {
         two_hosts();
         inside("a", || {

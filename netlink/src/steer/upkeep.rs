@@ -145,7 +145,7 @@ impl Steer {
     /// Deletes our tables, including those of another process.
     ///
     /// # Errors
-    /// The kernel's. It is no error if there are none.
+    /// The kernel refuses. Having nothing to remove is no error.
     pub fn clear(&mut self) -> io::Result<()> {
         // Tables that this process has created are ours even if the kernel stores no comments.
         let made = std::mem::take(&mut self.parts);

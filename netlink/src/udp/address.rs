@@ -61,7 +61,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again(ip: std::net::IpAddr, port: u16, scope: u32) {
+        fn address_round_trips(ip: std::net::IpAddr, port: u16, scope: u32) {
             let mut address = SocketAddr::new(ip, port);
             if let SocketAddr::V6(v6) = &mut address {
                 v6.set_scope_id(scope);

@@ -23,7 +23,7 @@ const GAP: usize = 17 * 64;
 
 /// A boxed slice to which the kernel writes through pointers that were made once.
 ///
-/// It is stored as a raw pointer, because moving a `Box` would invalidate pointers into it.
+/// The slice is stored as a raw pointer, because moving a `Box` would invalidate pointers into it.
 #[derive(Debug)]
 pub(crate) struct Fixed<T>(NonNull<[T]>);
 
@@ -49,8 +49,8 @@ impl<T> Fixed<T> {
     }
 
     pub(crate) fn items(&self) -> &[T] {
-        // SAFETY: the slice is owned and initialised. Nobody writes to it while `self` is borrowed: the
-        // kernel only writes during a call that has `&mut self` of the owner.
+        // SAFETY: the slice is owned and initialised. Nothing writes to it while `self` is borrowed: the kernel only
+        // writes during a call that has `&mut self` of the owner.
         unsafe { self.0.as_ref() }
     }
 
@@ -113,7 +113,7 @@ impl Messages {
         messages
     }
 
-    /// Sets the length of the address and of the control messages, or the room for them.
+    /// Sets the length of the address and of the control messages, or of their buffers.
     pub(crate) fn set_lengths(&mut self, at: usize, name: libc::socklen_t, control: usize) {
         let pointer = self.controls.pointer(at);
         let header = &mut self.headers.items_mut()[at].msg_hdr;
@@ -175,7 +175,7 @@ impl Inbox {
     /// the previous contents. Never blocks.
     ///
     /// # Errors
-    /// Those of recvmmsg(2). It is no error if nothing waits.
+    /// As recvmmsg(2). An empty queue is no error.
     pub fn receive(&mut self, socket: &impl AsFd) -> io::Result<usize> {
         for at in 0..self.stale {
             self.messages.set_lengths(at, Name::LENGTH, Control::LENGTH);
@@ -224,7 +224,7 @@ impl Inbox {
 pub struct Flushed {
     /// Datagrams that the kernel accepted.
     pub sent: usize,
-    /// Datagrams that the kernel refused: no room, no route, or the source address is gone.
+    /// Datagrams that the kernel refused: a full buffer, no route, or the source address is gone.
     pub dropped: usize,
 }
 
@@ -279,13 +279,13 @@ impl Outbox {
         self.filled += 1;
     }
 
-    /// Number of datagrams and trains in it.
+    /// Number of queued datagrams and trains.
     #[must_use]
     pub fn len(&self) -> usize {
         self.filled
     }
 
-    /// Whether it must be flushed before there is room again.
+    /// Whether the outbox must be flushed before the next push.
     #[must_use]
     pub fn is_full(&self) -> bool {
         self.filled == BATCH

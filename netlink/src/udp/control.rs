@@ -10,7 +10,7 @@ use std::num::NonZeroU16;
 const HEADER: usize = size_of::<usize>() + 2 * size_of::<i32>();
 /// Control messages start at multiples of this.
 const ALIGN: usize = size_of::<usize>();
-/// Room for control messages, bytes: the longest one (`in6_pktinfo`, 40) and the segment length of a train.
+/// Buffer size for control messages, bytes: the longest one (`in6_pktinfo`, 40) and the segment length of a train.
 const LENGTH: usize = 40 + SEGMENT;
 /// Size of the segment length's message: a `u16` when sending, an `int` when receiving.
 const SEGMENT: usize = HEADER + ALIGN;
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_to_leave_from_an_address_names_it() {
+    fn control_message_sets_the_source_address() {
         let mut control = Control([0xa5; LENGTH]);
         let local = Local { address: "2001:db8::1".parse().unwrap(), interface: 0 };
         let length = control.write(of(local));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_train_says_so_beside_either_address() {
+    fn segment_size_is_encoded_beside_either_address_family() {
         let segment = NonZeroU16::new(1200);
         for address in ["192.0.2.1", "2001:db8::1"] {
             let local = Some(Local { address: address.parse().unwrap(), interface: 0 });
@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_end(bytes: [u8; 32], length in 0usize..=LENGTH + 8) {
+        fn parsing_any_control_bytes_terminates(bytes: [u8; 32], length in 0usize..=LENGTH + 8) {
             let mut control = Control::default();
             control.0[..32].copy_from_slice(&bytes);
             // Also with lengths that a kernel would write.

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_train_is_its_datagrams_and_nothing_else() {
+    fn train_splits_into_exactly_its_datagrams() {
         for (length, segment, expected) in [
             (0, None, vec![0]),
             (7, None, vec![7]),

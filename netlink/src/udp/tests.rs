@@ -22,7 +22,7 @@ fn received(inbox: &mut Inbox, listener: &Listener) -> usize {
 }
 
 #[test]
-fn a_batch_comes_whole_and_each_answer_goes_to_its_client() {
+fn batch_is_received_whole_and_each_response_goes_to_its_client() {
     let listener = listen("127.0.0.1:0".parse().unwrap(), true).expect("listening");
     let (mut inbox, mut outbox) = (Inbox::new(), Outbox::new());
     assert_eq!(inbox.receive(&listener).expect("no error"), 0, "that nothing waits is no error");
@@ -70,7 +70,7 @@ fn the_longest_datagram_passes() {
 }
 
 #[test]
-fn an_answer_that_cannot_be_sent_does_not_hold_up_the_others() {
+fn failed_response_does_not_hold_up_the_others() {
     let listener = listen("127.0.0.1:0".parse().unwrap(), true).expect("listening");
     let (client, mut outbox) = (client(), Outbox::new());
     for to in ["127.0.0.1:0".parse().unwrap(), client.local_addr().unwrap(), "[::1]:9".parse().unwrap()] {
@@ -82,7 +82,7 @@ fn an_answer_that_cannot_be_sent_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn an_answer_leaves_from_the_address_that_was_asked() {
+fn response_leaves_from_the_address_of_the_request() {
     in_namespace(|| {
         ip("address add 192.0.2.1/24 dev lo");
         ip("address add 192.0.2.2/24 dev lo");
@@ -126,7 +126,7 @@ fn train(count: usize, length: u16) -> (Vec<u8>, Option<NonZeroU16>) {
 }
 
 #[test]
-fn a_train_from_a_client_comes_whole_and_is_never_joined_with_anothers() {
+fn trains_of_different_clients_are_never_merged() {
     let listener = listen("127.0.0.1:0".parse().unwrap(), true).expect("listening");
     let at = listener.local_addr().unwrap();
     let clients: Vec<_> =
@@ -233,7 +233,7 @@ fn sockets_have_their_source_and_a_port_each() {
 }
 
 #[test]
-fn what_waits_in_the_queue_is_discarded_and_counted() {
+fn queued_datagrams_are_discarded_and_counted() {
     let (server, target) = server();
     let upstream = Upstream::connect(target, Origin::Kernel { v6: false }).expect("a socket");
     let port = upstream.local_addr().expect("bound");
@@ -253,7 +253,7 @@ fn what_waits_in_the_queue_is_discarded_and_counted() {
 }
 
 #[test]
-fn a_connected_socket_hears_its_server_alone_and_learns_that_it_is_gone() {
+fn connected_socket_receives_only_from_its_server_and_detects_its_loss() {
     let (server, target) = server();
     let upstream = Upstream::connect(target, Origin::Kernel { v6: false }).expect("a socket");
     let own = upstream.local_addr().expect("bound");
@@ -278,7 +278,7 @@ fn a_flow_can_start_from_the_clients_address() {
 }
 
 #[test]
-fn the_kernel_chooses_no_source_in_the_name_of_an_own_one() {
+fn unspecified_or_wrong_family_source_is_refused() {
     let target = "127.0.0.1:9".parse().unwrap();
     for wrong in ["0.0.0.0", "::1"] {
         let refused = Upstream::connect(target, Origin::Own(wrong.parse().unwrap())).expect_err("refused");

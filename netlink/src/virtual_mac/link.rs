@@ -9,7 +9,7 @@ const ALIAS: &str = "cygnet";
 /// How the kernel treats ARP on an interface (Documentation/networking/ip-sysctl.rst).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Arp {
-    /// `arp_ignore`: for which addresses the interface answers.
+    /// `arp_ignore`: the addresses for which the interface answers ARP.
     pub ignore: u32,
     /// `arp_announce`: the source address of its requests.
     pub announce: u32,
@@ -83,7 +83,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn what_is_strict_enough_stays() {
+    fn stricter_arp_settings_are_kept() {
         let arp = |ignore, announce| Arp { ignore, announce };
         for (before, after) in
             [(arp(0, 0), arp(1, 2)), (arp(2, 1), arp(2, 2)), (arp(8, 2), arp(8, 2)), (arp(3, 0), arp(1, 2))]
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_alias_of_another_program_says_nothing() {
+    fn foreign_alias_is_ignored() {
         for other in
             ["", "uplink", "arp_ignore=1 arp_announce=2", "cygnet", "cygnet: x arp_ignore=1 arp_announce=a"]
         {
@@ -103,13 +103,13 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_alias_says_how_it_was(ignore: u32, announce: u32, what in "[a-z0-9: ]{0,20}") {
+        fn alias_stores_the_previous_arp_settings(ignore: u32, announce: u32, what in "[a-z0-9: ]{0,20}") {
             let arp = Arp { ignore, announce };
             prop_assert_eq!(Arp::of_alias(&arp.alias(&what)), Some(arp));
         }
 
         #[test]
-        fn no_alias_makes_it_panic(alias in ".{0,60}") {
+        fn parsing_any_alias_never_panics(alias in ".{0,60}") {
             let _ = Arp::of_alias(&alias);
             let _ = Arp::of_alias(&format!("{ALIAS}{alias}"));
         }

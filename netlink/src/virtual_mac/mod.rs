@@ -117,8 +117,8 @@ impl VirtualMac {
         is_it.then_some(named)
     }
 
-    /// Creates the link, configures it and brings it up; an existing link is reused. `before`: the previous
-    /// ARP settings of the interface from an earlier link, which somebody else may have deleted.
+    /// Creates the link, configures it and brings it up; an existing link is reused. `before`: the previous ARP
+    /// settings of the interface from an earlier link, which another program may have deleted.
     ///
     /// # Errors
     /// The interface is gone (`ENODEV`), belongs to a bridge or bond (`EBUSY`), or is not Ethernet; the name
@@ -184,9 +184,9 @@ pub fn mac_of(id: u8, is_ipv4: bool) -> Mac {
     Mac([0, 0, 0x5e, 0, if is_ipv4 { 1 } else { 2 }, id])
 }
 
-/// Removes those of the named links that exist and are ours, with their addresses, and restores the ARP
-/// settings of interfaces that have no such link left. The latter also applies to the interfaces in `known`,
-/// whose links somebody else may have deleted. Returns the number of removed links.
+/// Removes those of the named links that exist and are ours, with their addresses, and restores the ARP settings of
+/// interfaces that have no such link left. The latter also applies to the interfaces in `known`, whose links another
+/// program may have deleted. Returns the number of removed links.
 ///
 /// # Errors
 /// The first error of the kernel; the remaining links are tried all the same.
@@ -213,7 +213,7 @@ pub fn remove(names: &[String], known: &Before) -> io::Result<usize> {
     let left = rtnetlink.links()?;
     for (interface, before) in interfaces {
         let now = left.iter().find(|link| link.index == interface);
-        // Settings that somebody else has changed meanwhile stay.
+        // Settings that another program has changed meanwhile stay.
         if let Some(now) = now
             && !left.iter().any(|link| ours(link) == Some(interface))
             && now.arp == before.at_least(Arp::STRICT)

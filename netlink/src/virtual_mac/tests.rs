@@ -24,7 +24,7 @@ fn link(name: &str) -> Option<Link> {
 
 proptest! {
     #[test]
-    fn a_name_fits_and_says_what_it_is_and_no_other_one_does(interface in 1u32..=i32::MAX as u32, id in 1u8.., is_ipv4: bool) {
+    fn link_name_fits_and_is_unambiguous(interface in 1u32..=i32::MAX as u32, id in 1u8.., is_ipv4: bool) {
         let virtual_mac = VirtualMac { interface, id, is_ipv4 };
         let name = virtual_mac.name();
         prop_assert!(name.len() < libc::IFNAMSIZ, "{name}");
@@ -33,7 +33,7 @@ proptest! {
     }
 
     #[test]
-    fn no_name_makes_it_panic(name in "(cyg)?[46-]{0,2}.{0,12}") {
+    fn parsing_any_link_name_never_panics(name in "(cyg)?[46-]{0,2}.{0,12}") {
         if let Some(read) = VirtualMac::of_name(&name) {
             prop_assert_eq!(read.name(), name);
         }
@@ -41,7 +41,7 @@ proptest! {
 }
 
 #[test]
-fn a_link_is_made_with_the_mac_of_the_rfc_and_removed_with_its_address_and_the_interface_is_as_before() {
+fn link_gets_the_rfc_mac_and_its_removal_restores_the_interface() {
     in_namespace(|| {
         veth("eth0", "eth1");
         for (is_ipv4, mac, address) in
@@ -76,7 +76,7 @@ fn a_link_is_made_with_the_mac_of_the_rfc_and_removed_with_its_address_and_the_i
 }
 
 #[test]
-fn of_two_links_over_one_interface_the_last_restores_what_the_operator_had_and_what_he_changes_stays() {
+fn last_removed_link_restores_arp_settings_unless_the_operator_changed_them() {
     in_namespace(|| {
         veth("eth0", "eth1");
         std::fs::write("/proc/sys/net/ipv4/conf/eth0/arp_announce", "1").expect("a sysctl");
@@ -97,7 +97,7 @@ fn of_two_links_over_one_interface_the_last_restores_what_the_operator_had_and_w
 }
 
 #[test]
-fn a_link_that_somebody_else_has_deleted_leaves_the_interface_as_it_was() {
+fn externally_deleted_link_still_restores_the_interface() {
     in_namespace(|| {
         veth("eth0", "eth1");
         let wanted = virtual_mac(51, true);
@@ -114,7 +114,7 @@ fn a_link_that_somebody_else_has_deleted_leaves_the_interface_as_it_was() {
 }
 
 #[test]
-fn what_is_not_ours_is_told_and_left_alone() {
+fn foreign_link_is_reported_and_left_alone() {
     in_namespace(|| {
         veth("eth0", "eth1");
         let wanted = virtual_mac(51, true);
@@ -151,7 +151,7 @@ fn what_is_not_ours_is_told_and_left_alone() {
 /// For each address the kernel leaves a multicast group, and reports it within a second.
 #[test]
 fn nothing_leaves_from_the_virtual_mac_when_the_addresses_of_a_silent_link_go() {
-    const PATIENCE: std::time::Duration = std::time::Duration::from_millis(1500);
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_millis(1500);
     in_namespace(|| {
         veth("eth0", "eth1");
         let wanted = virtual_mac(51, false);
@@ -159,9 +159,9 @@ fn nothing_leaves_from_the_virtual_mac_when_the_addresses_of_a_silent_link_go() 
             let index = wanted.add(None).expect("made").index;
             ip(&format!("address add 2001:db8::100/128 dev {} nodad", wanted.name()));
             // The reports about its creation are over.
-            std::thread::sleep(PATIENCE);
+            std::thread::sleep(TIMEOUT);
             let mut neighbour = frames("eth1", libc::ETH_P_IPV6 as u16);
-            neighbour.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+            neighbour.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
             if is_silent {
                 silence_all(&BTreeSet::from([wanted.name()])).expect("switched off");
                 silence(index).expect("again");
@@ -169,7 +169,7 @@ fn nothing_leaves_from_the_virtual_mac_when_the_addresses_of_a_silent_link_go() 
             } else {
                 ip(&format!("address del 2001:db8::100/128 dev {}", wanted.name()));
             }
-            let (end, mut frame) = (std::time::Instant::now() + PATIENCE, [0; 1500]);
+            let (end, mut frame) = (std::time::Instant::now() + TIMEOUT, [0; 1500]);
             let mut spoke = false;
             while std::time::Instant::now() < end {
                 let heard = neighbour.read(&mut frame);
@@ -192,8 +192,8 @@ fn connect(to: &str) {
     assert!(done.is_ok_and(|status| status.success()), "{to} cannot be reached");
 }
 
-/// A host beside the interface resolves the virtual address to the virtual MAC, whatever it asks and whoever
-/// asks it, and the connection works although the kernel would filter by the route back.
+/// A host beside the interface resolves the virtual address to the virtual MAC, whichever side sends the ARP request,
+/// and the connection works although the kernel would filter by the route back.
 #[test]
 fn neighbours_see_the_virtual_mac_alone_and_reach_the_address() {
     in_namespace(|| {
@@ -220,7 +220,7 @@ fn neighbours_see_the_virtual_mac_alone_and_reach_the_address() {
             connect(&format!("/dev/tcp/192.0.2.100/{port}"));
             listener.accept().expect("a connection");
             assert!(entry().contains("00:00:5e:00:01:33"), "{}", entry());
-            // This host sends a request in turn, for an answer from the virtual address.
+            // This host sends a request in turn, for a reply from the virtual address.
             ip("neighbour flush dev eth0");
         }
         connect("/dev/udp/192.0.2.1/9");

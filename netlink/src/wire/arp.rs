@@ -102,7 +102,7 @@ impl Packet {
         })
     }
 
-    /// Whether it announces an address: sender and target address are equal.
+    /// Whether the packet announces an address: sender and target address are equal.
     #[must_use]
     pub fn is_gratuitous(&self) -> bool {
         self.sender_ip == self.target_ip

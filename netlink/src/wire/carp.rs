@@ -65,8 +65,8 @@ pub struct Advertisement {
     pub demote: u8,
     /// Interval, seconds; less is better.
     pub advbase: u8,
-    /// OpenBSD: constant. FreeBSD and ucarp: random until a valid foreign advertisement is heard, then last value
-    /// + 1.
+    /// OpenBSD: constant. FreeBSD and ucarp: random until a valid foreign advertisement is received, then the last
+    /// value plus 1.
     pub counter: u64,
     /// HMAC-SHA1 over version, type, vhid, addresses and counter.
     pub hmac: [u8; HMAC_LENGTH],

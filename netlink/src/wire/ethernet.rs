@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_and_nobody_are_no_stations() {
+    fn multicast_and_zero_macs_are_not_unicast() {
         assert!(Mac([2, 0, 0, 0, 0, 1]).is_unicast());
         for other in [Mac::BROADCAST, Mac::default(), Mac([1, 0, 0x5e, 0, 0, 18])] {
             assert!(!other.is_unicast());

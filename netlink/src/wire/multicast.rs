@@ -30,7 +30,7 @@ pub fn advertisement(mac: Mac, source: IpAddr, payload: &[u8]) -> Vec<u8> {
         IpAddr::V6(_) => (GROUP_V6_MAC, IPV6),
     };
     let mut frame = vec![0; ethernet::HEADER];
-    // The frame has room for the header.
+    // The frame is long enough for the header.
     let _ = ethernet::Header { destination, source: mac, ethertype }.write(&mut frame);
     match source {
         IpAddr::V4(source) => frame.extend_from_slice(&ipv4(source, payload.len())),
@@ -71,7 +71,7 @@ mod tests {
     use crate::wire::ip;
 
     #[test]
-    fn a_receiver_reads_what_was_said_from_where_and_with_which_hop_limit() {
+    fn frame_carries_payload_source_and_hop_limit() {
         let mac = Mac([0, 0, 0x5e, 0, 1, 51]);
         for (source, group, group_mac) in [
             ("192.0.2.1", IpAddr::V4(GROUP), [0x01, 0, 0x5e, 0, 0, 0x12]),

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_announced_is_read_again() {
+    fn advertisement_round_trips() {
         let mac = Mac([2, 0, 0, 0, 0, 0xaa]);
         let frame = unsolicited_advertisement(mac, address(), true);
         let packet = ip::parse(&frame[field::VERSION..]).expect("an IPv6 packet");
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_receiver_must_discard_is_discarded_with_its_reason() {
+    fn invalid_advertisement_is_rejected_with_its_reason() {
         let frame = unsolicited_advertisement(Mac::default(), address(), false);
         let good = ip::parse(&frame[field::VERSION..]).expect("an IPv6 packet");
         let of = |payload: &[u8]| Advertisement::parse(&ip::Packet { payload, ..good });
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_of_an_announcement_is_where_the_rfcs_have_it() {
+    fn announcement_has_the_layout_of_the_rfcs() {
         let address: Ipv6Addr = "2001:db8::100".parse().expect("an address");
         let frame = unsolicited_advertisement(Mac([2, 0, 0, 0, 0, 0xaa]), address, false);
         let expected: Vec<u8> = [

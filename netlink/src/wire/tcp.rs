@@ -1,4 +1,4 @@
-//! TCP headers (RFC 9293 section 3.1), as far as they are needed to answer the first segment of a connection.
+//! TCP headers (RFC 9293 section 3.1), as far as they are needed to respond to the first segment of a connection.
 
 use std::net::Ipv4Addr;
 
@@ -110,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again_and_verifies(
+        fn header_round_trips_and_verifies(
             from: Ipv4Addr, to: Ipv4Addr, numbers: (u16, u16, u32, u32), flags: u8, window: u16,
         ) {
             let (source, destination, sequence, acknowledgment) = numbers;
@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_cut_is_none() {
+    fn truncated_header_is_rejected() {
         assert_eq!(Header::parse(&[0; HEADER - 1]), Err(Error::Truncated));
     }
 }

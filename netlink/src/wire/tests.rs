@@ -54,6 +54,6 @@ fn the_names_of_the_reasons_are_unique_words() {
 }
 
 #[test]
-fn a_mac_prints_as_people_write_it() {
+fn mac_prints_in_the_usual_notation() {
     assert_eq!(Mac([0, 0, 0x5e, 0, 1, 0x33]).to_string(), "00:00:5e:00:01:33");
 }

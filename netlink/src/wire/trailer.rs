@@ -125,7 +125,7 @@ impl Eq for Key {}
 impl Drop for Key {
     fn drop(&mut self) {
         self.secret.fill(0);
-        // Keeps the compiler from removing the overwrite, as nobody reads the bytes afterwards.
+        // Keeps the compiler from removing the overwrite, as the bytes are never read afterwards.
         black_box(&self.secret);
     }
 }
@@ -151,7 +151,7 @@ impl Stamp {
         Self(self.0.wrapping_add(1))
     }
 
-    /// Whether it is later, by serial number arithmetic (RFC 1982).
+    /// Whether this stamp is later than `other`, by serial number arithmetic (RFC 1982).
     #[must_use]
     pub fn is_after(self, other: Self) -> bool {
         self.0.wrapping_sub(other.0) as i64 > 0

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_stand_behind_the_options() {
+    fn ports_are_found_after_ip_options() {
         let bytes = packet(0x4000);
         let packet = parse(&bytes).expect("a packet");
         assert_eq!((packet.source, packet.destination), ([192, 0, 2, 1].into(), [192, 0, 2, 9].into()));
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_packet_is_refused() {
+    fn invalid_packet_is_refused() {
         let good = packet(0);
         let with = |at: usize, value: u8| {
             let mut bytes = good.clone();

@@ -1,5 +1,4 @@
-//! Whatever comes in, nothing panics, and what is accepted means the same when it is written again. The bodies are
-//! those of the fuzz targets.
+//! No input causes a panic, and accepted input survives a round trip. The bodies are those of the fuzz targets.
 
 #[path = "../../../fuzz/bodies/wire.rs"]
 #[allow(unreachable_pub, reason = "shared with the fuzz targets, where it is a module of a binary")]

@@ -1,6 +1,6 @@
-//! A great many packets, random and nearly right, through every parser of advertisements: none panics, and each is
-//! understood now and then, so that the loop does not only knock at the door. `CYGNET_PACKETS` says how many for each parser
-//! (`make packets`: ten million).
+//! Runs many random and nearly valid packets through every parser of advertisements. None may panic, and each must
+//! accept some, which shows that the packets get past its first checks. `CYGNET_PACKETS` sets the number for each
+//! parser (`make packets`: ten million).
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -119,7 +119,7 @@ fn packets() -> u64 {
     given.map_or(PACKETS, |count| count.parse().expect("CYGNET_PACKETS is a number"))
 }
 
-/// Runs one parser over so many packets; `parse` says whether the packet was understood.
+/// Runs one parser over the packets; `parse` returns whether it accepted one.
 fn run(name: &str, seed: u64, mut parse: impl FnMut(&mut Random) -> bool) {
     let (mut random, count) = (Random(seed), packets());
     let understood = (0..count).filter(|_| parse(&mut random)).count() as u64;
@@ -151,7 +151,8 @@ fn no_packet_makes_the_carp_parser_panic() {
     run("CARP", 3, |random| {
         let bytes = random.packet(Random::carp);
         let parsed = carp::Advertisement::parse(&bytes);
-        // The HMAC of a random packet never is right; it must not do harm either. It is dear, so not every time.
+        // A random packet never has a valid HMAC, but checking it must do no harm. The check is expensive, so it is
+        // sampled.
         if let (Ok(advert), 0) = (&parsed, random.below(64)) {
             assert!(!advert.verify("secret", &[group(random.source(false))]));
         }

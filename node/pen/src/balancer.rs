@@ -60,7 +60,7 @@ impl Balancer {
     pub(super) fn start(pen: Pen, messages: Messages) -> Result<Self, String> {
         let events = EventLog::default();
         let slots = usize::try_from(pen.clients_max).unwrap_or(1);
-        // For more clients than the default table can grow to, allocate twice the room: full buckets would
+        // For more clients than the default table can grow to, allocate twice as many slots: full buckets would
         // forget clients.
         let clients = if slots > CLIENTS_MAX { ClientTable::new(2 * slots) } else { ClientTable::default() };
         let clients = Arc::new(clients);

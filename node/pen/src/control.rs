@@ -147,8 +147,8 @@ impl Control {
         let task = tokio::spawn(async move {
             // An error only means that the client has disconnected or is too slow, so it is ignored.
             let _ = match stream {
-                Stream::Inet(stream) => converse(stream, queue).await,
-                Stream::Unix(stream) => converse(stream, queue).await,
+                Stream::Inet(stream) => serve_connection(stream, queue).await,
+                Stream::Unix(stream) => serve_connection(stream, queue).await,
             };
         });
         self.clients.push_back(task.abort_handle());
@@ -192,7 +192,7 @@ impl Listener {
 }
 
 /// Reads one command, has it run, and writes the response.
-async fn converse(
+async fn serve_connection(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     queue: mpsc::Sender<Request>,
 ) -> io::Result<()> {

@@ -79,9 +79,9 @@ pub trait Files {
 pub struct ServerStats {
     /// Number of current connections.
     pub connections: u32,
-    /// Bytes sent to it.
+    /// Bytes sent to the server.
     pub sent: u64,
-    /// Bytes received from it.
+    /// Bytes received from the server.
     pub received: u64,
     /// The time when it was last blacklisted, seconds since 1970; 0: never.
     pub blacklisted_at: i64,
@@ -90,7 +90,7 @@ pub struct ServerStats {
 /// The statistics of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientStats {
-    /// Its slot in the table.
+    /// The client's slot in the table.
     pub slot: usize,
     pub address: IpAddr,
     /// The time of its last use, seconds since 1970.
@@ -98,18 +98,18 @@ pub struct ClientStats {
     pub server: ServerId,
     /// Number of connections.
     pub connects: u64,
-    /// Bytes sent to it.
+    /// Bytes sent to the client.
     pub sent: u64,
-    /// Bytes received from it.
+    /// Bytes received from the client.
     pub received: u64,
 }
 
 /// The state of a connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionStats {
-    /// Its number, which is below the size of the table.
+    /// The connection's number, which is below the size of the table.
     pub number: usize,
-    /// Its state, as Pen numbers it.
+    /// The connection's state, as Pen numbers it.
     pub state: i32,
     /// The file descriptor of the client's socket; -1: none.
     pub client_fd: i32,
@@ -123,7 +123,7 @@ pub struct ConnectionStats {
     pub pending: i32,
     /// The client's slot in the table; -1: none.
     pub client: i64,
-    /// Its server, if it has one yet.
+    /// The connection's server, if it has one yet.
     pub server: Option<ServerId>,
 }
 

@@ -82,7 +82,7 @@ impl Logs {
         Ok((logs, Writer(thread)))
     }
 
-    /// Switches the log to another destination, or off. Waits until the queue has room, but not for workers.
+    /// Switches the log to another destination, or off. Waits while the queue is full, but not for workers.
     pub(super) fn switch(&self, sink: Option<Sink>) {
         self.open.store(sink.is_some(), Ordering::Relaxed);
         // The thread ends after this value is dropped, so sending succeeds.
@@ -102,17 +102,17 @@ impl Logs {
         self.open.load(Ordering::Relaxed)
     }
 
-    /// Adds a line, if there is room for it.
+    /// Queues a line, unless the queue is full.
     pub(super) fn line(&self, line: Line) {
         self.offer(line.text.len(), Entry::Line(line));
     }
 
-    /// Adds a dump of a chunk, for standard error, if there is room for it.
+    /// Queues a dump of a chunk for standard error, unless the queue is full.
     pub(super) fn dump(&self, bytes: &[u8], ascii: bool) {
         self.offer(bytes.len(), Entry::Dump { bytes: Box::from(bytes), ascii });
     }
 
-    /// Returns whether there was room.
+    /// Queues an entry. False if the queue is full.
     fn offer(&self, bytes: usize, entry: Entry) -> bool {
         let waiting = self.waiting_bytes.fetch_add(bytes, Ordering::Relaxed);
         if waiting.saturating_add(bytes) > BYTES_MAX || self.queue.try_send(entry).is_err() {

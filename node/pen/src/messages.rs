@@ -72,8 +72,8 @@ fn connect() -> io::Result<UnixDatagram> {
     Ok(socket)
 }
 
-/// Sends a message. If the syslog daemon has restarted, connects to the new one. The message is lost if there
-/// is no room for it.
+/// Sends a message. If the syslog daemon has restarted, connects to the new one. The message is lost if the socket's
+/// buffer is full.
 fn send(socket: &Mutex<Option<UnixDatagram>>, priority: u8, what: &dyn Display) {
     let message = datagram(priority, clock::unix(), &what.to_string());
     let mut socket = socket.lock().unwrap_or_else(PoisonError::into_inner);

@@ -74,9 +74,9 @@ pub struct Slot {
     pub hard: i32,
     /// The number of the access list for its clients.
     pub acl: i32,
-    /// Its share with `weight`; 0: it gets no connections.
+    /// The server's share with `weight`; 0: it gets no connections.
     pub weight: i32,
-    /// Its rank with `prio`; lower values come first.
+    /// The server's rank with `prio`; lower values come first.
     pub prio: i32,
 }
 
@@ -264,7 +264,7 @@ pub struct Pen {
     pub blacklist: i32,
     /// Connect timeout, seconds.
     pub timeout: i32,
-    /// How long clients are remembered, seconds; 0: as long as there is room.
+    /// How long clients are remembered, seconds; 0: until the table is full.
     pub tracking: i32,
     /// Idle timeout, seconds; 0: none.
     pub idle_timeout: i32,

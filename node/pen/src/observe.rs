@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blacklisting_is_told_in_pens_words() {
+    fn blacklisting_is_logged_with_pens_message() {
         let told = |kind: io::ErrorKind| blacklisting("0", &kind.into());
         assert_eq!(told(io::ErrorKind::TimedOut), "blacklisting server 0 because of connect timeout");
         assert_eq!(

@@ -147,8 +147,8 @@ mod tests {
 
     use super::*;
 
-    /// Sends a command to a server that answers with `answer`. Returns what the server read, what was
-    /// printed, and the result.
+    /// Sends a command to a server that responds with `response`. Returns what the server read, what was printed, and
+    /// the result.
     fn given(words: &[&str], response: &'static [u8]) -> (Vec<u8>, Vec<u8>, Result<bool, Error>) {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("ctl");
@@ -168,21 +168,21 @@ mod tests {
     }
 
     #[test]
-    fn words_are_joined_and_the_answer_is_printed() {
+    fn arguments_are_joined_and_the_response_is_printed() {
         let (read, out, end) = given(&["server", "0", "port  7"], b"x\ny");
         assert_eq!((read.as_slice(), out.as_slice()), (b"server 0 port  7\n".as_slice(), b"x\ny".as_slice()));
         assert!(!end.unwrap());
     }
 
     #[test]
-    fn a_refusal_is_printed_and_known() {
+    fn refusal_is_printed_and_recognised() {
         let (_, out, end) = given(&["foo"], b"do_cmd: ignoring command starting with 'foo'\n");
         assert!(out.starts_with(b"do_cmd"));
         assert!(end.unwrap());
     }
 
     #[test]
-    fn a_command_that_pen_would_not_read_is_not_given() {
+    fn command_that_pen_would_not_read_is_not_sent() {
         let (read, _, end) = given(&["a", &"b".repeat(1019)], b"");
         assert_eq!(read.len(), 1022);
         assert!(end.is_ok());
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_is_not_there_is_told_in_pens_words() {
+    fn unreachable_server_gives_pens_error_message() {
         let end =
             |server: &str| send_command(&OsString::from(server), &[OsString::from("pid")], &mut Vec::new());
         assert_eq!(end("localhost").unwrap_err().to_string(), "no port given");

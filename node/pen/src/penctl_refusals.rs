@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_to_what_was_not_done_are_known() {
+    fn failure_responses_are_recognised() {
         for response in [
             refusal("blacklist: 'x' is not a number").as_str(),
             "do_cmd: ignoring command starting with 'foo'\n",

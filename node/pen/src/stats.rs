@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_a_connection_leads_back_to_it() {
+    fn connection_number_maps_back_to_the_connection() {
         for (id, threads, number) in [(7, 1, 7), (1 << 32 | 3, 2, 7), (3, 2, 6)] {
             assert_eq!((number_of(id, threads), id_of(number, threads)), (number, id));
         }

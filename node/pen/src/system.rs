@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_have_names_and_other_names() {
+    fn service_names_and_aliases_resolve() {
         let text = "# x\ntcpmux 1/tcp\nhttp\t80/tcp www # web\nshell 514/tcp\nsyslog 514/udp\n";
         assert_eq!(in_services(text, "http", Transport::Tcp), Some(80));
         assert_eq!(in_services(text, "www", Transport::Tcp), Some(80));
@@ -87,13 +87,13 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_itself() {
+    fn numeric_address_resolves_to_itself() {
         assert_eq!(System.address("::1"), Some(IpAddr::from([0, 0, 0, 0, 0, 0, 0, 1])));
         assert_eq!(System.address("no such name"), None);
     }
 
     #[test]
-    fn a_file_without_end_is_refused() {
+    fn endless_file_is_refused() {
         let error = System.read(Path::new("/dev/zero")).unwrap_err();
         assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
     }

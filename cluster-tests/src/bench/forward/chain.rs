@@ -1,4 +1,4 @@
-//! A way from clients to a server: each contender has one of its own, and all of them stand during the whole run.
+//! A path from clients to a server. Each contender has its own, and all exist during the whole run.
 //!
 //! ```text
 //!   client .10 ── bridge ── balancer .1 (and .100), the other one .2
@@ -13,7 +13,7 @@ use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Runtime;
 
-use super::load::{Clients, Deed, serve};
+use super::load::{Clients, Operation, serve};
 use super::programs::{pair, peer};
 use crate::bench::cpu::Sample;
 use crate::net::{Lab, Link};
@@ -24,13 +24,13 @@ use crate::{inside, wait};
 pub(super) const LINK: &str = "eth0";
 pub(super) const SERVICE: &str = "10.1.0.100";
 pub(super) const SERVER: &str = "10.1.0.11:8080";
-/// The service, and where the same is set up for large responses, if the program should be told.
+/// The port of the service, and the port for large responses, for programs that need separate settings.
 pub(super) const PORT: u16 = 443;
 pub(super) const BULK_PORT: u16 = 444;
 /// How long a pair may take until it serves.
 const LIMIT: Duration = Duration::from_secs(40);
-/// Of a client, so that each burst takes again the ports of the one before: the connection table replaces an entry for each new one, as it
-/// does in the long run, and both are part of the cost.
+/// The clients' port range, so that each burst reuses the ports of the one before. The connection table then replaces
+/// an entry for each new one, as it does in the long run, and both are part of the cost.
 const PORTS: &str = "net.ipv4.ip_local_port_range=20000 23999";
 
 /// The balancers that the traffic passes.
@@ -39,11 +39,11 @@ const PORTS: &str = "net.ipv4.ip_local_port_range=20000 23999";
 pub(super) enum Way {
     /// A router, and no balancer.
     Routed,
-    /// Two Cygnet nodes whose kernels forward, and that tell each other of connections.
+    /// Two Cygnet nodes whose kernels forward, and that sync their connections.
     Kernel,
     /// Two Cygnet nodes with the proxy.
     Proxy,
-    /// The same, with another service on them that the kernel forwards.
+    /// A proxy pair that also has another service, which the kernel forwards.
     ProxyBeside,
     /// HAProxy, `mode tcp`, one thread.
     Haproxy,
@@ -64,8 +64,8 @@ impl Way {
     }
 
     /// HAProxy balances no UDP.
-    pub(super) fn can(self, deed: Deed) -> bool {
-        self != Self::Haproxy || deed != Deed::Datagram
+    pub(super) fn can(self, deed: Operation) -> bool {
+        self != Self::Haproxy || deed != Operation::Datagram
     }
 
     fn is_cygnet(self) -> bool {
@@ -76,9 +76,9 @@ impl Way {
 /// CPU time in nanoseconds.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Cost {
-    /// Of clients, balancers, servers and the kernel.
+    /// The CPU time of clients, balancers, servers and the kernel.
     pub(super) all: f64,
-    /// Of it, what the balancers' programs needed.
+    /// The share of the balancers' programs.
     pub(super) programs: f64,
 }
 
@@ -88,12 +88,12 @@ pub(super) struct Chain {
     _server: Runtime,
     /// The balancers' programs.
     programs: Vec<Process>,
-    /// The CPU time that they need at rest, in nanoseconds a second.
+    /// The balancers' idle CPU time, in nanoseconds a second.
     idle: f64,
 }
 
 impl Chain {
-    /// Builds it, and waits until right responses come.
+    /// Builds the chain, and waits for correct responses.
     pub(super) fn build(lab: &mut Lab, way: Way) -> Result<Self> {
         let name = |what: &str| format!("{what}{}", way as usize);
         let (bridge, client, server) = (name("br"), name("client"), name("server"));
@@ -124,7 +124,7 @@ impl Chain {
         let (clients, server) = (inside::runtime(&client)?, inside::runtime(&server)?);
         serve(&server, SERVER.parse()?)?;
         let chain = Self { way, clients, _server: server, programs, idle: 0.0 };
-        for deed in Deed::value_variants().iter().filter(|deed| way.can(**deed)) {
+        for deed in Operation::value_variants().iter().filter(|deed| way.can(**deed)) {
             let mut last = None;
             let served = wait::until(LIMIT, &format!("{} to serve", way.title()), || {
                 match chain.clients(*deed).and_then(|clients| clients.run(&chain.clients, 64)) {
@@ -135,17 +135,17 @@ impl Chain {
                     }
                 }
             });
-            served.with_context(|| format!("{last:?}; {}", chain.last_words()))?;
+            served.with_context(|| format!("{last:?}; {}", chain.log_tail()))?;
         }
         Ok(chain)
     }
 
-    fn last_words(&self) -> String {
+    fn log_tail(&self) -> String {
         self.programs.iter().map(|program| last_lines(&program.log())).collect()
     }
 
-    fn clients(&self, deed: Deed) -> Result<Clients> {
-        let port = if deed == Deed::Bulk && !self.way.is_cygnet() { BULK_PORT } else { PORT };
+    fn clients(&self, deed: Operation) -> Result<Clients> {
+        let port = if deed == Operation::Bulk && !self.way.is_cygnet() { BULK_PORT } else { PORT };
         let service = match self.way {
             Way::Routed => SERVER.parse()?,
             _ => SocketAddr::new(SERVICE.parse()?, port),
@@ -154,7 +154,7 @@ impl Chain {
     }
 
     /// Lets the clients do one burst and returns the CPU time of all that took part. `others`: the CPU time of the kernel's threads.
-    pub(super) fn burst(&self, deed: Deed, others: impl Fn() -> u64) -> Result<Cost> {
+    pub(super) fn burst(&self, deed: Operation, others: impl Fn() -> u64) -> Result<Cost> {
         /// The balancers may write to each other a moment after the burst.
         const AFTERWARDS: Duration = Duration::from_millis(150);
         let clients = self.clients(deed)?;
@@ -167,7 +167,7 @@ impl Chain {
         Ok(Cost { all: ends as f64 + programs, programs })
     }
 
-    /// Measures what the programs need while nobody asks anything, in nanoseconds a second: it does not belong to the operations.
+    /// Measures the programs' idle CPU time, in nanoseconds a second, which is not charged to the operations.
     pub(super) fn rest(&mut self) -> Result<f64> {
         const WHILE: Duration = Duration::from_secs(3);
         let before = self.programs()?;

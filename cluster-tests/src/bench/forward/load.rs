@@ -1,4 +1,4 @@
-//! Clients that keep one core busy, and their servers. A request says how many bytes it asks for.
+//! Clients that keep one core busy, and their servers. A request names the size of its response.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -25,7 +25,7 @@ const BACKLOG: u32 = 4096;
 /// The work of the clients in a burst.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Deed {
+pub(super) enum Operation {
     /// Small responses on connections that stay open.
     Request,
     /// Large responses.
@@ -36,7 +36,7 @@ pub(super) enum Deed {
     Connection,
 }
 
-impl Deed {
+impl Operation {
     pub(super) const fn title(self) -> &'static str {
         match self {
             Self::Request => "us for a request on a kept connection",
@@ -56,7 +56,7 @@ impl Deed {
         }
     }
 
-    /// From the nanoseconds of a burst to the unit of [`Deed::title`]: microseconds a megabyte are milliseconds a GB.
+    /// From the nanoseconds of a burst to the unit of [`Operation::title`]: microseconds a megabyte are milliseconds a GB.
     pub(super) fn each(self, ns: f64) -> f64 {
         ns / 1e3 / self.count() as f64
     }
@@ -67,7 +67,7 @@ impl Deed {
     }
 }
 
-/// Answers everybody who comes to `address`, on connections and with datagrams.
+/// Serves `address`, over TCP and UDP.
 pub(super) fn serve(runtime: &Runtime, address: SocketAddr) -> Result<()> {
     let open = async move {
         let socket = TcpSocket::new_v4()?;
@@ -80,7 +80,7 @@ pub(super) fn serve(runtime: &Runtime, address: SocketAddr) -> Result<()> {
     runtime.spawn(async move {
         let mut bytes = [0; 2 * REQUEST];
         loop {
-            // An error is the response to an echo that nobody waits for any more.
+            // An error is the ICMP reply to an echo whose client has gone.
             if let Ok((count, client)) = datagrams.recv_from(&mut bytes).await {
                 let _ = datagrams.send_to(&bytes[..count], client).await;
             }
@@ -98,7 +98,8 @@ async fn accept(listener: TcpListener) {
     }
 }
 
-/// Answers until the client has had enough, or once if it says so. Then the server closes first, and has the ports in TIME_WAIT.
+/// Responds until the client closes, or once if the request says so. Then the server closes first, and has the ports
+/// in TIME_WAIT.
 async fn respond(mut stream: TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     let (mut request, mut piece) = ([0; REQUEST], vec![0_u8; SMALL_RESPONSE as usize]);
@@ -126,21 +127,21 @@ fn request(bytes: u32, is_last: bool) -> [u8; REQUEST] {
 
 /// Clients that are ready to begin.
 pub(super) struct Clients {
-    deed: Deed,
+    deed: Operation,
     service: SocketAddr,
     streams: Vec<TcpStream>,
 }
 
 impl Clients {
-    /// Opens what is to be open before the burst.
-    pub(super) fn ready(runtime: &Runtime, deed: Deed, service: SocketAddr) -> Result<Self> {
-        let count = if matches!(deed, Deed::Request | Deed::Bulk) { deed.clients() } else { 0 };
+    /// Opens the connections that are needed before the burst.
+    pub(super) fn ready(runtime: &Runtime, deed: Operation, service: SocketAddr) -> Result<Self> {
+        let count = if matches!(deed, Operation::Request | Operation::Bulk) { deed.clients() } else { 0 };
         let open = async move {
             let mut streams = Vec::new();
             for _ in 0..count {
                 let mut stream = timeout(RESPONSE_TIMEOUT, TcpStream::connect(service)).await??;
                 stream.set_nodelay(true)?;
-                // Only a response shows that it has a server.
+                // Only a response shows that the connection has a server.
                 fetch(&mut stream, SMALL_RESPONSE, &mut Vec::new()).await?;
                 streams.push(stream);
             }
@@ -150,7 +151,7 @@ impl Clients {
         Ok(Self { deed, service, streams })
     }
 
-    /// Does it `count` times in all.
+    /// Runs `count` operations in all.
     pub(super) fn run(self, runtime: &Runtime, count: u64) -> Result<()> {
         let Self { deed, service, mut streams } = self;
         let each = count / deed.clients();
@@ -158,9 +159,9 @@ impl Clients {
             let mut clients = JoinSet::new();
             for _ in 0..deed.clients() {
                 match (deed, streams.pop()) {
-                    (Deed::Request, Some(stream)) => _ = clients.spawn(requests(stream, each)),
-                    (Deed::Bulk, Some(stream)) => _ = clients.spawn(download(stream, each)),
-                    (Deed::Datagram, _) => _ = clients.spawn(datagrams(service, each)),
+                    (Operation::Request, Some(stream)) => _ = clients.spawn(requests(stream, each)),
+                    (Operation::Bulk, Some(stream)) => _ = clients.spawn(download(stream, each)),
+                    (Operation::Datagram, _) => _ = clients.spawn(datagrams(service, each)),
                     _ => _ = clients.spawn(connections(service, each)),
                 }
             }
@@ -173,7 +174,7 @@ impl Clients {
     }
 }
 
-/// One response, of which nothing is missing.
+/// Fetches one response, and checks that it is complete.
 async fn fetch(stream: &mut TcpStream, bytes: u32, buffer: &mut Vec<u8>) -> Result<()> {
     buffer.resize(PIECE.min(bytes as usize), 0);
     stream.write_all(&request(bytes, false)).await?;

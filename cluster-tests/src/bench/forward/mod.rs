@@ -23,21 +23,21 @@ use super::cpu::parse_schedstat;
 use crate::enter::{self, Rights};
 use crate::net::Lab;
 use chain::{Chain, Way};
-use load::Deed;
+use load::Operation;
 use report::{Figures, Row};
 
 #[derive(Args, Clone, Debug)]
 pub(super) struct ForwardArgs {
-    /// Who takes part, beside plain routing.
+    /// The setups to measure, beside plain routing.
     #[arg(long, value_enum, value_delimiter = ',', default_values_t = Way::value_variants().to_vec())]
     ways: Vec<Way>,
-    /// What the clients do.
-    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Deed::value_variants().to_vec())]
-    deeds: Vec<Deed>,
+    /// The client workloads.
+    #[arg(long, value_enum, value_delimiter = ',', default_values_t = Operation::value_variants().to_vec())]
+    deeds: Vec<Operation>,
     /// How often each is measured.
     #[arg(long, default_value_t = 21, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// The core that all runs on.
+    /// The core that everything runs on.
     #[arg(long, default_value_t = 0)]
     core: usize,
     /// Fail when a limit is missed.
@@ -63,7 +63,8 @@ pub(super) fn run(args: &ForwardArgs) -> Result<ExitCode> {
     }
     let inner = enter::isolated(Rights::AsWeAre, &all)?;
     let set = inner.get_envs().filter_map(|(name, value)| Some((name, value?)));
-    // All of it ends with this process: here its standard input is no pipe from which it would learn that.
+    // Everything ends with this process: the child's standard input is no pipe here, so it could not detect that
+    // itself.
     let status = Command::new("setpriv")
         .args(["--pdeathsig", "KILL"])
         .arg(inner.get_program())
@@ -75,7 +76,7 @@ pub(super) fn run(args: &ForwardArgs) -> Result<ExitCode> {
     Ok(if status.success() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// The CPU time of the thread that does the network's work of a core where no program does it.
+/// The CPU time of the kernel thread that processes a core's network packets outside any program.
 fn kernel_thread(core: usize) -> Option<File> {
     let name = format!("ksoftirqd/{core}\n");
     let is_it = |entry: &std::fs::DirEntry| {
@@ -114,7 +115,7 @@ fn measure(args: &ForwardArgs) -> Result<ExitCode> {
     }
     let mut figures = Figures::default();
     for deed in &args.deeds {
-        // The first one finds everything cold.
+        // The first round finds everything cold.
         for round in 0..=args.rounds {
             for chain in chains.iter().filter(|chain| chain.way.can(*deed)) {
                 let spent = chain.burst(*deed, kernel).with_context(|| chain.way.title())?;

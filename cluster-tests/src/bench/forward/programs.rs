@@ -16,7 +16,7 @@ use crate::{command, enter, wait};
 /// How long a pair may take until it serves.
 const LIMIT: Duration = Duration::from_secs(40);
 
-/// HAProxy or nginx, with what is best for large responses at a port of its own.
+/// Starts HAProxy or nginx, with settings for large responses on a separate port.
 pub(super) fn peer(way: Way, node: &str) -> Result<Process> {
     let (program, text) = if way == Way::Haproxy {
         let listen = |port, more| {
@@ -111,7 +111,7 @@ fn cluster(way: Way) -> String {
     text
 }
 
-/// For the version in the report.
+/// The program's version, for the report.
 pub(super) fn version(way: Way) -> Option<String> {
     let (program, option) = match way {
         Way::Routed | Way::ProxyBeside | Way::Proxy => return None,
@@ -124,7 +124,7 @@ pub(super) fn version(way: Way) -> Option<String> {
     String::from_utf8_lossy(&text).lines().next().map(str::to_owned)
 }
 
-/// What is missing, before anything is built.
+/// Checks that the programs are installed, before anything is built.
 pub(super) fn check_installed(ways: &[Way]) -> Result<()> {
     for way in ways {
         match way {

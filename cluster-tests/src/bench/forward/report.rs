@@ -1,4 +1,4 @@
-//! What each way costs above plain routing, and how that compares with the best proxy.
+//! The cost of each setup above plain routing, compared with the best proxy.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -7,18 +7,18 @@ use anyhow::{Context, Result};
 use serde::Serialize;
 
 use super::chain::Way;
-use super::load::Deed;
+use super::load::Operation;
 use crate::bench::markdown;
 
-/// One burst.
+/// The result of one burst.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub(super) struct Row {
-    pub(super) deed: Deed,
+    pub(super) deed: Operation,
     pub(super) way: Way,
     pub(super) round: u32,
     /// The CPU time of an operation, in the unit of the deed.
     pub(super) each: f64,
-    /// Of it, the balancers' programs.
+    /// The share of the balancers' programs.
     pub(super) programs: f64,
 }
 
@@ -26,15 +26,15 @@ pub(super) struct Row {
 #[derive(Debug, Default)]
 pub(super) struct Figures(Vec<Row>);
 
-/// The middle, and the quarters beside it.
+/// The median and the quartiles.
 #[derive(Clone, Copy, Debug, PartialEq)]
-struct Middle {
+struct Quartiles {
     median: f64,
     lower: f64,
     upper: f64,
 }
 
-impl Middle {
+impl Quartiles {
     fn of(mut values: Vec<f64>) -> Option<Self> {
         values.sort_by(f64::total_cmp);
         let at = |part: usize| values.get((values.len().saturating_sub(1) * part + 2) / 4).copied();
@@ -42,7 +42,7 @@ impl Middle {
     }
 }
 
-impl Deed {
+impl Operation {
     /// The limit of a kernel service, as a fraction of the best proxy's cost. Bulk data and new connections have none: most or all of
     /// their cost is the kernel's own work.
     const fn limit(self) -> Option<f64> {
@@ -59,39 +59,39 @@ impl Figures {
         self.0.push(row);
     }
 
-    fn of(&self, deed: Deed, way: Way) -> BTreeMap<u32, f64> {
+    fn of(&self, deed: Operation, way: Way) -> BTreeMap<u32, f64> {
         let rows = self.0.iter().filter(|row| row.deed == deed && row.way == way);
         rows.map(|row| (row.round, row.each)).collect()
     }
 
-    /// Round by round, so that a slow phase of the machine cancels out.
-    fn above_routing(&self, deed: Deed, way: Way) -> Option<Middle> {
+    /// The cost above plain routing, computed round by round so that a slow phase of the machine cancels out.
+    fn above_routing(&self, deed: Operation, way: Way) -> Option<Quartiles> {
         let routed = self.of(deed, Way::Routed);
         let own = self.of(deed, way).into_iter();
-        Middle::of(own.filter_map(|(round, each)| Some(each - routed.get(&round)?)).collect())
+        Quartiles::of(own.filter_map(|(round, each)| Some(each - routed.get(&round)?)).collect())
     }
 
     /// The cheapest proxy of this run.
-    fn best_proxy(&self, deed: Deed) -> Option<(Way, f64)> {
+    fn best_proxy(&self, deed: Operation) -> Option<(Way, f64)> {
         let ways = [Way::Proxy, Way::Haproxy, Way::Nginx].into_iter();
         let costs = ways.filter_map(|way| Some((way, self.above_routing(deed, way)?.median)));
         costs.min_by(|(_, one), (_, other)| one.total_cmp(other))
     }
 
-    fn to_best(&self, deed: Deed, way: Way) -> Option<f64> {
+    fn to_best(&self, deed: Operation, way: Way) -> Option<f64> {
         Some(self.above_routing(deed, way)?.median / self.best_proxy(deed)?.1)
     }
 
     /// Returns the machine's extra CPU time for the proxy beside a kernel service, as a part of the proxy's own time, round by round.
-    fn beside(&self, deed: Deed) -> Option<Middle> {
+    fn beside(&self, deed: Operation) -> Option<Quartiles> {
         let beside = self.of(deed, Way::ProxyBeside);
         let alone = self.0.iter().filter(|row| row.deed == deed && row.way == Way::Proxy);
-        Middle::of(
+        Quartiles::of(
             alone.filter_map(|row| Some((beside.get(&row.round)? - row.each) / row.programs)).collect(),
         )
     }
 
-    pub(super) fn table(&self, deed: Deed) -> String {
+    pub(super) fn table(&self, deed: Operation) -> String {
         let mut text = format!(
             "\n{}\n{:40} {:>8} {:>9} {:>14} {:>18} {:>14}\n",
             deed.title(),
@@ -104,9 +104,10 @@ impl Figures {
         );
         let ways = [Way::Routed, Way::Kernel, Way::Proxy, Way::ProxyBeside, Way::Haproxy, Way::Nginx];
         for way in ways {
-            let Some(all) = Middle::of(self.of(deed, way).into_values().collect()) else { continue };
+            let Some(all) = Quartiles::of(self.of(deed, way).into_values().collect()) else { continue };
             let programs = self.0.iter().filter(|row| row.deed == deed && row.way == way);
-            let programs = Middle::of(programs.map(|row| row.programs).collect()).map_or(0.0, |of| of.median);
+            let programs =
+                Quartiles::of(programs.map(|row| row.programs).collect()).map_or(0.0, |of| of.median);
             let _ = write!(text, "{:40} {:>8.2} {programs:>9.2}", way.title(), all.median);
             if let Some(above) = self.above_routing(deed, way).filter(|_| way != Way::Routed) {
                 let quartiles = format!("{:.2}..{:.2}", above.lower, above.upper);
@@ -115,7 +116,7 @@ impl Figures {
             }
             text.push('\n');
         }
-        if let Some(Middle { median, lower, upper }) = self.beside(deed) {
+        if let Some(Quartiles { median, lower, upper }) = self.beside(deed) {
             let _ = writeln!(
                 text,
                 "a kernel service adds {median:.2} ({lower:.2}..{upper:.2}) of the proxy's own time"
@@ -124,8 +125,8 @@ impl Figures {
         text
     }
 
-    fn deeds(&self) -> Vec<Deed> {
-        let mut deeds: Vec<Deed> = self.0.iter().map(|row| row.deed).collect();
+    fn deeds(&self) -> Vec<Operation> {
+        let mut deeds: Vec<Operation> = self.0.iter().map(|row| row.deed).collect();
         deeds.dedup();
         deeds
     }
@@ -139,8 +140,8 @@ impl Figures {
         let titles = ["CPU time", Way::Routed.title()].into_iter().chain(ways.iter().map(|way| way.title()));
         let header: Vec<String> =
             titles.chain(["kernel to the best proxy (limit)"]).map(str::to_owned).collect();
-        let line = |deed: Deed| {
-            let routed = Middle::of(self.of(deed, Way::Routed).into_values().collect());
+        let line = |deed: Operation| {
+            let routed = Quartiles::of(self.of(deed, Way::Routed).into_values().collect());
             let mut cells =
                 vec![Some(deed.title().to_owned()), routed.map(|all| markdown::number(all.median))];
             cells.extend(ways.iter().map(|way| {
@@ -154,7 +155,7 @@ impl Figures {
         markdown::table(&header, &self.deeds().into_iter().map(line).collect::<Vec<_>>())
     }
 
-    /// The limits that are missed, in words.
+    /// Describes the limits that are missed.
     pub(super) fn missed(&self) -> Vec<String> {
         let missed = self.deeds().into_iter().filter_map(|deed| {
             let (ratio, most) = (self.to_best(deed, Way::Kernel)?, deed.limit()?);
@@ -176,14 +177,14 @@ mod tests {
         let mut figures = Figures::default();
         for (way, costs) in rounds {
             for (round, each) in (1..).zip(*costs) {
-                figures.add(Row { deed: Deed::Request, way: *way, round, each, programs: 16.0 });
+                figures.add(Row { deed: Operation::Request, way: *way, round, each, programs: 16.0 });
             }
         }
         figures
     }
 
     #[test]
-    fn what_is_above_routing_is_taken_round_by_round_so_that_a_slow_phase_cancels_out() {
+    fn cost_above_routing_is_computed_per_round() {
         let slow_once = [
             (Way::Routed, [20.0, 40.0, 20.0]),
             (Way::Kernel, [24.0, 44.0, 24.0]),
@@ -191,13 +192,13 @@ mod tests {
             (Way::Nginx, [50.0, 70.0, 50.0]),
         ];
         let figures = figures(&slow_once);
-        assert_eq!(figures.best_proxy(Deed::Request), Some((Way::Haproxy, 20.0)));
-        assert_eq!(figures.to_best(Deed::Request, Way::Kernel), Some(0.2));
+        assert_eq!(figures.best_proxy(Operation::Request), Some((Way::Haproxy, 20.0)));
+        assert_eq!(figures.to_best(Operation::Request, Way::Kernel), Some(0.2));
         assert!(figures.missed().is_empty());
     }
 
     #[test]
-    fn a_kernel_service_that_costs_more_than_its_part_of_the_best_proxy_is_named() {
+    fn kernel_service_above_its_cost_limit_is_reported() {
         let dear = [
             (Way::Routed, [20.0; 3]),
             (Way::Kernel, [30.0; 3]),

@@ -1,4 +1,4 @@
-//! Datagrams that must come back to the one who sent them.
+//! Datagrams that must come back to their sender.
 
 use std::io;
 use std::net::{Ipv4Addr, UdpSocket};
@@ -11,15 +11,15 @@ use super::super::workload::Workload;
 use super::ready::Ready;
 use super::{Done, Latencies, Load, Until};
 
-/// Flows that stay.
+/// The number of persistent flows.
 const FLOWS_KEPT: usize = 1_000;
 /// Bytes of a datagram: its flow, its number, and zeros.
 pub(in super::super) const DATAGRAM_BYTES: usize = 64;
-/// An echo that takes longer is lost: hundreds of times what it takes.
+/// An echo that takes longer counts as lost: hundreds of times the usual delay.
 const ECHO_DEADLINE: Duration = Duration::from_millis(250);
 /// How often lost ones are looked for.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Ports that flows that do not stay are sent from, at each of the addresses.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// The source ports of short-lived flows, at each of the addresses.
 const PORTS: std::ops::Range<u64> = 10_240..60_000;
 
 /// Clients with a socket each. Some have a datagram on its way, at most [`Workload::together`].
@@ -39,12 +39,12 @@ pub(in super::super) struct Datagrams {
 struct Client {
     socket: UdpSocket,
     flow: u64,
-    /// Its number, and when it was sent.
+    /// The number of the datagram in flight, and when it was sent.
     on_its_way: Option<(u64, Instant)>,
 }
 
 impl Datagrams {
-    /// Over flows that stay; each has had its first echo.
+    /// A load over persistent flows, each of which has had its first echo.
     pub(in super::super) fn echo() -> Result<Self> {
         let mut echo = Self::open(FLOWS_KEPT, false)?;
         let first = echo.run(Until::Operations(FLOWS_KEPT as u64))?;
@@ -109,7 +109,7 @@ impl Datagrams {
         datagram[8..16].copy_from_slice(&self.sent.to_be_bytes());
         match client.socket.send(&datagram) {
             Ok(_) => {}
-            // The response to an earlier datagram: nobody listened. This one is lost then, and counted so.
+            // The ICMP error for an earlier datagram. This one is lost then, and counted so.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Err(error) => return Err(error).context("cannot send a datagram"),
         }
@@ -118,7 +118,7 @@ impl Datagrams {
         Ok(())
     }
 
-    /// Takes all that has come to one client. Returns how many of its datagrams have come home.
+    /// Receives all datagrams of one client. Returns how many were its own echoes.
     fn receive(&mut self, number: usize, done: &mut Done, latencies: &mut Latencies) -> Result<usize> {
         let client = &mut self.clients[number];
         let mut home = 0;
@@ -142,7 +142,7 @@ impl Datagrams {
         }
     }
 
-    /// Gives up those that are too late. Returns their number.
+    /// Gives up the datagrams that have timed out. Returns their number.
     fn give_up(&mut self) -> usize {
         let mut late = 0;
         for client in &mut self.clients {
@@ -184,11 +184,11 @@ impl Load for Datagrams {
                 begun += 1;
                 on_their_way += 1;
             }
-            self.ready.wait(LOOK_EVERY, &mut numbers)?;
+            self.ready.wait(POLL_INTERVAL, &mut numbers)?;
             for &number in &numbers {
                 on_their_way -= self.receive(number, &mut done, &mut latencies)?;
             }
-            if looked.elapsed() >= LOOK_EVERY {
+            if looked.elapsed() >= POLL_INTERVAL {
                 looked = Instant::now();
                 let late = self.give_up();
                 on_their_way -= late;
@@ -206,7 +206,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_says_whose_it_is_and_which() {
+    fn datagram_encodes_its_client_and_sequence() {
         let mut datagram = [0; DATAGRAM_BYTES];
         datagram[7] = 3;
         datagram[15] = 9;

@@ -18,7 +18,7 @@ use super::{Done, Latencies, Load, Until, Wire, connect, is_complete};
 /// A head and 71 bytes fit.
 const RESPONSE_BYTES: usize = 1024;
 
-/// Threads that open a connection, ask, read to the end, and open the next one.
+/// Threads that open a connection, send a request, read to the end, and open the next one.
 pub(in super::super) struct Fresh<Open> {
     threads: usize,
     open: Open,
@@ -40,7 +40,7 @@ pub(in super::super) fn plain(
     Fresh { threads: together, open: move || connect(&address) }
 }
 
-/// TLS connections to the proxy, each of which begins as `handshake` says, or is an error.
+/// TLS connections to the proxy. A handshake of another kind than `handshake` is an error.
 pub(in super::super) fn tls(handshake: Handshake, together: usize) -> Result<Box<dyn Load>> {
     let client = Client::new(handshake)?;
     Ok(match handshake {
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_is_cut_short_is_an_error() {
+    fn truncated_response_is_an_error() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let server = thread::spawn(move || {

@@ -13,13 +13,13 @@ use super::{Done, Latencies, Load, Until, Wire, connect, connect_tls, response_l
 /// Bytes read at once: large responses in few steps.
 const READ_BYTES: usize = 128 << 10;
 
-/// Kept connections in groups, each group a thread's; every connection has had its first response: what follows is requests
-/// and nothing else.
+/// Persistent connections in groups, one thread each. Every connection has had its first response, so only requests
+/// are measured.
 pub(in super::super) struct Kept<S> {
     groups: Vec<Group<S>>,
 }
 
-/// Within a group all connections ask, then all answers are read, and so on.
+/// Within a group all connections send a request, then all responses are read, and so on.
 struct Group<S> {
     streams: Vec<S>,
     request: String,
@@ -135,7 +135,7 @@ impl<S: Wire> Group<S> {
     }
 }
 
-/// Reads one response to its end, and not beyond: the server sends no more than was asked for.
+/// Reads one response to its end. The server sends nothing beyond it.
 fn read_response(stream: &mut impl Wire, buffer: &mut [u8]) -> Result<usize> {
     let (mut length, mut filled) = (None, 0);
     while length.is_none() {
@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    /// A server that answers `answers` requests on each of `clients` connections.
+    /// A server that responds to `responses` requests on each of `clients` connections.
     fn server(clients: usize, responses: usize) -> (String, thread::JoinHandle<()>) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();

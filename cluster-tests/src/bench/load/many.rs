@@ -13,10 +13,10 @@ use super::super::workload::Workload;
 use super::ready::Ready;
 use super::{Done, Latencies, Load, RESPONSE_TIMEOUT, Until, is_complete};
 
-/// Connections that are all asked for before the first response is read.
+/// Connections that are all opened before the first response is read.
 pub(in super::super) struct Burst;
 
-/// One of them.
+/// One connection of the burst.
 struct Waiting {
     stream: TcpStream,
     is_sent: bool,
@@ -24,7 +24,7 @@ struct Waiting {
 }
 
 impl Load for Burst {
-    /// All of [`Workload::together`], once, however long it takes.
+    /// Opens all [`Workload::together`] connections once, however long it takes.
     fn run(&mut self, _until: Until) -> Result<Done> {
         let address: SocketAddr = FRONT.parse().context("an address")?;
         burst(address, Workload::Burst.together())
@@ -70,7 +70,7 @@ fn burst(address: SocketAddr, count: usize) -> Result<Done> {
     Ok(done)
 }
 
-/// Asks for a connection, and does not wait for it.
+/// Starts a connection without waiting for it.
 fn begin(address: SocketAddr) -> Result<TcpStream> {
     let socket =
         Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP)).context("socket")?;
@@ -84,7 +84,7 @@ fn begin(address: SocketAddr) -> Result<TcpStream> {
 }
 
 impl Waiting {
-    /// Sends the request, if the connection stands and it has not been sent.
+    /// Sends the request, if the connection is established and it has not been sent.
     fn send(&mut self, request: &[u8]) -> Result<()> {
         if self.is_sent {
             return Ok(());
@@ -104,7 +104,7 @@ impl Waiting {
         }
     }
 
-    /// Reads what is there. Returns whether all has come, and the end.
+    /// Reads the available bytes. Returns whether the whole response and the end of file have come.
     fn read(&mut self) -> Result<bool> {
         match self.stream.read_to_end(&mut self.response) {
             Ok(_) => {
@@ -125,11 +125,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_connections_are_asked_for_before_the_first_answer() {
+    fn all_connections_are_opened_before_the_first_response() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
         let server = thread::spawn(move || {
-            // It answers nobody before it has accepted all.
+            // The server responds only after it has accepted all clients.
             let streams: Vec<_> = (0..50).map(|_| listener.accept().unwrap().0).collect();
             for mut stream in streams {
                 assert!(stream.read(&mut [0; 512]).unwrap() > 0);

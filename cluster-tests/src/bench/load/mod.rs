@@ -1,6 +1,6 @@
 //! Load: wrk for plain HTTP, our own generators where wrk does not do (TLS with a certain handshake, UDP, exact numbers).
 //!
-//! They need not be faster than the proxy: what counts is its CPU time per operation.
+//! The generators need not be faster than the proxy: the measure is its CPU time per operation.
 
 pub(super) mod datagrams;
 pub(super) mod fresh;
@@ -26,10 +26,10 @@ use super::workload::Handshake;
 /// How long a response may take.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What a load did.
+/// The counts of one run of a load.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Done {
-    /// Requests answered in full, datagrams echoed to the one who sent them.
+    /// Complete responses, or datagrams echoed to their sender.
     pub(super) operations: u64,
     /// Bytes received, heads included.
     pub(super) bytes: u64,
@@ -37,9 +37,9 @@ pub(super) struct Done {
     pub(super) elapsed_us: u64,
     /// Connections refused or broken, wrong status codes, time-outs.
     pub(super) errors: u64,
-    /// 99 of 100 answers came within so many microseconds.
+    /// The 99th percentile of the latency, microseconds.
     pub(super) p99_us: u64,
-    /// Datagrams that came to another client than the one who had sent them.
+    /// Datagrams that reached another client than their sender.
     pub(super) strays: u64,
     /// Datagrams whose echo did not come in time.
     pub(super) lost: u64,
@@ -48,15 +48,15 @@ pub(super) struct Done {
 /// When a load ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Until {
-    /// After a time. What is on its way is finished.
+    /// After this many seconds. Requests in flight are finished.
     Seconds(u32),
-    /// After exactly so many operations.
+    /// After exactly this many operations.
     Operations(u64),
 }
 
 /// A load that can be run again and again: connections that are kept stay between the runs.
 pub(super) trait Load {
-    /// Runs it once.
+    /// Runs the load once.
     fn run(&mut self, until: Until) -> Result<Done>;
 }
 
@@ -70,7 +70,7 @@ pub(super) fn open(workload: Workload, folder: &Path) -> Result<Box<dyn Load>> {
             fresh::tls(workload.handshake().context("no handshake")?, workload.together())?
         }
         Workload::TlsRequest => Box::new(kept::Kept::tls(workload, 1)?),
-        // Each its own thread: one that waits for its turn would stop the proxy's reading.
+        // One thread each: a connection that waits for its turn would stop the proxy's reading.
         Workload::TlsBulk => Box::new(kept::Kept::tls(workload, workload.together())?),
         Workload::UdpEcho => Box::new(datagrams::Datagrams::echo()?),
         Workload::UdpFlow => Box::new(datagrams::Datagrams::fresh()?),
@@ -81,7 +81,7 @@ pub(super) fn open(workload: Workload, folder: &Path) -> Result<Box<dyn Load>> {
 
 /// A connection, plain or TLS.
 pub(super) trait Wire: Read + Write + Send {
-    /// Ends it without a word more. (A TLS session stays good for resumption, and nothing is sent to who has closed.)
+    /// Closes the connection without sending anything. (A TLS session stays valid for resumption.)
     fn end(self);
 }
 
@@ -100,7 +100,7 @@ pub(super) fn connect(address: &str) -> Result<TcpStream> {
     limits(TcpStream::connect(address).with_context(|| format!("cannot connect to {address}"))?)
 }
 
-/// A connection that waits for nothing for ever.
+/// Sets timeouts, so that the connection never waits for ever.
 pub(super) fn limits(stream: TcpStream) -> Result<TcpStream> {
     stream.set_nodelay(true).context("no delay")?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).context("time limit")?;
@@ -123,7 +123,7 @@ fn response_length(response: &[u8]) -> Result<Option<usize>> {
     Ok(Some(head + 4 + length))
 }
 
-/// Whether `answer` holds a head and as many bytes after it as the head says.
+/// Whether `response` holds a head and the whole body that the head announces.
 fn is_complete(response: &[u8]) -> Result<bool> {
     let Some(length) = response_length(response)? else { return Ok(false) };
     ensure!(response.len() <= length, "more bytes than the response has");
@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_is_complete_with_its_last_byte_and_wrong_with_one_more() {
+    fn response_length_must_match_exactly() {
         let whole = b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nabc";
         for cut in 0..whole.len() {
             assert!(!is_complete(&whole[..cut]).unwrap(), "{cut}");
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn of_a_hundred_answers_the_99th_counts() {
+    fn p99_of_a_hundred_responses_is_the_99th() {
         assert_eq!(Latencies((1..=100).rev().collect()).p99_us(), 99);
         assert_eq!(Latencies(vec![7]).p99_us(), 7);
         assert_eq!(Latencies::default().p99_us(), 0);

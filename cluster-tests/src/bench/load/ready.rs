@@ -1,4 +1,4 @@
-//! Which of many sockets are ready: epoll, level-triggered.
+//! Polls many sockets for readiness: epoll, level-triggered.
 
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
@@ -23,13 +23,13 @@ impl Ready {
         Ok(Self { epoll, events: Vec::with_capacity(EVENTS) })
     }
 
-    /// Tells when there is something to read. A socket that is closed is forgotten by itself.
+    /// Watches a socket for input. A closed socket is removed automatically.
     pub(super) fn add(&self, socket: impl AsFd, number: usize) -> Result<()> {
         let data = epoll::EventData::new_u64(number as u64);
         epoll::add(&self.epoll, socket, data, epoll::EventFlags::IN).context("epoll")
     }
 
-    /// The numbers of those that are ready, into `numbers`; none when the time is over.
+    /// Puts the numbers of the ready sockets into `numbers`; none after the timeout.
     pub(super) fn wait(&mut self, time: Duration, numbers: &mut Vec<usize>) -> Result<()> {
         numbers.clear();
         self.events.clear();

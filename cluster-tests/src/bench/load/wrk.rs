@@ -1,4 +1,4 @@
-//! wrk, for plain HTTP: written in C, and known to everybody.
+//! wrk, for plain HTTP: written in C, and widely known.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -49,17 +49,17 @@ pub(in super::super) fn start_with(
     Ok(running)
 }
 
-/// Where a node keeps its log.
+/// The state directory of a node.
 pub(in super::super) fn state(folder: &Path, number: usize) -> PathBuf {
     folder.join(format!("state{number}"))
 }
 
-/// Where a node is asked.
+/// The path of a node's API socket.
 pub(in super::super) fn api(folder: &Path, number: usize) -> PathBuf {
     folder.join(format!("cygnet{number}.sock"))
 }
 
-/// Writes the file of one of the nodes at these addresses, and gives the command that runs it.
+/// Writes the file of one of the nodes at these addresses, and returns the command that runs it.
 pub(in super::super) fn node(
     contender: Contender,
     site: &Site,

@@ -25,7 +25,7 @@ pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
     Running::start(Command::new(find("haproxy")?).arg("-db").arg("-f").arg(config), log)
 }
 
-/// One of those at these addresses, which remember their clients and tell each other: writes its file, and gives the command that runs it.
+/// Writes the configuration of one of the `nodes`, which share a stick table, and returns the command that runs it.
 pub(in super::super) fn remembering(site: &Site, number: usize, nodes: &[&str]) -> Result<Command> {
     let file = site.folder.join(format!("haproxy{number}.cfg"));
     let peer = |(number, address): (usize, &&str)| format!("    peer n{number} {address}:10000\n");
@@ -54,7 +54,7 @@ pub(in super::super) fn remembering(site: &Site, number: usize, nodes: &[&str]) 
     Ok(command)
 }
 
-/// Where it is asked.
+/// The path of HAProxy's control socket.
 pub(in super::super) fn socket(folder: &Path, number: usize) -> PathBuf {
     folder.join(format!("haproxy{number}.sock"))
 }

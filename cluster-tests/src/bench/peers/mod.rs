@@ -1,4 +1,4 @@
-//! The contenders, each configured as somebody who knows it well would for this load on two cores, without logs.
+//! The contenders, each configured as an expert would for this load on two cores, without logs.
 
 pub(super) mod cygnet;
 pub(super) mod haproxy;
@@ -19,10 +19,10 @@ use super::sandbox::{FRONT, SERVERS};
 use super::workload::{Front, Workload};
 use super::{echo, origin};
 
-/// Debian's place of nginx's stream module.
+/// Debian's path of nginx's stream module.
 pub(super) const STREAM_MODULE: &str = "/usr/lib/nginx/modules/ngx_stream_module.so";
 
-/// Who is measured.
+/// A program to measure.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Contender {
@@ -34,16 +34,16 @@ pub enum Contender {
     Pen,
     /// Cygnet, two workers, the system's OpenSSL.
     Cygnet,
-    /// The same over AWS-LC (`CYGNET_FAST_BIN`).
+    /// Cygnet built with AWS-LC (`CYGNET_FAST_BIN`).
     CygnetFast,
 }
 
-/// What is measured, and where its files lie.
+/// The workload of a measurement, and the folder of its files.
 #[derive(Debug)]
 pub(super) struct Site {
     pub(super) workload: Workload,
     pub(super) folder: PathBuf,
-    /// With TLS: what clients must be shown.
+    /// With TLS: the certificate that clients must get.
     pub(super) identity: Option<Identity>,
 }
 
@@ -57,21 +57,22 @@ impl Site {
         Ok(Self { workload, folder: folder.to_path_buf(), identity })
     }
 
-    /// For plain connections.
+    /// A site for plain connections.
     pub(super) fn plain(folder: &Path) -> Self {
         Self { workload: Workload::Connection, folder: folder.to_path_buf(), identity: None }
     }
 }
 
 impl Contender {
-    /// All that there are, in the order in which they take turns.
+    /// All contenders, in the order in which they take turns.
     pub(super) fn all() -> Vec<Self> {
         let is_there =
             |one: &Self| *one != Self::CygnetFast || std::env::var_os(cygnet::FAST_VARIABLE).is_some();
         Self::value_variants().iter().copied().filter(is_there).collect()
     }
 
-    /// Whether it takes part in a load: HAProxy balances no UDP, and the TLS library is of no matter without TLS.
+    /// Whether the contender takes part in a load: HAProxy balances no UDP, and the TLS library is irrelevant without
+    /// TLS.
     pub(super) fn serves(self, workload: Workload) -> bool {
         match (self, workload.front()) {
             (Self::Haproxy, front) => front != Front::Udp,
@@ -84,7 +85,7 @@ impl Contender {
         !matches!(self, Self::Cygnet | Self::CygnetFast)
     }
 
-    /// The name that people know.
+    /// The contender's common name.
     pub(super) const fn title(self) -> &'static str {
         match self {
             Self::Haproxy => "HAProxy",
@@ -100,7 +101,7 @@ impl Contender {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
     }
 
-    /// An error that says what is missing, before anything is measured.
+    /// Checks that the program is installed, before anything is measured.
     pub(super) fn check_installed(self) -> Result<()> {
         match self {
             Self::Haproxy => find("haproxy").map(drop),
@@ -113,7 +114,7 @@ impl Contender {
         }
     }
 
-    /// The first line of what the program says of its version.
+    /// The first line of the program's version output.
     pub(super) fn version(self) -> String {
         let command = match self {
             Self::Haproxy => find("haproxy").map(|program| (program, "-v")),
@@ -127,7 +128,7 @@ impl Contender {
         String::from_utf8_lossy(&text).lines().next().unwrap_or("unknown").to_owned()
     }
 
-    /// Starts it between `FRONT` and `SERVERS`, and waits until right data comes through.
+    /// Starts the contender between `FRONT` and `SERVERS`, and waits until correct data comes through.
     pub(super) fn start(self, site: &Site) -> Result<Running> {
         let log = site.folder.join("proxy.log");
         let started = match self {
@@ -136,10 +137,10 @@ impl Contender {
             Self::Pen => pen::start(site, &log),
             Self::Cygnet | Self::CygnetFast => cygnet::start(self, site, &log),
         };
-        self.served(site, started.with_context(|| self.last_words(&log))?, &log)
+        self.served(site, started.with_context(|| self.log_tail(&log))?, &log)
     }
 
-    /// The proxy, as soon as right data comes through it.
+    /// Returns the proxy as soon as correct data comes through it.
     pub(super) fn served(self, site: &Site, mut proxy: Running, log: &Path) -> Result<Running> {
         let serving = match site.workload.front() {
             Front::Udp => echo::wait_until_serving(&mut proxy),
@@ -147,11 +148,11 @@ impl Contender {
                 origin::wait_until_serving(&mut proxy, FRONT, site.identity.as_ref())
             }
         };
-        serving.with_context(|| self.last_words(log))?;
+        serving.with_context(|| self.log_tail(log))?;
         Ok(proxy)
     }
 
-    fn last_words(self, log: &Path) -> String {
+    fn log_tail(self, log: &Path) -> String {
         format!("{} does not serve; its last words: {}", self.title(), last_lines(log))
     }
 }

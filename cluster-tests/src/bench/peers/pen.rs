@@ -10,9 +10,9 @@ use crate::bench::process::{Running, find};
 use crate::bench::sandbox::{BACKLOG, FRONT, SERVERS};
 use crate::bench::workload::{Front, Handshake, Workload};
 
-/// Places for connections in each process: two descriptors each, and some to spare. UDP: flows at a time, through which it looks
-/// for each new one.
-const fn places(workload: Workload) -> usize {
+/// Connection slots in each process: two descriptors each, and some to spare. UDP: flows at a time, through which it
+/// looks for each new one.
+const fn connection_slots(workload: Workload) -> usize {
     match workload {
         Workload::UdpEcho => 2_000,
         Workload::UdpFlow => 500,
@@ -27,7 +27,7 @@ pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
         ["-f", "-r", "-b", "1", "-t", "3", "-m", "64", "-u", "root"].map(str::to_owned).into();
     options.extend([
         "-x".to_owned(),
-        places(site.workload).to_string(),
+        connection_slots(site.workload).to_string(),
         "-q".to_owned(),
         BACKLOG.to_string(),
     ]);
@@ -46,13 +46,13 @@ pub(super) fn start(site: &Site, log: &Path) -> Result<Running> {
     if processes(site) == 1 {
         return Running::start(Command::new(pen).args(options), log);
     }
-    // The shell waits; what it has started are its children, and counted with it.
+    // The shell waits, so the processes stay its children and are counted with it.
     let script = r#""$@" & "$@" & wait"#;
     Running::start(Command::new("sh").args(["-c", script, "sh", &pen]).args(options), log)
 }
 
-/// Two processes have two keys for their tickets: a session of one is none for the other. And where memory counts, one is
-/// cheaper than two.
+/// The number of Pen processes. Two have different ticket keys, and cannot resume each other's sessions; and where
+/// memory counts, one is cheaper.
 fn processes(site: &Site) -> usize {
     match site.workload.handshake() {
         Some(Handshake::Resumed12 | Handshake::Resumed13) => 1,

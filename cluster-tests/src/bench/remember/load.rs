@@ -17,11 +17,11 @@ use super::super::sandbox::FRONT;
 use super::super::workload::Workload;
 
 /// A network of a million addresses, all on the loopback. The first is no host's.
-pub(super) const STRANGERS: &str = "10.16.0.0/12";
+pub(super) const NEW_CLIENTS: &str = "10.16.0.0/12";
 const FIRST: Ipv4Addr = Ipv4Addr::new(10, 16, 0, 1);
-/// One fewer than there are.
-const STRANGERS_MAX: u32 = (1 << 20) - 2;
-/// Datagrams are sent at this pace, some at once; their echoes must not wait for longer than the socket has room.
+/// The number of addresses in that network, less one.
+const NEW_CLIENTS_MAX: u32 = (1 << 20) - 2;
+/// Datagrams are sent at this pace, some at once; their echoes must not wait until the socket's buffer overflows.
 const STEP: Duration = Duration::from_micros(250);
 /// Echoes are waited for so long after the last datagram.
 const LAST_ECHO: Duration = Duration::from_millis(250);
@@ -33,23 +33,23 @@ struct Addresses(AtomicU32);
 impl Addresses {
     fn next(&self) -> Result<Ipv4Addr> {
         let number = self.0.fetch_add(1, Ordering::Relaxed);
-        if number >= STRANGERS_MAX {
-            bail!("more than {STRANGERS_MAX} clients");
+        if number >= NEW_CLIENTS_MAX {
+            bail!("more than {NEW_CLIENTS_MAX} clients");
         }
         Ok(Ipv4Addr::from(u32::from(FIRST) + number))
     }
 }
 
-/// So many begin in a second, whatever becomes of those before them.
+/// Starts operations at a fixed rate, whether or not earlier ones have finished.
 struct Pace {
     rate: u32,
     begun: AtomicU32,
-    /// Of the first one.
+    /// The time of the first operation.
     since: OnceLock<Instant>,
 }
 
 impl Pace {
-    /// Waits until the next one is due.
+    /// Waits until the next operation is due.
     fn wait(&self) {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         let due = Duration::from_secs_f64(f64::from(number) / f64::from(self.rate));
@@ -81,7 +81,7 @@ fn connect_from(address: Ipv4Addr) -> Result<TcpStream> {
     limits(socket.into())
 }
 
-/// Datagrams at a steady rate, whatever becomes of them.
+/// Datagrams at a steady rate, whether or not they are echoed.
 struct Paced {
     socket: UdpSocket,
     rate: u32,
@@ -91,7 +91,7 @@ struct Paced {
 impl Paced {
     fn receive(&self, inbox: &mut Inbox) -> u64 {
         let mut echoes = 0;
-        // Nothing more has come, or a response that nobody listened.
+        // The loop ends when the queue is empty, or at an ICMP error.
         while let Ok(count @ 1..) = inbox.receive(&self.socket) {
             echoes += count as u64;
         }

@@ -1,13 +1,13 @@
-//! What it costs to remember each client's server and to tell the other balancer of it: each connection, or datagram, from an address that
-//! was never there before.
+//! The cost of remembering each client's server and replicating it to the other balancer. Each connection, or
+//! datagram, comes from a new address.
 //!
 //! ```text
 //!   load --> proxy 10.99.0.1:8000 --> servers           one network namespace, all on loopback
 //!              | 10.97.0.1 -- 10.97.0.2 |
 //!                                     peer              a namespace of its own, no traffic
 //! ```
-//! HAProxy does it with a stick table and its peers protocol, Cygnet with the log. Beside each, the same proxy with a memory and no peer, and
-//! without a memory.
+//! HAProxy uses a stick table and its peers protocol, Cygnet the log. Each is also measured without a peer, and
+//! without remembering clients.
 
 mod load;
 mod pair;
@@ -25,9 +25,9 @@ use super::{Contender, Workload, cpu, memory, report, sandbox};
 pub(super) use pair::Memory;
 use pair::Pair;
 
-/// Clients that may be missing at the peer: places that were taken by chance, one in ten thousand.
+/// One client in this many may be missing at the peer, because of hash collisions.
 const FORGOTTEN: u64 = 10_000;
-/// So long the peer may take to hear of the rest.
+/// How long the peer may take to receive the remaining clients.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args, Clone, Debug)]
@@ -38,19 +38,19 @@ pub(super) struct RememberArgs {
     /// How often each is measured.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Connections a second, each from a new client. Fewer than the machine can make: at its limit what each costs is decided by who waits
-    /// for whom.
+    /// Connections a second, each from a new client. Fewer than the machine can make: at its limit the cost depends
+    /// on scheduling.
     #[arg(long, default_value_t = 3_000)]
     connections: u32,
     /// Datagrams a second, each from a new client, where the cost of each counts.
     #[arg(long, default_value_t = 20_000)]
     rate: u32,
-    /// Datagrams a second, where it counts what becomes of the tables.
+    /// Datagrams a second in the flood that tests the tables.
     #[arg(long, default_value_t = 100_000)]
     flood: u32,
 }
 
-/// What one measurement gave.
+/// The result of one measurement.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Remembered {
     done: Done,
@@ -61,17 +61,17 @@ pub(super) struct Remembered {
     shared: Option<Shared>,
 }
 
-/// What the peer has of it.
+/// The part of the result that concerns the peer.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Shared {
     /// Clients that the proxy knows, and the peer.
     clients: (u64, u64),
-    /// After so long the peer knew all, from the last operation on.
+    /// The time from the last operation until the peer had all clients.
     after_ms: u64,
     peer_kib: (u64, u64),
     /// Bytes of the log and its snapshot on the disk, before and after.
     disk: Option<(u64, u64)>,
-    /// The peer has lost its disk and starts again: after so long it knows all, and the bytes that it has then.
+    /// After the peer has lost its disk and restarted: the time until it has all clients, and its bytes on disk then.
     joined: Option<(u64, u64)>,
 }
 
@@ -103,7 +103,7 @@ pub(super) fn run(args: &RememberArgs) -> Result<ExitCode> {
     let mut measured: Vec<Vec<Remembered>> = vec![Vec::new(); rows.len()];
     for round in 1..=args.rounds {
         for (row, results) in rows.iter().zip(&mut measured) {
-            match apart(args, row) {
+            match run_isolated(args, row) {
                 Ok(result) => {
                     eprintln!("round {round}/{}: {}", args.rounds, line(row, &result));
                     results.push(result);
@@ -122,7 +122,7 @@ pub(super) fn run(args: &RememberArgs) -> Result<ExitCode> {
     Ok(report::verdict(&failures))
 }
 
-fn apart(args: &RememberArgs, row: &Row) -> Result<Remembered> {
+fn run_isolated(args: &RememberArgs, row: &Row) -> Result<Remembered> {
     let mut arguments = vec!["--contender".to_owned(), row.contender.name(), "--workload".to_owned()];
     arguments.extend([row.workload.name(), "--what".to_owned(), "clients".to_owned()]);
     let rate = match (row.workload, row.floods) {
@@ -148,7 +148,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
     let before = cpu::Sample::take(stage.proxy.pid())?;
     let done = load.run(Until::Seconds(args.seconds))?;
     let ended = Instant::now();
-    // What is still to be told belongs to it.
+    // Replication that is still pending belongs to the cost.
     let clients =
         (args.memory == Memory::Shared).then(|| pair.wait_for_all(FORGOTTEN, SYNC_TIMEOUT)).transpose()?;
     let after_ms = millis(ended);
@@ -163,7 +163,7 @@ pub(super) fn measure(args: &MeasureArgs) -> Result<Remembered> {
             after_ms,
             peer_kib: (peer, kib(pair.peer())?),
             disk: disk.zip(pair.disk()),
-            joined: pair.join_anew(FORGOTTEN, SYNC_TIMEOUT)?,
+            joined: pair.rejoin_empty(FORGOTTEN, SYNC_TIMEOUT)?,
         }),
     };
     Ok(Remembered { done, us, own_kib, shared })

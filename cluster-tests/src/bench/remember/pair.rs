@@ -1,4 +1,4 @@
-//! A proxy that remembers its clients, and the peer that it tells.
+//! A proxy that remembers its clients, and the peer that it replicates them to.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,17 +15,17 @@ use super::super::Contender;
 use super::super::peers::{Site, cygnet, haproxy};
 use super::super::process::{Running, find, wait_for};
 use super::super::sandbox::{self, PROXY};
-use super::load::STRANGERS;
+use super::load::NEW_CLIENTS;
 
 /// Where the two talk to each other.
 const NETWORK: [&str; 2] = ["10.97.0.1", "10.97.0.2"];
-/// A node may take so long to elect a leader and to be asked.
+/// How long a node may take to elect a leader and serve its API.
 const START_DEADLINE: Duration = Duration::from_secs(20);
 
-/// Who remembers the clients.
+/// The program that remembers the clients.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub(in super::super) enum Memory {
-    /// Nobody.
+    /// Clients are not remembered.
     None,
     /// The proxy, which has no peer.
     Own,
@@ -45,7 +45,7 @@ pub(super) struct Pair {
 impl Pair {
     /// Starts the peer, and then the proxy, which is the first of the two.
     pub(super) fn start(contender: Contender, site: &Site, memory: Memory) -> Result<(Running, Self)> {
-        sandbox::ip(&["address", "add", STRANGERS, "dev", "lo"])?;
+        sandbox::ip(&["address", "add", NEW_CLIENTS, "dev", "lo"])?;
         let folder = site.folder.clone();
         let mut pair = Self { contender, folder, peer: None, network: None };
         let proxy = match memory {
@@ -94,7 +94,7 @@ impl Pair {
             .then(|| cygnet::state(&self.folder, number))
     }
 
-    /// Waits until the peer knows all clients of the proxy, but for one in `forgotten`: how many each knows.
+    /// Waits until the peer has all clients of the proxy, except one in `forgotten`. Returns both counts.
     pub(super) fn wait_for_all(&self, forgotten: u64, timeout: Duration) -> Result<(u64, u64)> {
         let mut last = (0, 0);
         wait_for("the peer to know all clients", timeout, || {
@@ -104,8 +104,9 @@ impl Pair {
         .with_context(|| format!("the proxy knows {}, the peer {}", last.0, last.1))
     }
 
-    /// The peer starts again without what it had: how long until it knows all, in milliseconds, and the bytes on its disk then.
-    pub(super) fn join_anew(&mut self, forgotten: u64, timeout: Duration) -> Result<Option<(u64, u64)>> {
+    /// Restarts the peer with an empty disk. Returns the milliseconds until it has all clients, and its bytes on disk
+    /// then.
+    pub(super) fn rejoin_empty(&mut self, forgotten: u64, timeout: Duration) -> Result<Option<(u64, u64)>> {
         let Some(state) = self.state(1) else { return Ok(None) };
         self.peer = None;
         fs::remove_dir_all(&state).context("cannot remove the peer's log")?;
@@ -143,7 +144,7 @@ fn remembering(contender: Contender, site: &Site, nodes: &[&str]) -> Result<Runn
     contender.served(site, proxy, &log)
 }
 
-/// The peer's network: a link to ours, and the proxy's address, where nobody asks for it.
+/// Sets up the peer's network: a link to ours, and the proxy's address, which no client uses there.
 fn connect(network: u32) -> Result<()> {
     // The holder has its own network a moment after it has started.
     let own = fs::read_link("/proc/self/ns/net").context("our network")?;
@@ -169,7 +170,7 @@ fn connect(network: u32) -> Result<()> {
     Ok(())
 }
 
-/// Entries in the stick table, by HAProxy's own word.
+/// Entries in the stick table, as HAProxy reports them.
 fn used(socket: &Path) -> Result<u64> {
     let mut stream = UnixStream::connect(socket).context("cannot reach haproxy")?;
     stream.write_all(b"show table\n").context("cannot ask haproxy")?;

@@ -67,7 +67,7 @@ fn drain_wait(turn: &Turn<'_>) -> Result<()> {
         }
         _ => {}
     }
-    turn.insist(|| turn.command(turn.holder(), &["server", "ready", &address]))
+    turn.repair_until_done(|| turn.command(turn.holder(), &["server", "ready", &address]))
 }
 
 /// Drains a server from DNS by its numbered name, while other machines may leave and join the pool.
@@ -100,7 +100,7 @@ fn drain_and_ready(
     turn.hold();
     drop(drained);
     // Also after a failure, because a command that timed out may still take effect.
-    turn.insist(|| turn.command(turn.holder(), &[&["server", "ready"], server].concat()))
+    turn.repair_until_done(|| turn.command(turn.holder(), &[&["server", "ready"], server].concat()))
 }
 
 fn drain_node(turn: &Turn<'_>) -> Result<()> {
@@ -110,5 +110,5 @@ fn drain_node(turn: &Turn<'_>) -> Result<()> {
     if turn.command(node, &["node", "drain", "--yes"])? {
         turn.hold();
     }
-    turn.insist(|| turn.command(node, &["node", "ready"]))
+    turn.repair_until_done(|| turn.command(node, &["node", "ready"]))
 }

@@ -46,7 +46,7 @@ pub(super) enum Lasts {
 #[derive(Debug)]
 pub(super) struct Action {
     pub name: Name,
-    /// Its share of the steps that are drawn.
+    /// The action's share of the steps that are drawn.
     pub weight: usize,
     pub targets: &'static [Name],
     pub lasts: Lasts,
@@ -173,7 +173,7 @@ impl Turn<'_> {
     }
 
     /// Repeats a repair until it succeeds. If another fault blocks the repair, the next round retries it.
-    fn insist(&self, mut repair: impl FnMut() -> Result<bool>) -> Result<()> {
+    fn repair_until_done(&self, mut repair: impl FnMut() -> Result<bool>) -> Result<()> {
         const ATTEMPTS: usize = 6;
         loop {
             for _ in 0..ATTEMPTS {

@@ -47,7 +47,9 @@ fn apply_typo(turn: &Turn<'_>) -> Result<()> {
     let _typo = turn.during(Fact::Misconfigured);
     // Twice, so that a rollback does not return to the typo.
     for variant in ["timeouts", "plain"] {
-        turn.insist(|| Ok(nodes.apply(turn.holder(), &config::text(variant, *features))?.status.success()))?;
+        turn.repair_until_done(|| {
+            Ok(nodes.apply(turn.holder(), &config::text(variant, *features))?.status.success())
+        })?;
     }
     Ok(())
 }

@@ -32,7 +32,7 @@ const FLAPS: usize = 4;
 const FLAP_WINDOW: Duration = Duration::from_secs(120);
 const FLAP_HOLD: Duration = Duration::from_secs(60);
 
-/// A condition that the chat must hear of.
+/// A condition that must cause an alert in the chat.
 #[derive(Clone, Copy)]
 enum Condition {
     NoServer(&'static Service),
@@ -61,7 +61,7 @@ impl Condition {
         }
     }
 
-    /// Whether it holds now; `None` if both views are right.
+    /// Whether the condition holds now; `None` if both views are right.
     fn holds(self, scene: &Scene<'_>) -> Option<bool> {
         let timeline = &scene.timeline;
         let has_two_primaries = timeline.facts().any(|fact| matches!(fact, Fact::SecondPrimary(_)));
@@ -103,7 +103,7 @@ impl Condition {
         }
     }
 
-    /// Its messages. A hook runs at least once for an event, so repetitions of one event count once.
+    /// The condition's messages. A hook runs at least once for an event, so repetitions of one event count once.
     fn messages<'a>(self, scene: &Scene<'_>, chat: &'a [Event]) -> Vec<Message<'a>> {
         let ((kind, name), mut seen) = (self.key(), BTreeSet::new());
         let is_ours = |event: &&Event| {

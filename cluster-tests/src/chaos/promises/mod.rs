@@ -22,11 +22,11 @@ use crate::pair::BALANCERS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Class {
-    /// It holds for everything that has happened so far.
+    /// The promise holds for everything that has happened so far.
     Safety,
-    /// It holds for the present state, once the cluster has converged.
+    /// The promise holds for the present state, once the cluster has converged.
     Liveness,
-    /// It holds at the end of a run, when all nodes are stopped.
+    /// The promise holds at the end of a run, when all nodes are stopped.
     Final,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Promise {
     pub name: Name,
     pub text: &'static str,
     pub class: Class,
-    /// Whether it is judged while a node runs the older program of a mixed pair.
+    /// Whether the promise is judged while a node runs the older program of a mixed pair.
     pub mixed: bool,
     pub check: fn(&Scene<'_>) -> Result<()>,
 }

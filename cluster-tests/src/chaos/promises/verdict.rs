@@ -29,7 +29,7 @@ struct Status {
     verdict: String,
     /// The reasons that lower the verdict.
     problems: Vec<String>,
-    /// The members that it is not connected to.
+    /// The members that the node is not connected to.
     lost: Vec<String>,
     servers: Vec<ListedServer>,
 }

@@ -69,7 +69,7 @@ mod tests {
     use crate::chaos::topology::SERVICES;
 
     #[test]
-    fn a_former_primary_may_get_writes_only_until_a_node_can_know() {
+    fn former_primary_gets_writes_only_until_detection() {
         let write = |second| {
             let sent = Time::from_secs(second);
             Request {

@@ -79,9 +79,9 @@ impl Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::chaos) enum State {
     Open,
-    /// The client has closed it.
+    /// The client has closed the session.
     Closed,
-    /// It was reset or closed from the other side.
+    /// The other side has reset or closed the session.
     Broken(Time, String),
     TimedOut(Time),
 }

@@ -10,30 +10,30 @@ use tokio::time::timeout;
 use super::Settings;
 use super::exchange::Exchange;
 
-/// A question without a response is asked again after this time: shorter than what a late answer takes.
+/// A request without a response is repeated after this time, which is shorter than the delay of a late response.
 const AGAIN: Duration = Duration::from_millis(120);
 /// No question takes longer, also on a busy machine and while servers die.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Room for one datagram more than there is.
-const ROOM: usize = 1 << 16;
-/// Clients that listen on when they have all their answers: as long as these are overtaken by so many others.
+/// A buffer that is larger than any datagram.
+const BUFFER_LEN: usize = 1 << 16;
+/// The number of finished clients that keep listening for stray datagrams.
 const LISTENING: usize = 400;
-/// All clients have this port, and addresses of their own: the response for one who has gone is nobody else's.
+/// All clients have this port, and their own addresses, so a late response cannot reach another client by chance.
 const PORT: u16 = 20_000;
 
-/// A client who is through, or has given up.
+/// A client that has finished, or given up.
 pub(super) struct Done {
     settings: Settings,
     flow: u64,
     socket: UdpSocket,
     pub(super) responses: u64,
     pub(super) bytes: u64,
-    /// The question that waited longest, until it was answered.
+    /// The longest wait for a response.
     pub(super) longest: Duration,
     pub(super) failure: Option<String>,
 }
 
-/// Asks all questions of a flow.
+/// Sends all requests of a flow.
 pub(super) async fn play(settings: Settings, flow: u64, front: SocketAddr) -> Result<Done> {
     let address = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 1, 0, 0)) + u32::try_from(flow)?);
     let socket = UdpSocket::bind((address, PORT)).with_context(|| format!("cannot bind {address}"))?;
@@ -51,12 +51,12 @@ pub(super) async fn play(settings: Settings, flow: u64, front: SocketAddr) -> Re
     Ok(done)
 }
 
-/// Asks one question until it is answered.
+/// Repeats one request until it gets a response.
 async fn query(exchange: Exchange, socket: &tokio::net::UdpSocket, done: &mut Done) -> Result<(), String> {
     let (start, question) = (Instant::now(), exchange.question());
-    let mut buffer = vec![0; ROOM];
+    let mut buffer = vec![0; BUFFER_LEN];
     while start.elapsed() < RESPONSE_TIMEOUT {
-        // An error is an ICMP answer: nobody listens yet, or there was no room.
+        // An error is an ICMP reply: the port is not open yet, or a buffer was full.
         let _ = socket.send(&question).await;
         let asked = Instant::now();
         while let Some(left) = AGAIN.checked_sub(asked.elapsed()) {
@@ -73,7 +73,7 @@ async fn query(exchange: Exchange, socket: &tokio::net::UdpSocket, done: &mut Do
 }
 
 impl Done {
-    /// A response must be one to this client, and be right. Returns to which of its questions.
+    /// Checks that a response is for this client, and correct. Returns the number of its request.
     fn compare(&mut self, datagram: &[u8]) -> Result<u32, String> {
         let of = Exchange::of(self.settings, datagram);
         let exchange =
@@ -89,9 +89,9 @@ impl Done {
         Ok(exchange.number)
     }
 
-    /// What has come since it was through, and must not have.
+    /// Describes a datagram that wrongly arrived after the flow had finished.
     fn listen(mut self) -> Option<String> {
-        let mut buffer = vec![0; ROOM];
+        let mut buffer = vec![0; BUFFER_LEN];
         while let Ok(length) = self.socket.recv(&mut buffer) {
             if let Err(failure) = self.compare(&buffer[..length]) {
                 return Some(failure);
@@ -101,19 +101,19 @@ impl Done {
     }
 }
 
-/// Clients who only listen.
+/// Finished clients that only listen.
 #[derive(Default)]
 pub(super) struct Finished(VecDeque<Done>);
 
 impl Finished {
-    /// Returns what has come wrongly to the one who leaves for it.
+    /// Adds a finished client. Returns the stray datagram of the client that it evicts, if any.
     pub(super) fn push(&mut self, done: Done) -> Option<String> {
         self.0.push_back(done);
         let leaves = (self.0.len() > LISTENING).then(|| self.0.pop_front()).flatten();
         leaves.and_then(Done::listen)
     }
 
-    /// The same of all of them.
+    /// The stray datagrams of all clients.
     pub(super) fn all(self) -> impl Iterator<Item = String> {
         self.0.into_iter().filter_map(Done::listen)
     }

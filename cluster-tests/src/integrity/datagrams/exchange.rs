@@ -1,4 +1,4 @@
-//! A question and its response, from the numbers of both alone.
+//! A request and its response, both derived from their numbers.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::super::script::{DOWN, UP};
 use super::Settings;
 use crate::random::Random;
 
-/// The flow (8 bytes), the question's number in it (4) and the direction (1), in front of each datagram.
+/// The flow (8 bytes), the request's number in it (4) and the direction (1), in front of each datagram.
 const HEADER: usize = 13;
 /// The longest datagram of IPv4, without its own headers.
 const LONGEST: u64 = 65_507;
@@ -14,14 +14,14 @@ const LONGEST: u64 = 65_507;
 const BITS: u64 = 17;
 /// Questions of a flow, at most.
 const QUESTIONS: u64 = 4;
-/// One response in so many comes late ...
+/// One response in this many is late.
 const LATE_ONE_IN: u64 = 12;
-/// ... by at most so many milliseconds.
+/// The longest delay of a late response, ms.
 const LATE_MAX_MS: u64 = 200;
-/// One in so many comes twice.
+/// One response in this many is sent twice.
 const DOUBLED_ONE_IN: u64 = 12;
 
-/// One question.
+/// One request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Exchange {
     pub(super) flow: u64,
@@ -54,7 +54,7 @@ impl Exchange {
         1 + Random::new(!settings.seed ^ flow.rotate_left(40)).below(QUESTIONS) as u32
     }
 
-    /// The one to which a datagram belongs, if any of this run.
+    /// The exchange of this run to which a datagram belongs, if any.
     pub(super) fn of(settings: Settings, datagram: &[u8]) -> Option<Self> {
         let flow = u64::from_be_bytes(*datagram.first_chunk()?);
         let number = u32::from_be_bytes(*datagram.get(8..)?.first_chunk()?);
@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_datagram_says_what_it_must_be() {
+    fn datagram_describes_its_expected_content() {
         let settings = Settings { flows: 100, at_once: 1, seed: 7 };
         let mut lengths = std::collections::BTreeSet::new();
         for flow in 0..settings.flows {

@@ -1,10 +1,10 @@
-//! Whether each datagram arrives as it was, and nobody gets what is another's: flows with scripts of their own through a
-//! proxy, compared byte by byte on both sides.
+//! Checks that each datagram arrives unchanged, and at the right client: flows with scripts of their own pass a
+//! proxy, and are compared byte by byte on both sides.
 //!
-//! A client asks a few questions, one after the other, each again and again until it is answered: datagrams may be lost.
-//! The invariants: a datagram that arrives is whole and right, a response reaches the client that sent the request
-//! and no other, and in the end each client has all its responses. Servers answer some questions late, when the proxy may have
-//! ended the flow and given its place to another, and some twice; and they may die.
+//! A client sends a few requests in turn, and repeats each until it gets a response: datagrams may be lost. The
+//! invariants: a datagram that arrives is whole and right, a response reaches the client that sent the request and no
+//! other, and in the end each client has all its responses. Servers send some responses late, when the proxy may have
+//! ended the flow and reused its slot, and some twice; and they may die.
 
 mod client;
 mod exchange;
@@ -24,38 +24,38 @@ pub use self::server::Servers;
 /// How many failures are listed.
 const SHOWN: usize = 10;
 
-/// What is to be done.
+/// The settings of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     /// Flows in all, each of an address of its own.
     pub flows: u64,
-    /// Of them at once.
+    /// Concurrent flows.
     pub at_once: usize,
     /// Makes the scripts.
     pub seed: u64,
 }
 
-/// What came of a run.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Outcome {
-    /// Flows that had all their answers.
+    /// Flows that got all their responses.
     pub whole: u64,
-    /// Answers that were compared by clients, doubled ones among them.
+    /// Responses that clients compared, duplicates included.
     pub responses: u64,
-    /// Questions that were compared by servers, asked again or not.
+    /// Requests that servers compared, repetitions included.
     pub questions: u64,
     /// Bytes that were compared.
     pub bytes: u64,
-    /// How often a flow came from a port that had been another one's.
+    /// How often a flow came from a port that another flow had used.
     pub ports_shared: u64,
-    /// The question that waited longest for its response.
+    /// The longest wait for a response.
     pub longest: Duration,
-    /// What must not be.
+    /// The violations.
     pub failures: Vec<String>,
 }
 
 impl Outcome {
-    /// In words.
+    /// Describes the result.
     #[must_use]
     pub fn text(&self) -> String {
         let Self { whole, responses, questions, bytes, ports_shared, longest, failures } = self;
@@ -86,7 +86,7 @@ impl Outcome {
 pub async fn run(settings: Settings, front: SocketAddr, servers: &Servers) -> Result<Outcome> {
     let places = Arc::new(Semaphore::new(settings.at_once));
     let (mut tasks, mut outcome) = (JoinSet::new(), Outcome::default());
-    // Clients who have all their answers listen on for a while: nothing of others may come to them.
+    // Finished clients keep listening for a while: no other client's datagram may reach them.
     let mut finished = Finished::default();
     for flow in 0..settings.flows {
         let place = Arc::clone(&places).acquire_owned().await?;

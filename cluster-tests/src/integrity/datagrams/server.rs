@@ -1,4 +1,4 @@
-//! The servers, and how they die.
+//! The UDP servers, and their simulated deaths.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, UdpSocket};
@@ -12,12 +12,12 @@ use anyhow::{Context, Result};
 use super::exchange::Exchange;
 use super::{Outcome, Settings};
 
-/// How often a server looks for late answers that are due, and whether it is to die or to end.
+/// How often a server checks for late responses that are due, and whether it must stop.
 const LOOK: Duration = Duration::from_millis(5);
-/// Room for questions that wait, bytes; as much of it as the kernel grants.
+/// The requested receive buffer, bytes; the kernel may grant less.
 const RECEIVE_BUFFER: usize = 4 << 20;
 
-/// Servers that answer.
+/// The UDP servers of a run.
 pub struct Servers {
     threads: Vec<Running>,
 }
@@ -31,12 +31,12 @@ struct Shared {
     is_dead: AtomicBool,
     is_over: AtomicBool,
     seen: Mutex<Outcome>,
-    /// Where each flow came from, and which one last did.
+    /// The last flow that came from each source address.
     ports: Mutex<BTreeMap<SocketAddr, u64>>,
 }
 
 impl Servers {
-    /// Starts one at each address.
+    /// Starts a server at each address.
     ///
     /// # Errors
     /// If one cannot bind.
@@ -56,12 +56,13 @@ impl Servers {
         Ok(Self { threads: at.iter().map(start).collect::<Result<_>>()? })
     }
 
-    /// One dies, or lives again. What it still owed is sent when it lives again, as by a network that held it up.
+    /// Kills or revives a server. Its pending responses are sent after the revival, as if the network had delayed
+    /// them.
     pub fn kill(&self, which: usize, is_dead: bool) {
         self.threads[which % self.threads.len()].0.is_dead.store(is_dead, Ordering::Relaxed);
     }
 
-    /// What they have seen.
+    /// Adds the servers' counts and failures to the outcome.
     pub(super) fn add_to(&self, outcome: &mut Outcome) {
         for (shared, _) in &self.threads {
             let seen = lock(&shared.seen);
@@ -88,7 +89,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Answers that are to be sent, by when: the address of a flow, and what it asked.
+/// The late responses by due time: the flow's address, and its request.
 type Late = BTreeMap<(Instant, u64), (SocketAddr, Exchange)>;
 
 impl Shared {
@@ -115,7 +116,7 @@ impl Shared {
                 }
                 continue;
             };
-            // An error is that nothing came, or an ICMP answer to what nobody waits for any more.
+            // An error is a timeout, or the ICMP reply to a response whose client has gone.
             if let Ok((length, from)) = open.recv_from(&mut buffer)
                 && let Some(exchange) = self.compare(&buffer[..length], from)
             {

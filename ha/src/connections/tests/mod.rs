@@ -1,4 +1,5 @@
-//! Several machines against each other: once it is quiet, every node knows exactly what lives on the holder.
+//! Runs several machines against each other: once they are quiet, every node has exactly the holder's live
+//! connections.
 
 mod world;
 
@@ -11,9 +12,9 @@ use super::{CONNECTIONS_MAX, Connections, Output};
 use crate::time::Time;
 
 const SOON: Duration = Duration::from_millis(20);
-/// A session that begins, and the bulk of a list.
+/// The time for a session to begin, and for the bulk of a list.
 const JOINED: Duration = Duration::from_millis(500);
-/// A new holder has told every other node what it has taken over, and said so.
+/// The time for a new holder to send the connections that it has taken over to all other nodes.
 const SETTLED: Duration = Duration::from_secs(3);
 /// Every part of the list was compared.
 const COMPARED: Duration = Duration::from_secs(70);
@@ -36,7 +37,7 @@ fn same(world: &World, holder: u64) {
 }
 
 #[test]
-fn a_connection_is_told_at_once_and_its_end_too() {
+fn start_and_end_of_a_connection_are_synced_at_once() {
     let mut world = pair(1, 2);
     world.begin(1, 7);
     world.run(SOON);
@@ -48,7 +49,7 @@ fn a_connection_is_told_at_once_and_its_end_too() {
 }
 
 #[test]
-fn a_node_that_joins_is_told_all() {
+fn joining_node_receives_all_connections() {
     let mut world = World::new(2, 1);
     world.hold(1, true);
     world.begin_many(1, 20_000);
@@ -76,7 +77,7 @@ fn a_hundred_thousand_connections_reach_a_node_that_joins_within_two_seconds() {
 }
 
 #[test]
-fn what_does_not_fit_is_counted_and_found_when_there_is_room() {
+fn overflow_is_counted_and_synced_once_there_is_space() {
     let mut world = pair(11, 2);
     world.nodes.get_mut(&1).unwrap().machine.limit = 2000;
     world.nodes.get_mut(&2).unwrap().machine.limit = 1000;
@@ -93,7 +94,7 @@ fn what_does_not_fit_is_counted_and_found_when_there_is_room() {
 }
 
 #[test]
-fn a_standby_whose_kernel_refuses_copies_is_not_in_sync_until_there_is_room() {
+fn standby_is_out_of_sync_while_its_kernel_refuses_copies() {
     let mut world = pair(12, 2);
     let is_in_sync = |world: &World| world.nodes[&2].machine.is_in_sync(&world::VIPS.into(), 1);
     world.nodes.get_mut(&2).unwrap().capacity = 200;
@@ -135,9 +136,9 @@ fn a_holder_that_reboots_before_the_standby_takes_over_loses_no_connection() {
     }
 }
 
-/// It answers nothing: an older version, or one that is stuck.
+/// The peer never responds: an older version, or one that is stuck.
 #[test]
-fn a_node_that_never_answers_is_told_nothing_and_costs_nothing() {
+fn unresponsive_peer_is_sent_no_connections() {
     let mut world = World::new(12, 1);
     world.hold(1, true);
     let now = world.now;
@@ -154,9 +155,9 @@ fn a_node_that_never_answers_is_told_nothing_and_costs_nothing() {
     assert!(!figures.nodes[0].answers && !figures.nodes[0].knows_all, "{figures:?}");
 }
 
-/// It has answered once, and is silent now.
+/// The peer has responded once, and is silent now.
 #[test]
-fn what_is_on_the_way_to_a_silent_node_is_bounded() {
+fn frames_in_flight_to_a_silent_peer_are_bounded() {
     let mut world = pair(13, 2);
     let (began, mut bytes) = (world.now, 0);
     let machine = &mut world.nodes.get_mut(&1).unwrap().machine;
@@ -201,7 +202,7 @@ fn garbled_frames_do_no_harm() {
 }
 
 #[test]
-fn what_is_lost_is_found_by_the_comparison() {
+fn comparison_repairs_lost_frames() {
     let mut world = pair(3, 3);
     (world.loss, world.deaf) = (100, 20);
     for number in 0..5000 {
@@ -220,7 +221,7 @@ fn what_is_lost_is_found_by_the_comparison() {
 }
 
 #[test]
-fn two_crashes_in_a_row_and_other_servers_between() {
+fn connections_survive_two_crashes_with_changed_servers() {
     let mut world = pair(4, 2);
     (0..1000).for_each(|number| world.begin(1, number));
     world.run(SOON);
@@ -242,7 +243,7 @@ fn two_crashes_in_a_row_and_other_servers_between() {
 }
 
 #[test]
-fn after_a_planned_move_the_old_holder_leaves_all_to_the_new_one() {
+fn planned_move_hands_all_connections_to_the_new_holder() {
     let mut world = pair(5, 3);
     (0..3000).for_each(|number| world.begin(1, number));
     world.run(SOON);
@@ -261,7 +262,7 @@ fn after_a_planned_move_the_old_holder_leaves_all_to_the_new_one() {
 }
 
 #[test]
-fn a_split_and_its_heal_lose_nothing_that_lives() {
+fn live_connections_survive_a_split_and_its_heal() {
     let mut world = pair(6, 2);
     (0..100).for_each(|number| world.begin(1, number));
     world.run(SOON);
@@ -283,7 +284,7 @@ fn a_split_and_its_heal_lose_nothing_that_lives() {
 }
 
 #[test]
-fn a_late_end_does_not_take_the_next_connection_with_the_same_ports() {
+fn late_end_event_keeps_a_newer_connection_with_the_same_ports() {
     let mut world = pair(7, 2);
     world.begin(1, 7);
     world.run(SOON);
@@ -304,7 +305,7 @@ fn a_late_end_does_not_take_the_next_connection_with_the_same_ports() {
 }
 
 #[test]
-fn a_program_that_starts_anew_finds_its_connections_and_repeats_none() {
+fn restarted_process_recovers_its_connections_without_duplicates() {
     let mut world = pair(8, 2);
     world.begin_many(1, 10_000);
     world.run(JOINED);
@@ -319,7 +320,7 @@ fn a_program_that_starts_anew_finds_its_connections_and_repeats_none() {
 }
 
 #[test]
-fn nobody_is_told_anything_before_the_kernel_has_listed_its_connections() {
+fn nothing_is_sent_before_the_first_kernel_dump() {
     let (now, others) = (Time(1), BTreeSet::from([2]));
     let mut machine = Connections::new(1);
     machine.connected(now, &others);
@@ -331,7 +332,7 @@ fn nobody_is_told_anything_before_the_kernel_has_listed_its_connections() {
 }
 
 #[test]
-fn the_kernel_gets_back_what_it_gives_up_while_the_holder_has_it() {
+fn copy_that_the_kernel_drops_is_reinserted() {
     let mut world = pair(9, 2);
     (0..10).for_each(|number| world.begin(1, number));
     world.run(SOON);
@@ -341,9 +342,9 @@ fn the_kernel_gets_back_what_it_gives_up_while_the_holder_has_it() {
     same(&world, 1);
 }
 
-/// Whatever happens: connections that were known when it was quiet live on.
+/// For any faults: connections that were synced during a quiet time survive.
 #[test]
-fn any_order_of_faults_ends_with_all_nodes_knowing_what_lives() {
+fn all_nodes_converge_after_any_order_of_faults() {
     for seed in 0..8 {
         let mut world = pair(100 + seed, 2 + seed % 2);
         let mut holder = 1;
@@ -402,7 +403,7 @@ fn any_order_of_faults_ends_with_all_nodes_knowing_what_lives() {
 }
 
 #[test]
-fn a_connection_is_new_once_also_after_it_has_come_to_another_node() {
+fn connection_is_reported_as_new_only_once_across_a_move() {
     let mut world = pair(21, 2);
     let now = world.now;
     let mut begun =

@@ -42,9 +42,9 @@ pub(super) struct World {
     pub(super) nodes: BTreeMap<u64, Node>,
     links: BTreeMap<(u64, u64), Link>,
     pub(super) cut: BTreeSet<(u64, u64)>,
-    /// Of 1,000 frames so many are lost.
+    /// Lost frames per 1,000.
     pub(super) loss: u64,
-    /// Of 1,000 events of a kernel so many are lost.
+    /// Lost kernel events per 1,000.
     pub(super) deaf: u64,
     pub(super) bytes: u64,
     /// The servers: connections are led to the client's port modulo their number, beginning with this one.
@@ -98,7 +98,7 @@ impl World {
         world
     }
 
-    /// A node that knows nothing; its kernel neither.
+    /// Starts a node with an empty table and an empty kernel.
     pub(super) fn start(&mut self, id: u64) {
         let machine = Connections::new(self.dice.roll(u64::MAX));
         self.nodes.insert(id, Node { machine, kernel: BTreeMap::new(), capacity: usize::MAX, holds: false });
@@ -111,7 +111,7 @@ impl World {
         self.links.retain(|(from, to), _| *from != id && *to != id);
     }
 
-    /// The program of a node starts anew; its kernel goes on.
+    /// Restarts the program of a node; its kernel keeps its state.
     pub(super) fn restart(&mut self, id: u64) {
         let (seed, now) = (self.dice.roll(u64::MAX), self.now);
         let node = self.nodes.get_mut(&id).unwrap();
@@ -139,7 +139,7 @@ impl World {
         self.nodes[&id].machine.figures(self.now)
     }
 
-    /// The kernel of a node tells all that it has.
+    /// Dumps the kernel table of a node.
     pub(super) fn list(&mut self, id: u64) {
         self.poll(id);
         let now = self.now;
@@ -164,7 +164,7 @@ impl World {
         self.poll(id);
     }
 
-    /// The first so many connect through a node.
+    /// Connects the first `count` clients through a node.
     pub(super) fn begin_many(&mut self, id: u64, count: u32) {
         let node = self.nodes.get_mut(&id).unwrap();
         for new in (0..count).map(|number| connection(number, self.servers)) {

@@ -1,8 +1,8 @@
 //! Logs that contradict each other.
 //!
-//! Raft rests on disks that forget nothing, and compares nothing below its commit index. Disks that came back from a backup have
-//! forgotten: their nodes may agree anew on places that another node has filled already, and both sides go on with other entries under the
-//! same numbers. Here each message of a leader is compared with what is committed on this node.
+//! Raft assumes that disks forget nothing, and compares nothing below its commit index. A disk restored from a backup
+//! has forgotten: its node may commit new entries at indices that another node has already filled, and the two logs
+//! diverge. So this module compares each message of a leader with the entries committed on this node.
 //!
 //! ```text
 //!   a leader's entry contradicts a committed one ──> it is not taken, nothing is acknowledged, all members are told
@@ -30,24 +30,24 @@ const REPORT_INTERVAL: u64 = 20;
 /// Ticks for which such a report is valid: 5 s.
 const REPORT_LIFETIME: u64 = 100;
 
-/// A state that was refused is not asked for again, nor sent again, for so long, ticks: 10 s. It may be some MiB.
-const STATE_AGAIN: u64 = 200;
+/// Ticks before a refused snapshot is requested or sent again: 10 s. It may be several MiB.
+const SNAPSHOT_RETRY_TICKS: u64 = 200;
 
-/// A leader whose log a quorum contradicts lets the others agree among themselves for so long, ticks: 10 s.
-const ASIDE: u64 = 200;
+/// Ticks for which a leader does not campaign after a quorum has contradicted its log: 10 s.
+const PASSIVE_TICKS: u64 = 200;
 
-/// A new term is up to so much higher than the one before. Raft's rule that two entries with the same index and term are the same holds only
-/// while no term has two leaders: after a restore the next term might be one that was there before.
+/// The largest random step between two terms. Raft assumes that no term has two leaders, but after a restore the next
+/// term might be one that was used before.
 pub(super) const TERM_STEPS: u64 = 1 << 12;
 
-/// Two logs have different entries at a place that was committed.
+/// Two logs have different entries at a committed index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contradiction {
-    /// Whose log contradicts the leader's.
+    /// The node whose log contradicts the leader's.
     pub node: u64,
     /// The leader.
     pub leader: u64,
-    /// The first place that is known to differ.
+    /// The first index that is known to differ.
     pub index: u64,
 }
 
@@ -58,28 +58,28 @@ struct ConflictReport {
     leader: u64,
     #[prost(uint64, tag = "2")]
     index: u64,
-    /// It would look at the leader's whole state.
+    /// The sender requests a snapshot of the leader's state.
     #[prost(bool, tag = "3")]
     wants_state: bool,
 }
 
-/// What is known of contradictions.
+/// The known contradictions, and the progress of resolving them.
 #[derive(Default)]
 pub(super) struct Lineage {
-    /// This node's log and the leader's.
+    /// The contradiction between this node's log and the leader's.
     own: Option<Contradiction>,
-    /// Of other nodes, and when they said so last.
+    /// The contradictions that other nodes have reported, with the tick of the last report.
     others: BTreeMap<u64, (Contradiction, u64)>,
-    /// When this node may ask for the leader's state.
-    ask_at: u64,
-    /// Until when what would bring the leader's state again is not answered, and why.
+    /// The earliest tick at which this node may request the leader's snapshot.
+    request_at: u64,
+    /// Until which tick messages that would trigger another snapshot are ignored, and why.
     refused: Option<(u64, Rejected)>,
-    /// Who is to get the state, and when each got it last.
+    /// The node that has requested a snapshot, and when each node last got one.
     asked: Option<u64>,
     served: BTreeMap<u64, u64>,
-    /// This node does not want to lead before.
-    aside_until: u64,
-    /// Entries that this node gave up when it began anew.
+    /// This node does not campaign before this tick.
+    passive_until: u64,
+    /// The number of entries discarded when this node adopted the leader's state.
     given_up: Option<u64>,
 }
 
@@ -90,17 +90,18 @@ impl<S: LogStore> Core<S> {
         self.lineage.own.into_iter().chain(others.map(|(found, _)| *found)).collect()
     }
 
-    /// This node's log contradicts the leader's: nothing that is agreed on arrives here.
+    /// Whether this node's log contradicts the leader's, so that it receives no committed entries.
     pub fn is_contradicted(&self) -> bool {
         self.lineage.own.is_some()
     }
 
-    /// This node has begun anew from the leader's state: how many of its own entries it gave up. None of them was a change by an operator.
+    /// The number of entries discarded, if this node has adopted the leader's state since the last call. None of them
+    /// was an operator's change.
     pub fn take_given_up(&mut self) -> Option<u64> {
         self.lineage.given_up.take()
     }
 
-    /// Compares a message with what is committed here.
+    /// Compares a message with the entries committed here.
     pub(super) fn compare(
         &mut self,
         from: u64,
@@ -109,13 +110,13 @@ impl<S: LogStore> Core<S> {
         state: Option<&State>,
     ) -> Result<(), Rejected> {
         if kind == MessageType::MsgAppendResponse && !message.reject && message.index > self.last_in_raft() {
-            return Err(self.acknowledges_too_much(from, message));
+            return Err(self.reject_excess_ack(from, message));
         }
         if message.term < self.term() {
             return Ok(());
         }
         match &self.lineage.refused {
-            // Raft would say that it lacks what comes before, and get the same state again.
+            // Raft would report the missing entries, and get the same snapshot again.
             Some((until, reason))
                 if kind == MessageType::MsgAppend
                     && self.ticks < *until
@@ -137,8 +138,9 @@ impl<S: LogStore> Core<S> {
         self.node.raft.raft_log.last_index()
     }
 
-    /// Nodes that compare nothing answer with the end of what they have committed, also if a leader's log is shorter.
-    fn acknowledges_too_much(&mut self, from: u64, message: &Message) -> Rejected {
+    /// Handles an acknowledgement beyond the end of our log. Nodes that do not compare logs acknowledge their commit
+    /// index, even if the leader's log is shorter.
+    fn reject_excess_ack(&mut self, from: u64, message: &Message) -> Rejected {
         if self.is_leader() && message.term == self.term() {
             let found =
                 Contradiction { node: from, leader: self.settings.id, index: self.last_in_raft() + 1 };
@@ -162,7 +164,8 @@ impl<S: LogStore> Core<S> {
                 return Err(self.contradicted(from, index));
             }
             if known != term {
-                // Above what is committed a leader's entries replace ours; below the log's beginning nothing is known.
+                // Above the commit index a leader's entries replace ours; below the start of the log nothing is
+                // known.
                 continue;
             }
             agrees |= index >= committed;
@@ -180,7 +183,7 @@ impl<S: LogStore> Core<S> {
         Rejected(format!("entry {index} is another one here, where it is committed"))
     }
 
-    /// A leader's whole state replaces what is here only if it has all that operators have changed here.
+    /// Accepts a leader's snapshot only if it contains all changes by operators that this node has.
     fn compare_state(&mut self, from: u64, message: &Message, state: &State) -> Result<(), Rejected> {
         let position = message.get_snapshot().get_metadata();
         let log = &self.node.raft.raft_log;
@@ -196,7 +199,7 @@ impl<S: LogStore> Core<S> {
         if lacks.unwrap_or(proved) {
             let index = position.index.min(log.committed);
             let reason = self.contradicted(from, index);
-            self.state_refused(&reason);
+            self.on_snapshot_refused(&reason);
             return Err(reason);
         }
         if proved {
@@ -205,12 +208,12 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// Whether something that an operator has changed here is missing in another state; `None`: it cannot be told.
+    /// Whether another state lacks an operator's change that this node has; `None` if that cannot be determined.
     fn lacks(&self, other: &State) -> Option<bool> {
         let applied = self.state.index();
         let log = self.node.store().log_after(0).rev().filter(|entry| entry.index <= applied);
-        // With the newest one all before it are there.
-        if let Some(origin) = log.filter_map(changed_by).next()
+        // A state with the newest change also has all earlier ones.
+        if let Some(origin) = log.filter_map(operator_origin).next()
             && let Some(knows) = other.knows(origin)
         {
             return Some(!knows);
@@ -236,23 +239,24 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// The leader's state was refused: it is not to come again at once.
-    pub(super) fn state_refused(&mut self, reason: &Rejected) {
-        self.lineage.refused = Some((self.ticks + STATE_AGAIN, reason.clone()));
+    /// Records that the leader's snapshot was refused, so that it is not sent again at once.
+    pub(super) fn on_snapshot_refused(&mut self, reason: &Rejected) {
+        self.lineage.refused = Some((self.ticks + SNAPSHOT_RETRY_TICKS, reason.clone()));
     }
 
     /// Handles a peer's report that its log contradicts a leader's.
     pub(super) fn on_contradiction(&mut self, from: u64, message: &Message) {
         let Some(ConflictReport { leader, index, wants_state }) = report(message) else { return };
         self.lineage.others.insert(from, (Contradiction { node: from, leader, index }, self.ticks));
-        let lately = self.lineage.served.get(&from).is_some_and(|at| self.ticks < at + STATE_AGAIN / 2);
+        let lately =
+            self.lineage.served.get(&from).is_some_and(|at| self.ticks < at + SNAPSHOT_RETRY_TICKS / 2);
         if wants_state && leader == self.settings.id && self.is_leader() && !lately {
             self.lineage.served.insert(from, self.ticks);
             self.lineage.asked = Some(from);
         }
     }
 
-    /// Sends the newest state to a node that asked for it.
+    /// Sends the newest snapshot to a node that has requested it.
     pub(super) fn serve_state(&mut self) -> Result<(), CoreError> {
         let Some(peer) = self.lineage.asked.take() else { return Ok(()) };
         self.compact()?;
@@ -269,9 +273,9 @@ impl<S: LogStore> Core<S> {
         let Some(own) = self.lineage.own.filter(|_| self.ticks.is_multiple_of(REPORT_INTERVAL)) else {
             return Vec::new();
         };
-        let wants_state = self.ticks >= self.lineage.ask_at;
+        let wants_state = self.ticks >= self.lineage.request_at;
         if wants_state {
-            self.lineage.ask_at = self.ticks + STATE_AGAIN;
+            self.lineage.request_at = self.ticks + SNAPSHOT_RETRY_TICKS;
         }
         let report = ConflictReport { leader: own.leader, index: own.index, wants_state };
         let others = self.voters().iter().chain(self.learners()).filter(|id| **id != self.settings.id);
@@ -286,8 +290,8 @@ impl<S: LogStore> Core<S> {
         others.map(message).collect()
     }
 
-    /// A leader that a quorum contradicts can decide nothing, and the others could.
-    pub(super) fn stand_aside(&mut self) {
+    /// Steps down if a quorum contradicts this leader: it can commit nothing, and the others could.
+    pub(super) fn step_down_if_contradicted(&mut self) {
         let own = self.settings.id;
         if self.is_leader() {
             self.lineage.own = None;
@@ -297,17 +301,17 @@ impl<S: LogStore> Core<S> {
             said.is_some_and(|(found, at)| found.leader == own && self.ticks < at + REPORT_LIFETIME)
         };
         if self.is_leader() && self.voters().iter().filter(against).count() > self.voters().len() / 2 {
-            self.lineage.aside_until = self.ticks + ASIDE;
+            self.lineage.passive_until = self.ticks + PASSIVE_TICKS;
             let term = self.term();
             self.node.raft.become_follower(term, 0);
         }
-        if !self.is_leader() && self.ticks < self.lineage.aside_until {
+        if !self.is_leader() && self.ticks < self.lineage.passive_until {
             self.node.raft.election_elapsed = 0;
         }
     }
 
-    /// Raft counts terms one by one. A node that has just begun to ask for votes takes a higher one: see [`TERM_STEPS`].
-    pub(super) fn lengthen_term(&mut self, before: StateRole) {
+    /// Raises the term by a random step when this node has just begun to campaign: see [`TERM_STEPS`].
+    pub(super) fn randomize_term(&mut self, before: StateRole) {
         let asked = self.node.raft.term;
         if before != StateRole::PreCandidate || self.node.raft.state != StateRole::Candidate {
             return;
@@ -321,8 +325,8 @@ impl<S: LogStore> Core<S> {
         raft.msgs.iter_mut().filter(votes).for_each(|message| message.term = term);
     }
 
-    /// The only voter asks nobody, and leads within the tick in which it begins.
-    pub(super) fn lengthen_term_alone(&mut self) {
+    /// Raises the term of a sole voter, which needs no votes and leads within one tick.
+    pub(super) fn randomize_sole_voter_term(&mut self) {
         let raft = &self.node.raft;
         let begins = raft.election_elapsed + 1 >= raft.randomized_election_timeout();
         if begins && raft.state == StateRole::Follower && self.voters() == [self.settings.id] {
@@ -339,8 +343,8 @@ impl<S: LogStore> Core<S> {
         drawn % self.settings.term_steps.max(1)
     }
 
-    /// Raft acknowledges all that is committed here, whatever a leader has sent. That is right only as long as no log goes back in time.
-    /// `answers`: how many messages there were before the leader's was taken.
+    /// Limits acknowledgements to the index that the leader has sent. Raft acknowledges the whole commit index, which
+    /// is wrong after a restore. `answers`: the number of outgoing messages before the leader's was handled.
     pub(super) fn acknowledge_at_most(&mut self, sent: u64, answers: usize) {
         for answer in self.node.raft.msgs.iter_mut().skip(answers) {
             if answer.get_msg_type() == MessageType::MsgAppendResponse && !answer.reject {
@@ -350,8 +354,8 @@ impl<S: LogStore> Core<S> {
     }
 }
 
-/// Up to where a leader's message says what the log is.
-pub(super) fn covered(kind: MessageType, message: &Message) -> Option<u64> {
+/// The last index that a leader's message describes.
+pub(super) fn last_covered_index(kind: MessageType, message: &Message) -> Option<u64> {
     match kind {
         MessageType::MsgAppend => Some(message.index + message.entries.len() as u64),
         MessageType::MsgSnapshot => Some(message.get_snapshot().get_metadata().index),
@@ -359,8 +363,8 @@ pub(super) fn covered(kind: MessageType, message: &Message) -> Option<u64> {
     }
 }
 
-/// Whether a message tells of a contradiction. Versions that do not know of any drop it.
-pub(in crate::consensus) fn tells_of_one(message: &Message) -> bool {
+/// Whether a message reports a contradiction. Older versions drop such messages.
+pub(in crate::consensus) fn is_conflict_report(message: &Message) -> bool {
     report(message).is_some()
 }
 
@@ -374,11 +378,11 @@ fn same(one: &Entry, other: &Entry) -> bool {
     one.data == other.data && one.entry_type == other.entry_type
 }
 
-/// Whose change by an operator an entry is.
-fn changed_by(entry: &Entry) -> Option<Origin> {
+/// The origin of an entry, if it is an operator's change.
+fn operator_origin(entry: &Entry) -> Option<Origin> {
     let command = Command::decode(&command_of(entry)).ok()?;
     match command.kind? {
-        // What the nodes learn and tend by themselves; they do so again.
+        // The nodes generate these entries themselves, and will generate them again.
         Kind::Clients(_)
         | Kind::Events(_)
         | Kind::AnnounceTicketKey(_)

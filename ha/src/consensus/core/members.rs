@@ -1,4 +1,4 @@
-//! Members in the core: who may speak, who leads better, and the entries that change them.
+//! Membership in the core: whose messages are accepted, who should lead, and the entries that change the members.
 
 use prost::Message as _;
 use raft::ProgressState;
@@ -10,7 +10,7 @@ use super::{AppliedEntry, Core, CoreError, NotProposed, Output, Rejected, WITNES
 use crate::consensus::store::{Batch, LogStore};
 use crate::state::{Command, Kind, Outcome};
 
-/// A change of members: what raft is told, and the command that tells the state the same. They are one entry.
+/// A change of members: Raft's configuration change and the matching command for the state, in one entry.
 pub(super) struct Change {
     pub(super) node: u64,
     pub(super) kind: ConfChangeType,
@@ -29,14 +29,14 @@ pub(super) fn change_of(command: &[u8]) -> Option<Change> {
 }
 
 impl<S: LogStore> Core<S> {
-    /// Whether a message may be looked at.
-    pub(super) fn may_speak(&self, from: u64, kind: MessageType) -> Result<(), Rejected> {
+    /// Checks that the sender may send a message of this kind.
+    pub(super) fn check_sender(&self, from: u64, kind: MessageType) -> Result<(), Rejected> {
         let members = self.state.members();
         if members.was_removed(from) && !self.is_waiting() {
             return Err(Rejected("the sender was removed from the cluster".to_owned()));
         }
-        // With members in the log, the connection has checked who speaks; one that we do not know yet may lead, also before the log has
-        // come.
+        // With members in the log, the connection has authenticated the sender. A node that we do not know yet may be
+        // the leader, also before our log has arrived.
         if members.is_empty() && !self.is_waiting() && !self.settings.voters.contains(&from) {
             return Err(Rejected("the sender is no member".to_owned()));
         }
@@ -50,9 +50,9 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// A node that fetches its log has forgotten whom it voted for and what it acknowledged. In a pair that is no
-    /// matter: nothing was ever committed without the other voter, the only one that can ask for its vote. The snapshot alone
-    /// does not prove a pair: a third voter may have come after it.
+    /// Whether this node may vote. One that fetches its log has forgotten its vote and its acknowledgements. In a
+    /// pair that is harmless: nothing was committed without the other voter, the only possible candidate. The
+    /// snapshot alone does not prove a pair: a third voter may have joined after it.
     pub(super) fn may_vote(&self) -> bool {
         if self.lost {
             self.settings.voters.len() == 2 && (self.is_waiting() || self.voters().len() == 2)
@@ -61,7 +61,7 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// Nothing has come from the leader yet: this node is new, or follows another life of the log.
+    /// Whether nothing has arrived from the leader yet: this node is new, or follows a new epoch.
     pub fn is_waiting(&self) -> bool {
         self.node.store().snapshot_index() == 0
     }
@@ -71,8 +71,8 @@ impl<S: LogStore> Core<S> {
         self.lost
     }
 
-    /// After an append of a leader that had `commit`: once we have all of that, and it reaches into the leader's own
-    /// term, we have everything that anybody ever committed with our help.
+    /// Marks the log as complete once it has the leader's `commit`, and that is in the leader's term. It then has
+    /// every entry that was ever committed with our acknowledgement.
     pub(super) fn complete_if_caught_up(&mut self, commit: u64) {
         let log = &self.node.raft.raft_log;
         if !self.is_waiting() && log.committed == commit && log.term(commit).ok() == Some(self.node.raft.term)
@@ -82,7 +82,7 @@ impl<S: LogStore> Core<S> {
         }
     }
 
-    /// A witness does not want to lead.
+    /// Updates the election priority from the members: a witness avoids leading.
     pub(super) fn follow_members(&mut self) {
         let id = self.settings.id;
         let priority = if self.is_witness(id) { WITNESS_PRIORITY } else { 0 };
@@ -96,7 +96,7 @@ impl<S: LogStore> Core<S> {
 
     /// Proposes an entry that changes the members.
     pub(super) fn propose_members(&mut self, change: Change) -> Result<(), NotProposed> {
-        // Raft would write down nothing in its place, and tell nobody.
+        // Raft would silently replace the change with an empty entry.
         if self.node.raft.has_pending_conf() {
             return Err(NotProposed::Busy);
         }
@@ -108,7 +108,8 @@ impl<S: LogStore> Core<S> {
             self.hand_over_to(None);
             return Err(NotProposed::Busy);
         }
-        // A voter that is down or behind counts for the quorum and does nothing for it. Only the leader knows, whoever was asked.
+        // A voter that is down or behind raises the quorum without helping to reach it. Only the leader knows its
+        // progress.
         if change.kind == ConfChangeType::AddNode
             && self.learners().contains(&change.node)
             && !self.has_caught_up(change.node)
@@ -147,7 +148,7 @@ impl<S: LogStore> Core<S> {
         Ok(())
     }
 
-    /// Whether `peer` has all that is committed and follows; leader only.
+    /// Whether `peer` is active and has all committed entries; leader only.
     pub fn has_caught_up(&self, peer: u64) -> bool {
         let log = &self.node.raft.raft_log;
         self.is_leader()

@@ -1,12 +1,12 @@
-//! Which entry a read has to wait for: asked of the leader, through raft's ReadIndex.
+//! Gets the index that a read must wait for from the leader, through Raft's ReadIndex.
 
 use raft::ReadState;
 use raft::eraftpb::{Message, MessageType};
 
 use super::{Core, LogStore, ReadPoint};
 
-/// Octets of a question: who asks, and its number there.
-const QUESTION_LEN: usize = 16;
+/// Length of a request's context: the node ID and the request number.
+const READ_CONTEXT_LEN: usize = 16;
 
 impl<S: LogStore> Core<S> {
     /// Requests the current commit index. The response comes in a later [`super::Output`]. Without a leader that has
@@ -17,7 +17,7 @@ impl<S: LogStore> Core<S> {
         self.node.read_index(question);
     }
 
-    /// The answers to questions of this node.
+    /// Picks the responses to this node's requests.
     pub(super) fn read_points(&self, answers: Vec<ReadState>) -> impl Iterator<Item = ReadPoint> {
         let own = self.settings.id.to_be_bytes();
         answers.into_iter().filter_map(move |ReadState { index, request_ctx }| {
@@ -33,7 +33,7 @@ impl<S: LogStore> Core<S> {
     }
 }
 
-/// Whether a message carries one question, or the answer to one. Raft takes its first entry without looking.
-pub(in crate::consensus) fn carries_a_question(message: &Message) -> bool {
-    matches!(&message.entries[..], [question] if question.data.len() == QUESTION_LEN)
+/// Whether a message carries exactly one ReadIndex request or response. Raft takes its first entry unchecked.
+pub(in crate::consensus) fn has_read_context(message: &Message) -> bool {
+    matches!(&message.entries[..], [question] if question.data.len() == READ_CONTEXT_LEN)
 }

@@ -1,4 +1,4 @@
-//! A new life of the log: when a survivor is made the only voter, and when a node meets such a survivor.
+//! Epochs: making a survivor the only voter, and following such a survivor.
 
 use std::borrow::Cow;
 
@@ -10,23 +10,23 @@ use crate::consensus::store::{Batch, Epoch, LogStore, Position, Stored};
 use crate::state::{Command, Kind, MemberRecord, Members, PutConfig, State};
 
 impl<S: LogStore> Core<S> {
-    /// The life of the log that this node lives in.
+    /// The epoch of this node's log.
     pub fn epoch(&self) -> Epoch {
         self.epoch
     }
 
-    /// Makes this node the only voter under a new epoch, for a cluster whose other voters are gone. All that is in
-    /// its log counts as committed; the other members come back as learners. `listed` are the members, if they
-    /// are not in the log yet.
+    /// Makes this node the only voter under a new epoch, for a cluster whose other voters are gone. All entries of
+    /// its log count as committed; the other members come back as learners. `listed` are the members, if they are not
+    /// in the log yet.
     ///
     /// # Errors
-    /// The store's, or an entry that cannot be applied.
+    /// The store fails, or an entry cannot be applied.
     pub fn recover(mut self, listed: Vec<MemberRecord>) -> Result<Self, CoreError> {
         let store = self.node.store();
         let (last, last_term) = (store.last(), store.term_of(store.last()).unwrap_or(self.term()));
         let mut state = self.state.clone();
         for entry in store.log_after(state.index()) {
-            apply_blindly(&mut state, entry)?;
+            apply_without_raft(&mut state, entry)?;
         }
         if state.members().is_empty() {
             state.set_members(Members::of(listed));
@@ -54,8 +54,8 @@ impl<S: LogStore> Core<S> {
         Self::open(self.settings, self.store)
     }
 
-    /// Follows another life of the log: everything is fetched anew. Until it has come, the state and the disk stay as
-    /// they are, and this node neither votes nor acknowledges anything.
+    /// Follows another epoch, and fetches the whole log again. Until it arrives, the state and the disk stay as they
+    /// are, and this node neither votes nor acknowledges.
     ///
     /// # Errors
     /// Raft refuses.
@@ -67,11 +67,11 @@ impl<S: LogStore> Core<S> {
         Ok((Self::start(self.settings, self.store, stored, state)?, discarded))
     }
 
-    /// What is lost when this node follows the survivor of `epoch`.
+    /// The entries that are lost when this node follows the survivor of `epoch`.
     fn discarded(&self, epoch: Epoch) -> Discarded {
         let (store, cut) = (self.node.store(), self.node.store().truncated());
-        // The survivor's log has all of its last term up to its end, and what was committed before; nothing of a later term.
-        // Where logs contradict each other all others are on the leader's side.
+        // The survivor has its last term up to its last index, and all earlier commits, but nothing of a later term.
+        // If logs contradict each other, all other nodes agree with the leader.
         let apart = |found: &&Contradiction| {
             found.node == epoch.node || (found.leader == epoch.node && found.node == self.settings.id)
         };
@@ -90,13 +90,13 @@ impl<S: LogStore> Core<S> {
         for entry in store.log_after(common) {
             match Command::decode(&command_of(entry)).ok().and_then(|command| command.kind) {
                 Some(Kind::PutConfig(put)) => discarded.configurations.push(put),
-                // Nobody misses them: the nodes of the other epoch have clients and keys of their own.
+                // No loss: the nodes of the other epoch have clients and keys of their own.
                 Some(Kind::Clients(_) | Kind::AnnounceTicketKey(_) | Kind::UseTicketKey(_)) | None => {}
                 Some(_) => discarded.changes += 1,
             }
         }
         if shared.is_none() && discarded.configurations.is_empty() {
-            // The log was cut beyond what both have, and the last configuration may have gone with that.
+            // Compaction has removed entries that the survivor lacks, perhaps including the last configuration.
             discarded.configurations.extend(self.state.configuration().current().map(|current| PutConfig {
                 text: current.text.to_string(),
                 author: current.author.clone(),
@@ -117,8 +117,8 @@ pub(super) fn command_of(entry: &Entry) -> Cow<'_, [u8]> {
     Cow::Owned(change.map(|change| change.context).unwrap_or_default())
 }
 
-/// Applies an entry without raft: nobody else decides any more.
-fn apply_blindly(state: &mut State, entry: &Entry) -> Result<(), CoreError> {
+/// Applies an entry without Raft, because no other voter is left.
+fn apply_without_raft(state: &mut State, entry: &Entry) -> Result<(), CoreError> {
     let command = command_of(entry);
     if !command.is_empty() {
         state.apply_bytes(entry.index, &command)?;

@@ -17,7 +17,7 @@ use super::*;
 use crate::consensus::store::tests::memory::{Fault, MemoryStore};
 use crate::state::{Command, Kind, PutConfig};
 
-/// Ticks within which a healthy group has a leader again and all that was asked is applied: 6 s.
+/// Ticks within which a healthy group has a leader again and every proposal is applied: 6 s.
 const SETTLED: u64 = 120;
 
 #[test]
@@ -61,7 +61,7 @@ fn a_witness_with_the_newest_entry_leads_though_another_log_is_longer() {
         let mut group = Group::new(3, vec![3], seed);
         let first = group.run_until(SETTLED, |group| group.leader().is_some()).and(group.leader()).unwrap();
         let second = 3 - first;
-        // What nobody else has ...
+        // An entry that no other node has.
         group.stop(second);
         group.stop(3);
         for text in ["a", "b", "c", "d", "e"] {
@@ -69,7 +69,7 @@ fn a_witness_with_the_newest_entry_leads_though_another_log_is_longer() {
             group.tick();
         }
         group.stop(first);
-        // ... is older than what the others agree on.
+        // That entry is older than those that the others commit.
         group.start(second);
         group.start(3);
         group.run_until(SETTLED, |group| group.leader() == Some(second)).unwrap();
@@ -107,7 +107,7 @@ fn torture(nodes: u64, witnesses: &[u64], seed: u64) {
         .run_until(SETTLED, Group::settled)
         .unwrap_or_else(|| panic!("seed {seed}: no progress after healing"));
     let version = group.core(1).state().version();
-    // A leader that is about to hand over refuses; whoever leads then is asked.
+    // A leader that is about to hand over refuses, so the proposal is repeated with the next one.
     let took = group.run_until(SETTLED, |group| {
         if let Some(leader) = group.leader().filter(|_| group.all_at_version(version)) {
             group.put(leader, "after");
@@ -236,7 +236,7 @@ fn an_entry_of_a_newer_version_stops_the_core_with_the_reason() {
 
 fn any_message() -> impl Strategy<Value = Message> {
     let numbers = || prop_oneof![4 => 0u64..8, 1 => Just(u64::MAX), 1 => Just(u64::MAX - 1)];
-    // So long is the question of a read.
+    // 16 bytes is the length of a ReadIndex context.
     let data = prop_oneof![4 => Just(0), 4 => Just(16), 1 => 0usize..40].prop_map(|octets| vec![1; octets]);
     let entry = (numbers(), numbers(), 0i32..4, data).prop_map(|(index, term, entry_type, data)| Entry {
         index,
@@ -310,7 +310,7 @@ proptest! {
 }
 
 #[test]
-fn the_hard_state_of_a_new_group_is_not_at_term_zero() {
+fn new_group_does_not_start_at_term_zero() {
     let disk = MemoryStore::default();
     Core::open(CoreSettings::new(1, vec![1, 2], vec![]), disk.clone()).unwrap();
     let stored = disk.stored().unwrap();

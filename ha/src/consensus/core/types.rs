@@ -1,4 +1,4 @@
-//! What goes into the core and what comes out of it.
+//! The inputs and outputs of the core.
 
 use raft::eraftpb::Message;
 
@@ -7,7 +7,7 @@ use crate::consensus::limits::LogLimits;
 use crate::consensus::store::StoreError;
 use crate::state::{ApplyError, Origin, Outcome, PutConfig, SnapshotError, State};
 
-/// How a log begins, where there is none.
+/// How to create the log if there is none.
 #[derive(Clone, Debug, Default)]
 pub enum Begin {
     /// With the voters of the settings; every one of them writes the same.
@@ -15,53 +15,52 @@ pub enum Begin {
     Voters,
     /// As the first node of a cluster, with this state and its members.
     State(Box<State>),
-    /// With what the leader sends. There may have been a log, which is gone: the node must not vote before it has what it may
-    /// have acknowledged.
+    /// From the leader. An earlier log may have been lost, so the node must not vote before it has caught up.
     Fetch,
 }
 
-/// What a node gave up when it followed another life of the log.
+/// The entries that a node discarded when it followed another epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Discarded {
     /// Entries that only this node had, or that were never committed.
     pub entries: u64,
-    /// The configurations among them; of those that were cut off the log, the last one.
+    /// The configurations among the entries; of those removed by compaction, the last one.
     pub configurations: Vec<PutConfig>,
-    /// Other changes by operators among them, as far as the log goes back.
+    /// The number of other changes by operators, as far as the log goes back.
     pub changes: u64,
 }
 
-/// What the core must know of its cluster.
+/// The settings of a core.
 #[derive(Clone, Debug)]
 pub struct CoreSettings {
     /// This node.
     pub id: u64,
     /// The voters as far as they are known before the log is read, this node included.
     pub voters: Vec<u64>,
-    /// Those of them that carry no traffic.
+    /// The voters that carry no traffic.
     pub witnesses: Vec<u64>,
-    /// How the log begins, where there is none.
+    /// How to create the log if there is none.
     pub begin: Begin,
-    /// When the log is cut, and what stays of it.
+    /// The limits for compaction.
     pub limits: LogLimits,
     /// Draws the election timeouts from this number instead of the system's randomness, so that a simulation
     /// can be repeated.
     pub seed: Option<u64>,
-    /// A new term is higher than Raft would have it, by less than this: no term of a restored log is to come again. With 1 candidates meet
-    /// in one term, as a simulation wants it.
+    /// The bound of the random step between two terms, so that a restored log does not reuse a term. With 1,
+    /// candidates meet in one term, as simulations need.
     pub term_steps: u64,
 }
 
 /// The core cannot start or go on.
 #[derive(Debug, thiserror::Error)]
 pub enum CoreError {
-    /// The disk.
+    /// The store has failed.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// An entry that this version does not understand.
     #[error(transparent)]
     Apply(#[from] ApplyError),
-    /// The snapshot on disk or from the leader.
+    /// The snapshot on disk or from the leader is invalid.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// Raft refuses.
@@ -75,9 +74,9 @@ pub enum CoreError {
     /// The configured members are not those of the log.
     #[error("the log was begun with the members {stored:?}, and {configured:?} are configured")]
     Members {
-        /// By the log.
+        /// The members in the log.
         stored: Vec<u64>,
-        /// By the configuration.
+        /// The members in the configuration.
         configured: Vec<u64>,
     },
 }
@@ -88,7 +87,7 @@ pub enum NotProposed {
     /// Only the leader proposes.
     #[error("this node does not lead")]
     NotLeader,
-    /// Leadership is on the move, or too much waits for a quorum.
+    /// A leadership transfer is in progress, or too many entries are uncommitted.
     #[error("the leader is busy")]
     Busy,
 }
@@ -96,46 +95,46 @@ pub enum NotProposed {
 /// An entry that was applied.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AppliedEntry {
-    /// Its index.
+    /// The entry's index in the log.
     pub index: u64,
-    /// Who proposed it.
+    /// The proposer.
     pub origin: Option<Origin>,
-    /// What it did.
+    /// The effect of the entry.
     pub outcome: Outcome,
 }
 
-/// What is to be done after [`super::Core::advance`].
+/// The result of [`super::Core::advance`].
 #[derive(Debug, Default)]
 pub struct Output {
-    /// To be sent; losing them is harmless.
+    /// Messages to send; losing them is harmless.
     pub messages: Vec<Message>,
-    /// In the order of the log.
+    /// The applied entries, in the order of the log.
     pub applied: Vec<AppliedEntry>,
     /// The state was replaced by the leader's snapshot, before `applied`.
     pub restored: bool,
-    /// What reads have to wait for.
+    /// The indices that reads must wait for.
     pub reads: Vec<ReadPoint>,
 }
 
-/// The answer to [`super::Core::request_read_index`].
+/// The response to [`super::Core::request_read_index`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPoint {
-    /// Which question.
+    /// The number of the request.
     pub number: u64,
-    /// A node that has applied this entry knows all that was committed when the question came.
+    /// The leader's commit index when the request arrived.
     pub index: u64,
 }
 
-/// This node's part in the group.
+/// A node's Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RaftRole {
-    /// Proposes.
+    /// Appends entries and replicates them.
     Leader,
     /// Follows, or looks for a leader.
     #[default]
     Follower,
-    /// Asks for votes.
+    /// Requests votes.
     Candidate,
 }
 

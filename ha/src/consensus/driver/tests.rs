@@ -3,6 +3,7 @@
 mod addresses;
 mod certificates;
 mod chronicle;
+mod connections;
 mod direct;
 mod disk;
 mod machines;
@@ -14,7 +15,6 @@ mod silent;
 mod strangers;
 mod succession;
 mod tickets;
-mod told;
 mod trial;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -32,12 +32,12 @@ use crate::consensus::{
 };
 use crate::events::EventLog;
 use crate::state::command::CONFIG_TEXT_MAX;
-use crate::state::{Admin, ClientFact, FEATURE_LEVEL, PutConfig, READS_LEVEL, Refusal, State};
+use crate::state::{Admin, ClientRecord, FEATURE_LEVEL, PutConfig, READS_LEVEL, Refusal, State};
 
 /// Whatever is awaited must come within this.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What a node was told, as the rest of the program would see it.
+/// The callbacks that a node has made to the rest of the program.
 #[derive(Clone, Default)]
 struct Seen(Arc<Mutex<Inner>>);
 
@@ -45,7 +45,7 @@ struct Seen(Arc<Mutex<Inner>>);
 struct Inner {
     config: String,
     drained: usize,
-    clients: std::collections::HashMap<IpAddr, ClientFact>,
+    clients: std::collections::HashMap<IpAddr, ClientRecord>,
     restored: usize,
     tickets: TicketSet,
     certificates: CertificateSet,
@@ -79,10 +79,10 @@ impl Applied for Seen {
         self.0.lock().unwrap().drained = state.servers().iter().count();
     }
 
-    fn clients(&mut self, facts: &[ClientFact]) {
+    fn clients(&mut self, records: &[ClientRecord]) {
         let mut inner = self.0.lock().unwrap();
-        for fact in facts {
-            inner.clients.insert(fact.client, fact.clone());
+        for record in records {
+            inner.clients.insert(record.client, record.clone());
         }
     }
 
@@ -95,9 +95,9 @@ impl Applied for Seen {
     }
 
     fn restored(&mut self, state: &State) {
-        let facts: Vec<ClientFact> = state.clients().iter().collect();
+        let records: Vec<ClientRecord> = state.clients().iter().collect();
         self.0.lock().unwrap().clients.clear();
-        self.clients(&facts);
+        self.clients(&records);
         self.config(state);
         self.servers(state);
         self.0.lock().unwrap().restored += 1;
@@ -217,7 +217,7 @@ fn settings(cluster: &str, id: u64, members: &[Member], state_dir: &Path) -> Set
 }
 
 async fn wait(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "{what} did not come about");
         tokio::time::sleep(Duration::from_millis(5)).await;
@@ -228,13 +228,13 @@ fn config(text: &str) -> PutConfig {
     PutConfig { text: text.to_owned(), author: "anna".to_owned(), ..PutConfig::default() }
 }
 
-fn fact(number: u32) -> ClientFact {
+fn client_record(number: u32) -> ClientRecord {
     let client = IpAddr::V4(Ipv4Addr::from(0x0a00_0000 + number));
-    ClientFact { service: "web".into(), client, server: format!("s{}", number % 8).into(), seen: 1000 }
+    ClientRecord { service: "web".into(), client, server: format!("s{}", number % 8).into(), seen: 1000 }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_changes_the_configuration_and_all_have_it_one_may_die() {
+async fn change_through_a_follower_replicates_and_survives_one_failure() {
     let mut cluster = Cluster::new(3, None);
     let leader = cluster.settled().await;
     let follower = leader % 3 + 1;
@@ -266,13 +266,13 @@ async fn both_nodes_restart_and_version_and_clients_are_still_there() {
     cluster.settled().await;
     cluster.handle(1).put_config(config("one")).await.unwrap();
     cluster.handle(2).put_config(config("two")).await.unwrap();
-    cluster.handle(1).offer_clients((0..500).map(fact).collect());
-    cluster.handle(2).offer_clients((500..1000).map(fact).collect());
+    cluster.handle(1).offer_clients((0..500).map(client_record).collect());
+    cluster.handle(2).offer_clients((500..1000).map(client_record).collect());
     wait("the clients everywhere", || cluster.up().all(|(_, seen)| seen.clients() == 1000)).await;
     cluster.stop_all().await;
 
     cluster.start(1);
-    // Alone and without a quorum it goes on with what it had.
+    // Alone and without a quorum, the node continues with its last state.
     let seen = cluster.seen(1).clone();
     wait("the state before the restart", || seen.config() == "two" && seen.clients() == 1000).await;
     wait("the status says so", || cluster.handle(1).status().version == 2).await;
@@ -285,7 +285,7 @@ async fn both_nodes_restart_and_version_and_clients_are_still_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_of_two_voters_refuses_changes_in_time_and_names_what_helps() {
+async fn change_without_quorum_is_refused_in_time_with_a_remedy() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     for dead in [3 - leader, leader] {
@@ -334,9 +334,9 @@ async fn a_hundred_thousand_clients_reach_the_other_node_within_five_seconds() {
         let begin = Instant::now();
         let mut longest = Duration::ZERO;
         for first in (0..count).step_by(500) {
-            let facts = (first..first + 500).map(|number| fact(offset + number)).collect();
+            let records = (first..first + 500).map(|number| client_record(offset + number)).collect();
             let before = Instant::now();
-            cluster.handle(from).offer_clients(facts);
+            cluster.handle(from).offer_clients(records);
             longest = longest.max(before.elapsed());
         }
         let other = cluster.seen(to).clone();
@@ -356,12 +356,12 @@ async fn a_hundred_thousand_clients_reach_the_other_node_within_five_seconds() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn facts_that_were_offered_without_a_quorum_arrive_when_it_returns() {
+async fn clients_queued_without_quorum_replicate_when_it_returns() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.stop(2).await;
     wait("no quorum", || !cluster.handle(1).status().quorum).await;
-    cluster.handle(1).offer_clients((0..5000).map(fact).collect());
+    cluster.handle(1).offer_clients((0..5000).map(client_record).collect());
     wait("the facts wait", || cluster.handle(1).status().soft.waiting == 5000).await;
     cluster.start(2);
     let other = cluster.seen(2).clone();
@@ -370,7 +370,7 @@ async fn facts_that_were_offered_without_a_quorum_arrive_when_it_returns() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_preflight_asks_the_other_nodes_and_reports_carry_their_age() {
+async fn preflight_queries_peers_and_reports_carry_their_age() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     let answers = cluster.handle(1).preflight("good").await;
@@ -392,7 +392,7 @@ async fn a_preflight_asks_the_other_nodes_and_reports_carry_their_age() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_word_reaches_the_elections_of_the_other_node_and_one_too_long_or_to_nobody_is_refused() {
+async fn election_message_is_delivered_unless_oversized_or_for_an_unknown_node() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     let mut heard = cluster.handle(2).election_messages().expect("not taken yet");
@@ -409,7 +409,7 @@ async fn a_word_reaches_the_elections_of_the_other_node_and_one_too_long_or_to_n
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_moves_on_request_also_when_a_follower_is_asked() {
+async fn leadership_transfer_works_through_a_follower() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     let other = 3 - leader;
@@ -495,7 +495,7 @@ async fn settings_that_contradict_themselves_are_refused() {
 }
 
 #[test]
-fn a_status_is_plain_data_for_programs() {
+fn status_serializes_as_plain_data() {
     let json = serde_json::json!({
         "id": 1, "role": "leader", "term": 2, "leader": 1, "commit": 3, "applied": 3, "version": 1, "confirmation": null,
         "quorum": true, "reachable": 1, "needed": 1, "stopped": null, "clients": 0,

@@ -1,4 +1,4 @@
-//! Why a change is not made, and why a node cannot take part; each with what helps.
+//! The errors of proposals and of the start, each with a remedy.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,24 +25,24 @@ pub enum ProposeError {
     NoQuorum {
         /// Nodes that can be reached, this one included.
         reachable: usize,
-        /// How many it takes.
+        /// The size of a quorum.
         needed: usize,
-        /// The names of the others.
+        /// The names of the unreachable nodes.
         missing: Vec<String>,
-        /// The change was written down somewhere, and may still be made when the quorum returns.
+        /// The change may be in a log, and may still be committed when the quorum returns.
         undecided: bool,
     },
-    /// Understood and refused; the same on every node.
+    /// The state has refused the command, as it does on every node.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Over a limit.
+    /// The command exceeds a limit.
     #[error(transparent)]
     Invalid(#[from] CommandError),
-    /// Not in time, though enough nodes can be reached.
+    /// The change timed out, although a quorum is reachable.
     #[error("not agreed within {} s; look at the status of the nodes and try again{}", seconds.as_secs(),
         undecided_text(*undecided))]
     Timeout {
-        /// How long it was waited.
+        /// The timeout.
         seconds: Duration,
         /// The change may still be made.
         undecided: bool,
@@ -53,9 +53,9 @@ pub enum ProposeError {
     /// A member runs a version that does not know the command.
     #[error("a member has feature level {common}, this needs {needed}; update all nodes first")]
     TooOld {
-        /// What all know.
+        /// The feature level that all members support.
         common: u32,
-        /// What it takes.
+        /// The feature level that the command needs.
         needed: u32,
     },
     /// Tokens need an authority.
@@ -64,7 +64,7 @@ pub enum ProposeError {
              of members in all node files, or begin the cluster with `cygnet cluster init`"
     )]
     Insecure,
-    /// A certificate with its key is sealed with the key of the authority.
+    /// Certificates are encrypted with the authority's key, which a cluster with plain links lacks.
     #[error(
         "the links of this cluster are not encrypted, so its nodes share no secret that a private key could be sealed \
              with; keep the files on each node, or begin the cluster with `cygnet cluster init`"
@@ -78,7 +78,7 @@ pub enum ProposeError {
     /// The nodes do not share the keys of session tickets.
     #[error("each node seals session tickets with a key of its own: {0}; see `cygnet status`")]
     OwnTicketKeys(OwnKeys),
-    /// Those that are left could not decide anything.
+    /// The remaining members would have no quorum.
     #[error(
         "without it only {reachable} of {needed} needed voters could be reached; bring the others back first, or \
              add --force"
@@ -86,28 +86,28 @@ pub enum ProposeError {
     WouldLoseQuorum {
         /// Voters that can be reached, without the one that leaves.
         reachable: usize,
-        /// How many it would take.
+        /// The size of a quorum.
         needed: usize,
     },
-    /// It would slow down or stop the others.
+    /// The learner is too far behind: as a voter it would delay or block commits.
     #[error("it is {behind} entries behind; wait until it has caught up")]
     NotCaughtUp {
-        /// Entries.
+        /// The number of entries that it lacks.
         behind: u64,
     },
-    /// The same, as far as the leader can tell.
+    /// The leader did not see the learner catch up in time.
     #[error(
         "it did not become a voter within {} s: it must run and have all that is agreed on first; see `cygnet cluster \
              members` on the node that leads", seconds.as_secs()
     )]
     NotFollowing {
-        /// How long it was waited.
+        /// The timeout.
         seconds: Duration,
     },
     /// A recovery would throw away what need not be lost.
     #[error("there is a quorum, and nothing to recover; remove a lost node with `cygnet cluster remove`")]
     NothingToRecover,
-    /// This node takes part no more.
+    /// This node has left consensus.
     #[error("this node takes no part in the cluster any more: {0}")]
     Stopped(String),
 }
@@ -145,7 +145,7 @@ pub enum StartError {
     Members {
         /// The state directory.
         file: PathBuf,
-        /// Which.
+        /// The two lists of members.
         error: CoreError,
     },
     /// Raft refuses to start.
@@ -153,7 +153,7 @@ pub enum StartError {
     Core {
         /// The state directory.
         file: PathBuf,
-        /// Why.
+        /// The cause.
         error: CoreError,
     },
     /// The node's own address cannot be listened on.
@@ -161,7 +161,7 @@ pub enum StartError {
     Listen {
         /// The address.
         address: SocketAddr,
-        /// Why.
+        /// The cause.
         error: std::io::Error,
     },
     /// The thread could not be made, or there is no runtime.

@@ -1,4 +1,4 @@
-//! What happened, as the nodes remember it together.
+//! The event history that the nodes share.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -8,19 +8,19 @@ use crate::consensus::limits::{EVENTS_FLUSH_TIMEOUT, TICK};
 use crate::state::{Chronicle, Remembered};
 
 impl Handle {
-    /// This node's own memory of events, from which the log takes them.
+    /// This node's own events, from which the shared history is fed.
     #[cfg(test)]
     pub(crate) fn events(&self) -> &crate::events::EventLog {
         &self.shared.settings.events
     }
 
-    /// What happened on any node, as far as the nodes have agreed on it.
+    /// The committed events of all nodes.
     #[must_use]
     pub fn chronicle(&self) -> Arc<Chronicle> {
         Arc::clone(&self.shared.published.load().chronicle)
     }
 
-    /// How many events of this process are not in the chronicle yet.
+    /// The number of this process's events that are not in the shared history yet.
     #[must_use]
     pub fn events_waiting(&self) -> u64 {
         let (events, chronicle) = (&self.shared.settings.events, self.chronicle());
@@ -31,7 +31,7 @@ impl Handle {
         events.count_shared(known) as u64
     }
 
-    /// Waits a moment until the others know what happened here, if they can be reached.
+    /// Waits briefly until this node's events are replicated, if the peers are reachable.
     pub async fn share_events(&self) {
         let deadline = Instant::now() + EVENTS_FLUSH_TIMEOUT;
         while Instant::now() < deadline && self.status().quorum && self.events_waiting() > 0 {

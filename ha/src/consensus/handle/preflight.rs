@@ -12,8 +12,8 @@ use crate::consensus::limits::{PREFLIGHT_TIMEOUT, TICK};
 use crate::consensus::shared::{Peer, Shared};
 
 impl Handle {
-    /// Asks the nodes that can be reached whether a configuration would work there. By name; a node that does not
-    /// answer in time counts as a no.
+    /// Queries the reachable peers whether a configuration would work there. Returns the results by node name; a
+    /// timeout counts as a failure.
     pub async fn preflight(&self, text: &str) -> Vec<(String, Result<(), String>)> {
         let (peers, mut asked) = (self.shared.peers(), JoinSet::new());
         for peer in peers.values().filter(|peer| self.shared.is_reachable(peer)) {
@@ -40,7 +40,7 @@ async fn query_peer(shared: &Shared, peer: &Peer, id: u64, text: &str) -> Result
     shared.asked.lock().unwrap_or_else(PoisonError::into_inner).insert(id, sender);
     let (deadline, mut asked_over) = (Instant::now() + PREFLIGHT_TIMEOUT, None);
     while Instant::now() < deadline {
-        let connection = Some(peer.ways.connections());
+        let connection = Some(peer.paths.connections());
         if asked_over != connection {
             let question = Frame::PreflightRequest { id, text: text.to_owned() };
             if shared.send(peer.member.id, question) {

@@ -1,4 +1,4 @@
-//! Changes that an operator of this node waits for, and how long.
+//! Operators' pending changes, and their timeouts.
 
 use super::{LogStore, Node, Response};
 use crate::consensus::core::Core;
@@ -11,17 +11,17 @@ use crate::time::Time;
 pub(super) struct Change<R> {
     command: Vec<u8>,
     pub(super) reply: R,
-    patience: RequestDeadline,
-    /// When it was last handed to a leader.
+    request_deadline: RequestDeadline,
+    /// When the change was last sent to a leader.
     sent: Option<Time>,
-    /// A leader that does not take it is not asked again before.
+    /// The earliest retry after a leader has declined the change.
     not_before: Time,
-    /// How many leaders may have written it down; each that says no is taken off.
+    /// The number of leaders that may have appended the change: those that got it and have not declined.
     handed_out: u32,
 }
 
 impl<R> Change<R> {
-    /// The leader did not take it; the next tick tries again.
+    /// Handles a leader's refusal; the next tick tries again.
     pub(super) fn not_proposed(&mut self, now: Time) {
         self.sent = None;
         self.not_before = now + TICK;
@@ -33,7 +33,7 @@ impl<R> Change<R> {
         self.sent = None;
     }
 
-    /// `ours`: this node leads. What is in our own log stays there meanwhile; a frame to another leader may be lost.
+    /// Whether to send the change again. `ours`: this node leads, so the entry cannot be lost on the way.
     fn is_due(&self, now: Time, ours: bool) -> bool {
         now >= self.not_before && self.sent.is_none_or(|sent| !ours && now.since(sent) >= RESEND_AFTER)
     }
@@ -42,7 +42,7 @@ impl<R> Change<R> {
 /// The deadline of an operator's request, which is shorter without a quorum.
 pub(super) struct RequestDeadline {
     since: Time,
-    /// Since when no quorum is in sight.
+    /// Since when no quorum is reachable.
     alone: Option<Time>,
 }
 
@@ -62,7 +62,7 @@ impl<S: LogStore, R> Node<S, R> {
     pub(super) fn propose(&mut self, kind: Kind, reply: R, now: Time) {
         let (sequence, command) = self.command(kind);
         let common = self.level();
-        let refused = match (self.silenced(), command.check()) {
+        let refused = match (self.refusal_reason(), command.check()) {
             (Some(reason), _) => Some(ProposeError::Stopped(reason)),
             (None, Err(error)) => Some(ProposeError::Invalid(error)),
             _ if command.level > common => Some(ProposeError::TooOld { common, needed: command.level }),
@@ -72,8 +72,8 @@ impl<S: LogStore, R> Node<S, R> {
         if let Some(error) = refused {
             return self.reply(reply, Err(error));
         }
-        let (command, patience) = (command.encode(), RequestDeadline::new(now));
-        let change = Change { command, reply, patience, sent: None, not_before: now, handed_out: 0 };
+        let (command, request_deadline) = (command.encode(), RequestDeadline::new(now));
+        let change = Change { command, reply, request_deadline, sent: None, not_before: now, handed_out: 0 };
         self.changes.insert(sequence, change);
     }
 
@@ -81,18 +81,18 @@ impl<S: LogStore, R> Node<S, R> {
         self.out.answers.push(Response { to, result });
     }
 
-    /// Hands waiting changes to the leader, and gives up those that waited too long.
+    /// Sends pending changes to the leader, and fails those that have timed out.
     pub(super) fn serve_changes(&mut self, now: Time) {
         if self.changes.is_empty() {
             return;
         }
         let quorum = self.has_quorum();
-        let over = self.changes.extract_if(.., |_, change| change.patience.is_over(now, quorum));
+        let over = self.changes.extract_if(.., |_, change| change.request_deadline.is_over(now, quorum));
         for (_, change) in over.collect::<Vec<_>>() {
-            let error = self.excuse(change.handed_out > 0);
+            let error = self.timeout_error(change.handed_out > 0);
             self.reply(change.reply, Err(error));
         }
-        // Without a quorum in sight it is better refused than left in doubt.
+        // Without a quorum, a refusal is better than an unknown outcome.
         if !quorum {
             return;
         }
@@ -100,7 +100,7 @@ impl<S: LogStore, R> Node<S, R> {
         let due = self.changes.iter().filter(|(_, change)| change.is_due(now, ours));
         let due: Vec<_> = due.map(|(sequence, change)| (*sequence, change.command.clone())).collect();
         for (sequence, command) in due {
-            if self.hand_in(sequence, command, false)
+            if self.submit(sequence, command, false)
                 && let Some(change) = self.changes.get_mut(&sequence)
             {
                 change.sent = Some(now);
@@ -115,15 +115,15 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// Why patience is at its end. `undecided`: what is waited for may still happen.
-    pub(super) fn excuse(&self, undecided: bool) -> ProposeError {
+    /// The error for a request that has timed out. `undecided`: the change may still be committed.
+    pub(super) fn timeout_error(&self, undecided: bool) -> ProposeError {
         let (reachable, needed) = self.quorum();
         if reachable >= needed {
             return ProposeError::Timeout { seconds: PROPOSE_TIMEOUT, undecided };
         }
         let voters = self.core.as_ref().map(Core::voters).unwrap_or_default();
         let votes = |id: &u64| voters.is_empty() || voters.contains(id);
-        let missing = self.around.peers.iter().filter(|(id, peer)| votes(id) && !peer.has_voice);
+        let missing = self.context.peers.iter().filter(|(id, peer)| votes(id) && !peer.takes_part);
         let missing = missing.map(|(_, peer)| peer.name.clone()).collect();
         ProposeError::NoQuorum { reachable, needed, missing, undecided }
     }
@@ -131,10 +131,10 @@ impl<S: LogStore, R> Node<S, R> {
     pub(super) fn quorum(&self) -> (usize, usize) {
         let contradictions = self.core.as_ref().map(Core::contradictions).unwrap_or_default();
         let voters = self.core.as_ref().map(Core::voters).unwrap_or_default();
-        self.around.quorum(self.settings.id, voters, contradictions.iter().map(|found| found.node))
+        self.context.quorum(self.settings.id, voters, contradictions.iter().map(|found| found.node))
     }
 
-    /// Enough voters can be reached.
+    /// Whether enough voters are reachable.
     pub(super) fn has_quorum(&self) -> bool {
         let (reachable, needed) = self.quorum();
         reachable >= needed

@@ -1,42 +1,42 @@
-//! This node's events on their way into the log.
+//! Proposes this node's events for the shared history.
 
 use super::{LogStore, Node};
-use crate::consensus::limits::{EVENT_COSTS, EVENTS_AT_ONCE, EVENTS_EVERY, RESEND_AFTER, TICK};
+use crate::consensus::limits::{EVENTS_BURST, EVENTS_EVERY, RESEND_AFTER, TICK, TIME_PER_EVENT};
 use crate::events::Event;
 use crate::state::{EventBatch, HISTORY_LEVEL, Kind, WireEvent};
 use crate::time::Time;
 
-/// How far the others know what happened here.
-pub(super) struct Reporter {
-    /// The last event of this life that is in the log, as far as one of our entries has told; `None`: the state knows.
+/// The progress of replicating this node's events.
+pub(super) struct EventReplicator {
+    /// The last event of this process that is known to be in the log; `None`: look it up in the state.
     known: Option<u64>,
     flight: Option<Flight>,
     not_before: Time,
-    /// When everything that was sent so far is paid for ([`EVENT_COSTS`]).
+    /// The time until which the events sent so far use up the rate limit ([`TIME_PER_EVENT`]).
     paid: Time,
 }
 
-/// The events that are on their way. There is at most one batch: what is sent again after it was lost, or was only slow, is
-/// taken once, as long as the order stands.
+/// The batch of events in flight. There is at most one, so that batches stay in order and a repeated one is applied
+/// once.
 struct Flight {
     sequence: u64,
     last: u64,
     sent: Time,
 }
 
-impl Reporter {
+impl EventReplicator {
     pub(super) fn new(now: Time) -> Self {
         Self { known: None, flight: None, not_before: now, paid: now }
     }
 
-    /// An entry of ours was applied.
+    /// Handles an applied entry of this node.
     pub(super) fn agreed(&mut self, sequence: u64) {
         if let Some(flight) = self.flight.take_if(|flight| flight.sequence == sequence) {
             self.known = self.known.max(Some(flight.last));
         }
     }
 
-    /// The leader did not take it.
+    /// Handles the leader's refusal of a batch.
     pub(super) fn refused(&mut self, sequence: u64, now: Time) {
         if self.flight.take_if(|flight| flight.sequence == sequence).is_some() {
             self.not_before = now + TICK;
@@ -54,11 +54,11 @@ impl Reporter {
         (self.known, self.flight) = (None, None);
     }
 
-    /// A batch of so many events is on its way.
+    /// Records that a batch of `count` events is in flight.
     fn sent(&mut self, now: Time, flight: Flight, count: usize) {
         let count = u32::try_from(count).unwrap_or(u32::MAX);
-        self.paid = self.paid.max(now) + EVENT_COSTS.saturating_mul(count);
-        let owed = self.paid.since(now).saturating_sub(EVENT_COSTS * EVENTS_AT_ONCE);
+        self.paid = self.paid.max(now) + TIME_PER_EVENT.saturating_mul(count);
+        let owed = self.paid.since(now).saturating_sub(TIME_PER_EVENT * EVENTS_BURST);
         self.not_before = now + EVENTS_EVERY.max(owed);
         self.flight = Some(flight);
     }
@@ -92,7 +92,7 @@ impl<S: LogStore, R> Node<S, R> {
         if overflows && self.level() >= HISTORY_LEVEL {
             command.level = HISTORY_LEVEL;
         }
-        if command.level <= self.level() && self.hand_in(sequence, command.encode(), true) {
+        if command.level <= self.level() && self.submit(sequence, command.encode(), true) {
             self.reporter.sent(now, Flight { sequence, last, sent: now }, events.len());
         }
     }

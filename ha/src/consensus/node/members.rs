@@ -1,25 +1,25 @@
-//! The members as the leader tends them, and who leads.
+//! The leader's maintenance of the members, and the choice of the leader.
 
 use super::{LogStore, Node};
 use crate::consensus::core::{Core, CoreError};
 use crate::consensus::frame::Frame;
-use crate::consensus::limits::TEND_EVERY;
+use crate::consensus::limits::MAINTENANCE_INTERVAL;
 use crate::events::Severity;
 use crate::state::members::VOTERS_MAX;
 use crate::state::{
-    AdoptMembers, CLIENTS_MAX, ClientRoom, Kind, MemberAddresses, MemberId, MemberRecord, Members, Standing,
+    AdoptMembers, CLIENTS_MAX, ClientLimit, Kind, MemberAddresses, MemberId, MemberRecord, Members, Standing,
     WireMember,
 };
 use crate::time::Time;
 
 impl<S: LogStore, R> Node<S, R> {
-    /// What is due every now and then: a configuration that nobody confirmed gives way, the list in the files moves into the
-    /// log, learners become voters, leadership goes to the node that holds the address.
-    pub(super) fn tend(&mut self, now: Time) {
-        if now < self.tend_not_before {
+    /// Runs the periodic work: rolls back an unconfirmed configuration, moves the member list from the files into the
+    /// log, promotes learners, and moves leadership to the node that holds the address.
+    pub(super) fn maintain(&mut self, now: Time) {
+        if now < self.maintain_not_before {
             return;
         }
-        self.tend_not_before = now + TEND_EVERY;
+        self.maintain_not_before = now + MAINTENANCE_INTERVAL;
         let Some(core) = &self.core else { return };
         if !core.is_leader() {
             if let Some(leader) = core.leader().filter(|_| self.active && core.last() == core.commit()) {
@@ -27,13 +27,13 @@ impl<S: LogStore, R> Node<S, R> {
             }
             return;
         }
-        let due = self.countdown.due(now.ms(), self.around.unix_ms).or_else(|| self.change_of_members(core));
+        let due = self.countdown.due(now.ms(), self.context.unix_ms).or_else(|| self.change_of_members(core));
         let crowded = core.state().clients().is_crowded();
-        let due = due.or(crowded.then_some(Kind::MoreClients(ClientRoom { limit: CLIENTS_MAX as u64 })));
+        let due = due.or(crowded.then_some(Kind::MoreClients(ClientLimit { limit: CLIENTS_MAX as u64 })));
         if let Some(kind) = due.filter(|kind| kind.level() <= self.level()) {
             // Refused while another change is on its way; it is due again soon.
             let (sequence, command) = self.command(kind);
-            self.hand_in(sequence, command.encode(), false);
+            self.submit(sequence, command.encode(), false);
         }
     }
 
@@ -50,16 +50,16 @@ impl<S: LogStore, R> Node<S, R> {
         promoted.or_else(|| self.new_addresses(members))
     }
 
-    /// A member listens elsewhere than the log says: by its own word.
+    /// The command for a member that announces other addresses than the log has.
     fn new_addresses(&self, members: &Members) -> Option<Kind> {
-        // Nobody has to find a node that is alone, and one of an older version may still join it.
+        // A lone node has no peers that need its address, and an older version may still join it.
         members.iter().nth(1)?;
         members.iter().find_map(|member| {
-            let peer = self.around.peers.get(&member.id);
-            let said = peer.map_or(&self.around.listens_on, |peer| &peer.listens_on);
+            let peer = self.context.peers.get(&member.id);
+            let said = peer.map_or(&self.context.listens_on, |peer| &peer.listens_on);
             let set =
                 MemberAddresses { id: member.id, addresses: said.iter().map(ToString::to_string).collect() };
-            // One that another member has is refused, and would be for ever.
+            // Another member's address would be refused for ever.
             let new = !said.is_empty() && !member.addresses().eq(said.iter().copied());
             (new && members.clone().set_addresses(&set).is_ok()).then_some(Kind::SetAddresses(set))
         })
@@ -81,7 +81,8 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// The members may be others than before: connections, events, and the end of this node's part if it is gone.
+    /// Applies a change of the members: updates connections, records events, and stops consensus if this node was
+    /// removed.
     pub(super) fn follow_members(&mut self) -> Result<(), CoreError> {
         let Some(core) = self.core.as_ref().filter(|core| !core.is_waiting()) else { return Ok(()) };
         let members = core.state().members().clone();

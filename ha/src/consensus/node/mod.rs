@@ -1,21 +1,21 @@
-//! A node of the agreement without a thread, a clock or a socket: what it decides around [`Core`].
+//! The consensus logic around [`Core`], without a thread, a clock or a socket.
 //!
 //! ```text
 //!   look, take: surroundings, inputs ──> Node ──> turn: effects (frames, events, answers, what was applied)
 //!                                         │ └──> core ──> store
 //!                                         └──> changes and reads that wait, client facts, events, members, keys, doubts
 //! ```
-//! [`super::driver`] runs it on a thread with a real disk, and the simulator in a simulated cluster. After an error the node has no
-//! core any more: it takes no part in the agreement, says so to whoever asks, and keeps the last state.
+//! [`super::driver`] runs it on a thread with a real disk, and the simulator in a simulated cluster. After an error
+//! the node drops its core: it leaves consensus, refuses requests with the reason, and keeps the last state.
 
 mod changes;
 mod chronicle;
-mod doubts;
-mod facts;
 mod members;
-mod news;
+mod problems;
 mod reads;
+mod records;
 mod recovery;
+mod reports;
 #[cfg(test)]
 pub(super) mod tests;
 mod tickets;
@@ -27,19 +27,19 @@ use std::sync::Arc;
 use raft::eraftpb::{Message, MessageType};
 
 use self::changes::Change;
-use self::chronicle::Reporter;
-use self::doubts::Doubts;
-use self::facts::Facts;
+use self::chronicle::EventReplicator;
+use self::problems::PeerProblems;
 use self::reads::Reader;
+use self::records::PendingClients;
 use self::tickets::Tickets;
 pub(crate) use self::types::{
-    Effects, GivenUp, Input, NodeSettings, Notification, Outgoing, Peer, Response, Surroundings,
+    DiscardedConfig, Effects, Input, NodeContext, NodeSettings, Notification, Outgoing, Peer, Response,
 };
 use super::core::{Core, CoreError, NotProposed, Output};
 use super::countdown::Countdown;
 use super::frame::Frame;
 use super::handle::{Committed, ProposeError};
-use super::limits::{TEND_EVERY, TICK};
+use super::limits::{MAINTENANCE_INTERVAL, TICK};
 use super::reads::Reads;
 use super::status::CoreView;
 use super::store::LogStore;
@@ -48,46 +48,46 @@ use crate::state::snapshot::is_too_new;
 use crate::state::{Command, Kind, Members, Origin, Outcome, State, Version};
 use crate::time::Time;
 
-/// After a pause (a stopped process, a machine asleep) at most so many ticks are made up for. More would look to
-/// raft like a dead leader.
+/// Maximum ticks made up for after a pause (a stopped process, a suspended machine). More would look to Raft like a
+/// dead leader.
 const TICKS_PER_TURN: u32 = 2;
 
-/// What was applied may free the way for the next batch, which is written in the same turn: so often at most.
+/// Maximum rounds in one turn. An applied batch may unblock the next, which is written in the same turn.
 const ROUNDS: u32 = 4;
 
 const SUBJECT: &str = "cluster";
 
-/// One life of a node. `R` is whoever waits for an answer.
+/// The consensus state of one process. `R` is the reply channel of a request.
 pub(crate) struct Node<S, R> {
     pub(super) settings: NodeSettings,
     /// `None` after an error.
     pub(crate) core: Option<Core<S>>,
-    /// The state when there was a core last.
+    /// The state when the core was dropped.
     last_state: Option<State>,
-    around: Surroundings,
+    context: NodeContext,
     next_sequence: u64,
     next_tick: Time,
     /// Rounds of this turn so far.
     rounds: u32,
     changes: BTreeMap<u64, Change<R>>,
     reads: Reads<Reader<R>>,
-    facts: Facts,
-    reporter: Reporter,
-    doubts: Doubts,
+    records: PendingClients,
+    reporter: EventReplicator,
+    problems: PeerProblems,
     tickets: Tickets,
-    /// Of a configuration that waits for its confirmation.
+    /// The deadline of a configuration that awaits confirmation.
     countdown: Countdown,
     leader: Option<u64>,
-    /// Since when nobody leads, until that is told.
+    /// Since when there is no leader, until that is reported.
     leaderless: Option<Time>,
     /// This node holds a virtual address.
     active: bool,
     members: Members,
     /// The configuration that runs here.
     runs: Option<Version>,
-    tend_not_before: Time,
-    /// When a slow turn was told of last.
-    slow_told: Option<Time>,
+    maintain_not_before: Time,
+    /// When a slow turn was last reported.
+    slow_reported: Option<Time>,
     /// The last configuration that was given up for another epoch.
     discarded: Option<String>,
     /// Why there is no core.
@@ -103,15 +103,15 @@ impl<S: LogStore, R> Node<S, R> {
         Self {
             core: Some(core),
             last_state: None,
-            around: Surroundings::default(),
+            context: NodeContext::default(),
             next_sequence: first,
             next_tick: now + TICK,
             rounds: 0,
             changes: BTreeMap::new(),
             reads: Reads::new(first),
-            facts: Facts::new(settings.facts_max, now),
-            reporter: Reporter::new(now),
-            doubts: Doubts::default(),
+            records: PendingClients::new(settings.records_max, now),
+            reporter: EventReplicator::new(now),
+            problems: PeerProblems::default(),
             tickets: Tickets::new(settings.ticket_times),
             countdown: Countdown::default(),
             leader: None,
@@ -119,8 +119,8 @@ impl<S: LogStore, R> Node<S, R> {
             active: false,
             members: Members::default(),
             runs: None,
-            tend_not_before: now,
-            slow_told: None,
+            maintain_not_before: now,
+            slow_reported: None,
             discarded: None,
             stopped: None,
             view: Arc::default(),
@@ -129,7 +129,7 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// What was committed before the start is applied before anybody is served.
+    /// Applies the entries committed before the start, before any request is served.
     pub(crate) fn begin(&mut self, now: Time) {
         // Also when an entry stops us: the state up to it is good.
         self.out.restored = true;
@@ -143,16 +143,16 @@ impl<S: LogStore, R> Node<S, R> {
     }
 
     /// Updates the node's view of its surroundings.
-    pub(crate) fn update(&mut self, around: Surroundings) {
-        self.around = around;
+    pub(crate) fn update(&mut self, context: NodeContext) {
+        self.context = context;
     }
 
-    /// When the next turn is due, whatever comes.
+    /// When the next turn is due without an input.
     pub(crate) fn due(&self) -> Time {
         self.next_tick
     }
 
-    /// Takes an input; what comes of it is in the effects of the next turn.
+    /// Handles an input. Its results are in the effects of the next turn.
     pub(crate) fn take(&mut self, input: Input<R>, now: Time) {
         let taken = self.take_one(input, now);
         self.unless_failed(taken);
@@ -171,20 +171,20 @@ impl<S: LogStore, R> Node<S, R> {
             Input::Recover { reply } => return self.recover(reply, now),
             Input::Transfer { to } => self.transfer(to),
             Input::Active(active) => self.active = active,
-            Input::LeadWish { from } => self.on_leadership_request(from),
+            Input::LeadershipRequest { from } => self.on_leadership_request(from),
             Input::Adopt { from, epoch } => return self.adopt(from, epoch, now),
             Input::Removed if self.core.is_some() => return Err(CoreError::Removed),
             Input::Removed => {}
-            Input::Clients { facts, dropped } => self.facts.offer(facts, dropped),
+            Input::Clients { records, dropped } => self.records.offer(records, dropped),
             Input::Events(events) => self.propose_events(&events, now),
-            Input::TicketKey { after, sealed } => self.announce_ticket_key(after, sealed, now),
-            Input::Busy(took) => self.notice_a_slow_turn(took, now),
+            Input::TicketKey { after, encrypted } => self.announce_ticket_key(after, encrypted, now),
+            Input::Busy(took) => self.report_slow_turn(took, now),
         }
         Ok(())
     }
 
-    /// One step of a turn, to be called until the effects say that it is over. What they want is to be done in between: nothing in them
-    /// promises what is not on the disk.
+    /// Runs one step of a turn; call it until [`Effects::again`] is false. Execute the effects in between: they
+    /// depend only on state that is on disk.
     pub(crate) fn turn(&mut self, now: Time) -> Effects<R> {
         let done = self.round(now);
         self.unless_failed(done);
@@ -225,19 +225,19 @@ impl<S: LogStore, R> Node<S, R> {
         Ok(())
     }
 
-    /// True if client facts were handed to our own core, which may free the way for more.
+    /// Sends due proposals. True if client records were handed to our own core, which may unblock more.
     fn decide(&mut self, now: Time) -> bool {
         self.watch_leader(now);
         self.watch_contradictions(now);
-        self.tend(now);
-        self.tend_tickets(now);
+        self.maintain(now);
+        self.rotate_tickets_if_due(now);
         self.serve_changes(now);
         self.serve_reads(now);
         self.request_events(now);
-        self.send_facts(now)
+        self.propose_clients(now)
     }
 
-    /// Follows what the core has done.
+    /// Handles the core's output.
     fn follow(&mut self, output: Output, now: Time) -> Result<(), CoreError> {
         let Output { messages, applied, restored, reads } = output;
         for point in reads {
@@ -253,7 +253,7 @@ impl<S: LogStore, R> Node<S, R> {
         if restored || applied.iter().any(|entry| matches!(entry.outcome, Outcome::Members { .. })) {
             self.follow_members()?;
         }
-        // Clients are all that may come thousands of times a second.
+        // Only entries with clients can come thousands of times a second.
         if applied.iter().any(|entry| !matches!(entry.outcome, Outcome::Clients(_))) {
             self.follow_state(true, now);
         }
@@ -263,7 +263,7 @@ impl<S: LogStore, R> Node<S, R> {
                 continue;
             };
             self.reporter.agreed(origin.sequence);
-            self.facts.agreed(origin.sequence);
+            self.records.agreed(origin.sequence);
             if let (Some(change), Some(result)) =
                 (self.changes.remove(&origin.sequence), entry.outcome.result())
             {
@@ -275,10 +275,11 @@ impl<S: LogStore, R> Node<S, R> {
         Ok(())
     }
 
-    /// Configuration and keys may be others. `fresh`: they were agreed on just now; not so at the start, and after a snapshot.
+    /// Handles a possible change of configuration or keys. `fresh`: they were committed just now, not loaded at the
+    /// start or from a snapshot.
     fn follow_state(&mut self, fresh: bool, now: Time) {
         let Some(state) = self.core.as_ref().map(Core::state) else { return };
-        let (now_ms, unix_ms) = (now.ms(), self.around.unix_ms);
+        let (now_ms, unix_ms) = (now.ms(), self.context.unix_ms);
         self.countdown.follow(state.configuration(), fresh, now_ms, unix_ms);
         self.tickets.rotation.follow(state.tickets(), fresh, now_ms, unix_ms);
         self.runs = state.configuration().current().cloned();
@@ -286,17 +287,17 @@ impl<S: LogStore, R> Node<S, R> {
 
     fn step(&mut self, from: u64, message: Message, epoch: u64, now: Time) -> Result<(), CoreError> {
         let Some(core) = &mut self.core else { return Ok(()) };
-        // It was on its way when this node began to follow another life of the log.
+        // The message was in flight when this node changed its epoch.
         if epoch != core.epoch().number {
             return Ok(());
         }
         let too_new = is_too_new(&message.get_snapshot().data);
         if let Err(rejected) = core.step(from, message) {
-            // As with an entry that this version does not know: it would be sent again and again.
+            // Stop, as for an unknown entry: the snapshot would be sent again and again.
             if let Some(too_new) = too_new {
                 return Err(CoreError::Snapshot(too_new));
             }
-            self.doubt(from, &rejected.0, now);
+            self.count_dropped_message(from, &rejected.0, now);
         }
         Ok(())
     }
@@ -330,15 +331,15 @@ impl<S: LogStore, R> Node<S, R> {
         self.next_sequence
     }
 
-    /// A command of this node, with its number.
+    /// Builds a command of this node, with the next sequence number.
     fn command(&mut self, kind: Kind) -> (u64, Command) {
         let sequence = self.sequence();
         let origin = Some(Origin { node: self.settings.id, sequence });
         (sequence, Command { origin, ..Command::new(kind) })
     }
 
-    /// Hands a command to whoever leads; on the way to another node it may be lost. False if nobody takes it now.
-    fn hand_in(&mut self, sequence: u64, command: Vec<u8>, soft: bool) -> bool {
+    /// Submits a command to the leader; it may be lost on the way to another node. False if no leader accepts it now.
+    fn submit(&mut self, sequence: u64, command: Vec<u8>, soft: bool) -> bool {
         let Some(core) = &mut self.core else { return false };
         if core.is_leader() {
             return core.propose(command, soft).is_ok();
@@ -349,7 +350,7 @@ impl<S: LogStore, R> Node<S, R> {
         true
     }
 
-    /// Another node's proposal. Only what it may propose, and only what this version understands.
+    /// Handles a proposal that a peer has forwarded, if this version knows the command and a peer may propose it.
     fn forwarded(&mut self, from: u64, bytes: Vec<u8>, soft: bool) {
         let Ok(command) = Command::decode(&bytes) else { return };
         let Some(origin) = command.origin.filter(|origin| origin.node == from) else { return };
@@ -369,7 +370,7 @@ impl<S: LogStore, R> Node<S, R> {
         if let Some(change) = self.changes.get_mut(&sequence) {
             change.not_proposed(now);
         }
-        self.facts.land(now, |flight| flight == sequence);
+        self.records.requeue_if_lost(now, |flight| flight == sequence);
         self.reporter.refused(sequence, now);
     }
 
@@ -386,25 +387,25 @@ impl<S: LogStore, R> Node<S, R> {
             self.emit_event(Severity::Info, format!("{} leads", self.name_of(id)), format!("term {term}"));
         }
         if leader.is_some_and(|leader| leader != self.settings.id) {
-            // It is not asked at once to let this node lead: whoever has moved leadership there looks whether it has come.
-            self.tend_not_before = now + TEND_EVERY;
+            // Do not request leadership back at once: the node that moved it checks whether the transfer succeeded.
+            self.maintain_not_before = now + MAINTENANCE_INTERVAL;
         }
-        // What an old leader was asked may never come.
+        // Requests to the old leader may be lost.
         self.changes.values_mut().for_each(Change::retry_pending);
         self.reads.retry_pending();
-        self.facts.retry_pending(now);
+        self.records.retry_pending(now);
         self.reporter.retry_pending(now);
     }
 
     /// Closes the log for another process of this node.
     pub(crate) fn suspend(&mut self, reason: &str, now: Time) {
         self.save();
-        self.silence(reason);
-        // What was on its way may be in the log; facts are facts, and may be there twice.
-        self.facts.land(now, |_| true);
+        self.drop_core(reason);
+        // The batch in flight may be in the log already; applying it twice is harmless.
+        self.records.requeue_if_lost(now, |_| true);
     }
 
-    /// Writes down what can wait, before the end.
+    /// Writes deferred state to disk before the stop.
     pub(crate) fn save(&mut self) {
         if let Some(Err(error)) = self.core.as_mut().map(Core::save_commit) {
             tracing::debug!(%error, "the commit index was not saved");
@@ -424,15 +425,15 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// This node takes no part in the agreement any more, and nothing else ends.
+    /// Leaves consensus permanently; traffic goes on.
     fn give_up(&mut self, reason: &str, removed: bool) {
         let what = "this node takes no part in the cluster any more; traffic goes on with the last state";
         self.emit_event(Severity::Alert, what, reason);
-        self.silence(reason);
+        self.drop_core(reason);
         Arc::make_mut(&mut self.view).removed |= removed;
     }
 
-    /// What the node wanted done was not done to its end. `left`: they were not answered.
+    /// Handles a panic while the effects were executed. `left`: the responses that were not delivered.
     pub(crate) fn crashed(&mut self, reason: &str, left: Vec<Response<R>>) {
         self.give_up(reason, false);
         let refused = |Response { to, .. }| {
@@ -442,8 +443,8 @@ impl<S: LogStore, R> Node<S, R> {
         self.out.answers.extend(left.into_iter().map(refused));
     }
 
-    /// Lets go of the core. Whoever waits for it is refused.
-    fn silence(&mut self, reason: &str) {
+    /// Drops the core, and refuses all pending requests.
+    fn drop_core(&mut self, reason: &str) {
         if let Some(core) = self.core.take() {
             self.last_state = Some(core.into_state());
         }

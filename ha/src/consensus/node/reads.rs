@@ -1,4 +1,4 @@
-//! Reads for which an operator of this node waits: see [`crate::consensus::reads`].
+//! Operators' pending linearizable reads: see [`crate::consensus::reads`].
 
 use super::changes::RequestDeadline;
 use super::{LogStore, Node};
@@ -7,16 +7,16 @@ use crate::consensus::limits::READS_MAX;
 use crate::state::READS_LEVEL;
 use crate::time::Time;
 
-/// Who waits, to be told the entry up to which this node knows everything.
+/// A pending read. Its reply is the index that this node has applied.
 pub(super) struct Reader<R> {
     reply: R,
-    patience: RequestDeadline,
+    request_deadline: RequestDeadline,
 }
 
 impl<S: LogStore, R> Node<S, R> {
     pub(super) fn read(&mut self, reply: R, now: Time) {
         let common = self.level();
-        let refused = match self.silenced() {
+        let refused = match self.refusal_reason() {
             Some(reason) => Some(ProposeError::Stopped(reason)),
             None if common < READS_LEVEL => Some(ProposeError::TooOld { common, needed: READS_LEVEL }),
             None if self.reads.len() >= READS_MAX => Some(ProposeError::Busy),
@@ -24,22 +24,22 @@ impl<S: LogStore, R> Node<S, R> {
         };
         match refused {
             Some(error) => self.reply(reply, Err(error)),
-            None => self.reads.add(Reader { reply, patience: RequestDeadline::new(now) }),
+            None => self.reads.add(Reader { reply, request_deadline: RequestDeadline::new(now) }),
         }
     }
 
-    /// Asks the leader, tells those that may read, and gives up those that waited too long.
+    /// Queries the leader, completes the reads that are ready, and fails those that have timed out.
     pub(super) fn serve_reads(&mut self, now: Time) {
         let Some(core) = self.core.as_mut().filter(|_| self.reads.len() > 0) else { return };
         let (index, version) = (core.state().index(), core.state().version());
-        // Until the log of another life has come, the state is that of the life before, whose numbers say nothing now. Nor do those of a log that
-        // contradicts the leader's.
+        // Until the log of a new epoch has arrived, the indices of the old state are meaningless. So are those of a
+        // log that contradicts the leader's.
         let ready = match core.is_waiting() || core.is_contradicted() {
             true => Vec::new(),
             false => self.reads.take_ready(index),
         };
         if core.leader().is_some()
-            && let Some(number) = self.reads.question(core.ticks())
+            && let Some(number) = self.reads.next_request(core.ticks())
         {
             core.request_read_index(number);
         }
@@ -47,13 +47,15 @@ impl<S: LogStore, R> Node<S, R> {
             self.reply(reader.reply, Ok(Committed { version, index }));
         }
         let quorum = self.has_quorum();
-        for (reader, ()) in self.reads.give_up(|reader| reader.patience.is_over(now, quorum).then_some(())) {
-            let error = self.excuse(false);
+        for (reader, ()) in
+            self.reads.give_up(|reader| reader.request_deadline.is_over(now, quorum).then_some(()))
+        {
+            let error = self.timeout_error(false);
             self.reply(reader.reply, Err(error));
         }
     }
 
-    /// None of them can be told any more.
+    /// Fails all pending reads.
     pub(super) fn refuse_reads(&mut self, reason: &str) {
         for (reader, ()) in self.reads.give_up(|_| Some(())) {
             self.reply(reader.reply, Err(ProposeError::Stopped(reason.to_owned())));

@@ -1,6 +1,6 @@
-//! Another life of the log: this node begins one as the only voter, or follows the survivor that did.
+//! Epoch changes: this node starts one as the only voter, or follows the survivor that did.
 
-use super::{GivenUp, LogStore, Node, Notification, SUBJECT};
+use super::{DiscardedConfig, LogStore, Node, Notification, SUBJECT};
 use crate::consensus::core::{Core, CoreError, Discarded};
 use crate::consensus::handle::{Committed, ProposeError};
 use crate::consensus::store::Epoch;
@@ -28,7 +28,7 @@ impl<S: LogStore, R> Node<S, R> {
             }
         };
         let (epoch, version, index) = (core.epoch(), core.state().version(), core.state().index());
-        self.live_in(core, now);
+        self.enter_epoch(core, now);
         self.out.restored = true;
         self.follow_state(false, now);
         let what = format!("this node is the only voter now, in epoch {}", epoch.number);
@@ -43,18 +43,18 @@ impl<S: LogStore, R> Node<S, R> {
     pub(super) fn adopt(&mut self, from: u64, epoch: Epoch, now: Time) -> Result<(), CoreError> {
         let Some(core) = self.core.take_if(|core| core.epoch().number < epoch.number) else { return Ok(()) };
         let (core, discarded) = core.adopt(epoch)?;
-        self.live_in(core, now);
+        self.enter_epoch(core, now);
         self.report_discarded(from, epoch, discarded);
         Ok(())
     }
 
-    fn live_in(&mut self, core: Core<S>, now: Time) {
+    fn enter_epoch(&mut self, core: Core<S>, now: Time) {
         self.out.epoch = Some(core.epoch());
         self.core = Some(core);
         self.leader = None;
         self.reporter.reset_log();
         self.refuse_changes("the cluster was recovered meanwhile; try again");
-        self.facts.land(now, |_| true);
+        self.records.requeue_if_lost(now, |_| true);
     }
 
     fn report_discarded(&mut self, from: u64, epoch: Epoch, discarded: Discarded) {
@@ -68,7 +68,7 @@ impl<S: LogStore, R> Node<S, R> {
             why.push_str(&format!("; the last configuration was by {} ({})", put.author, put.comment));
         }
         self.discarded = last.map(|put| put.text);
-        let given_up = self.discarded.clone().map(|text| GivenUp { text, kept_in: ", kept in " });
+        let given_up = self.discarded.clone().map(|text| DiscardedConfig { text, kept_in: ", kept in " });
         let (severity, subject) = (Severity::Warning, SUBJECT);
         self.out.events.push(Notification { severity, subject, what, why, given_up });
     }
@@ -78,7 +78,7 @@ impl<S: LogStore, R> Node<S, R> {
         let (Some(had), Some(core)) = (had, &self.core) else { return };
         let now = core.state().configuration();
         let is_there = now.get(had.version).map_or(now.version() > had.version, |theirs| *theirs == had);
-        // Whoever follows a recovered node has told it already.
+        // Following a recovered node has reported it already.
         if is_there || self.discarded.as_deref() == Some(&*had.text) {
             return;
         }
@@ -86,7 +86,7 @@ impl<S: LogStore, R> Node<S, R> {
         let what = format!(
             "v{version} of the configuration that ran here is not part of what the cluster agreed on"
         );
-        let given_up = Some(GivenUp { text: text.to_string(), kept_in: "; it is kept in " });
+        let given_up = Some(DiscardedConfig { text: text.to_string(), kept_in: "; it is kept in " });
         let (severity, subject, why) = (Severity::Alert, SUBJECT, format!("by {author} ({comment})"));
         self.out.events.push(Notification { severity, subject, what, why, given_up });
     }

@@ -26,7 +26,7 @@ pub(in crate::consensus) fn snapshot_of(state: &State) -> Message {
     Message { msg_type, from: 2, to: 1, term: 2, snapshot: Some(snapshot), ..Message::default() }
 }
 
-/// Node 1 of two; whoever waits for an answer has a name.
+/// Node 1 of two; each pending request has a name.
 struct Bench {
     node: Node<MemoryStore, &'static str>,
     now: Time,
@@ -43,10 +43,10 @@ impl Bench {
     }
 
     /// The other node can be reached, or not.
-    fn see(&mut self, has_voice: bool) {
-        let peer = Peer { name: "lb2".to_owned(), has_voice, level: FEATURE_LEVEL, listens_on: Vec::new() };
+    fn see(&mut self, takes_part: bool) {
+        let peer = Peer { name: "lb2".to_owned(), takes_part, level: FEATURE_LEVEL, listens_on: Vec::new() };
         let peers = [(2, peer)].into();
-        self.node.update(Surroundings { level: FEATURE_LEVEL, peers, ..Surroundings::default() });
+        self.node.update(NodeContext { level: FEATURE_LEVEL, peers, ..NodeContext::default() });
     }
 
     fn take(&mut self, input: Input<&'static str>) {
@@ -69,7 +69,7 @@ impl Bench {
         self.node.next_sequence
     }
 
-    /// All that comes of a turn, so long after the last one.
+    /// Runs a turn `later` after the last one, and returns its frames and responses.
     fn turn(&mut self, later: Duration) -> (Vec<Frame>, Vec<Response<&'static str>>) {
         self.now = self.now + later;
         let (mut frames, mut answers) = (Vec::new(), Vec::new());
@@ -89,7 +89,7 @@ impl Bench {
 }
 
 #[test]
-fn a_read_is_not_confirmed_by_the_state_of_a_life_of_the_log_that_was_given_up() {
+fn state_of_a_discarded_epoch_does_not_complete_a_read() {
     let mut bench = Bench::new();
     let fetch = |bench: &mut Bench, index: u64, epoch: u64| {
         let mut state = State::default();
@@ -100,7 +100,7 @@ fn a_read_is_not_confirmed_by_the_state_of_a_life_of_the_log_that_was_given_up()
     fetch(&mut bench, 9, 0);
     bench.take(Input::Adopt { from: 2, epoch: Epoch { number: 1, index: 5, term: 2, node: 2 } });
     bench.take(Input::Read { reply: "anna" });
-    let number = bench.node.reads.question(0).unwrap();
+    let number = bench.node.reads.next_request(0).unwrap();
     let ReadPoint { number, index } = ReadPoint { number, index: 6 };
     bench.node.reads.on_response(number, index);
     assert!(bench.turn(Duration::ZERO).1.is_empty(), "the state here is that of the other life");
@@ -109,7 +109,7 @@ fn a_read_is_not_confirmed_by_the_state_of_a_life_of_the_log_that_was_given_up()
 }
 
 #[test]
-fn a_leader_that_does_not_take_a_change_is_asked_again_with_the_next_tick_and_not_at_once() {
+fn declined_change_is_retried_at_the_next_tick() {
     let mut bench = Bench::new();
     bench.heartbeat();
     let sequence = bench.put("one", "anna");
@@ -120,7 +120,7 @@ fn a_leader_that_does_not_take_a_change_is_asked_again_with_the_next_tick_and_no
 }
 
 #[test]
-fn whoever_waits_without_a_quorum_hears_of_it_soon_and_whether_the_change_may_still_be_made() {
+fn change_without_quorum_fails_soon_and_reports_whether_it_is_undecided() {
     for handed_in in [false, true] {
         let mut bench = Bench::new();
         bench.heartbeat();
@@ -138,7 +138,7 @@ fn whoever_waits_without_a_quorum_hears_of_it_soon_and_whether_the_change_may_st
 }
 
 #[test]
-fn a_node_that_holds_the_address_lets_a_new_leader_lead_for_a_while_before_it_asks_to_lead() {
+fn holder_waits_before_requesting_leadership_from_a_new_leader() {
     let mut bench = Bench::new();
     bench.take(Input::Active(true));
     bench.heartbeat();
@@ -146,12 +146,12 @@ fn a_node_that_holds_the_address_lets_a_new_leader_lead_for_a_while_before_it_as
         bench.turn(later).0.iter().any(|frame| matches!(frame, Frame::Lead))
     };
     assert!(!asks(&mut bench, Duration::ZERO));
-    assert!(!asks(&mut bench, TEND_EVERY - TICK));
+    assert!(!asks(&mut bench, MAINTENANCE_INTERVAL - TICK));
     assert!(asks(&mut bench, TICK));
 }
 
 #[test]
-fn events_that_another_life_of_the_log_does_not_know_are_told_again() {
+fn events_missing_from_a_new_epoch_are_proposed_again() {
     let mut bench = Bench::new();
     let event = |sequence| Event {
         sequence,
@@ -162,7 +162,7 @@ fn events_that_another_life_of_the_log_does_not_know_are_told_again() {
         what: sequence.to_string(),
         why: String::new(),
     };
-    // The state of a log in which node 1 has told so many events of this life.
+    // The state of a log with this many events of node 1's current process.
     let told = |index: u64, events: u64| {
         let events = (1..=events).map(|sequence| WireEvent::of(&event(sequence))).collect();
         let origin = Some(Origin { node: 1, sequence: 1 });
@@ -173,7 +173,7 @@ fn events_that_another_life_of_the_log_does_not_know_are_told_again() {
     };
     let asked = |bench: &mut Bench| {
         bench.heartbeat();
-        // A new leader is not told at once.
+        // A new leader does not get the events at once.
         bench.turn(EVENTS_EVERY);
         bench.now = bench.now + EVENTS_EVERY;
         let asked = bench.node.turn(bench.now).events_after;

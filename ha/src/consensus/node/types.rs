@@ -1,4 +1,4 @@
-//! What goes into a node and what comes out of it.
+//! The inputs and effects of a node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,35 +9,35 @@ use raft::eraftpb::Message;
 use crate::consensus::core::AppliedEntry;
 use crate::consensus::frame::Frame;
 use crate::consensus::handle::{Committed, ProposeError};
-use crate::consensus::rotation::{FOLLOWER_WAITS, Times};
+use crate::consensus::rotation::{FOLLOWER_DELAY, Times};
 use crate::consensus::soft::SOFT_MAX;
 use crate::consensus::store::Epoch;
 use crate::events::{Event, Severity};
-use crate::state::command::BATCH_FACTS_MAX;
-use crate::state::{ClientFact, Kind, MemberRecord, Members};
+use crate::state::command::BATCH_RECORDS_MAX;
+use crate::state::{ClientRecord, Kind, MemberRecord, Members};
 
-/// What a node has to know of itself.
+/// The settings of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct NodeSettings {
-    /// Its number.
+    /// The node ID.
     pub(crate) id: u64,
     /// The members as its file lists them.
     pub(crate) listed: Vec<MemberRecord>,
-    /// Its state directory, as messages name it.
+    /// The state directory, for messages.
     pub(crate) directory: String,
-    /// The number before that of its first change. It must be drawn anew in each life of the process: a number that the log has
-    /// seen would be answered with the result of then.
+    /// The sequence number before that of the first change. It must be random for each process: a number that the log
+    /// has seen would return the old result.
     pub(crate) first_sequence: u64,
-    /// The life of its events: see [`crate::events::EventLog::life`].
+    /// Identifies this process's events: see [`crate::events::EventLog::life`].
     pub(crate) life: u64,
-    /// Client facts that wait at most.
-    pub(crate) facts_max: usize,
-    /// Client facts in one entry at most.
-    pub(crate) batch_facts: usize,
+    /// Maximum queued client records.
+    pub(crate) records_max: usize,
+    /// Maximum client records in one entry.
+    pub(crate) batch_records: usize,
     /// How long the keys of session tickets live.
     pub(crate) ticket_times: Times,
-    /// So much longer a node that does not lead waits before it makes one.
-    pub(crate) follower_waits: Duration,
+    /// The extra delay before a follower generates a ticket key.
+    pub(crate) follower_delay: Duration,
 }
 
 impl NodeSettings {
@@ -49,30 +49,30 @@ impl NodeSettings {
             directory: String::new(),
             first_sequence,
             life,
-            facts_max: SOFT_MAX,
-            batch_facts: BATCH_FACTS_MAX,
+            records_max: SOFT_MAX,
+            batch_records: BATCH_RECORDS_MAX,
             ticket_times: Times::default(),
-            follower_waits: FOLLOWER_WAITS,
+            follower_delay: FOLLOWER_DELAY,
         }
     }
 }
 
-/// What a node sees around it.
+/// The state of the rest of the node that consensus depends on.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Surroundings {
+pub(crate) struct NodeContext {
     /// The wall clock, ms since 1970.
     pub(crate) unix_ms: u64,
-    /// What this node says that it understands.
+    /// The feature level that this node announces.
     pub(crate) level: u32,
-    /// Where it listens.
+    /// This node's listening addresses.
     pub(crate) listens_on: Vec<SocketAddr>,
-    /// A service here ends TLS.
+    /// A service on this node terminates TLS.
     pub(crate) wants_tickets: bool,
     /// The other nodes.
     pub(crate) peers: BTreeMap<u64, Peer>,
 }
 
-impl Surroundings {
+impl NodeContext {
     /// Voters that can be reached and take part, node `own` included, and how many make a quorum. A node whose log contradicts the
     /// leader's acknowledges nothing.
     pub(crate) fn quorum(
@@ -84,13 +84,13 @@ impl Surroundings {
         // Before the log is read, and on a node that has none yet, all members are taken for voters.
         let all: Vec<u64> = self.peers.keys().copied().chain([own]).collect();
         let voters = if voters.is_empty() { &all } else { voters };
-        let speaks = |id: &&u64| **id == own || self.peers.get(id).is_some_and(|peer| peer.has_voice);
+        let speaks = |id: &&u64| **id == own || self.peers.get(id).is_some_and(|peer| peer.takes_part);
         let silent: Vec<u64> = contradicting.collect();
         (voters.iter().filter(speaks).filter(|id| !silent.contains(id)).count(), voters.len() / 2 + 1)
     }
 
-    /// The lowest feature level that any member has announced; what a member that was never heard knows is unknown: it
-    /// may be one from before levels.
+    /// The lowest feature level that any member has announced. A member that was never connected counts as the oldest
+    /// version.
     pub(crate) fn common_level(&self) -> u32 {
         self.peers.values().map(|peer| peer.level.max(1)).fold(self.level, u32::min)
     }
@@ -100,21 +100,21 @@ impl Surroundings {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peer {
     pub(crate) name: String,
-    /// It can be reached and takes part in the agreement.
-    pub(crate) has_voice: bool,
-    /// Its feature level; 0 until it has said hello.
+    /// The peer is reachable and takes part in consensus.
+    pub(crate) takes_part: bool,
+    /// The peer's feature level; 0 before its first hello.
     pub(crate) level: u32,
-    /// Where it listens, by its own word; empty if it has not said so.
+    /// The listening addresses that the peer has announced, if any.
     pub(crate) listens_on: Vec<SocketAddr>,
 }
 
-/// What a node is told. `R` is whoever waits for an answer.
+/// An input for a node. `R` is the reply channel of a request.
 #[derive(Clone, Debug)]
 pub(crate) enum Input<R> {
     Raft {
         from: u64,
         message: Box<Message>,
-        /// The epoch of the connection that it came over.
+        /// The epoch of the connection that carried the message.
         epoch: u64,
     },
     Connected {
@@ -128,7 +128,7 @@ pub(crate) enum Input<R> {
     Unreachable {
         peer: u64,
     },
-    /// Another node asks us, as the leader, to propose.
+    /// A peer has forwarded a proposal to this leader.
     Forwarded {
         from: u64,
         command: Vec<u8>,
@@ -143,11 +143,11 @@ pub(crate) enum Input<R> {
         kind: Box<Kind>,
         reply: R,
     },
-    /// He wants to know up to where this node knows everything.
+    /// An operator requests a linearizable read.
     Read {
         reply: R,
     },
-    /// He makes this node the only voter.
+    /// An operator makes this node the only voter.
     Recover {
         reply: R,
     },
@@ -156,11 +156,11 @@ pub(crate) enum Input<R> {
     },
     /// This node holds the address, or does not any more.
     Active(bool),
-    /// That node does, and asks to lead.
-    LeadWish {
+    /// A peer holds the address, and requests leadership.
+    LeadershipRequest {
         from: u64,
     },
-    /// Another node lives in a later epoch.
+    /// A peer is in a later epoch.
     Adopt {
         from: u64,
         epoch: Epoch,
@@ -169,22 +169,22 @@ pub(crate) enum Input<R> {
     Removed,
     /// The workers have seen clients; `dropped` more did not fit into their queue.
     Clients {
-        facts: Vec<ClientFact>,
+        records: Vec<ClientRecord>,
         dropped: u64,
     },
-    /// What happened on this node since [`Effects::events_after`].
+    /// This node's events since [`Effects::events_after`].
     Events(Vec<Event>),
-    /// The answer to [`Effects::seal_after`].
+    /// The new key requested by [`Effects::generate_key_after`].
     TicketKey {
         after: u64,
-        sealed: Vec<u8>,
+        encrypted: Vec<u8>,
     },
-    /// The last turn took so long, most likely because of the disk.
+    /// The last turn took this long, most likely because of the disk.
     Busy(Duration),
 }
 
 impl<R> Input<R> {
-    /// What a frame of node `from` says, which came over a connection of this epoch. The frame, if it is not for the raft thread.
+    /// Converts a frame from node `from`, received in this epoch. Returns the frame if it is not for the raft thread.
     pub(crate) fn of(from: u64, epoch: u64, frame: Frame) -> Result<Self, Frame> {
         Ok(match frame {
             Frame::Raft(message) | Frame::Snapshot(message) => Self::Raft { from, message, epoch },
@@ -192,7 +192,7 @@ impl<R> Input<R> {
             Frame::Soft(command) => Self::Forwarded { from, command, soft: true },
             Frame::NotProposed { sequence } => Self::NotProposed { sequence },
             Frame::Transfer { to } => Self::Transfer { to },
-            Frame::Lead => Self::LeadWish { from },
+            Frame::Lead => Self::LeadershipRequest { from },
             other => return Err(other),
         })
     }
@@ -203,7 +203,7 @@ impl<R> Input<R> {
 pub(crate) struct Outgoing<R> {
     pub(crate) to: u64,
     pub(crate) frame: Frame,
-    /// The node is told this if the frame cannot be queued.
+    /// The input to feed back if the frame cannot be queued.
     pub(crate) if_lost: Option<Input<R>>,
 }
 
@@ -221,35 +221,35 @@ pub(crate) struct Notification {
     pub(crate) subject: &'static str,
     pub(crate) what: String,
     pub(crate) why: String,
-    pub(crate) given_up: Option<GivenUp>,
+    pub(crate) given_up: Option<DiscardedConfig>,
 }
 
 /// A configuration that the cluster did not agree on. It is kept in a file.
 #[derive(Debug)]
-pub(crate) struct GivenUp {
+pub(crate) struct DiscardedConfig {
     pub(crate) text: String,
-    /// The words between the reason of the event and the name of the file.
+    /// The text between the event's reason and the name of the file.
     pub(crate) kept_in: &'static str,
 }
 
-/// What is to be done, in this order.
+/// The work for the driver, in this order.
 #[derive(Debug)]
 pub(crate) struct Effects<R> {
-    /// The node lives in this epoch from now on.
+    /// The node's new epoch.
     pub(crate) epoch: Option<Epoch>,
     pub(crate) frames: Vec<Outgoing<R>>,
     /// The state was replaced as a whole, before `applied`.
     pub(crate) restored: bool,
-    /// In the order of the log.
+    /// The applied entries, in the order of the log.
     pub(crate) applied: Vec<AppliedEntry>,
-    /// The members are others.
+    /// The new members, if they have changed.
     pub(crate) members: Option<Members>,
     pub(crate) events: Vec<Notification>,
     pub(crate) answers: Vec<Response<R>>,
-    /// The node wants to know what happened here after the event with this number.
+    /// Requests this node's events after this sequence number.
     pub(crate) events_after: Option<u64>,
-    /// It wants a new, sealed key for session tickets: the one after this.
-    pub(crate) seal_after: Option<u64>,
+    /// Requests a new, encrypted ticket key to follow the one with this number.
+    pub(crate) generate_key_after: Option<u64>,
     /// The turn is not over.
     pub(crate) again: bool,
 }
@@ -265,7 +265,7 @@ impl<R> Default for Effects<R> {
             events: Vec::new(),
             answers: Vec::new(),
             events_after: None,
-            seal_after: None,
+            generate_key_after: None,
             again: false,
         }
     }

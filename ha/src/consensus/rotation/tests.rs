@@ -3,7 +3,7 @@ use crate::state::{AnnounceTicketKey, Command, Kind, State, UseTicketKey};
 
 const HOUR: u64 = 3_600_000;
 
-/// A cluster that does at once whatever is due, and a clock that only goes on.
+/// A cluster that runs each due step at once, with a monotonic clock.
 struct Bench {
     state: State,
     rotation: Rotation,
@@ -15,7 +15,7 @@ impl Bench {
         Self { state: State::default(), rotation: Rotation::default(), now: 1000 }
     }
 
-    /// Moves the clock on; what became due, and when.
+    /// Advances the clock. Returns the steps that became due, with their times.
     fn run(&mut self, ms: u64) -> Vec<(u64, Step)> {
         let (end, mut done) = (self.now + ms, Vec::new());
         while self.now < end {
@@ -66,7 +66,7 @@ fn the_first_key_is_used_as_soon_as_every_node_can_have_it_and_later_ones_are_an
 }
 
 #[test]
-fn a_key_opens_for_a_whole_life_after_it_was_replaced_and_three_are_kept_at_most() {
+fn replaced_key_decrypts_for_one_more_lifetime_and_three_are_kept_at_most() {
     let mut bench = Bench::new();
     for _ in 0..20 {
         bench.run(HOUR / 2);
@@ -78,7 +78,7 @@ fn a_key_opens_for_a_whole_life_after_it_was_replaced_and_three_are_kept_at_most
 }
 
 #[test]
-fn after_a_restart_the_wall_clock_counts_but_a_clock_that_is_behind_makes_no_key_younger_than_new() {
+fn key_age_after_a_restart_uses_the_wall_clock_and_is_never_negative() {
     let mut bench = Bench::new();
     bench.run(HOUR);
     let used = bench.state.tickets().current().unwrap().used_ms;
@@ -93,7 +93,7 @@ fn after_a_restart_the_wall_clock_counts_but_a_clock_that_is_behind_makes_no_key
 }
 
 #[test]
-fn without_a_quorum_the_key_goes_on_and_is_late_when_it_should_have_been_replaced() {
+fn key_stays_in_use_without_quorum_and_is_reported_as_late() {
     let mut bench = Bench::new();
     bench.run(10_000);
     let (_, age) = bench.rotation.current(bench.now).unwrap();
@@ -104,7 +104,7 @@ fn without_a_quorum_the_key_goes_on_and_is_late_when_it_should_have_been_replace
 }
 
 #[test]
-fn a_follower_waits_for_the_leader_to_do_it() {
+fn follower_leaves_the_rotation_to_the_leader_at_first() {
     let mut bench = Bench::new();
     assert_eq!(bench.rotation.due(9_999, 10_000), None);
     assert_eq!(bench.rotation.due(10_000, 10_000), Some(Step::Announce { after: 0 }));
@@ -119,7 +119,7 @@ fn a_follower_waits_for_the_leader_to_do_it() {
 }
 
 #[test]
-fn an_operator_gets_a_new_key_as_soon_as_every_node_can_have_it() {
+fn requested_rotation_uses_the_new_key_as_soon_as_all_nodes_can_have_it() {
     let mut bench = Bench::new();
     bench.run(10_000);
     let hurry = AnnounceTicketKey { after: 1, hurry: true, ..AnnounceTicketKey::default() };

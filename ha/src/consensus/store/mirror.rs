@@ -1,4 +1,4 @@
-//! The image of the store in memory: what raft reads.
+//! The copy of the store in memory, from which Raft reads.
 
 use std::cell::Cell;
 
@@ -15,13 +15,13 @@ pub struct Mirror {
 }
 
 impl Mirror {
-    /// The image of what was loaded; [`Stored::check`] has passed.
+    /// A copy of the loaded store; [`Stored::check`] has passed.
     #[must_use]
     pub fn new(stored: Stored) -> Self {
         Self { stored, snapshot_wanted: Cell::new(false) }
     }
 
-    /// Follows what was written to the store.
+    /// Applies a batch that was written to the store.
     pub fn apply(&mut self, batch: &Batch<'_>) {
         self.stored.apply(batch);
     }
@@ -49,7 +49,7 @@ impl Mirror {
         self.stored.snapshot.get_metadata().index
     }
 
-    /// Whether raft asked for a newer snapshot than there is; asking clears it.
+    /// Whether Raft has requested a newer snapshot since the last call.
     pub fn take_snapshot_wanted(&self) -> bool {
         self.snapshot_wanted.take()
     }
@@ -70,7 +70,7 @@ impl Mirror {
         self.stored.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Where the log begins: the last entry that was cut off.
+    /// The last entry removed by compaction.
     #[must_use]
     pub fn truncated(&self) -> Position {
         self.stored.truncated
@@ -155,7 +155,7 @@ impl Storage for Mirror {
     }
 
     fn snapshot(&self, request_index: u64, to: u64) -> raft::Result<Snapshot> {
-        // A snapshot from before its time tells a new member nothing of itself: it would pass it over.
+        // A new member would ignore a snapshot that does not list it.
         let known = self.stored.snapshot.get_metadata().get_conf_state();
         let is_known = known.voters.contains(&to) || known.learners.contains(&to);
         if self.snapshot_index() < request_index || !is_known {

@@ -1,5 +1,5 @@
-//! Where the log lives. [`LogStore`] is durable storage; [`mirror::Mirror`] is its image in memory, from which raft
-//! reads: compaction bounds the log, so the image is small, and reading can neither block nor fail.
+//! Storage of the log. [`LogStore`] is durable; [`mirror::Mirror`] is its copy in memory, from which Raft reads.
+//! Compaction bounds the log, so the copy is small, and reading can neither block nor fail.
 
 pub mod mirror;
 #[cfg(test)]
@@ -14,7 +14,7 @@ use std::path::PathBuf;
 
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 
-/// Whose log it is. A store of another cluster or node is refused.
+/// The owner of a log. A store of another cluster or node is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Name of the cluster.
@@ -23,8 +23,8 @@ pub struct Identity {
     pub node: u64,
 }
 
-/// The life of the cluster's log: raised when an operator makes a survivor the only voter. Nodes of different epochs
-/// do not exchange raft messages; the one with the lower number fetches everything anew.
+/// The generation of the cluster's log: raised when an operator makes a survivor the only voter. Nodes of different
+/// epochs do not exchange raft messages; the one with the lower number fetches everything anew.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Epoch {
     /// Counts recoveries; 0 in a cluster that never needed one.
@@ -33,10 +33,10 @@ pub struct Epoch {
     /// The last entry of the survivor.
     #[prost(uint64, tag = "2")]
     pub index: u64,
-    /// Its term.
+    /// The term of that entry.
     #[prost(uint64, tag = "3")]
     pub term: u64,
-    /// The survivor: two that were recovered apart from each other are told apart by it.
+    /// The survivor's node ID, which distinguishes two independent recoveries.
     #[prost(uint64, tag = "4")]
     pub node: u64,
 }
@@ -63,13 +63,13 @@ pub struct Stored {
     pub truncated: Position,
     /// The log after `truncated`, without gaps.
     pub entries: VecDeque<Entry>,
-    /// The life of the log.
+    /// The epoch of the log.
     pub epoch: Epoch,
     /// The log was lost and is fetched anew: the node must not vote before it has what it once acknowledged.
     pub lost: bool,
 }
 
-/// What changes, all or nothing.
+/// A set of changes that is written atomically.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Batch<'a> {
     /// A new snapshot.
@@ -84,7 +84,7 @@ pub struct Batch<'a> {
     pub hard_state: Option<&'a HardState>,
     /// New voters or learners.
     pub conf_state: Option<&'a ConfState>,
-    /// Another life of the log.
+    /// A new epoch.
     pub epoch: Option<Epoch>,
     /// The log was lost, or is complete again.
     pub lost: Option<bool>,
@@ -98,10 +98,10 @@ pub enum StoreError {
     Damaged {
         /// The file.
         file: PathBuf,
-        /// What is wrong.
+        /// A description of the problem.
         what: String,
     },
-    /// Another version has written it.
+    /// A newer version has written the file.
     #[error(
         "{} was written by a newer version of cygnet: update this node; the file is good, leave it where it is",
         file.display()
@@ -115,10 +115,10 @@ pub enum StoreError {
     Io {
         /// The file.
         file: PathBuf,
-        /// What failed.
+        /// The operation that failed.
         what: String,
     },
-    /// No room, or the quota is used up.
+    /// The disk is full, or the quota is used up.
     #[error("{}: the disk is full, or the quota is used up: make room, then restart this node", file.display())]
     Full {
         /// The file.
@@ -134,24 +134,24 @@ pub enum StoreError {
         /// The file.
         file: PathBuf,
     },
-    /// Another process has it open.
+    /// Another process has the file open.
     #[error("{} is in use by another process", file.display())]
     InUse {
         /// The file.
         file: PathBuf,
     },
-    /// It belongs to another cluster or node.
+    /// The file belongs to another cluster or node.
     #[error("{} belongs to node {} of cluster {:?}", file.display(), found.node, found.cluster)]
     Foreign {
         /// The file.
         file: PathBuf,
-        /// Whose it is.
+        /// The owner recorded in the file.
         found: Identity,
     },
 }
 
 impl StoreError {
-    /// What the system's error means to an operator.
+    /// Translates an I/O error into one with a remedy.
     #[must_use]
     pub fn from_io(file: PathBuf, error: &io::Error) -> Self {
         match error.kind() {
@@ -174,7 +174,7 @@ pub trait LogStore: Send {
     /// Writes a batch in one transaction.
     ///
     /// # Errors
-    /// The disk's.
+    /// The disk fails.
     fn write(&mut self, batch: &Batch<'_>) -> Result<(), StoreError>;
 }
 
@@ -212,7 +212,7 @@ impl Stored {
     /// Checks that the parts fit together; raft relies on it.
     ///
     /// # Errors
-    /// Says what does not fit.
+    /// The inconsistency.
     pub fn check(&self) -> Result<(), String> {
         let snapshot = self.snapshot.get_metadata();
         if snapshot.index == 0 {

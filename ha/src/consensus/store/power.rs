@@ -1,5 +1,5 @@
-//! The power fails at any moment while the log is written: whatever the disk has kept, the store starts, and holds
-//! what was promised.
+//! Tests a power failure at every moment of writing the log: the store must open, and hold everything that was
+//! acknowledged.
 //!
 //! The storage under redb is replaced by one that remembers each operation. Afterwards a disk is built that has kept
 //! every prefix of them, with and without what was not synchronised, in another order, and with a torn last write.
@@ -140,10 +140,10 @@ fn entries(first: u64, count: u64, term: u64, size: usize) -> Vec<Entry> {
     (first..first + count).map(entry).collect()
 }
 
-/// A life of a log: what was on the disk after so many operations.
+/// The recorded disk operations of one run of a log.
 struct Life {
     operations: Vec<Operation>,
-    /// So many were needed to make the file; until then it has another name, and counts for nothing.
+    /// The number of operations that created the file. Until then it has a temporary name, and is ignored.
     made: usize,
     /// After the n-th operation this had been promised.
     promised: Vec<(usize, Option<Stored>)>,
@@ -196,7 +196,7 @@ fn recorded() -> Life {
 }
 
 impl Life {
-    /// The disk after `count` operations; `kept` says of each that was not synchronised what became of it.
+    /// The disk after `count` operations; `kept` decides the fate of each that was not synchronised.
     fn disk(&self, count: usize, mut kept: impl FnMut(&Operation) -> Option<Operation>) -> Vec<u8> {
         let done = &self.operations[..count];
         let synced = done.iter().rposition(|operation| matches!(operation, Operation::Sync)).unwrap_or(0);
@@ -221,7 +221,7 @@ impl Life {
 }
 
 #[test]
-fn a_disk_that_kept_any_prefix_of_what_was_written_starts_with_what_was_promised() {
+fn any_prefix_of_the_writes_keeps_acknowledged_data() {
     let life = recorded();
     assert!(life.operations.len() > 60, "{} operations", life.operations.len());
     for count in life.made..=life.operations.len() {
@@ -231,7 +231,7 @@ fn a_disk_that_kept_any_prefix_of_what_was_written_starts_with_what_was_promised
 }
 
 #[test]
-fn a_torn_last_write_leaves_what_was_promised() {
+fn torn_last_write_keeps_acknowledged_data() {
     let life = recorded();
     for count in life.made + 1..=life.operations.len() {
         let Operation::Write { offset, data } = &life.operations[count - 1] else { continue };
@@ -250,7 +250,7 @@ fn a_torn_last_write_leaves_what_was_promised() {
 }
 
 #[test]
-fn writes_that_reached_the_disk_in_any_order_leave_what_was_promised() {
+fn reordered_writes_keep_acknowledged_data() {
     let life = recorded();
     let choice = (life.made..=life.operations.len(), prop::collection::vec(0u8..4, 64));
     let run = |(count, fates): (usize, Vec<u8>)| {
@@ -271,7 +271,7 @@ fn writes_that_reached_the_disk_in_any_order_leave_what_was_promised() {
 }
 
 #[test]
-fn a_file_whose_making_was_interrupted_is_made_anew() {
+fn interrupted_file_creation_is_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let identity = Identity { cluster: "demo".to_owned(), node: 1 };
     std::fs::write(dir.path().join("raft.redb.new"), vec![0; 100_000]).unwrap();
@@ -285,7 +285,7 @@ fn a_file_whose_making_was_interrupted_is_made_anew() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_write_names_the_remedy_and_keeps_what_was_there() {
+fn full_disk_fails_the_write_with_a_remedy_and_keeps_old_data() {
     let recorder = Recorder::default();
     let mut store = recorder.open().unwrap();
     let (first, hard, conf) = (snapshot(1, 1, 40), HardState { term: 1, vote: 0, commit: 1 }, voters());
@@ -332,7 +332,7 @@ fn a_write_returns_only_after_the_disk_has_it() {
 }
 
 #[test]
-fn errors_of_the_system_are_told_apart() {
+fn io_errors_map_to_distinct_store_errors() {
     let of = |kind: ErrorKind| StoreError::from_io(Path::new("/f").to_owned(), &kind.into()).to_string();
     assert!(of(ErrorKind::StorageFull).contains("make room"));
     assert!(of(ErrorKind::QuotaExceeded).contains("quota"));

@@ -48,7 +48,7 @@ const KEY_HARD_STATE: &str = "hard_state";
 const KEY_CONF_STATE: &str = "conf_state";
 const KEY_SNAPSHOT: &str = "snapshot";
 const KEY_TRUNCATED: &str = "truncated";
-/// Absent in files of versions that knew no epochs.
+/// Absent in files of versions without epochs.
 const KEY_EPOCH: &str = "epoch";
 /// Present while the log is being fetched anew.
 const KEY_LOST: &str = "lost";
@@ -80,8 +80,8 @@ impl RedbStore {
                 opened => opened,
             };
         }
-        // Under another name until it is whole: whoever loses power meanwhile has no file yet, rather than one that
-        // cannot be read. Nothing was promised before.
+        // The file has a temporary name until it is complete, so a power failure leaves no file rather than a damaged
+        // one.
         let unfinished = state_dir.join(UNFINISHED_NAME);
         fs::remove_file(&unfinished)
             .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
@@ -94,8 +94,8 @@ impl RedbStore {
         Ok(store)
     }
 
-    /// What the file says, where it cannot be written: a file system becomes read-only when its disk fails, and the node serves on after a
-    /// restart too. Its part in the agreement ends with the first write.
+    /// Opens a copy in memory of a file that cannot be written. A file system becomes read-only when its disk fails,
+    /// and the node must still serve after a restart. It leaves consensus at the first write.
     fn open_copy(file: PathBuf, identity: &Identity) -> Result<Self, StoreError> {
         let io = |error: std::io::Error| StoreError::from_io(file.clone(), &error);
         let bytes = fs::read(&file).map_err(io)?;
@@ -105,7 +105,7 @@ impl RedbStore {
         Ok(Self { read_only: true, ..store })
     }
 
-    /// The same over any storage; `file` is its name in messages.
+    /// Opens the database on any storage backend; `file` is its name in messages.
     pub(super) fn open_with(
         file: PathBuf,
         identity: &Identity,
@@ -128,7 +128,7 @@ impl RedbStore {
         Ok(store)
     }
 
-    /// Writes our name into a new file; refuses a file with another name.
+    /// Writes our identity into a new file; refuses a file with another one.
     fn claim(&self) -> Result<(), StoreError> {
         let transaction = self.begin()?;
         let found = {
@@ -166,7 +166,7 @@ impl RedbStore {
     }
 
     fn begin(&self) -> Result<WriteTransaction, StoreError> {
-        // Durability is immediate unless it is told otherwise: commit returns after the fsync.
+        // Durability is immediate by default: a commit returns after the fsync.
         self.database.begin_write().map_err(|error| self.failed(error))
     }
 

@@ -34,7 +34,7 @@ fn hard_state(term: u64, commit: u64) -> HardState {
     HardState { term, vote: 1, commit }
 }
 
-/// Writes the same to the store, to its image and to the mirror.
+/// Writes each batch to the store, to its copy in memory, and to the mirror.
 struct Three {
     redb: RedbStore,
     stored: Stored,
@@ -123,7 +123,7 @@ fn a_store_of_another_node_is_refused() {
 }
 
 #[test]
-fn a_database_that_others_may_read_is_closed_to_them_at_the_next_start() {
+fn open_restricts_the_permissions_of_a_readable_database() {
     let dir = tempfile::tempdir().unwrap();
     drop(Three::new(dir.path()));
     let file = dir.path().join(FILE_NAME);
@@ -133,7 +133,7 @@ fn a_database_that_others_may_read_is_closed_to_them_at_the_next_start() {
 }
 
 #[test]
-fn a_store_that_is_open_is_refused_to_a_second_one() {
+fn store_cannot_be_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     let _three = Three::new(dir.path());
     let error = RedbStore::open(dir.path(), &identity()).err().unwrap();
@@ -179,7 +179,7 @@ fn damage_anywhere_in_the_file_never_panics_and_never_yields_another_log() {
 }
 
 #[test]
-fn parts_that_do_not_fit_together_are_found() {
+fn inconsistent_stored_state_is_detected() {
     let mut good = Stored {
         hard_state: hard_state(2, 5),
         conf_state: voters(),
@@ -208,7 +208,7 @@ fn parts_that_do_not_fit_together_are_found() {
 }
 
 #[test]
-fn a_log_of_a_newer_version_is_no_damaged_one() {
+fn log_of_a_newer_version_is_not_reported_as_damaged() {
     let dir = tempfile::tempdir().unwrap();
     drop(Three::new(dir.path()));
     let database = ::redb::Database::open(dir.path().join(FILE_NAME)).unwrap();

@@ -1,4 +1,4 @@
-//! Which networks fail for whom, and where the address is then: the rows of `docs/failures.md`.
+//! Network failures, and the expected holder after each: the rows of `docs/failures.md`.
 
 use super::*;
 use crate::vip::Protocol;
@@ -60,7 +60,7 @@ impl Stage {
         self.balancers().into_iter().filter(|node| *node != self.holder).collect()
     }
 
-    /// These nodes have lost so many services, and notice it one after the other.
+    /// Makes these nodes lose `lost` services, which they notice one after the other.
     fn lose(&mut self, nodes: &[u64], lost: usize) {
         for node in nodes {
             self.world.machine(*node).lost = lost;
@@ -74,12 +74,12 @@ impl Stage {
         self.world.part(&pairs);
     }
 
-    /// For so long, in ms.
+    /// Runs for `time` ms.
     fn run(&mut self, time: u64) {
         self.world.run_until(self.world.now + Duration::from_millis(time)).unwrap();
     }
 
-    /// Only this node has the address.
+    /// Asserts that only this node has the address.
     fn is_on(&mut self, node: u64, what: &str) {
         let holders = self.world.holders();
         if holders != [node] {
@@ -97,7 +97,7 @@ impl Stage {
         }
     }
 
-    /// The address comes to another balancer within this time and some intervals, and stays there.
+    /// Asserts that the address moves to another balancer within this time and some intervals, and stays there.
     fn moves(&mut self, what: &str, within: u64) {
         let (kind, before) = (self.kind, self.holder);
         let limit = Duration::from_millis(within) + self.world.plan.interval * 5;
@@ -114,7 +114,7 @@ impl Stage {
         }
     }
 
-    /// Everything is mended: the preferred node has the address where it preempts, else it stays.
+    /// Repairs everything, and checks that the preferred node has the address if it preempts; otherwise it stays.
     fn heals(&mut self, what: &str) {
         self.run(26_000);
         let holder = if self.kind.preempt { 1 } else { self.holder };
@@ -123,7 +123,7 @@ impl Stage {
 }
 
 #[test]
-fn a_holder_without_its_way_to_servers_and_nodes_loses_the_address_to_one_that_has_it() {
+fn isolated_holder_loses_the_address_to_a_connected_node() {
     for kind in kinds() {
         for (seen, within) in [(true, 1500), (false, 6500)] {
             let mut stage = Stage::new(kind);
@@ -137,7 +137,7 @@ fn a_holder_without_its_way_to_servers_and_nodes_loses_the_address_to_one_that_h
 }
 
 #[test]
-fn a_node_that_cannot_serve_and_advertises_its_usual_priority_is_found() {
+fn unfit_node_that_advertises_its_usual_priority_is_detected() {
     let mut stage = Stage::with(kinds()[0], Some(Mutation::KeepRank));
     stage.world.cut_back(stage.holder, true);
     let end = stage.world.now + Duration::from_secs(20);
@@ -147,7 +147,7 @@ fn a_node_that_cannot_serve_and_advertises_its_usual_priority_is_found() {
 
 /// The connections of the node before go on through the new holder, however long a kernel takes; addresses that move as one are on one node.
 #[test]
-fn a_switchover_keeps_all_connections_also_where_a_kernel_takes_its_time() {
+fn switchover_keeps_all_connections_with_a_slow_kernel() {
     for kind in kinds() {
         for slow in [None, Some(true), Some(false)] {
             let mut stage = Stage::new(kind);
@@ -176,7 +176,7 @@ fn a_switchover_keeps_all_connections_also_where_a_kernel_takes_its_time() {
 }
 
 #[test]
-fn what_a_standby_loses_or_all_of_them_moves_nothing() {
+fn fault_of_the_standby_or_of_all_nodes_moves_no_address() {
     for kind in kinds() {
         let mut stage = Stage::new(kind);
         for node in stage.others() {
@@ -208,7 +208,7 @@ fn what_a_standby_loses_or_all_of_them_moves_nothing() {
 }
 
 #[test]
-fn the_address_goes_where_more_can_be_served_with_the_link_between_the_nodes_and_without() {
+fn address_moves_to_the_fitter_node_with_and_without_the_cluster_link() {
     for kind in kinds() {
         for parted in [false, true] {
             for (here, there, moves) in [(1, 0, true), (2, 1, true), (1, 2, false)] {
@@ -226,18 +226,19 @@ fn the_address_goes_where_more_can_be_served_with_the_link_between_the_nodes_and
     }
 }
 
-/// Its kernel sees nothing of it. While the nodes hear each other, one holder is left where clients are; else both have the address until the
-/// network is whole again.
+/// The node's kernel sees no fault. While the cluster link works, one holder remains, on the clients' side; otherwise
+/// both have the address until the network heals.
 #[test]
-fn a_node_that_clients_do_not_reach_leaves_the_address_to_one_that_they_do() {
+fn unreachable_holder_yields_to_a_reachable_node() {
     for kind in kinds() {
         for (at_the_holder, also_behind) in [(true, false), (false, false), (true, true)] {
             let mut stage = Stage::new(kind);
             let node = if at_the_holder { stage.holder } else { stage.others()[0] };
             let what = format!("clients do not reach {node}, the holder: {at_the_holder}");
             let pairs = if also_behind { stage.world.cut_back(node, true) } else { Vec::new() };
-            let around = |(a, b): &(u64, u64)| *a == node || *b == node;
-            let cut: Vec<(u64, u64)> = stage.world.network.pairs().into_iter().filter(around).collect();
+            let involves_node = |(a, b): &(u64, u64)| *a == node || *b == node;
+            let cut: Vec<(u64, u64)> =
+                stage.world.network.pairs().into_iter().filter(involves_node).collect();
             stage.world.segment.cuts.extend(&cut);
             stage.world.segment.dead_ends.insert(node);
             stage.run(10_000);

@@ -4,15 +4,15 @@ use super::*;
 use crate::state::{Command, ConfirmConfig, Kind, Outcome, PutConfig, ReturnConfig, SnapshotError, State};
 
 fn put(name: &str, replace: bool) -> Command {
-    let (name, sealed, author) = (name.to_owned(), vec![7; 99], "anna".to_owned());
-    Command::new(Kind::PutCertificate(PutCertificate { name, sealed, replace, author, unix_ms: 5 }))
+    let (name, encrypted, author) = (name.to_owned(), vec![7; 99], "anna".to_owned());
+    Command::new(Kind::PutCertificate(PutCertificate { name, encrypted, replace, author, unix_ms: 5 }))
 }
 
 fn remove(name: &str) -> Command {
     Command::new(Kind::RemoveCertificate(RemoveCertificate { name: name.to_owned() }))
 }
 
-/// A configuration that names these.
+/// A configuration that uses these certificates.
 fn config(names: &[&str], confirm_within_ms: Option<u64>) -> Command {
     let certificates = names.iter().map(ToString::to_string).collect();
     Command::new(Kind::PutConfig(PutConfig { certificates, confirm_within_ms, ..PutConfig::default() }))
@@ -30,7 +30,7 @@ fn names(state: &State) -> Vec<&str> {
 }
 
 #[test]
-fn who_adds_does_not_replace_and_who_replaces_does_not_add() {
+fn add_refuses_an_existing_name_and_replace_a_missing_one() {
     let mut state = State::default();
     let shop = || "shop".to_owned();
     assert_eq!(apply(&mut state, &put("shop", true)), Err(Refusal::CertificateUnknown { name: shop() }));
@@ -44,7 +44,7 @@ fn who_adds_does_not_replace_and_who_replaces_does_not_add() {
 }
 
 #[test]
-fn what_the_configuration_names_is_there_and_stays_also_when_it_may_come_back() {
+fn certificate_used_by_the_configuration_or_its_rollback_cannot_be_removed() {
     let mut state = State::default();
     let missing = apply(&mut state, &config(&["a"], None)).unwrap_err();
     assert_eq!((missing, state.version()), (Refusal::CertificateUnknown { name: "a".to_owned() }, 0));
@@ -68,7 +68,7 @@ fn what_the_configuration_names_is_there_and_stays_also_when_it_may_come_back() 
 }
 
 #[test]
-fn certificates_need_the_seventh_level_and_the_fifth_format_for_ever() {
+fn certificates_permanently_need_level_7_and_format_5() {
     assert_eq!((put("a", false).level, remove("a").level), (7, 7));
     assert_eq!(
         (config(&["a"], Some(1)).level, config(&[], Some(1)).level, config(&[], None).level),
@@ -90,10 +90,11 @@ fn number_and_size_are_bounded() {
     assert_eq!(apply(&mut state, &put("more", false)), Err(Refusal::TooManyCertificates));
     apply(&mut state, &put("7", true)).unwrap();
     assert_eq!(State::restore(&state.snapshot()), Ok(state));
-    let long =
-        |sealed| Command::new(Kind::PutCertificate(PutCertificate { sealed, ..PutCertificate::default() }));
-    assert!(long(vec![0; SEALED_CERTIFICATE_MAX]).check().is_ok());
-    assert!(long(vec![0; SEALED_CERTIFICATE_MAX + 1]).check().is_err());
+    let long = |encrypted| {
+        Command::new(Kind::PutCertificate(PutCertificate { encrypted, ..PutCertificate::default() }))
+    };
+    assert!(long(vec![0; ENCRYPTED_CERTIFICATE_MAX]).check().is_ok());
+    assert!(long(vec![0; ENCRYPTED_CERTIFICATE_MAX + 1]).check().is_err());
     let all = vec!["a"; CERTIFICATES_MAX + 1];
     assert!(config(&all, None).check().is_err());
 }
@@ -108,25 +109,25 @@ fn a_snapshot_with_a_certificate_twice_or_too_many_is_refused() {
     assert_eq!(Certificates::from_wire(wire(0, std::slice::from_ref(&one))), None, "it never came in");
     let many: Vec<_> = (0..=CERTIFICATES_MAX).map(named).collect();
     assert_eq!(Certificates::from_wire(wire(999, &many)), None);
-    let long = WireCertificate { sealed: vec![0; SEALED_CERTIFICATE_MAX + 1], ..one };
+    let long = WireCertificate { encrypted: vec![0; ENCRYPTED_CERTIFICATE_MAX + 1], ..one };
     assert_eq!(Certificates::from_wire(wire(1, &[long])), None);
-    let kept = SealedCertificate { put_ms: 1, author: String::new(), sealed: Vec::new() };
+    let kept = EncryptedCertificate { put_ms: 1, author: String::new(), encrypted: Vec::new() };
     let kept = ["a", "b"].map(|name| (name.to_owned(), Arc::new(kept.clone()))).into();
     let state = State { certificates: Arc::new(Certificates { changes: 1, kept }), ..State::default() };
     assert!(matches!(State::restore(&state.snapshot()), Err(SnapshotError::Content(_))));
 }
 
 #[test]
-fn what_is_sealed_is_not_printed() {
+fn debug_output_hides_encrypted_certificates() {
     let mut state = State::default();
     apply(&mut state, &put("shop", false)).unwrap();
     let text = format!("{state:?}");
-    assert!(text.contains("SealedCertificate(by anna") && !text.contains("7, 7, 7"), "{text}");
+    assert!(text.contains("EncryptedCertificate(by anna") && !text.contains("7, 7, 7"), "{text}");
 }
 
 proptest! {
     #[test]
-    fn a_configuration_never_lacks_a_certificate_whatever_is_asked_in_whatever_order(
+    fn configuration_never_lacks_a_certificate_after_any_order_of_commands(
         wishes in proptest::collection::vec((0u8..6, "[abc]", 0u64..9), 0..60)
     ) {
         let mut state = State::default();

@@ -23,7 +23,7 @@ fn sequences(chronicle: &Chronicle) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn what_comes_twice_is_taken_once_and_a_new_life_counts_anew() {
+fn duplicate_events_are_dropped_and_a_restart_begins_a_new_sequence() {
     let mut state = State::default();
     let mut put = |index, node, batch| state.apply(index, &entry(node, batch)).unwrap();
     assert_eq!(put(1, 1, batch(7, 1..=3)), Outcome::Events { new: 3 });
@@ -37,7 +37,7 @@ fn what_comes_twice_is_taken_once_and_a_new_life_counts_anew() {
 }
 
 #[test]
-fn an_event_of_nobody_is_of_no_use() {
+fn events_without_an_origin_are_ignored() {
     let mut state = State::default();
     let command = Command::new(Kind::Events(batch(1, 1..=3)));
     assert_eq!(state.apply(1, &command), Ok(Outcome::Events { new: 0 }));
@@ -49,13 +49,13 @@ fn a_flood_evicts_its_own_kind_unless_the_entries_are_for_older_nodes() {
     let flooded = |level: u32| {
         let mut state = State::default();
         state.apply(1, &entry(1, batch(1, 1..=3))).unwrap();
-        for first in (4..2 * CHRONICLE_MAX as u64).step_by(64) {
+        for first in (4..2 * HISTORY_EVENTS_MAX as u64).step_by(64) {
             let mut flood = batch(1, first..first + 64);
             flood.events.iter_mut().for_each(|event| event.kind = "hook-ran".to_owned());
             state.apply(first, &Command { level, ..entry(1, flood) }).unwrap();
         }
         assert_eq!(State::restore(&state.snapshot()).as_ref(), Ok(&state));
-        assert_eq!(state.chronicle().after(0).count(), CHRONICLE_MAX);
+        assert_eq!(state.chronicle().after(0).count(), HISTORY_EVENTS_MAX);
         let moves = state.chronicle().after(0).filter(|kept| kept.event.kind == "active").count();
         (moves, state.level())
     };
@@ -64,18 +64,18 @@ fn a_flood_evicts_its_own_kind_unless_the_entries_are_for_older_nodes() {
 }
 
 #[test]
-fn the_oldest_goes_and_the_numbers_go_on() {
+fn oldest_event_is_evicted_and_numbering_continues() {
     let mut chronicle = Chronicle::default();
-    for first in (0..CHRONICLE_MAX as u64 + 64).step_by(64) {
+    for first in (0..HISTORY_EVENTS_MAX as u64 + 64).step_by(64) {
         chronicle.put(1, &batch(1, first + 1..=first + 64), HISTORY_LEVEL);
     }
-    assert_eq!(chronicle.after(0).count(), CHRONICLE_MAX);
+    assert_eq!(chronicle.after(0).count(), HISTORY_EVENTS_MAX);
     assert_eq!(chronicle.after(0).next().unwrap().number, 65);
-    assert_eq!(chronicle.newest(), CHRONICLE_MAX as u64 + 64);
+    assert_eq!(chronicle.newest(), HISTORY_EVENTS_MAX as u64 + 64);
 }
 
 #[test]
-fn a_long_text_is_cut_at_a_letter_and_stays_within_the_limit_of_an_entry() {
+fn long_text_is_truncated_at_a_character_within_the_entry_limit() {
     let wire = WireEvent::of(&event(1, &"ä".repeat(TEXT_MAX)));
     assert!(wire.what.ends_with("ä...") && wire.what.len() <= TEXT_MAX, "{}", wire.what.len());
     let events = vec![wire; BATCH_EVENTS_MAX];
@@ -101,22 +101,22 @@ fn only_a_state_with_events_needs_a_version_that_knows_them() {
 
 #[test]
 fn a_snapshot_whose_events_are_out_of_order_is_refused() {
-    let mut wire = WireChronicle { newest: 1, events: Vec::new(), heard: Vec::new() };
+    let mut wire = WireHistory { newest: 1, events: Vec::new(), heard: Vec::new() };
     assert!(Chronicle::from_wire(wire.clone()).is_some());
     let remembered =
-        |number| WireRemembered { number, event: Some(WireEvent::default()), ..Default::default() };
+        |number| WireHistoryEntry { number, event: Some(WireEvent::default()), ..Default::default() };
     wire.events = vec![remembered(2)];
     assert_eq!(Chronicle::from_wire(wire.clone()), None, "a number that was never given");
     wire.newest = 9;
     wire.events = vec![remembered(2), remembered(2)];
     assert_eq!(Chronicle::from_wire(wire.clone()), None, "twice the same");
-    wire.events = vec![WireRemembered { event: None, ..remembered(2) }];
+    wire.events = vec![WireHistoryEntry { event: None, ..remembered(2) }];
     assert_eq!(Chronicle::from_wire(wire), None, "no event");
 }
 
 proptest! {
     #[test]
-    fn any_row_of_batches_gives_each_event_once_and_survives_a_snapshot(
+    fn any_sequence_of_batches_records_each_event_once_and_survives_a_snapshot(
         batches in proptest::collection::vec((1u64..4, 1u64..3, 0u64..40, 0u64..9), 0..40)
     ) {
         let mut state = State::default();

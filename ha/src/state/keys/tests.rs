@@ -2,11 +2,11 @@ use super::*;
 use crate::state::{Command, Kind, Outcome, SnapshotError, State};
 
 fn announce(after: u64, hurry: bool) -> Command {
-    let sealed = vec![u8::try_from(after).unwrap() + 1; 108];
+    let encrypted = vec![u8::try_from(after).unwrap() + 1; 108];
     Command::new(Kind::AnnounceTicketKey(AnnounceTicketKey {
         after,
         unix_ms: 1000 * (after + 1),
-        sealed,
+        encrypted,
         hurry,
         author: String::new(),
     }))
@@ -16,7 +16,7 @@ fn switch(number: u64) -> Command {
     Command::new(Kind::UseTicketKey(UseTicketKey { number, unix_ms: 1000 * number + 500 }))
 }
 
-/// A state to which these were applied, none of them refused.
+/// The state after these commands, none of which may be refused.
 fn after(commands: &[Command]) -> State {
     let mut state = State::default();
     for (index, command) in (1..).zip(commands) {
@@ -38,7 +38,7 @@ fn numbers(state: &State) -> Vec<u64> {
 }
 
 #[test]
-fn a_key_is_announced_then_used_then_opens_and_is_then_forgotten() {
+fn key_is_announced_used_kept_for_decryption_and_then_deleted() {
     let mut state = after(&[announce(0, false)]);
     assert!(state.tickets().current().is_none() && state.tickets().next().is_some());
     state.apply(2, &switch(1)).unwrap();
@@ -53,7 +53,7 @@ fn a_key_is_announced_then_used_then_opens_and_is_then_forgotten() {
 }
 
 #[test]
-fn of_two_nodes_that_think_it_is_time_one_is_refused_and_nothing_is_overwritten() {
+fn second_concurrent_key_announcement_is_refused() {
     let mut state = after(&[announce(0, false)]);
     let before = state.tickets().clone();
     assert_eq!(refused(&mut state, &announce(0, false)), Refusal::TicketKeyKnown { newest: 1 });
@@ -66,30 +66,31 @@ fn of_two_nodes_that_think_it_is_time_one_is_refused_and_nothing_is_overwritten(
 }
 
 #[test]
-fn who_hurries_gets_the_key_that_is_announced_already() {
+fn early_rotation_uses_the_key_that_is_already_announced() {
     let mut state = after(&[announce(0, false), switch(1), announce(1, false)]);
-    let sealed = state.tickets().next().unwrap().sealed.clone();
+    let encrypted = state.tickets().next().unwrap().encrypted.clone();
     let outcome = state.apply(4, &announce(0, true)).unwrap();
     assert!(matches!(outcome, Outcome::TicketKeyAnnounced { number: 2, .. }), "{outcome:?}");
     assert!(state.tickets().hurries());
-    assert_eq!(state.tickets().next().unwrap().sealed, sealed);
+    assert_eq!(state.tickets().next().unwrap().encrypted, encrypted);
     state.apply(5, &switch(2)).unwrap();
     assert!(!state.tickets().hurries());
 }
 
 #[test]
-fn keys_need_the_fourth_level_and_the_third_format_and_come_back_from_a_snapshot() {
+fn keys_need_level_4_and_format_3_and_survive_a_snapshot() {
     assert_eq!((announce(0, false).level, switch(1).level), (4, 4));
     let state = after(&[announce(0, false), switch(1), announce(1, true)]);
     assert_eq!((state.level(), state.snapshot()[4]), (4, 3));
     assert_eq!(State::restore(&state.snapshot()), Ok(state.clone()));
-    let long = AnnounceTicketKey { sealed: vec![0; SEALED_MAX + 1], ..AnnounceTicketKey::default() };
+    let long =
+        AnnounceTicketKey { encrypted: vec![0; ENCRYPTED_KEY_MAX + 1], ..AnnounceTicketKey::default() };
     assert!(Command::new(Kind::AnnounceTicketKey(long)).check().is_err());
 }
 
 #[test]
 fn a_snapshot_whose_keys_do_not_belong_together_is_refused() {
-    let key = |number| Some(SealedKey { number, announced_ms: 1, used_ms: 1, sealed: vec![1] });
+    let key = |number| Some(EncryptedKey { number, announced_ms: 1, used_ms: 1, encrypted: vec![1] });
     let restore = |newest, keys| TicketKeyring::restore(newest, false, keys);
     assert!(restore(3, [key(3), key(2), key(1)]).is_some());
     assert!(restore(2, [None, key(2), key(1)]).is_some());
@@ -109,8 +110,8 @@ fn a_snapshot_whose_keys_do_not_belong_together_is_refused() {
 }
 
 #[test]
-fn what_is_sealed_is_not_printed() {
+fn debug_output_hides_encrypted_keys() {
     let state = after(&[announce(0, false)]);
     let text = format!("{state:?}");
-    assert!(text.contains("SealedKey(1") && !text.contains("1, 1, 1, 1"), "{text}");
+    assert!(text.contains("EncryptedKey(1") && !text.contains("1, 1, 1, 1"), "{text}");
 }

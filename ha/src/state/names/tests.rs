@@ -80,7 +80,7 @@ fn a_target_takes_its_number_to_a_new_address_unless_it_is_reserved() {
 }
 
 #[test]
-fn the_one_that_counts_stays_as_long_as_it_is_there() {
+fn first_address_stays_while_it_resolves() {
     assert_eq!(after(&[&[1, 2]]).first(), response(&[1]).first());
     assert_eq!(after(&[&[1, 2], &[2], &[1, 2]]).first(), response(&[2]).first(), "nothing moves back");
 }
@@ -103,7 +103,7 @@ fn hints_need_no_newer_node_and_do_not_change_the_servers() {
 }
 
 #[test]
-fn a_large_pool_is_for_nodes_that_know_them() {
+fn large_pool_needs_its_feature_level() {
     let mut state = State::default();
     for (count, level) in [(128, NAMES_LEVEL), (129, LARGE_POOLS_LEVEL)] {
         let pool = after(&[&(1..=count).collect::<Vec<u8>>()]);
@@ -124,7 +124,7 @@ fn apply(state: &mut State, kind: Kind) {
 }
 
 #[test]
-fn a_configuration_with_names_is_for_nodes_that_know_them() {
+fn configuration_with_names_needs_its_feature_level() {
     assert_eq!(Command::new(named("a", &["db1.example.org"])).level, NAMES_LEVEL);
     assert!(Command::new(named("a", &[])).level < NAMES_LEVEL);
     let mut state = State::default();
@@ -135,7 +135,7 @@ fn a_configuration_with_names_is_for_nodes_that_know_them() {
 }
 
 #[test]
-fn answers_outlive_a_snapshot() {
+fn resolved_addresses_survive_a_snapshot() {
     let mut state = State::default();
     let record = ResolvedAddress { address: Ipv6Addr::LOCALHOST.into(), ..srv(0, 5432, 1, 7, "db1.example") };
     let gap = after(&[&[1, 2], &[2]]);
@@ -151,7 +151,7 @@ fn answers_outlive_a_snapshot() {
 }
 
 #[test]
-fn an_answer_without_an_address_changes_nothing() {
+fn resolution_without_an_address_changes_nothing() {
     let mut state = State::default();
     let good = after(&[&[1]]);
     apply(&mut state, Kind::SetNames(SetNames::new([("a.example", &good)])));
@@ -163,7 +163,7 @@ fn an_answer_without_an_address_changes_nothing() {
 }
 
 #[test]
-fn too_many_names_push_out_those_that_no_configuration_has() {
+fn unused_names_are_evicted_beyond_the_limit() {
     let mut state = State::default();
     apply(&mut state, named("a", &["n0.example"]));
     let good = after(&[&[1]]);

@@ -1,11 +1,12 @@
-//! What is stored, and what it means, as it is today: see `ha/fixtures/released/README.md`. A change here breaks nodes that are out there.
+//! Pins the stored formats and their meaning: see `ha/fixtures/released/README.md`. A change here breaks deployed
+//! nodes.
 
 use super::*;
-use crate::state::certificates::{CERTIFICATES_MAX, SEALED_CERTIFICATE_MAX};
-use crate::state::chronicle::{BATCH_EVENTS_MAX, CHRONICLE_MAX, TEXT_MAX};
+use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
+use crate::state::chronicle::{BATCH_EVENTS_MAX, HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::NAME_MAX;
 use crate::state::configuration::CONFIRM_WITHIN_MAX_MS;
-use crate::state::keys::SEALED_MAX;
+use crate::state::keys::ENCRYPTED_KEY_MAX;
 use crate::state::machines::MACHINES_DRAINED_MAX;
 use crate::state::members::{ADDRESSES_MAX, HASH_BYTES, MEMBERS_MAX, TOKENS_MAX, VOTERS_MAX};
 use crate::state::names::{
@@ -59,7 +60,7 @@ fn announced() -> Kind {
     Kind::AnnounceTicketKey(AnnounceTicketKey {
         after: 0,
         unix_ms: 1 << 41,
-        sealed: vec![1, 2, 3],
+        encrypted: vec![1, 2, 3],
         hurry: true,
         author: "anna".into(),
     })
@@ -67,7 +68,7 @@ fn announced() -> Kind {
 
 fn certificate(replace: bool) -> Kind {
     let (name, author) = ("shop".into(), "anna".into());
-    Kind::PutCertificate(PutCertificate { name, sealed: vec![4, 5, 6], replace, author, unix_ms: 1 << 41 })
+    Kind::PutCertificate(PutCertificate { name, encrypted: vec![4, 5, 6], replace, author, unix_ms: 1 << 41 })
 }
 
 /// An entry of each kind, with each of its fields.
@@ -83,11 +84,11 @@ fn entries() -> Vec<Kind> {
         certificates: vec!["shop".into()],
         names: Vec::new(),
     };
-    let v6 = ClientFact { client: IpAddr::V6(Ipv6Addr::LOCALHOST), ..fact(2, "s2", 8) };
+    let v6 = ClientRecord { client: IpAddr::V6(Ipv6Addr::LOCALHOST), ..client_record(2, "s2", 8) };
     vec![
         Kind::PutConfig(put),
         Kind::SetServer(SetServer { service: "web".into(), server: "s1".into(), state: Admin::Drain as i32 }),
-        Kind::Clients(ClientBatch::pack(&[fact(1, "s1", 7), v6])),
+        Kind::Clients(ClientBatch::pack(&[client_record(1, "s1", 7), v6])),
         Kind::AdoptMembers(AdoptMembers { members: vec![member(1), member(2)] }),
         Kind::CreateToken(CreateToken { token: Some(token()), unix_ms: 1 << 40 }),
         Kind::AddMember(AddMember { member: Some(member(3)), token: 77, unix_ms: 1 << 40 }),
@@ -100,7 +101,7 @@ fn entries() -> Vec<Kind> {
         Kind::Events(EventBatch { life: 3, events: vec![event()] }),
         certificate(true),
         Kind::RemoveCertificate(RemoveCertificate { name: "shop".into() }),
-        Kind::MoreClients(ClientRoom { limit: CLIENTS_MAX as u64 }),
+        Kind::MoreClients(ClientLimit { limit: CLIENTS_MAX as u64 }),
     ]
 }
 
@@ -130,7 +131,7 @@ fn name(kind: &Kind) -> &'static str {
 }
 
 #[test]
-fn an_entry_of_each_kind_has_the_bytes_that_it_had() {
+fn encoding_of_each_entry_kind_is_stable() {
     let origin = Some(Origin { node: 2, sequence: 1 << 62 });
     let entry = |kind| Command { origin, ..Command::new(kind) };
     let line = |kind: Kind| format!("{} {}\n", name(&kind), hex(&entry(kind).encode()));
@@ -141,7 +142,7 @@ fn an_entry_of_each_kind_has_the_bytes_that_it_had() {
     }
 }
 
-/// One of each.
+/// One refusal of each kind.
 fn refusals() -> Vec<Refusal> {
     let (name, other) = (|| "shop".to_owned(), || "lb2".to_owned());
     vec![
@@ -178,7 +179,7 @@ fn refusals() -> Vec<Refusal> {
 }
 
 #[test]
-fn each_refusal_has_the_form_that_it_had_in_a_snapshot() {
+fn snapshot_encoding_of_each_refusal_is_stable() {
     let line = |refusal: &Refusal| format!("{}\n", serde_json::to_string(refusal).unwrap());
     assert_eq!(refusals().iter().map(line).collect::<String>(), REFUSALS);
     for (line, refusal) in REFUSALS.lines().zip(refusals()) {
@@ -187,7 +188,7 @@ fn each_refusal_has_the_form_that_it_had_in_a_snapshot() {
 }
 
 #[test]
-fn a_refusal_of_a_newer_version_costs_nothing_but_its_words() {
+fn unknown_refusal_in_a_snapshot_is_preserved() {
     let newer = r#"{"too_early":{"wait_ms":5}}"#;
     let mut state = applied(&[put("one")]);
     state.results.push_back((Origin { node: 1, sequence: 1 }, Err(Refusal::Newer(newer.to_owned()))));
@@ -209,7 +210,7 @@ fn states() -> Vec<State> {
             Kind::CreateToken(CreateToken { token: Some(token()), unix_ms: 1 }),
             Kind::PutConfig(PutConfig { text: "one".into(), ..PutConfig::default() }),
             Kind::SetServer(SetServer { service: "web".into(), server: "s1".into(), state: 1 }),
-            Kind::Clients(ClientBatch::pack(&[fact(1, "s1", 7), fact(2, "s2", 8)])),
+            Kind::Clients(ClientBatch::pack(&[client_record(1, "s1", 7), client_record(2, "s2", 8)])),
             Kind::RemoveMember(MemberId { id: 9 }),
         ],
         vec![Kind::PutConfig(trial)],
@@ -229,7 +230,7 @@ fn states() -> Vec<State> {
 }
 
 #[test]
-fn a_snapshot_of_each_format_is_read_and_written_as_it_was() {
+fn each_snapshot_format_round_trips_unchanged() {
     let line = |state: &State| format!("{}\n", hex(&state.snapshot()));
     assert_eq!(states().iter().map(line).collect::<String>(), SNAPSHOTS);
     for ((format, line), state) in (1..).zip(SNAPSHOTS.lines()).zip(states()) {
@@ -239,15 +240,15 @@ fn a_snapshot_of_each_format_is_read_and_written_as_it_was() {
     }
 }
 
-/// An entry is judged and cut where it is applied: by each node, by the limits of its own version. If a release changes one of them, the nodes
-/// of a mixed pair make different states of one log, and nobody notices: applied here, "too long" there. A limit can only be changed by an
-/// entry of a new feature level, as [`Kind::MoreClients`] does it.
+/// An entry is judged and cut where it is applied: by each node, by the limits of its own version. If a release
+/// changes one of them, the nodes of a mixed pair make different states of one log, unnoticed: applied here, "too
+/// long" there. A limit can only be changed by an entry of a new feature level, as [`Kind::MoreClients`] does it.
 #[test]
-fn the_limits_that_give_the_log_its_meaning_are_what_they_were() {
+fn limits_that_affect_replicated_state_are_stable() {
     let limits = [
         ("CONFIG_TEXT_MAX", CONFIG_TEXT_MAX, 1_048_576),
         ("NAME_MAX", NAME_MAX, 1024),
-        ("BATCH_FACTS_MAX", BATCH_FACTS_MAX, 3072),
+        ("BATCH_RECORDS_MAX", BATCH_RECORDS_MAX, 3072),
         ("CONFIRM_WITHIN_MAX_MS", usize::try_from(CONFIRM_WITHIN_MAX_MS).unwrap(), 86_400_000),
         ("HISTORY_VERSIONS", HISTORY_VERSIONS, 32),
         ("HISTORY_BYTES", HISTORY_BYTES, 8_388_608),
@@ -260,10 +261,10 @@ fn the_limits_that_give_the_log_its_meaning_are_what_they_were() {
         ("TOKENS_MAX", TOKENS_MAX, 32),
         ("ADDRESSES_MAX", ADDRESSES_MAX, 4),
         ("HASH_BYTES", HASH_BYTES, 32),
-        ("SEALED_MAX", SEALED_MAX, 256),
+        ("ENCRYPTED_KEY_MAX", ENCRYPTED_KEY_MAX, 256),
         ("CERTIFICATES_MAX", CERTIFICATES_MAX, 256),
-        ("SEALED_CERTIFICATE_MAX", SEALED_CERTIFICATE_MAX, 32_832),
-        ("CHRONICLE_MAX", CHRONICLE_MAX, 2048),
+        ("ENCRYPTED_CERTIFICATE_MAX", ENCRYPTED_CERTIFICATE_MAX, 32_832),
+        ("HISTORY_EVENTS_MAX", HISTORY_EVENTS_MAX, 2048),
         ("TEXT_MAX", TEXT_MAX, 768),
         ("BATCH_EVENTS_MAX", BATCH_EVENTS_MAX, 64),
         ("RESULTS_KEPT", RESULTS_KEPT, 256),

@@ -1,5 +1,5 @@
-//! The addresses in the kernel, changed one after the other. While the kernel is at one, the elections go on: whoever holds the routing lock (a
-//! table of thousands of routes that is being loaded) must not silence them.
+//! Changes addresses in the kernel, one at a time. The elections continue meanwhile: a program that holds the routing
+//! lock (while it loads thousands of routes) must not delay adverts.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -22,7 +22,7 @@ use crate::vip::station::{Input, RouterId};
 /// Timeout of an address change. The kernel responds within microseconds, unless its routing lock is taken.
 pub(super) const KERNEL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is to be changed.
+/// A change of an address.
 #[derive(Debug)]
 pub(super) enum Job {
     Add {
@@ -33,7 +33,7 @@ pub(super) enum Job {
         router: RouterId,
         address: IpAddr,
     },
-    /// An earlier process has left an address there.
+    /// Removes an address that an earlier process has left.
     Tidy {
         interface: u32,
         address: IpAddr,
@@ -43,20 +43,20 @@ pub(super) enum Job {
     },
 }
 
-/// What came of it.
+/// The result of a job.
 pub(super) enum Done {
     Changed(io::Result<bool>),
     /// The link for a virtual MAC, on which the address goes next.
     Made(Result<Made, String>),
 }
 
-pub(super) type Doing = Pin<Box<dyn Future<Output = Done>>>;
+pub(super) type RunningJob = Pin<Box<dyn Future<Output = Done>>>;
 
-/// The changes that are wanted, at most one for each address of a virtual router and each picture of the kernel.
+/// The queue of changes: at most one for each address of a virtual router and each kernel snapshot.
 #[derive(Default)]
 pub(super) struct Addresses {
     waiting: VecDeque<Job>,
-    doing: Option<(Job, Doing)>,
+    doing: Option<(Job, RunningJob)>,
 }
 
 impl Addresses {
@@ -80,7 +80,7 @@ impl Addresses {
         self.waiting.push_back(Job::Tidy { interface, address, subject, what, why });
     }
 
-    /// Whether what the kernel shows may be old.
+    /// Whether a change is pending, so that a kernel snapshot may be stale.
     pub(super) fn is_busy(&self) -> bool {
         self.doing.is_some() || !self.waiting.is_empty()
     }
@@ -90,7 +90,7 @@ impl Addresses {
         self.doing.is_none() && !self.waiting.is_empty()
     }
 
-    /// What comes of the change that is under way; never, if there is none.
+    /// Waits for the result of the running change; for ever if there is none.
     pub(super) async fn next(&mut self) -> Done {
         match &mut self.doing {
             Some((_, doing)) => doing.await,
@@ -100,7 +100,7 @@ impl Addresses {
 }
 
 impl Driver {
-    /// Begins the next change. What cannot be begun is answered.
+    /// Starts the next change. Returns the result at once if it cannot be started.
     pub(super) fn begin_change(&mut self) -> Option<Input> {
         let job = self.addresses.waiting.pop_front()?;
         let begun = match &job {
@@ -117,23 +117,31 @@ impl Driver {
         }
     }
 
-    fn begin_to_add(&mut self, router: RouterId, address: IpAddr) -> Result<Doing, Result<bool, String>> {
-        let Some(interface) = self.home(router) else { return self.make_home(router).map_err(Err) };
-        self.guard_home(router);
-        // Before, so that there is no moment in which it would stay behind.
+    fn begin_to_add(
+        &mut self,
+        router: RouterId,
+        address: IpAddr,
+    ) -> Result<RunningJob, Result<bool, String>> {
+        let Some(interface) = self.home(router) else { return self.create_link(router).map_err(Err) };
+        self.register_link(router);
+        // The guard is notified first, so that a crash at any moment leaves nothing behind.
         self.guardian.hold(interface, address);
         let kernel = self.kernel.clone();
         Ok(self.submit(async move { kernel.add_address(interface, address).await }))
     }
 
-    fn begin_to_remove(&mut self, router: RouterId, address: IpAddr) -> Result<Doing, Result<bool, String>> {
-        // It went with the interface.
+    fn begin_to_remove(
+        &mut self,
+        router: RouterId,
+        address: IpAddr,
+    ) -> Result<RunningJob, Result<bool, String>> {
+        // The address has vanished with its interface.
         let interface = self.home(router).ok_or(Ok(false))?;
-        let silences = self.is_to_be_silenced(router, interface);
+        let silences = self.should_bring_down(router, interface);
         Ok(self.submit_removal(interface, address, silences))
     }
 
-    fn submit_removal(&self, interface: u32, address: IpAddr, silences: bool) -> Doing {
+    fn submit_removal(&self, interface: u32, address: IpAddr, silences: bool) -> RunningJob {
         let kernel = self.kernel.clone();
         self.submit(async move {
             if silences
@@ -146,7 +154,7 @@ impl Driver {
     }
 
     /// Starts a change on the kernel thread at once.
-    fn submit(&self, change: impl Future<Output = io::Result<bool>> + Send + 'static) -> Doing {
+    fn submit(&self, change: impl Future<Output = io::Result<bool>> + Send + 'static) -> RunningJob {
         let task = self.kernel_thread.spawn(change);
         Box::pin(async move {
             Done::Changed(match timeout(KERNEL_TIMEOUT, task).await {
@@ -156,15 +164,15 @@ impl Driver {
         })
     }
 
-    /// A change was made, or has failed. What the station is to hear of it.
+    /// Handles the result of a change. Returns the input for the station.
     pub(super) fn address_changed(&mut self, done: Done) -> Option<Input> {
         let (job, _) = self.addresses.doing.take()?;
-        // A picture that was begun before may lack it.
-        self.scouting.epoch.fetch_add(1, Ordering::AcqRel);
+        // A snapshot that was begun earlier may lack the change.
+        self.monitor_control.epoch.fetch_add(1, Ordering::AcqRel);
         let answer = match (done, &job) {
             (Done::Changed(answer), _) => self.finish_exchange(answer),
             (Done::Made(Ok(made)), Job::Add { router, .. }) => {
-                self.has_home(*router, &made);
+                self.on_link_created(*router, &made);
                 self.addresses.waiting.push_front(job);
                 return None;
             }
@@ -188,7 +196,7 @@ impl Driver {
     /// Completes an exchange with the kernel.
     pub(super) fn finish_exchange(&mut self, answer: io::Result<bool>) -> Result<bool, String> {
         answer.map_err(|error| {
-            // Not the kernel's refusal but the connection: a new one for the next try.
+            // The connection has failed, not the request: reconnect for the next try.
             if error.raw_os_error().is_none()
                 && let Ok(kernel) = kernel::connect(&self.kernel_thread)
             {

@@ -4,7 +4,7 @@ use std::io;
 
 use cygnet_netlink::wire::Message;
 
-use super::port::{Advert, Frame, Port, Speaks};
+use super::port::{Advert, Destinations, Frame, Port};
 use super::run::Driver;
 use super::survey::open;
 use crate::clock::utc;
@@ -40,7 +40,7 @@ impl Driver {
         let on = |id: &RouterId| {
             self.station.router(*id).is_some_and(|router| router.settings().interface == interface)
         };
-        let known = self.outlets.iter().filter(|(_, outlet)| outlet.watched == Some(watched));
+        let known = self.router_io.iter().filter(|(_, router_io)| router_io.watched == Some(watched));
         known.map(|(id, _)| *id).find(on)
     }
 
@@ -60,11 +60,11 @@ impl Driver {
         for port in self.ports.values_mut().filter(due) {
             let before = port.error().map(str::to_owned);
             open(port, now, &self.frame_sender, &self.events);
-            self.reground |= port.error() != before.as_deref();
+            self.sockets_failed |= port.error() != before.as_deref();
             events.push((port.name.clone(), port.watcher.timeout(now)));
         }
         events.into_iter().for_each(|(interface, events)| self.emit_event(&interface, events));
-        if self.reground {
+        if self.sockets_failed {
             self.notify_link_state();
         }
     }
@@ -73,51 +73,51 @@ impl Driver {
         let Some(router) = self.station.router(id) else { return };
         let settings = router.settings();
         let Some(port) = self.ports.get(&settings.interface) else { return };
-        // Each is tried; the first failure is told.
+        // Tries each address, and reports the first failure.
         let mac = settings.mac();
         let failures = settings.addresses.iter().filter_map(|address| port.announce(*address, mac).err());
         let failed = failures.fold(None, |first, error| first.or(Some(error)));
-        let outlet = self.outlets.entry(id).or_default();
-        if let (Some(error), false) = (&failed, outlet.announce_failed) {
+        let router_io = self.router_io.entry(id).or_default();
+        if let (Some(error), false) = (&failed, router_io.announce_failed) {
             let what = "the address could not be announced to its neighbours";
             let subject = format!("vip {}", settings.name);
             self.events.record(Severity::Warning, &subject, what, error.to_string());
         }
-        outlet.announce_failed = failed.is_some();
+        router_io.announce_failed = failed.is_some();
     }
 
-    /// Sends an advert; from the virtual MAC if it `claims` the address. What the station is to hear of it.
+    /// Sends an advert; from the virtual MAC if it `claims` the address. Returns the result for the station.
     pub(super) fn send(&mut self, id: RouterId, advert: &Message, claims: bool) -> Option<Input> {
         let now = self.now();
         let settings = self.station.router(id)?.settings();
         let port = self.ports.get(&settings.interface)?;
-        let outlet = self.outlets.entry(id).or_default();
+        let router_io = self.router_io.entry(id).or_default();
         let auth = settings.auth.as_ref().and_then(|auth| auth.signs_with().map(|key| (key, auth.freshness)));
-        let seal = auth.map(|(key, freshness)| (key, outlet.stamps.next(utc(), freshness)));
+        let seal = auth.map(|(key, freshness)| (key, router_io.stamps.next(utc(), freshness)));
         let (advert, mac) = (Advert { message: advert, seal }, settings.mac().filter(|_| claims));
-        match port.send(&Speaks::of(settings), &advert, mac) {
+        match port.send(&Destinations::of(settings), &advert, mac) {
             Ok(true) => {
-                (outlet.sent.count, outlet.sent.last) = (outlet.sent.count + 1, Some(now));
+                (router_io.sent.count, router_io.sent.last) = (router_io.sent.count + 1, Some(now));
                 Some(Input::Sent(id))
             }
             Ok(false) => None,
-            Err(error) => Some(Input::NotSent { router: id, why: why_unsent(&error) }),
+            Err(error) => Some(Input::NotSent { router: id, why: explain_send_error(&error) }),
         }
     }
 
-    /// Adverts do not leave: others sockets may do.
+    /// Reopens the sockets of a router whose adverts cannot be sent.
     pub(super) fn reopen(&mut self, id: RouterId) {
         let now = self.now();
         let Some(settings) = self.station.router(id).map(Router::settings) else { return };
         let Some(port) = self.ports.get_mut(&settings.interface) else { return };
-        port.close(&Speaks::of(settings));
+        port.close(&Destinations::of(settings));
         open(port, now, &self.frame_sender, &self.events);
-        self.reground = true;
+        self.sockets_failed = true;
     }
 }
 
-/// Why an advert did not leave, and what helps if that is known.
-fn why_unsent(error: &io::Error) -> String {
+/// Explains a send error, with the remedy if one is known.
+fn explain_send_error(error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
             format!("{error}; a firewall of this host drops it: let IP protocol 112 out")

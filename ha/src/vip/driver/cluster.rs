@@ -1,4 +1,4 @@
-//! The other nodes: words to and from them, and the last words of those that die.
+//! The link to the peers: election messages, and the death notices of their guards.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -17,15 +17,15 @@ use crate::clock::utc;
 use crate::events::Severity;
 use crate::vip::auth::Clock;
 use crate::vip::peers::PeerNode;
-use crate::vip::peers::message::{PeerMessage, Standing};
+use crate::vip::peers::message::{PeerMessage, PeerStatus};
 use crate::vip::station::Input;
 
 /// Maximum queued messages, death notices and orders. A few come each second; on overflow they are repeated, or lost
 /// like a datagram.
 pub(super) const MESSAGE_QUEUE_MAX: usize = 64;
 
-/// Last words that are read within [`WINDOW`]; the rest waits in the kernel. The thread is scheduled before the data path, and a
-/// flood must not make it busy.
+/// Maximum death notices read within [`WINDOW`]; the rest waits in the kernel. The thread is scheduled before the
+/// data path, and a flood must not make it busy.
 const BUDGET: u32 = 20;
 
 /// See [`BUDGET`].
@@ -34,10 +34,10 @@ const WINDOW: Duration = Duration::from_millis(10);
 /// Sends a message to one peer or to all; false if it could not be queued. Never blocks.
 pub type SendMessage = Box<dyn Fn(Option<u64>, &[u8]) -> bool + Send>;
 
-/// The other nodes, and where last words are said and heard.
+/// The peers, and the addresses for death notices.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// Our own address and port in the cluster. Last words are heard there, over UDP.
+    /// Our own address and port in the cluster. Death notices arrive there, over UDP.
     pub own: SocketAddr,
     /// Further addresses of ours that the others know: while one of them is on a link that is up, this node is not cut off.
     pub more: Vec<IpAddr>,
@@ -45,11 +45,11 @@ pub struct Cluster {
     pub others: Vec<(PeerNode, SocketAddr)>,
 }
 
-/// What the driver keeps for the other nodes.
+/// The driver's state of the link to the peers.
 pub(super) struct Link {
     say: Option<SendMessage>,
     message: Option<DeathNotice>,
-    /// By which the last standing was said.
+    /// The clock as of the last status message.
     pub(super) clock: Clock,
     listener: Option<Listener>,
     pub(super) deaths: mpsc::Receiver<Seal>,
@@ -58,7 +58,7 @@ pub(super) struct Link {
     own: Vec<IpAddr>,
 }
 
-/// Hears last words on this address.
+/// The task that receives death notices on this address.
 struct Listener {
     own: SocketAddr,
     task: JoinHandle<()>,
@@ -77,10 +77,11 @@ impl Link {
         Self { say, message: None, clock, listener: None, deaths, death_sender, own }
     }
 
-    /// Sends a message, with the time of day if it is a standing. Returns it as an input if it could not be queued.
+    /// Sends a message, with the time of day if it is a status message. Returns it as an input if it could not be
+    /// queued.
     pub(super) fn send_message(&self, to: Option<u64>, mut message: Box<PeerMessage>) -> Option<Input> {
-        if let Some(standing) = &mut message.standing {
-            standing.utc_ms = u64::try_from(utc().as_millis()).unwrap_or(0);
+        if let Some(status) = &mut message.status {
+            status.utc_ms = u64::try_from(utc().as_millis()).unwrap_or(0);
         }
         let said = self.say.as_ref().is_some_and(|say| say(to, &message.encode()));
         (!said).then_some(Input::MessageNotSent { to, message })
@@ -88,10 +89,10 @@ impl Link {
 }
 
 impl Driver {
-    /// The other nodes are others now.
-    pub(super) fn meet(&mut self) {
+    /// Applies a new list of peers.
+    pub(super) fn set_peers(&mut self) {
         if self.station.is_to_succeed() {
-            // The process before this one speaks for the node.
+            // The predecessor process still represents the node.
             return;
         }
         let Some(cluster) = self.outputs.cluster.borrow_and_update().clone() else { return };
@@ -118,7 +119,8 @@ impl Driver {
         let addresses: Vec<SocketAddr> = cluster.others.iter().map(|(_, address)| *address).collect();
         self.guardian.set_death_notice(&message, cluster.own, &addresses);
         self.link.message = Some(message);
-        // Others may come and go: a socket of the same address would be refused while this one closes.
+        // Keep the socket if only the peers have changed: binding the same address would fail while the old socket
+        // closes.
         if self.link.listener.as_ref().is_none_or(|listener| listener.own != cluster.own) {
             self.link.listener = None;
             let task = receive_death_notices(socket(cluster.own)?, self.link.death_sender.clone());
@@ -130,8 +132,8 @@ impl Driver {
     /// Handles a peer's message, and ignores a malformed one.
     pub(super) fn on_message(&mut self, from: u64, bytes: &[u8]) {
         let Some(message) = PeerMessage::decode(bytes) else { return };
-        if let Some(standing) = &message.standing {
-            self.compare_clocks(standing);
+        if let Some(status) = &message.status {
+            self.compare_clocks(status);
         }
         self.input(Input::PeerMessage { from, message: Box::new(message) });
     }
@@ -148,14 +150,14 @@ impl Driver {
         self.input(Input::CutOff(cut_off));
     }
 
-    /// What time another node has: its signed adverts have it too.
-    fn compare_clocks(&mut self, standing: &Standing) {
-        if standing.utc_ms == 0 {
+    /// Passes a peer's clock offset to the watchers, which check its signed adverts with it.
+    fn compare_clocks(&mut self, status: &PeerStatus) {
+        if status.utc_ms == 0 {
             return;
         }
         let (now, utc) = (self.now(), utc());
-        let ahead_ms = i128::from(standing.utc_ms) - i128::try_from(utc.as_millis()).unwrap_or(0);
-        for vip in &standing.vips {
+        let ahead_ms = i128::from(status.utc_ms) - i128::try_from(utc.as_millis()).unwrap_or(0);
+        for vip in &status.vips {
             let Ok(source) = vip.source.parse() else { continue };
             let interface = self.station.named(&vip.name).map(|router| &router.settings().interface);
             if let Some(port) = interface.and_then(|interface| self.ports.get_mut(interface)) {
@@ -166,7 +168,7 @@ impl Driver {
     }
 }
 
-/// On our own address, also if that is not there yet.
+/// Binds a UDP socket to our own address, even if that is not assigned yet.
 fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(own), Type::DGRAM, Some(Protocol::UDP))?;
     cygnet_netlink::socket::set_freebind(&socket, own, true)?;
@@ -176,7 +178,7 @@ fn socket(own: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 async fn receive_death_notices(socket: UdpSocket, deaths: mpsc::Sender<Seal>) {
-    // One byte more than a word has: what is longer is none.
+    // One spare byte detects oversized datagrams.
     let mut buffer = [0; NOTICE_LEN + 1];
     let (mut window, mut left) = (Instant::now(), BUDGET);
     loop {

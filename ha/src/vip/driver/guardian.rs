@@ -1,4 +1,4 @@
-//! Keeps the guard process alive, and tells it what we hold and that we are not frozen.
+//! Keeps the guard process alive, registers the held addresses with it, and renews its lease.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -11,21 +11,21 @@ use cygnet_netlink::scheduling::Urgency;
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
 
-/// The guard is looked after so often; one that cannot be started is tried again as often.
+/// Interval between checks of the guard, and between attempts to start it.
 const CHECK: Duration = Duration::from_secs(1);
 
-/// The guard takes the addresses of a frozen node away after so many advertisement intervals: its peers take over after at
-/// most four (three, and a skew of less than one), so that nothing is taken away that would still serve.
+/// The lease in advertisement intervals, after which the guard removes a frozen node's addresses. Peers take over
+/// after at most four (three, and a skew of less than one), so no address that still serves is removed.
 const LEASE_INTERVALS: u32 = 4;
 
-/// ... but not earlier than this: a real-time thread comes late only when the whole machine stands still for a moment.
+/// The shortest lease with real-time scheduling, where a thread is late only if the whole machine stalls.
 const LEASE_MIN_REALTIME: Duration = Duration::from_millis(200);
 
-/// ... or this, where real-time scheduling is not allowed: a busy scheduler is no frozen process. With four busy loops on two
-/// CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::scheduling`).
+/// The shortest lease without real-time scheduling: a busy scheduler is no frozen process. With four busy loops on
+/// two CPUs an ordinary thread was up to 0.8 s late (see `cygnet_netlink::scheduling`).
 const LEASE_MIN_ORDINARY: Duration = Duration::from_secs(1);
 
-/// A lease is renewed so many times while it runs.
+/// The number of renewals within one lease.
 const LEASE_RENEWALS: u32 = 4;
 
 /// The guard, if there is one.
@@ -36,14 +36,14 @@ pub(super) struct Guardian {
     /// Names of links with virtual MACs, also without a guard.
     links: BTreeSet<String>,
     next_check: Time,
-    /// It does not run or does not listen.
+    /// The guard does not run, or does not read its pipe.
     broken: bool,
     /// The shortest lease.
     lease_min: Duration,
-    /// So long it trusts us without a word; zero while nothing is held.
+    /// The current lease; zero while nothing is held.
     lease: Duration,
     next_lease: Time,
-    /// When the lease was told last.
+    /// When the lease was last renewed.
     told: Time,
 }
 
@@ -69,7 +69,7 @@ impl Guardian {
         }
     }
 
-    /// What is held is this process's to answer for from now on.
+    /// Activates the guard for the addresses that this process holds.
     pub(super) fn arm(&mut self) {
         if let Some(guard) = &mut self.guard {
             self.broken |= guard.arm().is_err();
@@ -83,8 +83,8 @@ impl Guardian {
         Some(lease.map_or(self.next_check, |lease| lease.min(self.next_check)))
     }
 
-    /// How long we did not run, if that was so long that the guard has taken our addresses away, or may have: its lease runs
-    /// from a little later. The next [`Guardian::check`] renews the lease.
+    /// The length of a stall after which the guard may have removed our addresses; its lease starts slightly later
+    /// than ours. The next [`Guardian::check`] renews the lease.
     pub(super) fn lapsed(&self, now: Time) -> Option<Duration> {
         let silent = now.since(self.told);
         (self.guard.is_some() && !self.lease.is_zero() && silent >= self.lease).then_some(silent)
@@ -145,8 +145,8 @@ impl Guardian {
         }
     }
 
-    /// What the guard sends to routers that are no peers of the cluster should this process die. One that it cannot take is left
-    /// out: these routers wait for their interval then.
+    /// Registers the advert that the guard sends to routers outside the cluster if this process dies. If the guard
+    /// cannot take it, those routers wait for their timeout.
     pub(super) fn resign(&mut self, resignation: &Resignation) {
         let Some(guard) = &mut self.guard else { return };
         match guard.resign(resignation.clone()) {
@@ -157,14 +157,14 @@ impl Guardian {
         }
     }
 
-    /// Takes it back.
+    /// Withdraws a registered resignation.
     pub(super) fn unresign(&mut self, resignation: &Resignation) {
         if let Some(guard) = &mut self.guard {
             self.broken |= guard.unresign(resignation).is_err();
         }
     }
 
-    /// To be said before the address is added.
+    /// Registers an address. Call it before the address is added.
     pub(super) fn hold(&mut self, interface: u32, address: IpAddr) {
         if let Some(guard) = &mut self.guard
             && self.held.insert((interface, address))
@@ -173,7 +173,7 @@ impl Guardian {
         }
     }
 
-    /// To be said before the link is made.
+    /// Registers a link. Call it before the link is created.
     pub(super) fn link(&mut self, name: &str) {
         if !self.links.insert(name.to_owned()) {
             return;
@@ -188,12 +188,12 @@ impl Guardian {
         self.links.contains(name)
     }
 
-    /// All such links.
+    /// All links that this process has created or taken over.
     pub(super) fn links(&self) -> Vec<String> {
         self.links.iter().cloned().collect()
     }
 
-    /// The others are gone.
+    /// Forgets the links that no longer exist.
     pub(super) fn forget_links(&mut self, is_there: impl Fn(&str) -> bool) {
         let gone: Vec<String> = self.links.iter().filter(|name| !is_there(name)).cloned().collect();
         for name in gone {
@@ -204,14 +204,14 @@ impl Guardian {
         }
     }
 
-    /// Rules will be in the kernel.
+    /// Notifies the guard that there will be rules in the kernel.
     pub(super) fn rules(&mut self) {
         if let Some(guard) = &mut self.guard {
             self.broken |= guard.rules().is_err();
         }
     }
 
-    /// The address is not on the loopback any more.
+    /// Unregisters an address that was removed from the loopback.
     pub(super) fn release_loopback(&mut self, address: IpAddr) {
         if let Some(guard) = &mut self.guard
             && self.held.remove(&(LOOPBACK, address))
@@ -220,7 +220,7 @@ impl Guardian {
         }
     }
 
-    /// To be said after the address has been removed, or has gone with its interface.
+    /// Unregisters an address. Call it after the address was removed, or has vanished with its interface.
     pub(super) fn release(&mut self, address: IpAddr) {
         let Some(guard) = &mut self.guard else { return };
         let gone: Vec<(u32, IpAddr)> =
@@ -231,14 +231,14 @@ impl Guardian {
         }
     }
 
-    /// The end, with all that is held: another process of this node has a guard for it.
+    /// Ends the guard and leaves the addresses, which another process of this node guards now.
     pub(super) fn cede(&mut self) {
         self.held.clear();
         self.links.clear();
         self.end();
     }
 
-    /// The end. What could not be removed is left to the guard.
+    /// Ends the guard, which removes whatever this process could not.
     pub(super) fn end(&mut self) {
         let Some(guard) = self.guard.take() else { return };
         if self.held.is_empty()
@@ -258,7 +258,7 @@ mod tests {
 
     const INTERVAL: Duration = Duration::from_secs(1);
 
-    /// One whose node holds an address since `Time::ZERO`. Its guard reads, and touches nothing.
+    /// A guardian that holds an address since `Time::ZERO`. Its guard reads, and touches nothing.
     fn guardian() -> Guardian {
         let guard = Guard::spawn(Path::new("/bin/cat"), &[]).expect("a reader");
         let mut guardian = Guardian::new(Some(guard), Urgency::RealTime, false);
@@ -267,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn the_guard_of_a_process_that_takes_over_hears_what_is_held_only_when_that_answers_for_it() {
+    fn guard_of_a_successor_gets_the_addresses_only_once_armed() {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("heard");
         let args = ["-c", "exec sed /bye/q > \"$0\"", file.to_str().expect("a plain name")];

@@ -1,9 +1,9 @@
 //! Where the addresses go: on the interface itself, or on a link of its own with the MAC of the virtual router
 //! ([`cygnet_netlink::virtual_mac`]).
 //!
-//! Such a link is made when its addresses are added, and removed when none of them is ours any more, whatever the reason: each
-//! picture of the kernel is compared with what is wanted, so that also one that an earlier process has left goes. Both take
-//! the kernel longer than an election can wait, and are done on another thread.
+//! Such a link is created when its addresses are added, and removed when none of them is ours. Each kernel snapshot
+//! is compared with the wanted links, so those of an earlier process are removed too. Both operations are too slow
+//! for an election, and run on another thread.
 
 use std::io;
 
@@ -15,8 +15,8 @@ use futures_util::FutureExt;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use super::addresses::{Doing, Done, KERNEL_TIMEOUT};
-use super::facts;
+use super::addresses::{Done, KERNEL_TIMEOUT, RunningJob};
+use super::kernel_state;
 use super::run::Driver;
 use crate::events::Severity;
 use crate::vip::holder::Presence;
@@ -26,9 +26,9 @@ use crate::vip::{Mode, Role, VipSettings};
 /// The link of one virtual router.
 #[derive(Debug, Default)]
 pub(super) struct Home {
-    /// Its number, while it is there.
+    /// The link's index, while it exists.
     link: Option<u32>,
-    /// The address is on the interface itself, and not through us.
+    /// Another program has put the address on the interface itself.
     crowded: bool,
 }
 
@@ -46,8 +46,8 @@ impl VipSettings {
 }
 
 impl Driver {
-    /// The number of the interface.
-    pub(super) fn place(&self, router: RouterId) -> Option<u32> {
+    /// The index of the router's interface.
+    pub(super) fn interface_index(&self, router: RouterId) -> Option<u32> {
         self.ports.get(&self.station.router(router)?.settings().interface)?.seen.index
     }
 
@@ -59,40 +59,40 @@ impl Driver {
     }
 
     fn home_link(&self, router: RouterId) -> Option<u32> {
-        self.outlets.get(&router)?.home.link
+        self.router_io.get(&router)?.home.link
     }
 
-    /// The number of what the addresses are on; `None`: it is not there.
+    /// The index of the link or interface that carries the addresses; `None` if it does not exist.
     pub(super) fn home(&self, id: RouterId) -> Option<u32> {
         match self.station.router(id)?.settings().virtual_mac {
             true => self.home_link(id),
-            false => self.place(id),
+            false => self.interface_index(id),
         }
     }
 
     /// The guard must know the link before there is an address on it.
-    pub(super) fn guard_home(&mut self, id: RouterId) {
+    pub(super) fn register_link(&mut self, id: RouterId) {
         if let Some(link) = self.station.router(id).and_then(|router| self.virtual_mac(router)) {
             self.guardian.link(&link.name());
         }
     }
 
-    /// Begins to make the link of a virtual router.
+    /// Starts creating the link of a virtual router.
     ///
     /// # Errors
-    /// Why there can be none, in one line.
-    pub(super) fn make_home(&mut self, id: RouterId) -> Result<Doing, String> {
+    /// Why the link cannot be created, in one line.
+    pub(super) fn create_link(&mut self, id: RouterId) -> Result<RunningJob, String> {
         let router = self.station.router(id).ok_or("it is gone")?;
         let link = self.virtual_mac(router).ok_or("the interface is gone")?;
-        if self.outlets.get(&id).is_some_and(|outlet| outlet.home.crowded) {
+        if self.router_io.get(&id).is_some_and(|router_io| router_io.home.crowded) {
             let interface = &router.settings().interface;
             return Err(format!(
                 "it is on {interface} itself, which would answer with another MAC; remove it there"
             ));
         }
-        // Before, so that there is no moment in which it would stay behind.
+        // The guard is notified first, so that a crash at any moment leaves nothing behind.
         self.guardian.link(&link.name());
-        // Perhaps of this very link.
+        // The running removal may be of this very link.
         let removal = self.removal.take();
         let before = self.arp_before.get(&link.interface).copied();
         let made = async move {
@@ -111,18 +111,18 @@ impl Driver {
         }))
     }
 
-    /// The link is there.
-    pub(super) fn has_home(&mut self, id: RouterId, made: &Made) {
+    /// Records that the link was created.
+    pub(super) fn on_link_created(&mut self, id: RouterId, made: &Made) {
         if let Some(link) = self.station.router(id).and_then(|router| self.virtual_mac(router)) {
             self.arp_before.insert(link.interface, made.before);
         }
-        self.outlets.entry(id).or_default().home.link = Some(made.index);
+        self.router_io.entry(id).or_default().home.link = Some(made.index);
     }
 
-    /// Whether the link of a virtual router is to be switched off before its IPv6 addresses go. With each of them the kernel leaves a multicast
-    /// group, and says so on the wire (MLD): from a MAC that is another node's by then, so that switches would send the clients' frames here
-    /// again. Whoever takes over again has it switched on.
-    pub(super) fn is_to_be_silenced(&mut self, id: RouterId, link: u32) -> bool {
+    /// Whether to bring a virtual router's link down before its IPv6 addresses are removed. Each removal makes the
+    /// kernel send an MLD report from the virtual MAC, which is another node's by then, so switches would send the
+    /// clients' frames here again. The next takeover brings the link up.
+    pub(super) fn should_bring_down(&mut self, id: RouterId, link: u32) -> bool {
         let others = self.station.routers().iter().filter(|router| router.id() != id);
         let mut others = others.filter(|router| self.home_link(router.id()) == Some(link));
         let is_used = others.any(|router| is_wanted(&router));
@@ -130,21 +130,22 @@ impl Driver {
         if self.home_link(id) != Some(link) || is_ipv4 || is_used {
             return false;
         }
-        let homes = self.outlets.values_mut().map(|outlet| &mut outlet.home);
+        let homes = self.router_io.values_mut().map(|router_io| &mut router_io.home);
         homes.filter(|home| home.link == Some(link)).for_each(|home| home.link = None);
         true
     }
 
-    /// What this picture has of the addresses of a virtual router, in the order of its settings. It must not be older than our last
-    /// change.
+    /// Looks up a virtual router's addresses in a snapshot, in the order of its settings. The snapshot must not be
+    /// older than our last change.
     pub(super) fn presences(&mut self, id: RouterId, snapshot: &Snapshot) -> Vec<Presence> {
         let Some(router) = self.station.router(id) else { return Vec::new() };
-        let (place, settings) = (self.place(id), router.settings());
+        let (place, settings) = (self.interface_index(id), router.settings());
         let dying: &[String] = self.removal.as_ref().map_or(&[], |removal| &removal.names);
-        let on =
-            |index| settings.addresses.iter().map(move |address| facts::presence(snapshot, index, *address));
+        let on = |index| {
+            settings.addresses.iter().map(move |address| kernel_state::presence(snapshot, index, *address))
+        };
         if settings.mode == Mode::Watch {
-            let anywhere = |address| facts::presence_anywhere(snapshot, place, address);
+            let anywhere = |address| kernel_state::presence_anywhere(snapshot, place, address);
             return settings.addresses.iter().copied().map(anywhere).collect();
         }
         if !settings.virtual_mac {
@@ -155,15 +156,15 @@ impl Driver {
         let link =
             links.find(|link| wanted.is_some() && VirtualMac::of(link) == wanted).map(|link| link.index);
         let crowded = on(place).any(|on| on.shorter.is_some() || (on.exact && !on.marked));
-        // Nobody else is on that link.
+        // No other program uses that link.
         let presences = on(link).map(|on| Presence { marked: on.exact, ..on }).collect();
-        self.outlets.entry(id).or_default().home = Home { link, crowded };
+        self.router_io.entry(id).or_default().home = Home { link, crowded };
         presences
     }
 
-    /// An earlier process has held an address of this virtual router on the interface itself.
+    /// Removes addresses that an earlier process has left on the interface itself.
     pub(super) fn tidy_interface(&mut self, id: RouterId, snapshot: &Snapshot) {
-        let Some((router, place)) = self.station.router(id).zip(self.place(id)) else { return };
+        let Some((router, place)) = self.station.router(id).zip(self.interface_index(id)) else { return };
         let settings = router.settings();
         if !settings.virtual_mac || self.station.is_to_succeed() {
             return;
@@ -173,7 +174,7 @@ impl Driver {
             routers.any(|router| router.is_leaving() && router.holder().holds(address))
         };
         for address in &settings.addresses {
-            if facts::presence(snapshot, Some(place), *address).marked && !is_held(*address) {
+            if kernel_state::presence(snapshot, Some(place), *address).marked && !is_held(*address) {
                 let (subject, what) = (
                     format!("vip {}", settings.name),
                     format!("removes {address} from {}", settings.interface),
@@ -183,14 +184,14 @@ impl Driver {
         }
     }
 
-    /// Removes the links that nobody wants any more.
+    /// Removes the links that no router needs any more.
     pub(super) fn tidy_links(&mut self, snapshot: &Snapshot) {
         if self.station.is_to_succeed() || !self.removal_is_over() {
             return;
         }
         let wanted = self.station.routers().iter().filter(is_wanted);
         let wanted: Vec<VirtualMac> = wanted.filter_map(|router| self.virtual_mac(router)).collect();
-        // Of interfaces that are to have no link any more.
+        // Restores the settings of interfaces that no longer need a link.
         let used = |interface: &u32| wanted.iter().any(|virtual_mac| virtual_mac.interface == *interface);
         let (keep, over): (Before, Before) =
             std::mem::take(&mut self.arp_before).into_iter().partition(|(interface, _)| used(interface));
@@ -205,7 +206,7 @@ impl Driver {
         }
     }
 
-    /// Whether no removal is under way; tells of one that has failed.
+    /// Whether no removal is running. Reports one that has failed.
     fn removal_is_over(&mut self) -> bool {
         let Some(removal) = &mut self.removal else { return true };
         let Some(removed) = (&mut removal.task).now_or_never() else { return false };
@@ -227,15 +228,15 @@ impl Driver {
         };
         let removed: Vec<RouterId> =
             self.station.routers().iter().filter(is_removed).map(Router::id).collect();
-        for (_, outlet) in self.outlets.iter_mut().filter(|(id, _)| removed.contains(id)) {
-            outlet.home.link = None;
+        for (_, router_io) in self.router_io.iter_mut().filter(|(id, _)| removed.contains(id)) {
+            router_io.home.link = None;
         }
         let all = names.clone();
         let task = spawn_blocking(move || virtual_mac::remove(&all, &before));
         self.removal = Some(Removal { names, task });
     }
 
-    /// The end: whatever is left goes. What stays is the guard's.
+    /// Removes all links at shutdown. The guard removes any that remain.
     pub(super) async fn end_links(&mut self) {
         if let Some(removal) = self.removal.take() {
             let _ = timeout(KERNEL_TIMEOUT, removal.task).await;

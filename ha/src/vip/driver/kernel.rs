@@ -1,7 +1,7 @@
-//! The thread on which the kernel is asked for links and addresses, and told to change them.
+//! The thread that queries and changes the kernel's links and addresses.
 //!
-//! The kernel deals with such a request before it returns from the call that sends it, and waits there for its routing lock, also on a
-//! socket that never blocks. Another program may have that for half a second: the elections must not wait with whoever asks.
+//! The kernel handles such a request within the call that sends it, and waits there for its routing lock, even on a
+//! non-blocking socket. Another program may hold that lock for half a second, which must not delay the elections.
 
 use std::io;
 
@@ -9,9 +9,10 @@ use cygnet_netlink::kernel::Kernel;
 use cygnet_netlink::scheduling;
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// Starts the thread. It is as urgent as that of the elections: a take-over is over when the address is there.
+/// Starts the thread, with the priority of the election thread: a takeover is complete only when the address is
+/// added.
 pub(super) fn thread() -> io::Result<Runtime> {
-    // Who is not allowed to be urgent is told so by that thread.
+    // The election thread reports if the priority cannot be raised.
     let hurry = || _ = scheduling::make_urgent();
     Builder::new_multi_thread()
         .worker_threads(1)
@@ -21,7 +22,7 @@ pub(super) fn thread() -> io::Result<Runtime> {
         .build()
 }
 
-/// A connection that lives there.
+/// Opens a netlink connection on that thread.
 pub(super) fn connect(thread: &Handle) -> io::Result<Kernel> {
     let _there = thread.enter();
     Kernel::connect()

@@ -8,34 +8,34 @@ use std::time::Duration;
 use cygnet_netlink::kernel::{Changes, Kernel, Snapshot};
 use tokio::sync::{Notify, mpsc};
 
-/// A picture is taken at least so often, should a change have gone unnoticed.
-const RESYNC: Duration = Duration::from_secs(5);
+/// Maximum time between two snapshots, in case a change went unnoticed.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// At least so long between two pictures: a host whose routes change all the time is not read all the time.
-const REST: Duration = Duration::from_millis(20);
+/// Minimum time between two snapshots, which bounds the cost on a host whose routes change constantly.
+const SNAPSHOT_SPACING: Duration = Duration::from_millis(20);
 
-/// After a failure.
+/// The pause after a failure.
 const RETRY: Duration = Duration::from_secs(1);
 
 /// A report of the monitor.
 pub(super) enum KernelUpdate {
-    /// A picture, without routes.
+    /// A snapshot, without routes.
     Picture {
-        /// The epoch in which it was begun: what we changed since then it may lack.
+        /// The epoch in which the snapshot was begun; it may lack our later changes.
         epoch: u64,
         /// Links and addresses.
         snapshot: Snapshot,
     },
-    /// The kernel could not be asked.
+    /// The query has failed.
     Failed(String),
 }
 
-/// Shared by the driver and its scout.
+/// Shared by the driver and the monitor.
 #[derive(Clone, Default)]
 pub(super) struct Order {
     /// Grows with each change that the driver makes.
     pub(super) epoch: Arc<AtomicU64>,
-    /// Asks for another picture.
+    /// Requests another snapshot.
     pub(super) again: Arc<Notify>,
 }
 
@@ -53,7 +53,7 @@ pub(super) async fn monitor(order: Order, report: mpsc::Sender<KernelUpdate>) {
     }
 }
 
-/// Takes pictures until something fails.
+/// Takes snapshots until an error occurs.
 async fn watch(
     order: &Order,
     report: &mpsc::Sender<KernelUpdate>,
@@ -69,13 +69,13 @@ async fn watch(
         if report.send(KernelUpdate::Picture { epoch, snapshot }).await.is_err() {
             return "the driver has ended".to_owned();
         }
-        tokio::time::sleep(REST).await;
+        tokio::time::sleep(SNAPSHOT_SPACING).await;
         tokio::select! {
             changed = changes.changed() => if let Err(error) = changed {
                 return error.to_string();
             },
             () = order.again.notified() => {}
-            () = tokio::time::sleep(RESYNC) => {}
+            () = tokio::time::sleep(RESYNC_INTERVAL) => {}
         }
     }
 }

@@ -1,4 +1,4 @@
-//! One interface: its sockets, its watcher, and who listens there.
+//! One interface: its sockets, its watcher, and its capture task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,61 +16,61 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use super::facts::{Own, Seen};
-use super::views::OnTheWire;
+use super::kernel_state::{Own, Seen};
+use super::views::WireState;
 use crate::time::Time;
 use crate::vip::holder::{Ground, Link};
 use crate::vip::watch::{WatchSettings, Watcher};
 use crate::vip::{VipSettings, WireView, families};
 
 /// Sockets that could not be opened, or failed, are opened again after this time.
-const REOPEN: Duration = Duration::from_secs(1);
+const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
 /// After an error of the capture socket: a broken one must not spin.
-const CAPTURE_REST: Duration = Duration::from_millis(100);
+const CAPTURE_ERROR_PAUSE: Duration = Duration::from_millis(100);
 
-/// The frames of an interface that are read within [`BUDGET_WINDOW`]: 50,000 a second. The thread is scheduled before the data
-/// path, so a flood must not make it busy; what is too much is dropped by the kernel, as the flood would have it anyway.
+/// The frames of an interface that are read within [`BUDGET_WINDOW`]: 50,000 a second. The thread is scheduled before
+/// the data path, so a flood must not make it busy; the kernel drops the excess.
 const BUDGET: u32 = 500;
 
 /// See [`BUDGET`]. Well below the shortest time within which a router may miss adverts (36 ms).
 const BUDGET_WINDOW: Duration = Duration::from_millis(10);
 
-/// A frame that was heard.
+/// A captured frame.
 pub(super) struct Frame {
     pub(super) interface: Arc<str>,
-    /// Tells frames of a closed socket from those of the present one.
+    /// Distinguishes frames of a closed socket from those of the current one.
     pub(super) generation: u64,
     pub(super) source_mac: Mac,
     pub(super) bytes: Vec<u8>,
 }
 
-/// An advert as it goes out.
+/// An encoded advert.
 #[derive(Debug)]
-pub(super) struct Written {
+pub(super) struct EncodedAdvert {
     pub(super) source: IpAddr,
     pub(super) destination: IpAddr,
     pub(super) bytes: Vec<u8>,
 }
 
-/// What is to be sent.
+/// An advert to send.
 #[derive(Clone, Copy)]
 pub(super) struct Advert<'a> {
     pub(super) message: &'a Message,
-    /// VRRP: signed with this key, as made then.
+    /// VRRP: the signing key and the timestamp.
     pub(super) seal: Option<(&'a Key, Stamp)>,
 }
 
-/// To whom a virtual router speaks: to the group of each of its families, or to unicast peers.
+/// The destinations of a virtual router's adverts: the multicast group of each of its families, or unicast peers.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Speaks {
+pub(super) struct Destinations {
     /// Whether it is IPv4, for each family.
     families: Vec<bool>,
-    /// Nobody: the group.
+    /// The unicast peers; empty for multicast.
     peers: Vec<IpAddr>,
 }
 
-impl Speaks {
+impl Destinations {
     pub(super) fn of(settings: &VipSettings) -> Self {
         let peers = settings.peers.clone();
         let has_peers =
@@ -83,7 +83,7 @@ impl Speaks {
 #[derive(Default)]
 struct Sockets {
     capture: Option<Listener>,
-    /// One for each source that speaks here.
+    /// One socket for each source address.
     adverts: BTreeMap<IpAddr, AdvertSocket>,
     announcer: Option<Announcer>,
 }
@@ -106,9 +106,9 @@ pub(super) struct Port {
     pub(super) seen: Seen,
     pub(super) generation: u64,
     pub(super) watcher: Watcher,
-    /// What the watcher was told.
+    /// The watcher's current settings.
     watched: (Vec<IpAddr>, Vec<WatchSettings>),
-    speaks: BTreeSet<Speaks>,
+    recipients: BTreeSet<Destinations>,
     sockets: Sockets,
     error: Option<String>,
     reopen: Option<Time>,
@@ -122,16 +122,21 @@ impl Port {
             generation: 0,
             watcher: Watcher::new(Vec::new(), Vec::new()),
             watched: (Vec::new(), Vec::new()),
-            speaks: BTreeSet::new(),
+            recipients: BTreeSet::new(),
             sockets: Sockets::default(),
             error: None,
             reopen: None,
         }
     }
 
-    /// What is to be heard here, and whether we speak.
-    pub(super) fn watch(&mut self, own: Vec<IpAddr>, routers: Vec<WatchSettings>, speaks: BTreeSet<Speaks>) {
-        self.speaks = speaks;
+    /// Sets the routers to watch on this interface, and the destinations of our adverts.
+    pub(super) fn watch(
+        &mut self,
+        own: Vec<IpAddr>,
+        routers: Vec<WatchSettings>,
+        recipients: BTreeSet<Destinations>,
+    ) {
+        self.recipients = recipients;
         let wanted = (own, routers);
         if self.watched != wanted {
             self.watcher.configure(wanted.0.clone(), wanted.1.clone());
@@ -150,24 +155,29 @@ impl Port {
         }
     }
 
-    /// Where such adverts come from, one for each family. `None`: one of them has none, and nothing is said: who is silent over
-    /// one family would lose its addresses to the hosts that wait for it there.
-    pub(super) fn sources(&self, speaks: &Speaks) -> Option<Vec<IpAddr>> {
+    /// The source addresses for these destinations, one for each family. `None` if a family has none; no adverts are
+    /// sent then, because hosts that miss them over one family would take the addresses.
+    pub(super) fn sources(&self, recipients: &Destinations) -> Option<Vec<IpAddr>> {
         let source = |is_ipv4: &bool| {
-            let peers = speaks.peers.iter().filter(|peer| peer.is_ipv4() == *is_ipv4).copied();
+            let peers = recipients.peers.iter().filter(|peer| peer.is_ipv4() == *is_ipv4).copied();
             self.seen.own.towards(&peers.collect::<Vec<_>>(), *is_ipv4)
         };
-        speaks.families.iter().map(source).collect::<Option<Vec<_>>>().filter(|sources| !sources.is_empty())
+        recipients
+            .families
+            .iter()
+            .map(source)
+            .collect::<Option<Vec<_>>>()
+            .filter(|sources| !sources.is_empty())
     }
 
-    /// The first of them, by which this node is known.
-    pub(super) fn source(&self, speaks: &Speaks) -> Option<IpAddr> {
-        self.sources(speaks)?.first().copied()
+    /// The first source address, which identifies this node.
+    pub(super) fn source(&self, recipients: &Destinations) -> Option<IpAddr> {
+        self.sources(recipients)?.first().copied()
     }
 
-    /// What an election whose adverts go there needs to know.
-    pub(super) fn ground(&self, speaks: &Speaks) -> Ground {
-        let source = self.source(speaks);
+    /// The state of link, source and sockets for an election with these destinations.
+    pub(super) fn ground(&self, recipients: &Destinations) -> Ground {
+        let source = self.source(recipients);
         Ground { link: self.seen.link, source, socket_error: self.error.clone() }
     }
 
@@ -176,11 +186,11 @@ impl Port {
         self.error.as_deref()
     }
 
-    /// What is known of a virtual router by what was heard.
-    pub(super) fn on_the_wire(&self, now: Time, router: usize) -> OnTheWire {
-        let Some(view) = self.watcher.get(router) else { return OnTheWire::default() };
+    /// The watcher's view of a virtual router.
+    pub(super) fn wire_state(&self, now: Time, router: usize) -> WireState {
+        let Some(view) = self.watcher.get(router) else { return WireState::default() };
         let discarded = view.discarded.iter().map(|(reason, count)| ((*reason).to_owned(), *count));
-        OnTheWire {
+        WireState {
             holder: view.holder.as_ref().map(|holder| (holder.source, holder.priority)),
             heard: view.holder.as_ref().map(|holder| holder.heard),
             rivals: view.rivals.clone(),
@@ -210,7 +220,7 @@ impl Port {
         self.seen = seen;
     }
 
-    /// Opens what is missing. Says what newly went wrong.
+    /// Opens the missing sockets. Returns an error only if it is new.
     pub(super) fn open(&mut self, now: Time, frames: &mpsc::Sender<Frame>) -> Option<String> {
         let index = self.index()?;
         if self.reopen.is_some_and(|due| due > now) {
@@ -218,10 +228,10 @@ impl Port {
         }
         let before = self.error.take();
         self.reopen = None;
-        let opened = self.open_capture(index, frames).and_then(|()| self.open_speaking());
+        let opened = self.open_capture(index, frames).and_then(|()| self.open_advert_sockets());
         let error = opened.err()?;
         let text = Privilege::NetRaw.explain(&error);
-        self.reopen = Some(now + REOPEN);
+        self.reopen = Some(now + REOPEN_DELAY);
         self.error = Some(text.clone());
         (before.as_ref() != Some(&text)).then_some(text)
     }
@@ -232,7 +242,7 @@ impl Port {
         }
         let capture = Capture::open(&self.name)?;
         if capture.interface() != index {
-            // Replaced at this moment; the next picture of the kernel will say so.
+            // The interface was just replaced; the next kernel snapshot will show that.
             return Err(io::Error::other("the interface is being replaced"));
         }
         self.generation += 1;
@@ -243,8 +253,8 @@ impl Port {
         Ok(())
     }
 
-    fn open_speaking(&mut self) -> io::Result<()> {
-        if self.speaks.is_empty() {
+    fn open_advert_sockets(&mut self) -> io::Result<()> {
+        if self.recipients.is_empty() {
             self.sockets.announcer = None;
             self.sockets.adverts.clear();
             return Ok(());
@@ -253,7 +263,7 @@ impl Port {
             self.sockets.announcer = Some(Announcer::open(&self.name)?);
         }
         let wanted: BTreeSet<IpAddr> =
-            self.speaks.iter().filter_map(|speaks| self.sources(speaks)).flatten().collect();
+            self.recipients.iter().filter_map(|recipients| self.sources(recipients)).flatten().collect();
         self.sockets.adverts.retain(|source, _| wanted.contains(source));
         for source in wanted {
             if !self.sockets.adverts.contains_key(&source) {
@@ -263,22 +273,26 @@ impl Port {
         Ok(())
     }
 
-    /// Closes the sockets through which such adverts do not leave: [`Port::open`] makes new ones.
-    pub(super) fn close(&mut self, speaks: &Speaks) {
-        for source in self.sources(speaks).into_iter().flatten() {
+    /// Closes the sockets for these destinations after a send error. [`Port::open`] opens new ones.
+    pub(super) fn close(&mut self, recipients: &Destinations) {
+        for source in self.sources(recipients).into_iter().flatten() {
             self.sockets.adverts.remove(&source);
         }
         self.sockets.announcer = None;
     }
 
-    /// The adverts as they go out. The checksum may cover the destination. `None`: there is no source, or what is to be signed
-    /// cannot be.
-    pub(super) fn written(&self, speaks: &Speaks, advert: &Advert<'_>) -> Option<Vec<Written>> {
+    /// Encodes the advert for each destination, which the checksum may cover. `None` if there is no source, or
+    /// signing fails.
+    pub(super) fn encode_advert(
+        &self,
+        recipients: &Destinations,
+        advert: &Advert<'_>,
+    ) -> Option<Vec<EncodedAdvert>> {
         let is_other = |peer: &&IpAddr| !self.watched.0.contains(peer) && !self.seen.own.all.contains(peer);
-        let peers: Vec<IpAddr> = speaks.peers.iter().filter(is_other).copied().collect();
+        let peers: Vec<IpAddr> = recipients.peers.iter().filter(is_other).copied().collect();
         let destinations = |source: IpAddr| {
             let of_family = peers.iter().copied().filter(move |peer| peer.is_ipv4() == source.is_ipv4());
-            let group = speaks.peers.is_empty().then(|| group_of(source));
+            let group = recipients.peers.is_empty().then(|| group_of(source));
             of_family.chain(group).map(move |destination| (source, destination))
         };
         let written = |(source, destination)| {
@@ -289,19 +303,24 @@ impl Port {
                 (Message::Vrrp(message), None) => message.emit(source, destination),
                 (Message::Carp(message), _) => message.emit().to_vec(),
             };
-            Some(Written { source, destination, bytes })
+            Some(EncodedAdvert { source, destination, bytes })
         };
-        self.sources(speaks)?.into_iter().flat_map(destinations).map(written).collect()
+        self.sources(recipients)?.into_iter().flat_map(destinations).map(written).collect()
     }
 
-    /// Sends an advert to the group, or to each peer. `Err`: it could not be sent to anybody although the link is up.
-    /// `mac`: from where it goes to the group.
-    pub(super) fn send(&self, speaks: &Speaks, advert: &Advert<'_>, mac: Option<Mac>) -> io::Result<bool> {
-        let Some(adverts) = self.written(speaks, advert) else { return Ok(false) };
+    /// Sends an advert to the group, or to each peer. Fails if no destination was reached although the link is up.
+    /// `mac`: the source MAC for multicast.
+    pub(super) fn send(
+        &self,
+        recipients: &Destinations,
+        advert: &Advert<'_>,
+        mac: Option<Mac>,
+    ) -> io::Result<bool> {
+        let Some(adverts) = self.encode_advert(recipients, advert) else { return Ok(false) };
         // One peer beyond a lost route must not silence this node towards the others.
         let mut sent = Ok(false);
-        let raw = mac.filter(|_| speaks.peers.is_empty()).zip(self.sockets.announcer.as_ref());
-        for Written { source, destination, bytes } in &adverts {
+        let raw = mac.filter(|_| recipients.peers.is_empty()).zip(self.sockets.announcer.as_ref());
+        for EncodedAdvert { source, destination, bytes } in &adverts {
             let Some(socket) = self.sockets.adverts.get(source) else { continue };
             let done = match raw {
                 Some((mac, announcer)) => announcer.advertise(mac, *source, bytes),
@@ -325,8 +344,8 @@ impl Port {
     }
 }
 
-/// Reads frames into the queue. When it is full the rest waits in the kernel's buffer, and what does not fit there is
-/// dropped: adverts come again.
+/// Reads frames into the queue. When it is full they wait in the kernel's buffer, which drops the excess; adverts are
+/// repeated anyway.
 async fn listen(capture: Arc<Capture>, interface: Arc<str>, generation: u64, frames: mpsc::Sender<Frame>) {
     let mut buffer = vec![0; FRAME_MAX];
     let (mut window, mut left) = (Instant::now(), BUDGET);
@@ -347,7 +366,7 @@ async fn listen(capture: Arc<Capture>, interface: Arc<str>, generation: u64, fra
             }
             Err(error) => {
                 tracing::debug!(%error, interface = &*interface, "capture");
-                tokio::time::sleep(CAPTURE_REST).await;
+                tokio::time::sleep(CAPTURE_ERROR_PAUSE).await;
             }
         }
     }
@@ -365,11 +384,11 @@ mod tests {
         port.watcher.timeout(Time::ZERO);
         port.update(seen(Link::Up));
         assert!(port.open(Time::ZERO, &frames).is_some(), "there is no such interface");
-        assert_eq!(port.poll_timeout(), Some(Time::ZERO + REOPEN));
+        assert_eq!(port.poll_timeout(), Some(Time::ZERO + REOPEN_DELAY));
         port.update(seen(Link::Renamed));
-        port.open(Time::ZERO + REOPEN, &frames);
+        port.open(Time::ZERO + REOPEN_DELAY, &frames);
         assert_eq!(port.poll_timeout(), None, "nothing can be done before it has its name again");
         port.update(seen(Link::Up));
-        assert_eq!(port.poll_timeout(), Some(Time::ZERO + REOPEN));
+        assert_eq!(port.poll_timeout(), Some(Time::ZERO + REOPEN_DELAY));
     }
 }

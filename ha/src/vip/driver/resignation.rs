@@ -15,13 +15,13 @@ use cygnet_netlink::guard::Resignation;
 use cygnet_netlink::wire::Message;
 use cygnet_netlink::wire::trailer::Stamp;
 
-use super::port::{Advert, Speaks, Written};
+use super::port::{Advert, Destinations, EncodedAdvert};
 use super::run::Driver;
 use crate::time::Time;
 use crate::vip::station::RouterId;
 
-/// Between two that differ in their stamp only: the guard must not be flooded through its pipe. With shorter intervals three of
-/// them are not long.
+/// Minimum interval between two resignations that differ only in their stamp, so that the guard's pipe is not
+/// flooded. With shorter advertisement intervals, waiting for three of them costs little.
 const SPACING: Duration = Duration::from_millis(100);
 
 /// The source addresses and the advert, with its stamp and key ID if it is signed.
@@ -30,9 +30,9 @@ type Registered = (Vec<IpAddr>, Message, Option<(u8, Stamp)>);
 /// The resignation that the guard has for one virtual router.
 #[derive(Default)]
 pub(super) struct GuardResignation {
-    /// What it was made of.
+    /// The advert from which the resignations were built.
     told: Option<Registered>,
-    /// When.
+    /// When they were registered.
     at: Time,
     /// One for the group, or for each peer.
     resignations: Vec<Resignation>,
@@ -44,7 +44,7 @@ impl GuardResignation {
     }
 }
 
-/// Whether the two are signed under one key, and say the same.
+/// Whether two resignations are signed with the same key, and differ only in their stamp.
 fn is_all_but_stamp(one: &Option<Registered>, other: &Option<Registered>) -> bool {
     match (one, other) {
         (Some((from, says, Some((key, _)))), Some((other_from, other_says, Some((other_key, _))))) => {
@@ -58,33 +58,33 @@ impl Driver {
     /// Updates the guard's resignation for this virtual router.
     pub(super) fn register_resignation(&mut self, id: RouterId) {
         let Some(router) = self.station.router(id) else { return };
-        let outlet = self.outlets.entry(id).or_default();
+        let router_io = self.router_io.entry(id).or_default();
         let (settings, resignation) = (router.settings(), router.holder().resignation());
-        if resignation.is_none() && outlet.bequest.told.is_none() {
+        if resignation.is_none() && router_io.guard_resignation.told.is_none() {
             return;
         }
-        let (speaks, name) = (Speaks::of(settings), settings.interface.clone());
+        let (recipients, name) = (Destinations::of(settings), settings.interface.clone());
         let mac = settings.mac().filter(|_| settings.peers.is_empty());
         let port = self.ports.get(&name);
-        let now = resignation.zip(port.and_then(|port| port.sources(&speaks)));
+        let now = resignation.zip(port.and_then(|port| port.sources(&recipients)));
         let key = settings.auth.as_ref().and_then(|auth| auth.signs_with()).cloned();
-        let signed = key.as_ref().zip(outlet.stamps.after_last());
+        let signed = key.as_ref().zip(router_io.stamps.after_last());
         if key.is_some() && signed.is_none() {
-            // Nothing was said yet, so there is nothing to take back.
+            // No advert was sent yet, so there is nothing to resign from.
             return;
         }
         let now =
             now.map(|(message, sources)| (sources, message, signed.map(|(key, stamp)| (key.id(), stamp))));
-        let (at, told) = (Time::ZERO + self.origin.elapsed(), &outlet.bequest.told);
-        if *told == now || outlet.bequest.is_recent(at) && is_all_but_stamp(told, &now) {
+        let (at, told) = (Time::ZERO + self.origin.elapsed(), &router_io.guard_resignation.told);
+        if *told == now || router_io.guard_resignation.is_recent(at) && is_all_but_stamp(told, &now) {
             return;
         }
-        self.disinherit(id);
+        self.withdraw_resignation(id);
         let Some((_, message, _)) = &now else { return };
         let advert = Advert { message, seal: signed };
-        let written = self.ports.get(&name).and_then(|port| port.written(&speaks, &advert));
+        let written = self.ports.get(&name).and_then(|port| port.encode_advert(&recipients, &advert));
         let Some(adverts) = written else { return };
-        let resignation = |Written { source, destination, bytes: payload }| {
+        let resignation = |EncodedAdvert { source, destination, bytes: payload }| {
             let interface = name.clone();
             Resignation { interface, source, destination, payload, mac }
         };
@@ -92,13 +92,14 @@ impl Driver {
         for resignation in &resignations {
             self.guardian.resign(resignation);
         }
-        self.outlets.entry(id).or_default().bequest = GuardResignation { told: now, at, resignations };
+        self.router_io.entry(id).or_default().guard_resignation =
+            GuardResignation { told: now, at, resignations };
     }
 
-    /// Takes it back.
-    fn disinherit(&mut self, id: RouterId) {
-        let Some(outlet) = self.outlets.get_mut(&id) else { return };
-        for resignation in std::mem::take(&mut outlet.bequest).resignations {
+    /// Withdraws the guard's resignation for this virtual router.
+    fn withdraw_resignation(&mut self, id: RouterId) {
+        let Some(router_io) = self.router_io.get_mut(&id) else { return };
+        for resignation in std::mem::take(&mut router_io.guard_resignation).resignations {
             self.guardian.unresign(&resignation);
         }
     }

@@ -1,4 +1,4 @@
-//! The loop of the thread `vip`: what happens goes into the station, and what it orders is carried out.
+//! The loop of the thread `vip`: feeds events to the station, and executes its orders.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{BuildHasher, Hasher, RandomState};
@@ -16,9 +16,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::addresses::Addresses;
 use super::cluster::Link;
-use super::facts::Sources;
 use super::guardian::Guardian;
 use super::home::{Home, Removal};
+use super::kernel_state::Sources;
 use super::monitor::{self, KernelUpdate, monitor};
 use super::port::{Frame, Port};
 use super::resignation::GuardResignation;
@@ -45,22 +45,22 @@ const RECEIVE_BURST: usize = 256;
 /// readable, one in which they are read.
 const YIELDS: usize = 2;
 
-/// What the driver keeps for one virtual router.
+/// The driver's state for one virtual router.
 #[derive(Default)]
-pub(super) struct Outlet {
-    /// Its index in the watcher of its interface.
+pub(super) struct RouterIo {
+    /// The router's index in the watcher of its interface.
     pub(super) watched: Option<usize>,
     pub(super) sent: Sent,
     pub(super) announce_failed: bool,
-    /// What an earlier process of this node may have left of its connections is closed.
+    /// The connections that an earlier process may have left are closed.
     pub(super) tidied: bool,
-    /// What the guard says of it should this process be killed.
-    pub(super) bequest: GuardResignation,
-    /// Of the adverts that it has signed.
+    /// The resignation that the guard sends if this process is killed.
+    pub(super) guard_resignation: GuardResignation,
+    /// The timestamps of the signed adverts.
     pub(super) stamps: Stamps,
-    /// Where its addresses go.
+    /// The link that carries the addresses.
     pub(super) home: Home,
-    /// What stood for it in the kernel when that was known last.
+    /// The router's nf_tables chains, as last known.
     rules: Vec<String>,
 }
 
@@ -70,16 +70,16 @@ pub(super) struct Driver {
     pub(super) events: EventLog,
     pub(super) outputs: Outputs,
     pub(super) station: Station,
-    pub(super) outlets: BTreeMap<RouterId, Outlet>,
+    pub(super) router_io: BTreeMap<RouterId, RouterIo>,
     pub(super) kernel: Kernel,
-    /// Where it is asked.
+    /// The thread that makes kernel requests.
     pub(super) kernel_thread: Handle,
-    pub(super) scouting: monitor::Order,
+    pub(super) monitor_control: monitor::Order,
     pub(super) update: mpsc::Receiver<KernelUpdate>,
     pub(super) scout_failed: bool,
     pub(super) frames: mpsc::Receiver<Frame>,
     pub(super) frame_sender: mpsc::Sender<Frame>,
-    /// The last picture, and the epoch that it shows.
+    /// The last kernel snapshot, with its epoch.
     pub(super) snapshot: Option<(u64, Snapshot)>,
     pub(super) sources: Sources,
     pub(super) ports: BTreeMap<String, Port>,
@@ -92,14 +92,14 @@ pub(super) struct Driver {
     pub(super) link: Link,
     /// Links with virtual MACs that are being removed.
     pub(super) removal: Option<Removal>,
-    /// How interfaces were before there were links over them.
+    /// The interfaces' ARP settings before links were created on them.
     pub(super) arp_before: Before,
-    /// Whoever wants addresses to be handed over, and waits for the answer.
+    /// The reply channels of pending hand-over requests.
     replies: BTreeMap<u64, oneshot::Sender<HandOverReply>>,
     published: Time,
     changed: bool,
-    /// Sockets failed: the elections on the interfaces must be told.
-    pub(super) reground: bool,
+    /// Sockets have failed, and the elections on their interfaces must be notified.
+    pub(super) sockets_failed: bool,
 }
 
 impl Driver {
@@ -111,9 +111,9 @@ impl Driver {
         kernel_thread: Handle,
     ) -> io::Result<Self> {
         let kernel = kernel::connect(&kernel_thread)?;
-        let scouting = monitor::Order::default();
+        let monitor_control = monitor::Order::default();
         let (report, update) = mpsc::channel(1);
-        kernel_thread.spawn(monitor(scouting.clone(), report));
+        kernel_thread.spawn(monitor(monitor_control.clone(), report));
         let (frame_sender, frames) = mpsc::channel(FRAMES_WAITING);
         let succeeds = settings.succeeds.is_some();
         let (list_sender, lists) = mpsc::channel(LISTS_WAITING);
@@ -123,10 +123,10 @@ impl Driver {
             events: settings.events,
             outputs,
             station: Station::new(settings.say.is_some(), settings.succeeds, random()),
-            outlets: BTreeMap::new(),
+            router_io: BTreeMap::new(),
             kernel,
             kernel_thread,
-            scouting,
+            monitor_control,
             update,
             scout_failed: false,
             frames,
@@ -145,16 +145,16 @@ impl Driver {
             replies: BTreeMap::new(),
             published: Time::ZERO,
             changed: true,
-            reground: false,
+            sockets_failed: false,
         };
         let keeps = driver.steering.keeps();
         driver.input(keeps);
         Ok(driver)
     }
 
-    /// Until the stop, or until every handle is dropped.
+    /// Runs until the stop, or until every handle is dropped.
     pub(super) async fn run(mut self) {
-        // What was set before the thread ran counts as a change.
+        // Settings from before the thread ran count as a change.
         self.outputs.settings.mark_changed();
         self.outputs.ready.mark_changed();
         self.outputs.cluster.mark_changed();
@@ -174,9 +174,9 @@ impl Driver {
         self.publish();
     }
 
-    /// Waits for whatever comes next, and deals with it. Breaks at the stop, and when every handle is dropped.
+    /// Waits for the next event, and handles it. Breaks at the stop, and when every handle is dropped.
     async fn turn(&mut self, stops: bool) -> ControlFlow<()> {
-        // The adverts of others wake it up before that.
+        // Normally another router's advert wakes the thread earlier.
         let looks = self.station.poll_interval().map(|look| self.now() + look);
         let planned = looks.into_iter().fold(self.deadline(), Ord::min);
         let deadline = self.instant(planned);
@@ -185,9 +185,9 @@ impl Driver {
             _ = self.outputs.stop.changed(), if !stops => return ControlFlow::Break(()),
             done = self.addresses.next() => {
                 let answer = self.address_changed(done);
-                self.carry_on(self.now(), answer);
+                self.process_inputs(self.now(), answer);
                 if self.addresses.is_busy() && self.now() < planned {
-                    // Some of many: nothing else waits for them one by one.
+                    // Frames come in bulk, so the timers are not run after each.
                     return ControlFlow::Continue(());
                 }
             }
@@ -201,7 +201,7 @@ impl Driver {
                 Err(_) => return ControlFlow::Break(()),
             },
             changed = self.outputs.cluster.changed(), if !stops => match changed {
-                Ok(()) => self.meet(),
+                Ok(()) => self.set_peers(),
                 Err(_) => return ControlFlow::Break(()),
             },
             Some(update) = self.update.recv() => self.update(update),
@@ -213,10 +213,10 @@ impl Driver {
             () = tokio::time::sleep_until(deadline) => {}
         }
         if self.station.kept_waiting(self.now(), planned) {
-            // What was said while this thread did not run is heard before a timer finds that nobody speaks.
+            // Adverts that arrived during a stall are handled before a timer finds the holder silent.
             self.receive_queued(self.frames.len());
         }
-        self.timers().await;
+        self.run_timers().await;
         ControlFlow::Continue(())
     }
 
@@ -229,18 +229,18 @@ impl Driver {
         tokio::time::Instant::from_std(self.origin + Duration::from_nanos(time.0))
     }
 
-    /// When something is to be done next.
+    /// The next deadline of any timer.
     fn deadline(&self) -> Time {
         let ports = self.ports.values().filter_map(Port::poll_timeout);
-        let reground = self.reground.then_some(self.published);
+        let sockets_failed = self.sockets_failed.then_some(self.published);
         ports
             .chain(self.guardian.poll_timeout())
-            .chain(reground)
+            .chain(sockets_failed)
             .chain([self.published + POLL_INTERVAL])
             .fold(self.station.poll_timeout(), Ord::min)
     }
 
-    /// Tells the station, and does what it wants.
+    /// Feeds an input to the station, and executes its orders.
     pub(super) fn input(&mut self, input: Input) {
         self.input_at(self.now(), input);
     }
@@ -248,18 +248,18 @@ impl Driver {
     fn input_at(&mut self, now: Time, input: Input) {
         // Before anything is dealt with: if the guard may have taken our addresses away, the holders must know why they are gone.
         let frozen = self.guardian.lapsed(now).map(Input::Frozen);
-        self.carry_on(now, frozen.into_iter().chain([input]));
+        self.process_inputs(now, frozen.into_iter().chain([input]));
     }
 
     /// Feeds the inputs to the station, and executes its orders until none is pending.
-    fn carry_on(&mut self, now: Time, inputs: impl IntoIterator<Item = Input>) {
+    fn process_inputs(&mut self, now: Time, inputs: impl IntoIterator<Item = Input>) {
         let mut orders = VecDeque::new();
         for input in inputs {
             orders.extend(self.station.input(now, input));
         }
         loop {
             let answer = match orders.pop_front() {
-                Some(order) => self.carry_out(order),
+                Some(order) => self.execute_order(order),
                 None if self.addresses.can_begin() => self.begin_change(),
                 None => return,
             };
@@ -269,23 +269,23 @@ impl Driver {
         }
     }
 
-    /// Does one thing. What is answered at once is the answer.
-    fn carry_out(&mut self, order: Order) -> Option<Input> {
+    /// Executes one order. Returns its result if that is available at once.
+    fn execute_order(&mut self, order: Order) -> Option<Input> {
         match order {
             Order::AddAddress { router, address } => self.addresses.add(router, address),
             Order::RemoveAddress { router, address } => self.addresses.remove(router, address),
             Order::Release(address) => self.guardian.release(address),
             Order::Announce(router) => self.announce(router),
             Order::Send { router, advert, claims } => return self.send(router, &advert, claims),
-            Order::Look => self.scouting.again.notify_one(),
+            Order::Look => self.monitor_control.again.notify_one(),
             Order::Reopen(router) => self.reopen(router),
-            Order::Bequeath(router) => self.register_resignation(router),
+            Order::RegisterResignation(router) => self.register_resignation(router),
             Order::Event { severity, subject, kind, what, why } => {
                 self.events.record_kind(severity, &subject, kind, what, why);
             }
             Order::SendMessage { to, message } => return self.link.send_message(to, message),
             Order::Reply { ticket, reply } => {
-                // Whoever asked may be gone.
+                // The caller may be gone.
                 let _ = self.replies.remove(&ticket).map(|asker| asker.send(reply));
             }
             Order::Rules { router, change } => return self.change_rules(router, change),
@@ -303,11 +303,11 @@ impl Driver {
                 self.replies.insert(ticket, reply);
                 self.input(Input::HandOver { ticket, what });
             }
-            // Whoever asked may be gone.
+            // The caller may be gone.
             Request::Left { limit, reply } => drop(reply.send(self.station.leftovers(self.now(), limit))),
             Request::Arm { reply } => {
                 self.guardian.arm();
-                // Whoever asked may be gone.
+                // The caller may be gone.
                 let _ = reply.send(());
             }
             Request::Settle => self.settle(),
@@ -315,19 +315,19 @@ impl Driver {
         }
     }
 
-    /// The process before this one has let go, or has died. Until then this one has no part in what the nodes say to each other: its guard
-    /// knows no last word that could be said by mistake, and the port for last words is not free yet. Nor does its guard know what is held:
-    /// should this process fail before, the addresses are still those of the process before.
+    /// Handles the end of the predecessor process. Until then this process sends no election messages: its guard has
+    /// no death notice that could be sent by mistake, and the port for notices is not free yet. Nor does its guard
+    /// know the addresses: if this process fails earlier, they still belong to the predecessor.
     pub(super) fn settle(&mut self) {
         if !self.station.is_to_succeed() {
             return;
         }
         self.guardian.arm();
         self.input(Input::Settled);
-        self.meet();
-        // What is on an interface without our doing is a leftover from now on.
-        self.scouting.again.notify_one();
-        self.open_the_rules();
+        self.set_peers();
+        // From now on an address that we have not added counts as stale.
+        self.monitor_control.again.notify_one();
+        self.open_rules();
     }
 
     fn readiness(&mut self) {
@@ -343,8 +343,8 @@ impl Driver {
         }
     }
 
-    /// Whatever is due. Before that, whatever was heard.
-    async fn timers(&mut self) {
+    /// Handles the received frames, and then the timers that are due.
+    async fn run_timers(&mut self) {
         let mut now = self.now();
         if self.deadline() <= now {
             for _ in 0..YIELDS {
@@ -363,9 +363,9 @@ impl Driver {
             self.input(Input::ClockSet);
         }
         self.check_rules();
-        // What is due since then waits until it was heard what there is to hear.
+        // Timers that became due since then wait until newer frames are handled.
         self.input_at(now, Input::Time);
-        self.outlets.retain(|router, _| self.station.router(*router).is_some());
+        self.router_io.retain(|router, _| self.station.router(*router).is_some());
         self.poll_guard();
         self.publish();
     }
@@ -377,7 +377,7 @@ impl Driver {
         self.guardian.check(self.now(), interval, &self.events);
     }
 
-    /// Shows what is the case, on change at once, else when it gets old.
+    /// Publishes the views: at once after a change, otherwise periodically.
     fn publish(&mut self) {
         let now = self.now();
         self.changed |= self.station.has_changed();
@@ -385,23 +385,24 @@ impl Driver {
             return;
         }
         (self.changed, self.published) = (false, now);
-        // Also what cannot be handled here is virtual.
+        // Unsupported addresses are virtual too.
         let configured = self.outputs.settings.borrow();
         let mut known: BTreeSet<IpAddr> =
             configured.iter().flat_map(|settings| &settings.addresses).copied().collect();
         drop(configured);
-        for (id, outlet) in &mut self.outlets {
+        for (id, router_io) in &mut self.router_io {
             let addresses = self.station.router(*id).map(|router| &router.settings().addresses);
             let rules = addresses.and_then(|addresses| self.steering.rules(addresses));
-            outlet.rules = rules.unwrap_or(std::mem::take(&mut outlet.rules));
+            router_io.rules = rules.unwrap_or(std::mem::take(&mut router_io.rules));
         }
         let routers = self.station.routers().iter().filter(|router| !router.is_leaving());
         let views = routers.map(|router| {
-            let outlet = self.outlets.get(&router.id());
-            let watched = outlet.and_then(|outlet| outlet.watched);
+            let router_io = self.router_io.get(&router.id());
+            let watched = router_io.and_then(|router_io| router_io.watched);
             let port = self.ports.get(&router.settings().interface).zip(watched);
-            let wire = port.map(|(port, watched)| port.on_the_wire(now, watched)).unwrap_or_default();
-            let (sent, rules) = outlet.map(|outlet| (outlet.sent, outlet.rules.clone())).unwrap_or_default();
+            let wire = port.map(|(port, watched)| port.wire_state(now, watched)).unwrap_or_default();
+            let (sent, rules) =
+                router_io.map(|router_io| (router_io.sent, router_io.rules.clone())).unwrap_or_default();
             view(now, router.holder(), wire, sent, self.station.moved(now, router, rules))
         });
         let views = views.collect();

@@ -10,16 +10,17 @@ use std::time::Duration;
 
 use crate::time::Time;
 
-/// So long an address that is not here is remembered after it was heard last: daemons may be stopped for a night's work.
+/// How long an address that is not on this host is remembered after its last advert: daemons may be stopped for a
+/// night's work.
 const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Addresses at most, at some 50 bytes each; beyond that the one that was not heard for longest is forgotten.
+/// Maximum remembered addresses, at some 50 bytes each; the least recently seen is evicted.
 const KEPT_MAX: usize = 4096;
 
 /// The virtual addresses seen in adverts.
 #[derive(Debug, Default)]
 pub(super) struct SeenAddresses {
-    /// When it was heard, or was last here after it had been heard.
+    /// When each address was last advertised, or last seen on this host after that.
     last: BTreeMap<IpAddr, Time>,
 }
 
@@ -32,7 +33,7 @@ impl SeenAddresses {
         }
     }
 
-    /// Forgets what is old, unless it is on an interface of this node.
+    /// Forgets old addresses, unless they are on an interface of this node.
     pub(super) fn forget(&mut self, now: Time, is_here: impl Fn(IpAddr) -> bool) {
         for (address, last) in &mut self.last {
             if is_here(*address) {
@@ -67,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_was_heard_stays_virtual_while_it_is_here_and_a_day_after() {
+    fn advertised_address_stays_virtual_while_local_and_a_day_longer() {
         let mut heard = SeenAddresses::default();
         heard.remember([(address(1), Time::ZERO), (address(2), Time::ZERO)].into_iter());
         for hour in 0..100 {
@@ -81,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_of_which_is_told_again_and_again_is_forgotten_a_day_after_it_was_heard() {
+    fn repeated_reports_of_one_advert_do_not_delay_expiry() {
         let mut heard = SeenAddresses::default();
         let mut remembered = |hour: u32, last_heard: u32| {
             heard.remember(std::iter::once((address(1), Time::ZERO + HOUR * last_heard)));
@@ -94,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_of_addresses_does_not_grow_the_memory_and_takes_the_oldest() {
+    fn address_flood_is_bounded_and_evicts_the_oldest() {
         let mut heard = SeenAddresses::default();
         for number in 0..u32::try_from(KEPT_MAX).unwrap() + 5 {
             let now = Time::ZERO + Duration::from_millis(u64::from(number));
@@ -107,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_that_brings_thousands_at_once_is_dealt_with_at_once() {
+    fn large_address_flood_is_evicted_in_one_pass() {
         let mut heard = SeenAddresses::default();
         let flood =
             (0..u32::try_from(KEPT_MAX * 16).unwrap()).map(|number| IpAddr::from(number.to_be_bytes()));

@@ -1,6 +1,7 @@
-//! The rules of this process in the kernel, changed one after the other, and the lists of connections that are made for them.
+//! Changes this process's nf_tables rules one at a time, and lists the connections that they need.
 //!
-//! There is one lock for all rules of a host, and who loads a hundred thousand holds it for seconds: the elections go on meanwhile.
+//! A host has one lock for all rules, and loading a hundred thousand holds it for seconds. The elections continue
+//! meanwhile.
 
 use std::collections::VecDeque;
 use std::future::pending;
@@ -28,19 +29,19 @@ use crate::vip::transfer::{Hand, Wanted};
 /// one address.
 const RULE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What the driver keeps for the transfers of all virtual routers.
+/// The driver's state for the transfers of all virtual routers.
 pub(super) struct Steering {
     rules: Rules,
-    doing: Option<Doing>,
+    doing: Option<RunningJob>,
     waiting: VecDeque<Job>,
     lists: mpsc::Sender<Input>,
     /// The guard knows that there are rules.
     guarded: bool,
-    /// For the end of the process before this one.
+    /// Waits for the end of the predecessor process.
     waits: bool,
-    /// It is looked then whether our rules are there.
+    /// When to check next that our rules exist.
     next_look: Time,
-    /// That they are gone and cannot be laid again was told.
+    /// A failure to restore the rules was reported.
     mend_failed: bool,
 }
 
@@ -48,7 +49,7 @@ pub(super) enum Rules {
     /// Why connections cannot be kept.
     None(String),
     Here(Steer),
-    /// A task has them.
+    /// A task is using the rules.
     Away,
 }
 
@@ -59,11 +60,11 @@ impl Rules {
     }
 }
 
-/// What is to be done with the rules.
+/// An operation on the rules.
 enum Job {
-    /// Opened: there may be some of an earlier process.
+    /// Opens the table, which may have rules of an earlier process.
     Open,
-    /// Laid again, as far as another program has deleted them.
+    /// Restores the rules that another program has deleted.
     Mend,
     Change {
         router: RouterId,
@@ -72,19 +73,19 @@ enum Job {
     },
 }
 
-/// A task that has the rules.
-struct Doing {
-    /// For whom; `None`: for all.
+/// A running task that owns the rules.
+struct RunningJob {
+    /// The router concerned; `None` for all.
     router: Option<RouterId>,
     mends: bool,
     task: JoinHandle<(Rules, Outcome)>,
 }
 
-/// What came of a change.
+/// The result of a change.
 pub(super) struct Outcome {
     done: Result<Vec<Flow>, String>,
     undone: Result<(), String>,
-    /// These are not on the loopback any more.
+    /// The addresses that were removed from the loopback.
     left: Vec<IpAddr>,
 }
 
@@ -93,7 +94,7 @@ type Ended = Result<(Rules, Outcome), JoinError>;
 
 impl Steering {
     /// `wanted`: this node may hold addresses. `waits`: the process before this one may have rules in the kernel, until
-    /// [`Driver::open_the_rules`]. `lists`: where lists of connections go.
+    /// [`Driver::open_rules`]. `lists`: where lists of connections go.
     pub(super) fn open(wanted: bool, waits: bool, lists: mpsc::Sender<Input>) -> Self {
         let rules = match (wanted, waits) {
             (true, true) => Rules::None("it is being upgraded".to_owned()),
@@ -117,7 +118,7 @@ impl Steering {
         Input::Keeps { why_not: if let Rules::None(why) = &self.rules { why.clone() } else { String::new() } }
     }
 
-    /// What is in the kernel for these addresses; `None`: it is being changed.
+    /// The chains in the kernel for these addresses; `None` while they are being changed.
     pub(super) fn rules(&self, addresses: &[IpAddr]) -> Option<Vec<String>> {
         match &self.rules {
             Rules::None(_) => Some(Vec::new()),
@@ -126,7 +127,7 @@ impl Steering {
         }
     }
 
-    /// What comes of the task that has the rules; never, if there is none.
+    /// Waits for the result of the running task; for ever if there is none.
     pub(super) async fn next(&mut self) -> Ended {
         match &mut self.doing {
             None => pending().await,
@@ -136,7 +137,7 @@ impl Steering {
 }
 
 impl Driver {
-    /// Changes the rules, when the changes before are made. What cannot be changed is answered at once.
+    /// Queues a change of the rules. Returns the result at once if the change is impossible.
     pub(super) fn change_rules(&mut self, id: RouterId, change: Change) -> Option<Input> {
         let refused = |why: &str| {
             let (done, undone) = (Err(why.to_owned()), Err(why.to_owned()));
@@ -148,15 +149,15 @@ impl Driver {
         let Some(router) = self.station.router(id) else { return refused("it is gone") };
         let addresses = router.settings().addresses.clone();
         let (kernel, thread) = (self.kernel.clone(), self.kernel_thread.clone());
-        let place = RuleWorker { addresses, interface: self.place(id), kernel, thread };
-        self.warn_the_guard(&place.addresses, &change);
+        let place = RuleWorker { addresses, interface: self.interface_index(id), kernel, thread };
+        self.notify_guard(&place.addresses, &change);
         self.steering.waiting.push_back(Job::Change { router: id, place, change });
         self.begin_rules();
         None
     }
 
-    /// Before there are rules, and addresses on the loopback.
-    fn warn_the_guard(&mut self, addresses: &[IpAddr], change: &Change) {
+    /// Notifies the guard before rules are added, or addresses are put on the loopback.
+    fn notify_guard(&mut self, addresses: &[IpAddr], change: &Change) {
         let lays = match change {
             Change::Wanted(rules) => rules.wanted != Wanted::default(),
             Change::Resets { withhold } => *withhold,
@@ -194,13 +195,13 @@ impl Driver {
                 (rules, outcome)
             }
         });
-        self.steering.doing = Some(Doing { router, mends, task });
+        self.steering.doing = Some(RunningJob { router, mends, task });
     }
 
-    /// A task has ended.
+    /// Handles the end of a task.
     pub(super) fn rules_changed(&mut self, ended: Ended) {
         let Some(doing) = self.steering.doing.take() else { return };
-        // After a fault of this program they are opened anew.
+        // After a panic the rules are opened again.
         let (rules, outcome) = ended.unwrap_or_else(|error| {
             self.steering.waiting.push_front(Job::Open);
             (Rules::Away, Outcome::of(Err(error.into())))
@@ -220,8 +221,8 @@ impl Driver {
         self.input(answer);
     }
 
-    /// There is no process before this one any more that may have rules in the kernel.
-    pub(super) fn open_the_rules(&mut self) {
+    /// Opens the rules, once no predecessor process can have any in the kernel.
+    pub(super) fn open_rules(&mut self) {
         if std::mem::take(&mut self.steering.waits) {
             self.steering.waiting.push_back(Job::Open);
             self.begin_rules();
@@ -262,7 +263,8 @@ impl Driver {
         }
     }
 
-    /// Lists the connections of a virtual router, after some were closed. How many there are (`transfer` 0) is not waited for for long.
+    /// Closes the flows in `close`, and lists a virtual router's connections. A mere count (`transfer` 0) has a short
+    /// timeout.
     pub(super) fn list(&self, id: RouterId, transfer: u64, close: Option<Vec<Flow>>) {
         let Some(router) = self.station.router(id) else { return };
         let (addresses, sender) = (router.settings().addresses.clone(), self.steering.lists.clone());
@@ -271,8 +273,8 @@ impl Driver {
                 let closed = close.map(|flows| flows::close(&flows).map_err(|error| error.to_string()));
                 (closed, flows::of(&addresses, FLOWS_MAX).map_err(|error| error.to_string()))
             });
-            let patience = if transfer == 0 { KERNEL_TIMEOUT } else { Duration::MAX };
-            let (closed, list) = match timeout(patience, work).await {
+            let time_limit = if transfer == 0 { KERNEL_TIMEOUT } else { Duration::MAX };
+            let (closed, list) = match timeout(time_limit, work).await {
                 Ok(done) => done.unwrap_or_else(|error| (None, Err(error.to_string()))),
                 Err(_) => (None, Err("the kernel did not list them in time".to_owned())),
             };
@@ -282,7 +284,7 @@ impl Driver {
         });
     }
 
-    /// An earlier process has left an address of ours on the loopback.
+    /// Removes our addresses that an earlier process has left on the loopback.
     pub(super) fn tidy_loopback(&mut self, snapshot: &Snapshot) {
         let left = snapshot.addresses.iter().filter(|entry| entry.interface == LOOPBACK && entry.ours);
         let is_wanted = |address: IpAddr| {
@@ -295,23 +297,23 @@ impl Driver {
         }
     }
 
-    /// A killed process leaves connections that its clients never answered, for the address went with it. When it comes back they
-    /// would be in the way of clients that use the same port, and the next move would wait for them.
+    /// Closes the connections that a killed process has left. Their clients never responded, because the address
+    /// vanished. When it returns they would block clients that use the same port, and delay the next move.
     pub(super) fn drop_orphans(&mut self, id: RouterId, snapshot: &Snapshot) {
         let Some(router) = self.station.router(id) else { return };
         let addresses = router.settings().addresses.clone();
-        let outlet = self.outlets.entry(id).or_default();
-        if outlet.tidied || snapshot.addresses.iter().any(|entry| addresses.contains(&entry.address)) {
+        let router_io = self.router_io.entry(id).or_default();
+        if router_io.tidied || snapshot.addresses.iter().any(|entry| addresses.contains(&entry.address)) {
             return;
         }
-        outlet.tidied = true;
+        router_io.tidied = true;
         spawn_blocking(move || {
             log_closed(flows::close_orphans(&addresses), "an earlier process had them");
         });
     }
 }
 
-/// Closes connections whose clients answer them no more. Where the kernel cannot, it gives them up itself, later.
+/// Closes connections whose clients no longer respond. If the kernel cannot, they time out later.
 pub(super) fn drop_flows(mut flows: Vec<Flow>) {
     flows.sort_unstable();
     spawn_blocking(move || {
@@ -344,9 +346,9 @@ impl RuleWorker {
     fn make(&self, steer: &mut Steer, change: Change) -> Outcome {
         match change {
             Change::Wanted(rules) => {
-                let done = self.lay(steer, &rules).map(|()| Vec::new());
+                let done = self.add_rules(steer, &rules).map(|()| Vec::new());
                 let mut left = Vec::new();
-                let undone = self.take_away(steer, rules.before, rules.wanted, &mut left);
+                let undone = self.remove_rules(steer, rules.before, rules.wanted, &mut left);
                 Outcome { done, undone: undone.map_err(|error| error.to_string()), left }
             }
             Change::Flows { add, remove, own } => Outcome::of(self.change_flows(steer, &add, &remove, own)),
@@ -357,7 +359,7 @@ impl RuleWorker {
             Change::Resets { withhold: true } => {
                 let done = self.each(|address| steer.suppress_resets(address));
                 if done.is_err() {
-                    // All or none. What is not there is no error.
+                    // Rolls back for all addresses. A missing rule is no error.
                     let _ = self.each(|address| steer.allow_resets(address));
                 }
                 Outcome::of(done)
@@ -365,15 +367,15 @@ impl RuleWorker {
         }
     }
 
-    /// The same change for each address.
+    /// Applies one change to each address.
     fn each(&self, change: impl FnMut(IpAddr) -> io::Result<()>) -> io::Result<Vec<Flow>> {
         self.addresses.iter().copied().try_for_each(change).map(|()| Vec::new())
     }
 
-    /// What is new.
-    fn lay(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
+    /// Adds the new rules.
+    fn add_rules(&self, steer: &mut Steer, rules: &Desired) -> Result<(), String> {
         let Desired { before, wanted, own, .. } = *rules;
-        // What was named to be sent on would be forgotten.
+        // Keeps the forwarding rule, whose flows would otherwise be lost.
         let there = Wanted { forward: before.forward, ..Wanted::default() };
         let there = if rules.unsure { there } else { before };
         let text = |error: io::Error| error.to_string();
@@ -402,7 +404,7 @@ impl RuleWorker {
         Ok(())
     }
 
-    /// The other node, by its address of the family of what is sent on.
+    /// Returns a function that picks the other node's address in the family of a virtual address.
     fn neighbour(&self, known: Known) -> Result<impl Fn(IpAddr) -> Neighbour + use<>, String> {
         let (address, mac, second) = known.ok_or("the other node has not reported its address")?;
         let interface = self.interface.ok_or("the interface is gone")?;
@@ -412,8 +414,8 @@ impl RuleWorker {
         })
     }
 
-    /// What is not wanted any more. Each is tried; the first failure is told.
-    fn take_away(
+    /// Removes the rules that are no longer wanted. Tries each, and returns the first failure.
+    fn remove_rules(
         &self,
         steer: &mut Steer,
         before: Wanted,

@@ -1,4 +1,4 @@
-//! New settings, and what the kernel shows: who is to be on which interface.
+//! Applies new settings and kernel snapshots to the ports and the holders.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,9 +8,9 @@ use cygnet_netlink::kernel::Snapshot;
 use tokio::sync::mpsc;
 
 use super::monitor::KernelUpdate;
-use super::port::{Frame, Port, Speaks};
+use super::port::{Destinations, Frame, Port};
 use super::run::Driver;
-use super::{VIPS_MAX, facts, supported};
+use super::{VIPS_MAX, kernel_state, supported};
 use crate::events::{EventLog, Severity};
 use crate::time::Time;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
@@ -22,18 +22,18 @@ impl Driver {
     /// Takes over the new set of addresses.
     pub(super) fn configure(&mut self) {
         let wanted = Arc::clone(&self.outputs.settings.borrow_and_update());
-        let wanted = self.acceptable(&wanted);
+        let wanted = self.supported_settings(&wanted);
         self.input(Input::Configure(wanted));
         for router in self.station.routers().iter().filter(|router| router.holder().is_to_succeed()) {
-            // What is there belongs to the process before this one.
-            self.outlets.entry(router.id()).or_default().tidied = true;
+            // Existing connections belong to the predecessor process.
+            self.router_io.entry(router.id()).or_default().tidied = true;
         }
         self.survey();
-        self.scouting.again.notify_one();
+        self.monitor_control.again.notify_one();
     }
 
-    /// Leaves out, with an event, what the driver cannot do.
-    fn acceptable(&self, wanted: &[VipSettings]) -> Vec<VipSettings> {
+    /// Filters out the settings that the driver does not support, with an event for each.
+    fn supported_settings(&self, wanted: &[VipSettings]) -> Vec<VipSettings> {
         let mut accepted: Vec<VipSettings> = Vec::new();
         for settings in wanted {
             let refused = match supported(settings) {
@@ -64,7 +64,7 @@ impl Driver {
             KernelUpdate::Picture { epoch, snapshot } => {
                 self.scout_failed = false;
                 if self.is_old(epoch) {
-                    self.scouting.again.notify_one();
+                    self.monitor_control.again.notify_one();
                     return;
                 }
                 self.snapshot = Some((epoch, snapshot));
@@ -74,9 +74,9 @@ impl Driver {
         }
     }
 
-    /// Whether a picture that was begun in this epoch may lack a change of ours.
+    /// Whether a snapshot that was begun in this epoch may lack a change of ours.
     fn is_old(&self, epoch: u64) -> bool {
-        self.addresses.is_busy() || epoch != self.scouting.epoch.load(Ordering::Acquire)
+        self.addresses.is_busy() || epoch != self.monitor_control.epoch.load(Ordering::Acquire)
     }
 
     /// Brings ports and holders in line with settings and kernel.
@@ -88,15 +88,19 @@ impl Driver {
         let routers: Vec<RouterId> = self.station.routers().iter().map(Router::id).collect();
         for router in routers {
             if self.is_old(epoch) {
-                self.scouting.again.notify_one();
+                self.monitor_control.again.notify_one();
                 break;
             }
             let presences = self.presences(router, &snapshot);
             let settings = self.station.router(router).map(Router::settings);
             let found = settings.map(|settings| {
-                facts::found(&snapshot, (self.place(router), &settings.interface), &settings.addresses)
+                kernel_state::found(
+                    &snapshot,
+                    (self.interface_index(router), &settings.interface),
+                    &settings.addresses,
+                )
             });
-            let link = self.place(router).and_then(|index| snapshot.link_at(index));
+            let link = self.interface_index(router).and_then(|index| snapshot.link_at(index));
             let (found, packets) = (found.unwrap_or_default(), link.map_or(0, |link| link.received));
             self.input(Input::Seen { router, presences, found, packets });
             self.tidy_interface(router, &snapshot);
@@ -117,44 +121,45 @@ impl Driver {
         self.ports.retain(|name, _| names.contains(name));
         for name in names {
             let mut watched = Vec::new();
-            let mut speaks = BTreeSet::new();
+            let mut recipients = BTreeSet::new();
             for router in self.station.routers().iter().filter(|router| router.settings().interface == name) {
-                let outlet = self.outlets.entry(router.id()).or_default();
-                outlet.watched = (!router.is_leaving()).then_some(watched.len());
+                let router_io = self.router_io.entry(router.id()).or_default();
+                router_io.watched = (!router.is_leaving()).then_some(watched.len());
                 if router.is_leaving() {
                     continue;
                 }
                 if router.settings().mode == Mode::Hold {
-                    speaks.insert(Speaks::of(router.settings()));
+                    recipients.insert(Destinations::of(router.settings()));
                 }
                 watched.push(WatchSettings::of(router.settings()));
             }
             let port = self.ports.entry(name).or_insert_with_key(|name| Port::new(name));
-            port.update(facts::interface(snapshot, &port.name, &port.seen, &self.sources));
-            let own = facts::own_addresses(snapshot, port.seen.index, &self.sources);
-            port.watch(own, watched, speaks);
+            port.update(kernel_state::interface(snapshot, &port.name, &port.seen, &self.sources));
+            let own = kernel_state::own_addresses(snapshot, port.seen.index, &self.sources);
+            port.watch(own, watched, recipients);
             open(port, now, &self.frame_sender, &self.events);
         }
     }
 
     /// Notifies every holder of the state of its interface.
     pub(super) fn notify_link_state(&mut self) {
-        self.reground = false;
+        self.sockets_failed = false;
         let mut grounds = Vec::new();
         for router in self.station.routers() {
             let Some(port) = self.ports.get(&router.settings().interface) else { continue };
-            let speaks = Speaks::of(router.settings());
-            let sources = port.sources(&speaks).unwrap_or_default();
-            let sent = &mut self.outlets.entry(router.id()).or_default().sent;
+            let recipients = Destinations::of(router.settings());
+            let sources = port.sources(&recipients).unwrap_or_default();
+            let sent = &mut self.router_io.entry(router.id()).or_default().sent;
             (sent.source, sent.second_source) = (sources.first().copied(), sources.get(1).copied());
-            let (election, second_source, mac) = (port.ground(&speaks), sent.second_source, port.seen.mac);
+            let (election, second_source, mac) =
+                (port.ground(&recipients), sent.second_source, port.seen.mac);
             grounds.push((router.id(), Ground { election, second_source, mac }));
         }
         grounds.into_iter().for_each(|(router, ground)| self.input(Input::Ground { router, ground }));
     }
 }
 
-/// Opens the sockets of an interface, with an event for what newly fails.
+/// Opens the sockets of an interface, and reports new failures.
 pub(super) fn open(port: &mut Port, now: Time, frames: &mpsc::Sender<Frame>, events: &EventLog) {
     if let Some(error) = port.open(now, frames) {
         let subject = format!("interface {}", port.name);
@@ -163,8 +168,8 @@ pub(super) fn open(port: &mut Port, now: Time, frames: &mpsc::Sender<Frame>, eve
     }
 }
 
-/// Why two virtual addresses cannot be handled beside each other: two holders of one address would remove it from each other, and
-/// of two with one number the second would never hear an advert.
+/// Why two virtual addresses cannot be handled beside each other: two holders of one address would remove it from
+/// each other, and of two with one number the second would never receive an advert.
 fn conflict(new: &VipSettings, other: &VipSettings) -> Option<String> {
     let name = &other.name;
     if new.name == *name {

@@ -1,4 +1,5 @@
-//! What the configuration check is told. The driver at work is tested in `tests/suite/vip.rs`, in network namespaces.
+//! Tests of the check for unsupported settings. The driver at work is tested in `tests/suite/vip.rs`, in network
+//! namespaces.
 
 use cygnet_netlink::wire::trailer::Key;
 
@@ -10,7 +11,7 @@ fn settings() -> VipSettings {
 }
 
 #[test]
-fn what_this_host_cannot_do_is_refused_with_what_would_be_right() {
+fn unsupported_settings_are_refused_with_a_remedy() {
     let own = VipSettings { virtual_mac: true, priority: 255, ..settings() };
     let alone = VipSettings { virtual_mac: true, interface: "lo".into(), ..settings() };
     for (case, hint) in [(own, "use 1 to 254"), (alone, "name an Ethernet interface")] {
@@ -23,13 +24,13 @@ fn what_this_host_cannot_do_is_refused_with_what_would_be_right() {
 }
 
 #[test]
-fn as_many_addresses_as_a_packet_of_the_interface_carries() {
+fn address_count_is_limited_by_the_mtu() {
     let with = |count: u16, is_ipv4: bool| {
         let address = |number: u16| match is_ipv4 {
             true => IpAddr::from([10, 0, (number >> 8) as u8, number as u8]),
             false => IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, number]),
         };
-        // There is no such interface: the packets of Ethernet.
+        // The interface does not exist, so Ethernet's MTU applies.
         VipSettings {
             interface: "not-there".into(),
             addresses: (1..=count).map(address).collect(),
@@ -45,7 +46,7 @@ fn as_many_addresses_as_a_packet_of_the_interface_carries() {
 }
 
 #[test]
-fn a_key_that_is_not_there_cannot_sign_whether_it_is_held_or_watched() {
+fn missing_signing_key_is_refused_in_hold_and_watch_mode() {
     let keys = vec![Key::new(1, &[1; 32]).expect("a key")];
     let good = AuthSettings { mode: AuthMode::Enforce, freshness: Freshness::Monotonic, keys, send: 1 };
     for mode in [Mode::Hold, Mode::Watch] {

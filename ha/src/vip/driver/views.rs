@@ -1,4 +1,4 @@
-//! What the operator sees of one virtual address; pure.
+//! The operator's view of one virtual address; pure.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -7,12 +7,12 @@ use crate::vip::holder::Holder;
 use crate::vip::speaker::carp::advskew_of;
 use crate::vip::{Mode, MovedView, Protocol, Role, VipSettings, VipView, WireView};
 
-/// What the wire says of a virtual router.
+/// The state of a virtual router according to the received adverts.
 #[derive(Clone, Debug, Default)]
-pub(super) struct OnTheWire {
-    /// Who advertises as active, and with which priority.
+pub(super) struct WireState {
+    /// The source and priority of the active router.
     pub(super) holder: Option<(IpAddr, u8)>,
-    /// When it was heard last.
+    /// When its last advert arrived.
     pub(super) heard: Option<Time>,
     /// Others that claim the address at this moment.
     pub(super) rivals: Vec<IpAddr>,
@@ -21,19 +21,19 @@ pub(super) struct OnTheWire {
     pub(super) more: WireView,
 }
 
-/// What we have sent.
+/// The adverts that this node has sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sent {
     pub(super) count: u64,
     pub(super) last: Option<Time>,
     /// The source of our adverts.
     pub(super) source: Option<IpAddr>,
-    /// ... and over IPv6, where they go over both families.
+    /// The IPv6 source, if adverts go over both families.
     pub(super) second_source: Option<IpAddr>,
 }
 
 /// Puts the view together.
-pub(super) fn view(now: Time, holder: &Holder, wire: OnTheWire, sent: Sent, moved: MovedView) -> VipView {
+pub(super) fn view(now: Time, holder: &Holder, wire: WireState, sent: Sent, moved: MovedView) -> VipView {
     let settings = holder.settings();
     let shown = shown(now, holder, &wire, sent);
     VipView {
@@ -64,7 +64,7 @@ pub(super) fn view(now: Time, holder: &Holder, wire: OnTheWire, sent: Sent, move
     }
 }
 
-/// Our own priority, as it goes over the wire: CARP has the advskew in its place.
+/// Our own priority as it is advertised: the advskew with CARP.
 fn advertised(settings: &VipSettings) -> u8 {
     match settings.protocol {
         Protocol::Carp => advskew_of(settings.priority),
@@ -72,7 +72,7 @@ fn advertised(settings: &VipSettings) -> u8 {
     }
 }
 
-/// Who holds the address, as far as can be seen from here.
+/// The holder of the address, as seen from this node.
 #[derive(Debug, Default)]
 struct Shown {
     holder: Option<IpAddr>,
@@ -81,7 +81,7 @@ struct Shown {
     rivals: Vec<IpAddr>,
 }
 
-fn shown(now: Time, holder: &Holder, wire: &OnTheWire, sent: Sent) -> Shown {
+fn shown(now: Time, holder: &Holder, wire: &WireState, sent: Sent) -> Shown {
     let settings = holder.settings();
     let heard = wire.heard.filter(|_| wire.holder.is_some());
     match (settings.mode, holder.role()) {
@@ -89,10 +89,10 @@ fn shown(now: Time, holder: &Holder, wire: &OnTheWire, sent: Sent) -> Shown {
             holder: sent.source,
             priority: sent.source.map(|_| advertised(settings)),
             heard: sent.last,
-            rivals: rivals_of_ours(now, holder, wire, sent.source),
+            rivals: active_rivals(now, holder, wire, sent.source),
         },
-        // A daemon of this very node is not heard: it is known by the address that it has put on our interface. Whoever
-        // was heard before has lost it; whoever is heard after that claims it as well.
+        // The adverts of a daemon on this node are not captured; the address on our interface shows that it holds. An
+        // earlier sender has lost the address, and a later one is a rival.
         (Mode::Watch, Role::Active) if heard.is_none_or(|heard| heard <= holder.since()) => {
             Shown { holder: holder.source(), ..Shown::default() }
         }
@@ -112,9 +112,9 @@ fn shown(now: Time, holder: &Holder, wire: &OnTheWire, sent: Sent) -> Shown {
     }
 }
 
-/// While we are Active, whoever was heard since is a rival, until it has been silent for two intervals. Who was heard before
-/// is the one that we follow.
-fn rivals_of_ours(now: Time, holder: &Holder, wire: &OnTheWire, own: Option<IpAddr>) -> Vec<IpAddr> {
+/// The routers that have advertised since we became Active, until they are silent for two intervals. An earlier
+/// sender is the previous holder.
+fn active_rivals(now: Time, holder: &Holder, wire: &WireState, own: Option<IpAddr>) -> Vec<IpAddr> {
     let fresh = |heard: Time| {
         heard > holder.since() + holder.settings().interval
             && now.since(heard) <= holder.settings().interval * 2
@@ -154,8 +154,8 @@ mod tests {
         holder
     }
 
-    fn heard(at: u64) -> OnTheWire {
-        OnTheWire { holder: Some((PEER, 100)), heard: Some(ms(at)), valid: 7, ..OnTheWire::default() }
+    fn heard(at: u64) -> WireState {
+        WireState { holder: Some((PEER, 100)), heard: Some(ms(at)), valid: 7, ..WireState::default() }
     }
 
     #[test]
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_claims_the_address_of_an_active_node_is_a_rival_for_two_intervals() {
+    fn claimant_of_an_active_address_is_a_rival_for_two_intervals() {
         let sent = Sent { count: 3, source: Some(OWN), ..Sent::default() };
         let rivals = |now: u64| view(ms(now), &active(), heard(5_000), sent, MovedView::default()).rivals;
         assert_eq!(rivals(5_000), [OWN, PEER]);
@@ -187,10 +187,10 @@ mod tests {
     }
 
     #[test]
-    fn a_watching_node_shows_the_wire() {
+    fn watch_mode_shows_the_advertising_holder() {
         let mut holder = watching();
         holder.presence_seen(ms(2_000), &[Presence::default()]);
-        let wire = OnTheWire { rivals: vec![OWN], ..heard(2_500) };
+        let wire = WireState { rivals: vec![OWN], ..heard(2_500) };
         let view = view(ms(3_000), &holder, wire, Sent::default(), MovedView::default());
         assert_eq!((view.holder, view.holder_heard_ms), (Some(PEER), Some(500)));
         assert_eq!((view.role, view.address_present), (Role::Standby, false));
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watching_node_names_itself_when_the_daemon_beside_it_has_taken_the_address() {
+    fn watch_mode_shows_this_node_when_the_local_daemon_holds_the_address() {
         let view = view(ms(1_100), &watching(), heard(900), Sent::default(), MovedView::default());
         assert_eq!((view.holder, view.holder_heard_ms), (Some(OWN), None));
         assert_eq!((view.role, view.address_present), (Role::Active, true));
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watching_node_names_both_when_another_goes_on_claiming_the_address_that_is_here() {
+    fn watch_mode_shows_both_nodes_when_a_rival_claims_the_local_address() {
         let view = view(ms(2_600), &watching(), heard(2_500), Sent::default(), MovedView::default());
         assert_eq!(view.holder, Some(PEER));
         assert_eq!(view.rivals, [OWN, PEER]);

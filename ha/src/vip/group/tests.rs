@@ -1,4 +1,4 @@
-//! Groups of real holders on one node, whose kernel and wire are in the test's hand.
+//! Groups of real holders on one node, with a simulated kernel and wire.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -15,7 +15,7 @@ const OWN: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 5));
 const PEER: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 6));
 const PRIORITY: u8 = 100;
 
-/// What a member did that others can see.
+/// A member's externally visible actions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Seen {
     Announced,
@@ -28,7 +28,7 @@ struct Member {
     present: bool,
     refuses: bool,
     seen: Vec<Seen>,
-    /// Roles that it has had.
+    /// The number of role changes.
     changes: usize,
     /// How often its address was added.
     added: usize,
@@ -125,7 +125,7 @@ impl Node {
         member.changes += usize::from(before != member.holder.role());
     }
 
-    /// The group's steps, as the driver does them.
+    /// Runs the group's steps, as the driver does.
     fn settle(&mut self) {
         for count in 0.. {
             assert!(count < 4 * self.members.len(), "the steps never end");
@@ -207,7 +207,7 @@ fn a_link_that_goes_down_takes_the_whole_group_away_and_brings_it_back() {
         assert_eq!(node.members[which].seen, [Seen::Advert(0)], "it resigns");
         assert!(!node.members[which].present);
     }
-    // Another one down, and the first one up again: nobody is let in.
+    // Another link goes down, and the first comes up again: no member rejoins.
     node.ground(2, down());
     node.ground(1, up());
     assert_eq!(node.roles(), [Role::Down; 3]);
@@ -228,7 +228,7 @@ fn a_better_router_on_one_link_takes_all_addresses_and_they_come_back_together()
         "its group edge moves as one: v0: 192.0.2.6 advertised the higher priority 200"
     );
     assert_eq!(node.members[1].seen, [Seen::Advert(0)]);
-    // It is heard on one link only: the silence of the other is no reason to take half of the group.
+    // The peer advertises on one link only: the silence of the other is no reason to take half of the group.
     for _ in 0..30 {
         node.pass(Duration::from_secs(1));
         node.receive(0, 200);
@@ -240,7 +240,7 @@ fn a_better_router_on_one_link_takes_all_addresses_and_they_come_back_together()
 }
 
 #[test]
-fn nobody_claims_anything_before_all_have_their_addresses() {
+fn no_member_claims_before_all_have_their_addresses() {
     let mut node = Node::standby(3);
     node.members[2].refuses = true;
     node.forget();
@@ -276,7 +276,7 @@ fn a_dead_holder_is_followed_by_the_whole_group_at_once() {
 }
 
 #[test]
-fn a_planned_move_goes_router_by_router_and_what_is_left_behind_follows() {
+fn planned_move_of_one_member_draws_the_others_along() {
     let mut node = Node::active(2);
     node.moving = true;
     for which in 0..2 {
@@ -302,7 +302,7 @@ fn a_planned_move_goes_router_by_router_and_what_is_left_behind_follows() {
 }
 
 #[test]
-fn who_was_handed_one_waits_for_the_others_and_gives_it_back_if_they_do_not_come() {
+fn partial_handover_is_given_back_if_the_other_members_do_not_follow() {
     let mut node = Node::standby(2);
     (0..2).for_each(|which| node.receive(which, 50));
     node.each(0, |holder, now| holder.take(now, PEER).expect("it stands by"));
@@ -323,7 +323,7 @@ fn who_was_handed_one_waits_for_the_others_and_gives_it_back_if_they_do_not_come
 }
 
 #[test]
-fn a_router_that_is_new_in_the_group_comes_along_and_disturbs_nobody() {
+fn new_member_joins_the_group_without_disturbing_it() {
     let mut node = Node::active(2);
     let fresh = Node::standby(3).members.remove(2);
     node.members.push(fresh);
@@ -336,7 +336,7 @@ fn a_router_that_is_new_in_the_group_comes_along_and_disturbs_nobody() {
 }
 
 #[test]
-fn who_leaves_a_group_decides_alone() {
+fn router_that_leaves_a_group_elects_alone() {
     let mut node = Node::standby(2);
     node.ground(1, down());
     assert_eq!(node.roles(), [Role::Down; 2]);
@@ -345,7 +345,7 @@ fn who_leaves_a_group_decides_alone() {
     assert_eq!(alone.holder.role(), Role::Standby);
 }
 
-/// Anything that can happen to a member, or to all.
+/// An input for one member, or for all.
 #[derive(Clone, Debug)]
 enum Input {
     Link(usize, bool),
@@ -409,8 +409,8 @@ fn give(node: &mut Node, input: Input) {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whatever happens: roles differ only while somebody may still come along, a member that claims has its address, and left
-    /// to themselves they all have one role, without changing it twice.
+    /// For any inputs: roles differ only while a member may still follow, a member that claims has its address, and
+    /// without further inputs all reach one role, without changing it twice.
     #[test]
     fn members_have_one_role_and_keep_it(
         steps in prop::collection::vec((0..3_000_u64, input()), 1..60),

@@ -1,5 +1,5 @@
-//! The addresses on the interface: how they come there when this node takes over, what follows when one cannot be added or
-//! removed, and how one that somebody else took away comes back.
+//! Adds the addresses at a takeover, handles failures to add or remove one, and restores one that another program has
+//! removed.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -14,41 +14,41 @@ use crate::time::Time;
 use crate::vip::speaker::Reason;
 use crate::vip::{Mode, Role, shown};
 
-/// An address that somebody else removes is added again at most so often: against a daemon that fights us.
+/// Minimum interval for restoring an address, in case another daemon keeps removing it.
 pub const READD_SPACING: Duration = Duration::from_secs(1);
 
-/// What waits for addresses to be added.
+/// A takeover or a restore that waits for addresses to be added.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pending {
     /// The event of the take-over; without it the addresses are only added again.
     pub(super) taken_over: Option<Reason>,
     pub(super) advert: Option<Message>,
-    /// Those that the kernel has not answered for.
+    /// The addresses that the kernel has not confirmed yet.
     pub(super) waiting: Vec<IpAddr>,
-    /// Those that were there already.
+    /// The addresses that were there already.
     pub(super) adopted: Vec<IpAddr>,
-    /// When all are there, the group is waited for.
+    /// After all are added, wait for the group.
     pub(super) holds_back: bool,
 }
 
 impl Pending {
-    /// Whether nothing is waited for.
+    /// Whether the kernel has confirmed all addresses.
     pub(super) fn is_complete(&self) -> bool {
         self.waiting.is_empty() && !self.holds_back
     }
 }
 
 impl Holder {
-    /// The answer to [`Action::AddAddress`]: whether it was new.
+    /// Handles the result of [`Action::AddAddress`]: whether the address was new.
     pub fn added(&mut self, now: Time, address: IpAddr, answer: Result<bool, String>) -> Vec<Action> {
         let Some(place) = self.places.iter_mut().find(|place| place.address == address) else {
             return Vec::new();
         };
         if let Ok(new) = answer {
-            place.is_there(new);
+            place.set_present(new);
         }
         let Some(mut pending) = self.adding.take().filter(|_| self.role == Role::Active) else {
-            // Another one of them failed meanwhile.
+            // Adding another address has failed meanwhile.
             return if place.ours && self.role != Role::Active { vec![place.remove()] } else { Vec::new() };
         };
         match answer {
@@ -65,23 +65,23 @@ impl Holder {
         Vec::new()
     }
 
-    /// The answer to [`Action::RemoveAddress`].
+    /// Handles the result of [`Action::RemoveAddress`].
     pub fn removed(&mut self, now: Time, address: IpAddr, answer: Result<bool, String>) -> Vec<Action> {
         let Some(place) = self.places.iter_mut().find(|place| place.address == address) else {
             return Vec::new();
         };
         match answer {
             Ok(_) => {
-                place.is_gone();
+                place.set_absent();
                 if self.is_ours() {
                     return Vec::new();
                 }
-                self.last_word.take().map(Action::SendAdvert).into_iter().collect()
+                self.final_advert.take().map(Action::SendAdvert).into_iter().collect()
             }
             Err(error) => {
-                self.last_word = None;
+                self.final_advert = None;
                 if self.role == Role::Active || !place.ours {
-                    // It took the kernel so long that the address is wanted again, by this holder or by its successor.
+                    // The removal took so long that the address is wanted again, by this holder or by its successor.
                     return Vec::new();
                 }
                 let first = place.remove_retry.is_none();
@@ -148,7 +148,7 @@ impl Holder {
         actions
     }
 
-    /// Active, and free to speak, but the kernel does not have all addresses any more.
+    /// Whether this router is Active and advertising, but the kernel lacks one of its addresses.
     pub(super) fn lacks_address(&self) -> bool {
         self.settings.mode == Mode::Hold
             && self.role == Role::Active

@@ -4,11 +4,11 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use cygnet_netlink::wire::vrrp::{Auth, Version, padded};
 
-use crate::vip::speaker::{Spoken, carp, vrrp};
+use crate::vip::speaker::{ProtocolSettings, carp, vrrp};
 use crate::vip::{Protocol, VipSettings};
 
-/// The settings in the terms of their protocol. Our source comes later, with the ground. `salt`: where CARP begins to count.
-pub(super) fn spoken(settings: &VipSettings, salt: u64) -> Spoken {
+/// Translates the settings for the protocol. The source address is set later. `salt`: the initial counter of CARP.
+pub(super) fn protocol_settings(settings: &VipSettings, salt: u64) -> ProtocolSettings {
     let source = if settings.is_ipv4() {
         IpAddr::V4(Ipv4Addr::UNSPECIFIED)
     } else {
@@ -19,7 +19,7 @@ pub(super) fn spoken(settings: &VipSettings, salt: u64) -> Spoken {
         Protocol::Vrrp2 => Version::V2,
         Protocol::Vrrp3 => Version::V3,
         Protocol::Carp => {
-            return Spoken::Carp(carp::Settings {
+            return ProtocolSettings::Carp(carp::Settings {
                 vhid: settings.id,
                 addresses,
                 source,
@@ -33,7 +33,7 @@ pub(super) fn spoken(settings: &VipSettings, salt: u64) -> Spoken {
         }
     };
     let password = |word: &String| Auth::Simple(padded(word));
-    Spoken::Vrrp(vrrp::Settings {
+    ProtocolSettings::Vrrp(vrrp::Settings {
         version,
         vrid: settings.id,
         addresses,

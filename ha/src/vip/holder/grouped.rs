@@ -1,5 +1,5 @@
-//! What a holder does as a member of a group that moves as one ([`crate::vip::group`]): it asks before it takes over, claims nothing
-//! before all have their addresses, and gives way with the others.
+//! A holder as a member of a sync group ([`crate::vip::group`]): it needs consent to take over, claims nothing before
+//! all have their addresses, and gives way with the others.
 
 use super::{Action, Holder};
 use crate::time::Time;
@@ -7,14 +7,14 @@ use crate::vip::Role;
 use crate::vip::speaker::Reason;
 
 impl Holder {
-    /// It is a member of this group from now on, or of none.
+    /// Sets or clears the router's sync group.
     pub fn set_group(&mut self, now: Time, group: Option<String>) -> Vec<Action> {
         self.speaker.require_consent(group.is_some());
         self.settings.sync_group = group;
         self.bar(now, None)
     }
 
-    /// Another member cannot take part, and so this one does not either; `None`: they all can.
+    /// Keeps this router out of the election because another member cannot take part; `None` lifts the bar.
     pub fn bar(&mut self, now: Time, why: Option<String>) -> Vec<Action> {
         if self.barred == why {
             return Vec::new();
@@ -23,7 +23,7 @@ impl Holder {
         self.settle(now)
     }
 
-    /// Why its group keeps it out.
+    /// Why the sync group keeps this router out of the election.
     #[must_use]
     pub fn barred(&self) -> Option<&str> {
         self.barred.as_deref()
@@ -35,7 +35,7 @@ impl Holder {
         self.speaker.takeover_request()
     }
 
-    /// It may take over, if it would: it adds its addresses, and waits with all else for [`Holder::claim`].
+    /// Allows a requested takeover. The holder adds its addresses, and then waits for [`Holder::claim`].
     pub fn consent(&mut self, now: Time) -> Vec<Action> {
         let said = self.speaker.consent(now);
         self.holds_back = true;
@@ -52,19 +52,19 @@ impl Holder {
         waits && self.role == Role::Active
     }
 
-    /// All members have their addresses: announces, and advertises.
+    /// Announces and advertises, once all members have their addresses.
     pub fn claim(&mut self, now: Time) -> Vec<Action> {
         let waits = self.waits_to_claim();
         self.adding.take_if(|_| waits).map(|pending| self.added_all(now, pending)).unwrap_or_default()
     }
 
-    /// Gives way although nobody better was heard.
+    /// Gives way although no better router has advertised.
     pub fn step_down(&mut self, now: Time, why: &str) -> Vec<Action> {
         let said = self.speaker.step_down(now, why);
         self.follow(now, said)
     }
 
-    /// An address could not be added the last time.
+    /// Whether the last attempt to add an address failed.
     #[must_use]
     pub fn is_troubled(&self) -> bool {
         self.add_retry.is_some()

@@ -1,4 +1,4 @@
-//! Moves between nodes that know each other: asked for, certain, and without a moment in which nobody has the address.
+//! Planned moves between the nodes of a cluster, during which the address always has a holder.
 //!
 //! ```text
 //!   old: Active, asks the new one ............... hears its advert: Standby, keeps the address for [`LINGER_MAX`], removes it
@@ -17,21 +17,21 @@ use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::{Mode, Role};
 
-/// So long the old holder keeps the address, silently, when the new one has announced it: requests that are under way here may
-/// end. Shorter than the pause after which the new one announces again ([`super::ANNOUNCE_AGAIN`]), so that whoever asked
-/// meanwhile and heard us is put right.
+/// How long the old holder silently keeps the address after the new one has announced it, so that requests in flight
+/// can finish. Shorter than the pause before the second announcement ([`super::ANNOUNCE_AGAIN`]), which corrects
+/// hosts that got our ARP reply meanwhile.
 pub const LINGER_MAX: Duration = Duration::from_millis(80);
 
 /// An address that another has taken, and that is still here.
 #[derive(Clone, Debug)]
 pub(super) struct Linger {
     pub(super) until: Time,
-    /// The loser's repeated claim, which is for the time when the address is gone.
-    pub(super) last_word: Option<Message>,
+    /// The loser's repeated claim, sent after the address is removed.
+    pub(super) final_advert: Option<Message>,
 }
 
 impl Holder {
-    /// Whether the address is kept only until what is under way has ended.
+    /// Whether the address is kept only for requests in flight.
     #[must_use]
     pub fn lingers(&self) -> bool {
         self.linger.is_some()
@@ -40,7 +40,7 @@ impl Holder {
     /// Yields to the next advert from this address, as if that router were better. `None` cancels that.
     ///
     /// # Errors
-    /// Why that cannot be.
+    /// Why this router cannot hand over.
     pub fn set_successor(&mut self, successor: Option<IpAddr>) -> Result<(), String> {
         if self.settings.mode == Mode::Watch {
             return Err("another daemon moves it; this node only watches".to_owned());
@@ -55,7 +55,7 @@ impl Holder {
         Ok(())
     }
 
-    /// A worse holder has so much longer than `preempt_delay` to hand over by itself before this node preempts it.
+    /// Sets the time beyond `preempt_delay` in which a worse holder may hand over before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
         self.speaker.set_grace(grace);
     }
@@ -78,15 +78,15 @@ impl Holder {
         self.speaker.stands_back()
     }
 
-    /// Leaves the address to whoever has it when this node joins the election again: it could not keep it.
+    /// Leaves the address to its holder when this node rejoins the election, because it could not keep it.
     pub fn stand_back(&mut self) {
         self.speaker.stand_back();
     }
 
-    /// Takes over from the router at `from`, which holds the address and asks for it.
+    /// Takes over from the router at `from`, which holds the address and has requested the move.
     ///
     /// # Errors
-    /// Why not.
+    /// Why this router cannot take over.
     pub fn take(&mut self, now: Time, from: IpAddr) -> Result<Vec<Action>, String> {
         match (self.settings.mode, self.role) {
             (Mode::Watch, _) => Err("this node only watches it".to_owned()),
@@ -109,8 +109,8 @@ impl Holder {
         self.follow(now, said)
     }
 
-    /// What may be said for this node when its process is gone and its addresses with it. Only while every address of the router
-    /// is here through us, and claimed: what is the node's own stays, and whoever was frozen does not know who holds it.
+    /// The advert that the guard may send after this process has died. Only while we have added and claimed every
+    /// address: the node's own addresses would stay, and after a stall the holder is unknown.
     #[must_use]
     pub fn resignation(&self) -> Option<Message> {
         let all_ours = self.places.iter().all(|place| place.ours && place.presence.any());
@@ -124,17 +124,17 @@ impl Holder {
             Reason::HandedOver(_) => LINGER_MAX,
             _ => LINGER_MAX.min(self.settings.interval / 2),
         };
-        Linger { until: now + time, last_word: None }
+        Linger { until: now + time, final_advert: None }
     }
 
-    /// Removes what lingers, if its time is over.
+    /// Removes the lingering addresses when their time is up.
     pub(super) fn end_linger(&mut self, now: Time) -> Vec<Action> {
         let Some(linger) = self.linger.take_if(|linger| linger.until <= now) else { return Vec::new() };
         if self.is_ours() {
-            self.last_word = linger.last_word;
+            self.final_advert = linger.final_advert;
             return self.places.iter().filter(|place| place.ours).map(AddressSlot::remove).collect();
         }
-        // Somebody else has removed them: there is no removal whose end could be waited for.
-        linger.last_word.map(Action::SendAdvert).into_iter().collect()
+        // Another program has removed the addresses, so there is no removal to wait for.
+        linger.final_advert.map(Action::SendAdvert).into_iter().collect()
     }
 }

@@ -1,4 +1,4 @@
-//! What stands against taking part in the election.
+//! The reasons that keep a router out of the election.
 
 use super::{Holder, Link};
 use crate::vip::{Mode, shown};

@@ -1,13 +1,13 @@
-//! When to try again.
+//! Exponential backoff for changes of addresses.
 
 use std::time::Duration;
 
 use crate::time::Time;
 
-/// A failed change of the address is tried again after this time, then after twice as long, ...
+/// The first delay before a failed change is tried again. It doubles after each failure.
 pub const RETRY_FIRST: Duration = Duration::from_millis(100);
 
-/// ... and at least so often.
+/// The longest delay between two tries.
 pub const RETRY_MAX: Duration = Duration::from_secs(10);
 
 /// A change of the address that failed and will be tried again.
@@ -24,7 +24,7 @@ impl Retry {
         Self { due: Some(now + pause), pause }
     }
 
-    /// Whether it is due; if so, the try begins.
+    /// Whether the retry is due; if so, marks it as running.
     pub(super) fn begin(retry: &mut Option<Self>, now: Time) -> bool {
         match retry {
             Some(Self { due, .. }) if due.is_some_and(|due| due <= now) => {

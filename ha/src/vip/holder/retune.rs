@@ -1,6 +1,6 @@
-//! Other settings for a holder that goes on.
+//! Changes the settings of a running holder.
 
-use super::election::spoken;
+use super::election::protocol_settings;
 use super::{Action, Holder, event};
 use crate::events::Severity;
 use crate::time::Time;
@@ -9,7 +9,7 @@ use crate::vip::{Mode, Protocol, VipSettings};
 /// Copies one key of the configuration.
 type Copy = fn(&mut VipSettings, &VipSettings);
 
-/// What may change while an election runs, by the key of the configuration. Priority and group have doors of their own.
+/// The configuration keys that may change while an election runs. Priority and group have their own setters.
 const KEYS: [(&str, Copy); 10] = [
     ("preempt", |to, from| to.preempt = from.preempt),
     ("preempt_delay", |to, from| to.preempt_delay = from.preempt_delay),
@@ -24,8 +24,8 @@ const KEYS: [(&str, Copy); 10] = [
 ];
 
 impl Holder {
-    /// Whether the election can go on under these settings: whatever decides who it is, and where, is the same. The interval of
-    /// CARP is a part of the rank.
+    /// Whether the election can continue with these settings: the router's identity and interface must be the same.
+    /// The interval of CARP is a part of the rank.
     #[must_use]
     pub fn can_retune(&self, new: &VipSettings) -> bool {
         let same_rank = new.protocol != Protocol::Carp || new.interval == self.settings.interval;
@@ -53,8 +53,8 @@ impl Holder {
         if self.settings.mode == Mode::Watch {
             return vec![told];
         }
-        // Where it counts from is of no matter to an election that runs.
-        let said = self.speaker.retune(now, spoken(&self.settings, 0));
+        // A running election ignores the initial counter.
+        let said = self.speaker.retune(now, protocol_settings(&self.settings, 0));
         let mut actions = self.follow(now, said);
         actions.insert(0, told);
         actions

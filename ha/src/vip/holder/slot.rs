@@ -17,7 +17,7 @@ pub(super) struct AddressSlot {
 }
 
 impl AddressSlot {
-    /// All of a virtual router.
+    /// One slot for each address of a virtual router.
     pub(super) fn of(settings: &VipSettings) -> Vec<Self> {
         let place = |address: &IpAddr| Self {
             address: *address,
@@ -28,24 +28,25 @@ impl AddressSlot {
         settings.addresses.iter().map(place).collect()
     }
 
-    /// It went with the interface.
+    /// Records that the address has vanished with its interface.
     pub(super) fn vanish(&mut self) {
         (self.ours, self.presence, self.remove_retry) = (false, Presence::default(), None);
     }
 
-    /// It is not there any more.
-    pub(super) fn is_gone(&mut self) {
+    /// Records that the address was removed.
+    pub(super) fn set_absent(&mut self) {
         (self.ours, self.remove_retry) = (false, None);
         (self.presence.exact, self.presence.marked) = (false, false);
     }
 
-    /// It is there, through us: `new`, or adopted.
-    pub(super) fn is_there(&mut self, new: bool) {
+    /// Records that the address is ours: added if `new`, otherwise adopted.
+    pub(super) fn set_present(&mut self, new: bool) {
         self.ours = true;
         (self.presence.exact, self.presence.marked) = (true, new || self.presence.marked);
     }
 
-    /// There with a shorter prefix: the owner's own address, or one that the operator has put there. It serves as it is.
+    /// Whether the address is there with a shorter prefix, as the owner's own or by an operator's doing. It is used
+    /// as it is.
     pub(super) fn is_own(&self) -> bool {
         self.presence.shorter.is_some() && !self.presence.exact
     }

@@ -1,7 +1,7 @@
 //! Virtual addresses on this node that this program has not put there: of a daemon that was killed, or from the network's settings.
 //!
-//! They answer for the address beside whoever holds it. What carries our mark is removed, and what is there as /32 or /128 when this node
-//! becomes active is adopted; everything else may be somebody's own, and is told.
+//! The kernel answers ARP for them beside the real holder. One with our mark is removed, and a /32 or /128 is adopted
+//! when this node becomes active. Any other may belong to another program, and is only reported.
 
 use std::net::IpAddr;
 
@@ -17,14 +17,14 @@ use crate::vip::{Mode, Role};
 pub struct Stray {
     /// The address.
     pub address: IpAddr,
-    /// Length of its prefix, bits.
+    /// The prefix length, bits.
     pub prefix: u8,
-    /// The interface that it is on.
+    /// The interface that has the address.
     pub interface: String,
 }
 
 impl Stray {
-    /// What removes it.
+    /// The command that removes the address.
     #[must_use]
     pub fn removal(&self) -> String {
         format!("ip address del {}/{} dev {}", self.address, self.prefix, self.interface)
@@ -32,8 +32,8 @@ impl Stray {
 }
 
 impl Holder {
-    /// Where on this node the addresses are without the mark of this program; to be called before [`Holder::presence_seen`], with the same
-    /// picture. Tells of those that are new.
+    /// Sets the addresses on this node that lack this program's mark, and reports new ones. Call it before
+    /// [`Holder::presence_seen`], with the same snapshot.
     pub fn found(&mut self, found: Vec<Stray>) -> Vec<Action> {
         let before = std::mem::replace(&mut self.found, found);
         let owner = self.settings.priority == PRIORITY_OWNER;
@@ -54,8 +54,8 @@ impl Holder {
         news.map(tell).collect()
     }
 
-    /// The addresses that are on this node without this program, which does not remove them. While another node holds the address both answer
-    /// for it; where this node holds it they stay behind when it moves.
+    /// The addresses that are on this node without this program, which does not remove them. While another node holds
+    /// the address both answer ARP for it; where this node holds it they stay behind when it moves.
     #[must_use]
     pub fn strays(&self) -> Vec<Stray> {
         if self.settings.mode == Mode::Watch || self.settings.priority == PRIORITY_OWNER {

@@ -1,4 +1,4 @@
-//! What the holder does with the address, step by step.
+//! Tests of the holder's address handling, step by step.
 
 mod properties;
 
@@ -80,7 +80,7 @@ fn brief(actions: &[Action]) -> Vec<String> {
 }
 
 #[test]
-fn a_node_does_not_contend_before_it_is_ready_and_says_why() {
+fn unready_node_stays_out_of_the_election_with_the_reason() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     assert!(holder.ground(Time::ZERO, up()).is_empty());
     assert_eq!(holder.role(), Role::Down);
@@ -106,7 +106,7 @@ fn the_address_is_announced_at_once_twice_more_and_then_every_minute() {
 }
 
 #[test]
-fn a_foreign_claim_is_answered_and_the_announcement_repeated() {
+fn foreign_claim_triggers_an_advert_and_new_announcements() {
     let (mut holder, start) = active();
     let now = start + Duration::from_secs(30);
     // The adverts of 30 s.
@@ -118,10 +118,10 @@ fn a_foreign_claim_is_answered_and_the_announcement_repeated() {
 }
 
 #[test]
-fn a_better_router_takes_the_address_away_before_the_last_word() {
+fn address_is_removed_before_the_final_advert_to_a_better_router() {
     let (mut holder, start) = active();
     let actions = holder.advert(start, PEER, &advert(150));
-    // It has the address and has announced it: what is under way here may end, and the last word comes after that.
+    // The peer has announced the address: requests in flight may finish, and the final advert comes after that.
     assert_eq!(brief(&actions), ["info"]);
     assert_eq!((holder.role(), holder.is_ours(), holder.lingers()), (Role::Standby, true, true));
     assert_eq!(holder.poll_timeout(), Some(start + LINGER_MAX));
@@ -132,7 +132,7 @@ fn a_better_router_takes_the_address_away_before_the_last_word() {
 }
 
 #[test]
-fn the_last_word_does_not_wait_for_an_address_that_somebody_else_has_removed() {
+fn final_advert_does_not_wait_for_an_address_that_is_already_removed() {
     let (mut holder, start) = active();
     holder.advert(start, PEER, &advert(150));
     assert!(holder.presence_seen(start, &[ABSENT]).is_empty());
@@ -150,7 +150,7 @@ fn a_stop_removes_the_address_and_then_resigns() {
 }
 
 #[test]
-fn a_lost_link_takes_the_address_away_and_its_return_joins_again() {
+fn link_loss_removes_the_address_and_link_return_rejoins_the_election() {
     let (mut holder, start) = active();
     let down = Ground { link: Link::Down, ..up() };
     assert_eq!(brief(&holder.ground(start, down)), ["remove", "alert", "advert 0"]);
@@ -161,7 +161,7 @@ fn a_lost_link_takes_the_address_away_and_its_return_joins_again() {
 }
 
 #[test]
-fn an_interface_that_vanishes_took_the_address_with_it() {
+fn vanished_interface_needs_no_address_removal() {
     let (mut holder, start) = active();
     let gone = Ground { link: Link::Missing, source: None, socket_error: None };
     assert_eq!(brief(&holder.ground(start, gone)), ["alert", "advert 0"]);
@@ -170,7 +170,7 @@ fn an_interface_that_vanishes_took_the_address_with_it() {
 }
 
 #[test]
-fn an_interface_with_a_new_name_does_not_keep_the_address() {
+fn address_is_removed_from_a_renamed_interface() {
     let (mut holder, start) = active();
     let renamed = Ground { link: Link::Renamed, source: None, socket_error: None };
     assert_eq!(brief(&holder.ground(start, renamed)), ["remove", "alert", "advert 0"]);
@@ -178,7 +178,7 @@ fn an_interface_with_a_new_name_does_not_keep_the_address() {
 }
 
 #[test]
-fn an_address_deleted_by_hand_is_added_again_with_an_event_and_not_in_a_storm() {
+fn deleted_address_is_restored_with_an_event_at_a_limited_rate() {
     let (mut holder, start) = active();
     assert_eq!(brief(&holder.presence_seen(start, &[ABSENT])), ["warning", "add"]);
     assert_eq!(brief(&holder.added(start, VIP, Ok(true))), ["announce"]);
@@ -196,7 +196,7 @@ fn an_address_deleted_by_hand_is_added_again_with_an_event_and_not_in_a_storm() 
 }
 
 #[test]
-fn an_address_that_must_be_added_again_is_not_announced_before() {
+fn restored_address_is_announced_only_after_it_is_added() {
     let (mut holder, start) = active();
     holder.presence_seen(start, &[ABSENT]);
     holder.added(start, VIP, Ok(true));
@@ -209,7 +209,7 @@ fn an_address_that_must_be_added_again_is_not_announced_before() {
 }
 
 #[test]
-fn a_failed_add_claims_nothing_and_is_tried_again_ever_later() {
+fn failed_add_claims_nothing_and_retries_with_backoff() {
     let mut holder = standby();
     let (mut failures, mut pauses) = (0, Vec::new());
     let mut failed_at = None;
@@ -257,7 +257,7 @@ fn several_addresses_are_claimed_when_all_are_there_and_go_together() {
     assert_eq!(brief(&actions), ["info", "announce", "advert 100"]);
     let Some(Action::SendAdvert(Message::Vrrp(advert))) = actions.last() else { panic!("{actions:?}") };
     assert_eq!(advert.addresses, [VIP, OTHER]);
-    // One is deleted by hand: it alone comes back.
+    // One address is deleted by hand, and only that one is restored.
     let actions = holder.presence_seen(due, &[OURS, ABSENT]);
     assert_eq!(actions.last(), Some(&Action::AddAddress(OTHER)));
     assert_eq!(brief(&holder.added(due, OTHER, Ok(true))), ["announce"]);
@@ -272,7 +272,7 @@ fn one_of_several_that_cannot_be_added_gives_up_all_without_a_claim() {
     let actions = holder.added(due, VIP, Err("not permitted".into()));
     assert_eq!(brief(&actions), ["alert", "alert"]);
     assert_eq!(holder.role(), Role::Down);
-    // The kernel had been asked for the other already.
+    // The other address was already being added.
     assert_eq!(holder.added(due, OTHER, Ok(true)), [Action::RemoveAddress(OTHER)]);
     holder.removed(due, OTHER, Ok(true));
     assert!(!holder.is_ours());
@@ -298,7 +298,7 @@ fn an_active_node_that_cannot_add_the_address_again_resigns() {
 }
 
 #[test]
-fn a_failed_removal_is_told_once_and_tried_until_it_works() {
+fn failed_removal_is_reported_once_and_retried() {
     let (mut holder, start) = active();
     holder.stop(start, "bye");
     assert_eq!(brief(&holder.removed(start, VIP, Err("busy".into()))), ["alert"]);
@@ -316,7 +316,7 @@ fn a_failed_removal_is_told_once_and_tried_until_it_works() {
 }
 
 #[test]
-fn a_leftover_of_our_own_is_removed_and_a_strangers_is_left_alone() {
+fn own_stale_address_is_removed_and_a_foreign_one_is_left_alone() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     holder.ground(Time::ZERO, up());
     assert_eq!(brief(&holder.presence_seen(Time::ZERO, &[OURS])), ["warning", "remove"]);
@@ -331,7 +331,7 @@ fn a_leftover_of_our_own_is_removed_and_a_strangers_is_left_alone() {
 }
 
 #[test]
-fn what_stays_when_the_address_moves_is_told_by_the_active_node_and_the_owner_has_it_for_good() {
+fn active_node_reports_stray_addresses_except_for_the_owner() {
     let (mut holder, start) = active();
     let stray = |prefix| Stray { address: VIP, prefix, interface: "eth0".into() };
     assert!(holder.found(vec![stray(32)]).is_empty(), "adopted: it goes with the role");
@@ -346,7 +346,7 @@ fn what_stays_when_the_address_moves_is_told_by_the_active_node_and_the_owner_ha
 }
 
 #[test]
-fn a_strangers_address_is_adopted_by_the_active_node_and_goes_with_the_role() {
+fn foreign_address_is_adopted_when_active_and_removed_with_the_role() {
     let mut holder = standby();
     holder.presence_seen(ms(1), &[FOREIGN]);
     let due = holder.poll_timeout().expect("a timer");
@@ -417,7 +417,7 @@ fn a_lone_holder_whose_address_went_while_it_was_frozen_listens_and_adds_it_agai
 }
 
 #[test]
-fn a_holder_whose_address_went_while_it_was_frozen_leaves_it_to_whoever_claims_it() {
+fn frozen_holder_leaves_a_removed_address_to_a_claimant() {
     let (mut holder, start) = active();
     let woke = start + Duration::from_secs(60);
     holder.frozen(woke, Duration::from_secs(60));
@@ -428,7 +428,7 @@ fn a_holder_whose_address_went_while_it_was_frozen_leaves_it_to_whoever_claims_i
 }
 
 #[test]
-fn an_address_is_handed_to_the_heir_and_to_nobody_else_and_is_not_taken_back() {
+fn handover_goes_only_to_the_successor_and_is_not_preempted() {
     let (mut holder, start) = active();
     holder.set_successor(Some(PEER)).expect("active");
     let other = IpAddr::from([192, 0, 2, 7]);
@@ -436,7 +436,7 @@ fn an_address_is_handed_to_the_heir_and_to_nobody_else_and_is_not_taken_back() {
     let actions = holder.advert(start + Duration::from_millis(20), PEER, &advert(50));
     assert_eq!(brief(&actions), ["info"], "no claim of ours: the heir would give way to it");
     assert_eq!((holder.role(), holder.reason()), (Role::Standby, "handed over to 192.0.2.6"));
-    // It keeps the address for a while, and hears the heir, which is worse: it does not preempt.
+    // The holder keeps the address for a while, and does not preempt its worse successor.
     let until = start + Duration::from_millis(20) + LINGER_MAX;
     assert_eq!(brief(&holder.timeout(until)), ["remove"]);
     holder.removed(until, VIP, Ok(true));
@@ -452,7 +452,7 @@ fn an_address_is_handed_to_the_heir_and_to_nobody_else_and_is_not_taken_back() {
 }
 
 #[test]
-fn who_does_not_get_an_answer_keeps_the_address_as_before() {
+fn holder_keeps_the_address_if_the_handover_gets_no_response() {
     let (mut holder, start) = active();
     holder.set_successor(Some(PEER)).expect("active");
     holder.set_successor(None).expect("active");
@@ -462,7 +462,7 @@ fn who_does_not_get_an_answer_keeps_the_address_as_before() {
 }
 
 #[test]
-fn a_standby_that_is_asked_takes_the_address_at_once_also_from_a_better_one() {
+fn standby_takes_over_on_request_even_from_a_better_router() {
     let mut holder = standby();
     holder.advert(ms(10), PEER, &advert(200));
     assert_eq!(brief(&holder.take(ms(20), PEER).expect("it stands by")), ["add"]);
@@ -473,7 +473,7 @@ fn a_standby_that_is_asked_takes_the_address_at_once_also_from_a_better_one() {
 }
 
 #[test]
-fn a_death_is_followed_at_once_by_whoever_follows_the_dead_and_is_the_best_of_the_living() {
+fn best_follower_takes_over_at_once_after_a_death_notice() {
     let died = |holder: &mut Holder, source, at_once| {
         brief(&holder.holder_gone(ms(20), source, at_once, Reason::Died(source)))
     };
@@ -483,13 +483,13 @@ fn a_death_is_followed_at_once_by_whoever_follows_the_dead_and_is_the_best_of_th
     assert!(died(&mut holder, other, true).is_empty(), "it follows another");
     assert_eq!(died(&mut holder, PEER, true), ["add"]);
     assert!(holder.reason().contains("has died"), "{}", holder.reason());
-    // A better one is there: as after a resignation.
+    // A better standby exists, so this one waits as after a resignation.
     let mut second = standby();
     second.advert(ms(10), PEER, &advert(200));
     assert!(died(&mut second, PEER, false).is_empty());
     let skew = Duration::from_secs(1) * 156 / 256;
     assert_eq!(second.poll_timeout(), Some(ms(20) + skew));
-    // One that was frozen does not know how old the news is.
+    // A node that was frozen does not know how old the notice is.
     let mut frozen = standby();
     frozen.advert(ms(10), PEER, &advert(200));
     let late = brief(&frozen.holder_gone(ms(60_000), PEER, true, Reason::Died(PEER)));
@@ -497,7 +497,7 @@ fn a_death_is_followed_at_once_by_whoever_follows_the_dead_and_is_the_best_of_th
 }
 
 #[test]
-fn a_resignation_may_be_said_for_a_node_that_holds_all_addresses_and_for_no_other() {
+fn resignation_exists_only_while_all_addresses_are_held() {
     let (mut holder, start) = active();
     assert_eq!(holder.resignation().map(|advert| priority_of(&advert)), Some(0));
     let now = start + Duration::from_millis(10);
@@ -529,13 +529,13 @@ fn a_process_that_succeeds_another_begins_as_active_once_it_can_serve_and_remove
     assert_eq!(brief(&holder.added(ms(5), VIP, Ok(false))), ["info", "info", "announce", "advert 100"]);
     assert_eq!((holder.role(), holder.is_ours(), holder.is_to_succeed()), (Role::Active, true, false));
     assert!(holder.reason().contains("the process before this one"), "{}", holder.reason());
-    // From here on it is a holder as any other.
+    // From here on the successor is an ordinary holder.
     assert_eq!(brief(&holder.advert(ms(6), PEER, &advert(150))), ["info"]);
     assert_eq!(brief(&holder.timeout(ms(6) + LINGER_MAX)), ["remove"]);
 }
 
 #[test]
-fn what_the_process_before_leaves_behind_when_it_dies_first_is_removed_as_after_any_start() {
+fn addresses_of_a_predecessor_that_dies_early_are_removed_as_stale() {
     let mut holder = Holder::new(Time::ZERO, settings(Mode::Hold), 7);
     holder.succeed();
     holder.ground(Time::ZERO, up());
@@ -551,7 +551,7 @@ fn what_the_process_before_leaves_behind_when_it_dies_first_is_removed_as_after_
 }
 
 #[test]
-fn a_holder_keeps_its_address_and_its_role_under_settings_of_its_own_choice_and_no_other_ones() {
+fn retune_keeps_the_role_and_accepts_only_runtime_settings() {
     let (mut holder, now) = active();
     let since = holder.since();
     let new = VipSettings {

@@ -1,4 +1,4 @@
-//! What goes into the holder and what comes out.
+//! The inputs and actions of a holder.
 
 use std::net::IpAddr;
 
@@ -6,7 +6,7 @@ use cygnet_netlink::wire::Message;
 
 use crate::events::Severity;
 
-/// What the driver is to do, in this order.
+/// An action for the driver. Actions must be executed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// Add the address, and call [`super::Holder::added`] before anything else.
@@ -17,13 +17,13 @@ pub enum Action {
     Announce,
     /// Send the advert.
     SendAdvert(Message),
-    /// Tell the operator.
+    /// Record an event for the operator.
     Event {
-        /// How much it matters.
+        /// The severity.
         severity: Severity,
-        /// What happened.
+        /// The description.
         what: String,
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
@@ -31,43 +31,43 @@ pub enum Action {
 /// The state of the interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Link {
-    /// Not looked at yet.
+    /// Not queried yet.
     #[default]
     Unknown,
     /// There is no such interface.
     Missing,
-    /// It was there, and has another name now. Our address is still on it.
+    /// The interface was renamed, and still has our address.
     Renamed,
-    /// It is there, without carrier or administratively down.
+    /// The interface has no carrier, or is administratively down.
     Down,
-    /// It works.
+    /// The interface is up, with carrier.
     Up,
 }
 
-/// What an election needs beneath it.
+/// The interface, source address and sockets that an election needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ground {
     /// The interface.
     pub link: Link,
     /// Our own address on it, the source of adverts.
     pub source: Option<IpAddr>,
-    /// Why adverts cannot be sent, or not be heard; `None` if they can.
+    /// Why adverts cannot be sent or received; `None` if they can.
     pub socket_error: Option<String>,
 }
 
-/// What the kernel says of the address on the interface.
+/// The kernel's state of an address on the interface.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
-    /// It is there as /32 or /128.
+    /// The address is there as /32 or /128.
     pub exact: bool,
-    /// That one carries the mark of this program.
+    /// The /32 or /128 carries this program's mark.
     pub marked: bool,
-    /// It is there with this shorter prefix.
+    /// The address is there with this shorter prefix.
     pub shorter: Option<u8>,
 }
 
 impl Presence {
-    /// Whether it is there at all.
+    /// Whether the address is there with any prefix.
     #[must_use]
     pub fn any(self) -> bool {
         self.exact || self.shorter.is_some()

@@ -6,25 +6,25 @@ use prost::Message as _;
 pub use super::transfer_message::Transfer;
 use crate::vip::fitness::LOST_MAX;
 
-/// Texts and lists in a word, at most; what is longer came from no node of ours.
+/// Maximum length of texts and lists in a message; a longer one is invalid.
 const TEXT_MAX: usize = 1024;
 
-/// Virtual routers in a standing, at most: as many as a node handles.
+/// Maximum virtual routers in a status message: as many as a node handles.
 const VIPS_MAX: usize = crate::vip::driver::VIPS_MAX;
 
 /// One message, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct PeerMessage {
-    /// How the sender is.
+    /// The sender's status.
     #[prost(message, optional, tag = "1")]
-    pub standing: Option<Standing>,
+    pub status: Option<PeerStatus>,
     /// The sender holds an address and wants the receiver to take it.
     #[prost(message, optional, tag = "2")]
     pub take: Option<Take>,
-    /// The sender does not take what it was asked to.
+    /// The sender refuses a request to take an address.
     #[prost(message, optional, tag = "3")]
     pub refused: Option<Refused>,
-    /// The sender has let go of an address, and nobody else has it.
+    /// The sender has released an address that no other node has taken.
     #[prost(message, optional, tag = "4")]
     pub released: Option<Released>,
     /// A move that keeps connections.
@@ -32,31 +32,31 @@ pub struct PeerMessage {
     pub transfer: Option<Transfer>,
 }
 
-/// How a node is; said on every change, and every now and then.
+/// A node's status, sent on every change and periodically.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct Standing {
-    /// The seal of its last word ([`cygnet_netlink::guard::DeathNotice`]); empty: it has no guard.
+pub struct PeerStatus {
+    /// Identifies the sender's death notice ([`cygnet_netlink::guard::DeathNotice`]); empty if it has no guard.
     #[prost(bytes = "vec", tag = "1")]
     pub seal: Vec<u8>,
-    /// Whether it can serve.
+    /// Whether the sender can serve.
     #[prost(bool, tag = "2")]
     pub ready: bool,
-    /// Why.
+    /// The reason for `ready`.
     #[prost(string, tag = "3")]
     pub reason: String,
-    /// Its virtual routers.
+    /// The sender's virtual routers.
     #[prost(message, repeated, tag = "4")]
-    pub vips: Vec<VipStanding>,
-    /// Services that cannot be served from there.
+    pub vips: Vec<RouterStatus>,
+    /// The services that the sender cannot serve.
     #[prost(string, repeated, tag = "5")]
     pub lost: Vec<String>,
-    /// It can take an address over so that connections go on; why not, if it cannot. A node that says nothing cannot.
+    /// Whether the sender can take an address over without breaking connections. `None` means that it cannot.
     #[prost(message, optional, tag = "6")]
     pub keeps: Option<Keeps>,
-    /// The transfers that it takes part in.
+    /// The transfers that the sender takes part in.
     #[prost(uint64, repeated, tag = "7")]
     pub transfers: Vec<u64>,
-    /// What time of day it has, ms since 1970 (UTC); 0: it does not say.
+    /// The sender's time of day, ms since 1970 (UTC); 0 if unknown.
     #[prost(uint64, tag = "8")]
     pub utc_ms: u64,
 }
@@ -64,47 +64,47 @@ pub struct Standing {
 /// Whether a node can take part in a transfer.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Keeps {
-    /// Why not; empty: it can.
+    /// Why the node cannot; empty if it can.
     #[prost(string, tag = "1")]
     pub why_not: String,
 }
 
 /// A virtual router on the sender.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub struct VipStanding {
+pub struct RouterStatus {
     /// The name in the configuration.
     #[prost(string, tag = "1")]
     pub name: String,
     /// The source of its adverts, as text; empty: it has none.
     #[prost(string, tag = "2")]
     pub source: String,
-    /// It follows another and could take over.
+    /// The router is a standby, and could take over.
     #[prost(bool, tag = "3")]
     pub standby: bool,
-    /// Its priority at this moment.
+    /// The router's current priority.
     #[prost(uint32, tag = "4")]
     pub priority: u32,
     /// The source of its adverts over IPv6, where it advertises over both families; else empty.
     #[prost(string, tag = "5")]
     pub second_source: String,
-    /// It was asked to hand the address over, and does not want it back, although it may be better.
+    /// The router has handed the address over on request, and will not preempt.
     #[prost(bool, tag = "6")]
     pub stands_back: bool,
-    /// The priority that is configured; 0: it does not say.
+    /// The configured priority; 0 if unknown.
     #[prost(uint32, tag = "7")]
     pub base: u32,
-    /// It has the address.
+    /// The sender holds the address.
     #[prost(bool, tag = "8")]
     pub active: bool,
-    /// Packets come to it on that network, while another node has the address as well.
+    /// The sender receives packets on that network while another node has the address as well.
     #[prost(bool, tag = "9")]
     pub reached: bool,
-    /// It hears no holder, and would take the address if its sync group let it.
+    /// The router sees no holder, and would take the address if its sync group let it.
     #[prost(bool, tag = "10")]
     pub held_back: bool,
 }
 
-impl VipStanding {
+impl RouterStatus {
     /// The priority that is configured, or the one of this moment.
     #[must_use]
     pub fn configured(&self) -> u32 {
@@ -112,18 +112,18 @@ impl VipStanding {
     }
 }
 
-/// "Take this address; I hold it until you do."
+/// Requests the receiver to take an address, which the sender holds until then.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Take {
     /// The name in the configuration.
     #[prost(string, tag = "1")]
     pub vip: String,
-    /// The source of the sender's adverts: whom the receiver must be following.
+    /// The source of the sender's adverts, which the receiver must be following.
     #[prost(string, tag = "2")]
     pub source: String,
 }
 
-/// "I do not take it."
+/// Refuses a [`Take`].
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Refused {
     /// The name in the configuration.
@@ -134,7 +134,7 @@ pub struct Refused {
     pub why: String,
 }
 
-/// "I do not have it any more."
+/// Reports that the sender has released an address.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Released {
     /// The name in the configuration.
@@ -146,7 +146,7 @@ pub struct Released {
 }
 
 impl PeerMessage {
-    /// A release.
+    /// Builds a [`Released`] message.
     #[must_use]
     pub fn released(vip: &str, source: &str) -> Self {
         Self {
@@ -155,53 +155,53 @@ impl PeerMessage {
         }
     }
 
-    /// A standing.
+    /// Builds a status message.
     #[must_use]
-    pub fn standing(standing: Standing) -> Self {
-        Self { standing: Some(standing), ..Self::default() }
+    pub fn status(status: PeerStatus) -> Self {
+        Self { status: Some(status), ..Self::default() }
     }
 
-    /// A word of a transfer.
+    /// Builds a transfer message.
     #[must_use]
     pub fn transfer(transfer: Transfer) -> Self {
         Self { transfer: Some(transfer), ..Self::default() }
     }
 
-    /// A take.
+    /// Builds a [`Take`] message.
     #[must_use]
     pub fn take(vip: &str, source: &str) -> Self {
         Self { take: Some(Take { vip: vip.to_owned(), source: source.to_owned() }), ..Self::default() }
     }
 
-    /// A refusal.
+    /// Builds a [`Refused`] message.
     #[must_use]
     pub fn refused(vip: &str, why: &str) -> Self {
         Self { refused: Some(Refused { vip: vip.to_owned(), why: why.to_owned() }), ..Self::default() }
     }
 
-    /// As bytes.
+    /// Encodes the message.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         self.encode_to_vec()
     }
 
-    /// From bytes; `None` if they are none of ours. Never panics.
+    /// Decodes a message; `None` if it is invalid. Never panics.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let message = <Self as prost::Message>::decode(bytes).ok()?;
         let mut texts: Vec<&str> = Vec::new();
-        if let Some(standing) = &message.standing {
-            texts.push(&standing.reason);
-            if standing.vips.len() > VIPS_MAX
-                || standing.lost.len() > LOST_MAX
-                || standing.seal.len() > TEXT_MAX
-                || standing.transfers.len() > 2 * VIPS_MAX
+        if let Some(status) = &message.status {
+            texts.push(&status.reason);
+            if status.vips.len() > VIPS_MAX
+                || status.lost.len() > LOST_MAX
+                || status.seal.len() > TEXT_MAX
+                || status.transfers.len() > 2 * VIPS_MAX
             {
                 return None;
             }
-            texts.extend(standing.keeps.iter().map(|keeps| keeps.why_not.as_str()));
-            texts.extend(standing.lost.iter().map(String::as_str));
-            for VipStanding { name, source, second_source, .. } in &standing.vips {
+            texts.extend(status.keeps.iter().map(|keeps| keeps.why_not.as_str()));
+            texts.extend(status.lost.iter().map(String::as_str));
+            for RouterStatus { name, source, second_source, .. } in &status.vips {
                 texts.extend([name.as_str(), source.as_str(), second_source.as_str()]);
             }
         }
@@ -222,8 +222,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_word_survives_the_wire_and_one_beyond_its_bounds_is_none() {
-        let vip = VipStanding {
+    fn message_round_trips_and_an_oversized_one_is_rejected() {
+        let vip = RouterStatus {
             name: "www".into(),
             source: "192.0.2.1".into(),
             standby: true,
@@ -235,7 +235,7 @@ mod tests {
             reached: true,
             held_back: false,
         };
-        let standing = Standing {
+        let status = PeerStatus {
             seal: vec![7; 32],
             ready: true,
             reason: "listening".into(),
@@ -246,20 +246,23 @@ mod tests {
             utc_ms: 1_764_331_200_000,
         };
         for message in [
-            PeerMessage::standing(standing.clone()),
+            PeerMessage::status(status.clone()),
             PeerMessage::take("www", "192.0.2.1"),
             PeerMessage::refused("www", "no"),
             PeerMessage::released("www", "192.0.2.1"),
         ] {
             assert_eq!(PeerMessage::decode(&message.encode()), Some(message));
         }
-        let many = vec![standing.vips[0].clone(); VIPS_MAX + 1];
+        let many = vec![status.vips[0].clone(); VIPS_MAX + 1];
         let long = "x".repeat(TEXT_MAX + 1);
         for message in [
-            PeerMessage::standing(Standing { vips: many, ..standing.clone() }),
-            PeerMessage::standing(Standing { reason: long.clone(), ..standing }),
+            PeerMessage::status(PeerStatus { vips: many, ..status.clone() }),
+            PeerMessage::status(PeerStatus { reason: long.clone(), ..status }),
             PeerMessage::refused("www", &long),
-            PeerMessage::standing(Standing { lost: vec!["web".into(); LOST_MAX + 1], ..Standing::default() }),
+            PeerMessage::status(PeerStatus {
+                lost: vec!["web".into(); LOST_MAX + 1],
+                ..PeerStatus::default()
+            }),
         ] {
             assert_eq!(PeerMessage::decode(&message.encode()), None);
         }
@@ -269,7 +272,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_bytes_are_a_word_or_none(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+        fn decoding_any_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = PeerMessage::decode(&bytes);
         }
     }

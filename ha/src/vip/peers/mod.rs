@@ -1,11 +1,10 @@
-//! What is known of the other nodes' elections, and who takes over from whom; pure.
+//! The state of the peers' elections, and the choice of the node that takes over; pure.
 //!
-//! Two things follow from it that the protocols on the wire cannot say. A peer whose guard has said its last word is dead, and
-//! its addresses are gone: whoever follows it takes over at once. And a node that lets go of an address on purpose asks a peer
-//! to take it first, so that there is no moment in which nobody has it.
+//! This adds two things to VRRP and CARP. A peer whose guard has sent a death notice is dead, and its addresses are
+//! gone, so its standby takes over at once. And a node that gives up an address on purpose first has a peer take it,
+//! so that the address always has a holder.
 //!
-//! All of it rests on the nodes' own connection. Where that is down, or the other side is no Cygnet, nothing here is known
-//! and the protocol decides alone.
+//! Both need the cluster link. If that is down, or the other router is not Cygnet, the protocol decides alone.
 
 pub mod message;
 pub mod rank;
@@ -24,39 +23,40 @@ use crate::vip::fitness::{Fitness, Rival};
 use crate::vip::holder::Holder;
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::carp::priority_of;
-use message::{Standing, VipStanding};
-use rank::{RANK_LOW, Sight};
+use message::{PeerStatus, RouterStatus};
+use rank::{PeerView, RANK_LOW};
 
-/// A standing is said at least so often.
-pub const STANDING_EVERY: Duration = Duration::from_millis(500);
+/// Maximum interval between two status messages.
+pub const STATUS_INTERVAL: Duration = Duration::from_millis(500);
 
-/// ... and so often while a node cannot be reached: when it comes, or comes anew, it hands nothing over before it knows how we are.
-pub const STANDING_AGAIN: Duration = Duration::from_millis(100);
+/// The interval while a peer is unreachable: after it connects, it hands nothing over until it has our status.
+pub const STATUS_RETRY: Duration = Duration::from_millis(100);
 
-/// A standing older than this says nothing about now: four were missed.
-pub const STANDING_FRESH: Duration = Duration::from_secs(2);
+/// A status older than this is stale: four were missed.
+pub const STATUS_MAX_AGE: Duration = Duration::from_secs(2);
 
-/// A node that changes its priority says so at once over the nodes' connection too. When its last word is older than this, one was missed, and
-/// it is its advertisement that counts.
+/// A node reports a new priority at once over the cluster link. If its last status is older than this, one was
+/// missed, and its advert counts instead.
 const MISSED_AFTER: Duration = Duration::from_millis(700);
 
-/// A standby takes nothing from a living node before it has stood by for so long: by then it knows what it can serve.
+/// A standby takes nothing from a living node before it has stood by for this long: by then it knows what it can
+/// serve.
 pub const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Another node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNode {
-    /// Its number in the cluster.
+    /// The node ID.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
 }
 
-/// What a peer has said, and when.
+/// A peer's last status, and when it arrived.
 #[derive(Clone, Debug)]
 struct Known {
     name: String,
-    heard: Option<(Time, Standing)>,
+    heard: Option<(Time, PeerStatus)>,
 }
 
 /// A virtual router that a dead node may have held.
@@ -70,12 +70,12 @@ pub struct Orphaned {
     pub rival: Option<(u8, IpAddr)>,
 }
 
-/// Another node that has an address, by its own word.
+/// A peer that reports that it holds an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OtherHolder {
-    /// Its name.
+    /// The peer's name.
     pub name: String,
-    /// Packets have come to it since two nodes have the address.
+    /// The peer has received packets since two nodes have the address.
     pub reached: bool,
 }
 
@@ -86,7 +86,7 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// These are the nodes. What was heard of those that stay is kept.
+    /// Sets the peers, and keeps the status of those that stay.
     pub fn set(&mut self, nodes: &[PeerNode]) {
         self.known.retain(|id, known| nodes.iter().any(|node| node.id == *id && node.name == known.name));
         for node in nodes {
@@ -107,19 +107,19 @@ impl Peers {
         self.known.get(&id).map_or_else(|| format!("node {id}"), |known| known.name.clone())
     }
 
-    /// Records a peer's standing, and ignores unknown nodes. True for the first message of a peer's process, which
-    /// still lacks our standing.
-    pub fn receive(&mut self, now: Time, from: u64, standing: Standing) -> bool {
+    /// Records a peer's status, and ignores unknown nodes. True for the first message of a peer's process, which
+    /// still lacks our status.
+    pub fn receive(&mut self, now: Time, from: u64, status: PeerStatus) -> bool {
         let Some(known) = self.known.get_mut(&from) else { return false };
-        let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.seal != standing.seal);
-        known.heard = Some((now, standing));
+        let is_new = known.heard.as_ref().is_none_or(|(_, last)| last.seal != status.seal);
+        known.heard = Some((now, status));
         is_new
     }
 
-    /// Handles a death notice. Returns the node with this seal, and the virtual routers that it may have held. The
-    /// node's standing is forgotten, so a replay has no effect.
+    /// Handles a death notice. Returns the node that it identifies, and the virtual routers that it may have held.
+    /// The node's status is forgotten, so a replay has no effect.
     pub fn on_death_notice(&mut self, now: Time, seal: &Seal) -> Option<(u64, Vec<Orphaned>)> {
-        let is_it = |known: &Known| known.heard.as_ref().is_some_and(|(_, standing)| standing.seal == seal);
+        let is_it = |known: &Known| known.heard.as_ref().is_some_and(|(_, status)| status.seal == seal);
         let id = self.known.iter().find(|(_, known)| is_it(known)).map(|(id, _)| *id)?;
         let (_, last) = self.known.get_mut(&id)?.heard.take()?;
         let holder_gone = last.vips.into_iter().filter_map(|vip| {
@@ -136,30 +136,30 @@ impl Peers {
         others.filter_map(|(_, known)| standby(now, known, vip)).max()
     }
 
-    /// The nodes that serve, as they were heard just now, to be compared with this one.
+    /// The ready peers with a recent status, for comparison with this node.
     #[must_use]
     pub fn rivals(&self, now: Time) -> Vec<Rival> {
         let rival = |(id, known): (&u64, &Known)| {
-            let (heard, standing) = known.heard.as_ref()?;
-            let fresh = now.since(*heard) <= STANDING_FRESH && standing.ready;
-            // Below the lowest is below all.
-            let priority = standing.vips.iter().map(|vip| vip.priority).min()?;
+            let (heard, status) = known.heard.as_ref()?;
+            let fresh = now.since(*heard) <= STATUS_MAX_AGE && status.ready;
+            // A priority below the peer's lowest is below all of its routers.
+            let priority = status.vips.iter().map(|vip| vip.priority).min()?;
             fresh.then(|| Rival {
                 node: *id,
                 name: known.name.clone(),
                 priority: u8::try_from(priority).unwrap_or(u8::MAX),
-                fitness: Fitness { lost: standing.lost.iter().cloned().collect() },
+                fitness: Fitness { lost: status.lost.iter().cloned().collect() },
             })
         };
         self.known.iter().filter_map(rival).collect()
     }
 
-    /// What this node can know of the others. `own`: the lowest priority that is configured here. `cut_off`: the kernel says that there is no
-    /// way to them.
+    /// This node's view of its peers. `own`: the lowest priority that is configured here. `cut_off`: the cluster
+    /// link's interface is down.
     #[must_use]
-    pub fn sight(&self, now: Time, own: u8, cut_off: bool) -> Sight {
+    pub fn sight(&self, now: Time, own: u8, cut_off: bool) -> PeerView {
         let unheard = self.known.keys().any(|id| !self.is_fresh(now, *id));
-        Sight {
+        PeerView {
             rivals: if cut_off { Vec::new() } else { self.rivals(now) },
             unsure: cut_off || unheard || self.is_empty(),
             certain: cut_off,
@@ -167,16 +167,16 @@ impl Peers {
         }
     }
 
-    /// The lowest priority that is configured on any node, as far as that was ever said.
+    /// The lowest configured priority that any node has reported.
     fn lowest(&self, own: u8) -> u8 {
         let heard = self.known.values().filter_map(|known| known.heard.as_ref());
-        let vips = heard.flat_map(|(_, standing)| &standing.vips);
+        let vips = heard.flat_map(|(_, status)| &status.vips);
         vips.filter_map(|vip| u8::try_from(vip.configured()).ok()).fold(own, u8::min).max(1)
     }
 
-    /// Why this standby takes over at once when it hears this advert, if it does: it comes from a node that says that it cannot serve
-    /// ([`rank`]), and that is heard in no other way. Whoever can serve more takes the address then, preempting or not; of several the
-    /// best one. `lost`: so many services are lost here. `own`: as in [`Peers::sight`].
+    /// The reason to take over at once on this advert, if any: its priority signals that the sender cannot serve
+    /// ([`rank`]), and the cluster link to it is down. The best node that can serve more then takes the address,
+    /// preempting or not. `lost`: the number of services lost here. `own`: as in [`Peers::sight`].
     #[must_use]
     pub fn relieves(
         &self,
@@ -191,7 +191,7 @@ impl Peers {
             Message::Carp(advert) => priority_of(advert.advskew),
         };
         let settings = holder.settings();
-        // One that has just begun does not know yet what it can serve.
+        // A node that has just started does not know yet what it can serve.
         let settled = holder.role() == Role::Standby && now.since(holder.since()) >= SETTLED_AFTER;
         if !settled
             || settings.priority <= priority
@@ -201,7 +201,7 @@ impl Peers {
         }
         let mine = holder.source().map(|source| (settings.priority, source));
         let is_better = |known: &Known| {
-            let serves = known.heard.as_ref().is_some_and(|(_, standing)| standing.lost.len() <= lost);
+            let serves = known.heard.as_ref().is_some_and(|(_, status)| status.lost.len() <= lost);
             serves && standby(now, known, &settings.name) > mine
         };
         let reason = Reason::Relieves { from: source, priority };
@@ -214,13 +214,13 @@ impl Peers {
         }
         match self.known.keys().find(|id| self.source(**id, vip) == Some(source)) {
             Some(id) => self.age(now, *id).is_none_or(|age| age > MISSED_AFTER),
-            // It can only be one that has said nothing since this node began.
+            // The sender can only be a peer that has sent no status since this node started.
             None => self.known.values().any(|known| known.heard.is_none()),
         }
     }
 
-    /// The best peer that can take this virtual router over: it stands by, is ready, and was heard just now; `to`: this one and
-    /// no other.
+    /// The best peer that can take this virtual router over: a ready standby with a recent status. `to` allows only
+    /// that node.
     ///
     /// # Errors
     /// Why there is none, in one line.
@@ -249,30 +249,31 @@ impl Peers {
     #[must_use]
     pub fn preferred(&self, now: Time, vip: &str, own: u8) -> Option<u64> {
         let stands_back = |known: &Known| {
-            let standing = known.heard.as_ref().and_then(|(_, standing)| of(standing, vip));
-            standing.is_some_and(|standing| standing.stands_back)
+            let status = known.heard.as_ref().and_then(|(_, status)| of(status, vip));
+            status.is_some_and(|status| status.stands_back)
         };
         let known = self.known.iter().filter(|(_, known)| !stands_back(known));
         let better = known.filter_map(|(id, known)| Some((standby(now, known, vip)?.0, *id)));
         better.filter(|(priority, _)| *priority > own).max().map(|(_, id)| id)
     }
 
-    /// Another node that has this virtual router's address by its own word, or would have it without its sync group; of several one that packets reach.
+    /// A peer that reports holding this virtual router's address, or would hold it without its sync group. Of
+    /// several, one that packets reach.
     #[must_use]
     pub fn other_holder(&self, now: Time, vip: &str) -> Option<OtherHolder> {
         let holder = |id: u64| {
             let known = self.known.get(&id)?;
-            let standing = of(&known.heard.as_ref()?.1, vip)?;
-            (standing.active || standing.held_back)
-                .then(|| OtherHolder { name: known.name.clone(), reached: standing.reached })
+            let status = of(&known.heard.as_ref()?.1, vip)?;
+            (status.active || status.held_back)
+                .then(|| OtherHolder { name: known.name.clone(), reached: status.reached })
         };
-        self.knowing(now, vip).filter_map(holder).max_by_key(|other| other.reached)
+        self.peers_with_router(now, vip).filter_map(holder).max_by_key(|other| other.reached)
     }
 
-    /// Whether a node was heard just now.
+    /// Whether a node's status is recent.
     #[must_use]
     pub fn is_fresh(&self, now: Time, id: u64) -> bool {
-        self.age(now, id).is_some_and(|age| age <= STANDING_FRESH)
+        self.age(now, id).is_some_and(|age| age <= STATUS_MAX_AGE)
     }
 
     fn age(&self, now: Time, id: u64) -> Option<Duration> {
@@ -283,10 +284,10 @@ impl Peers {
     /// Whether a node can take an address over so that connections go on.
     ///
     /// # Errors
-    /// Why not.
+    /// Why the node cannot.
     pub fn keeps(&self, id: u64) -> Result<(), String> {
         let Some(known) = self.known.get(&id) else { return Err("it is not known".to_owned()) };
-        let keeps = known.heard.as_ref().and_then(|(_, standing)| standing.keeps.as_ref());
+        let keeps = known.heard.as_ref().and_then(|(_, status)| status.keeps.as_ref());
         match keeps {
             None => Err(format!("{} is of an older version", known.name)),
             Some(keeps) if !keeps.why_not.is_empty() => Err(format!("{}: {}", known.name, keeps.why_not)),
@@ -294,30 +295,30 @@ impl Peers {
         }
     }
 
-    /// The nodes that know a virtual router, and were heard just now.
-    fn knowing<'p>(&'p self, now: Time, vip: &'p str) -> impl Iterator<Item = u64> + 'p {
-        let knows = move |standing: &Standing| of(standing, vip).is_some();
+    /// The peers with a recent status that lists this virtual router.
+    fn peers_with_router<'p>(&'p self, now: Time, vip: &'p str) -> impl Iterator<Item = u64> + 'p {
+        let knows = move |status: &PeerStatus| of(status, vip).is_some();
         let fresh = move |id: &u64| self.is_fresh(now, *id);
         let heard = self
             .known
             .iter()
-            .filter(move |(_, known)| known.heard.as_ref().is_some_and(|(_, standing)| knows(standing)));
+            .filter(move |(_, known)| known.heard.as_ref().is_some_and(|(_, status)| knows(status)));
         heard.map(|(id, _)| *id).filter(fresh)
     }
 
-    /// Whether a node that may have this virtual address could name its connections, should another program move it.
+    /// Whether a node that may have this virtual address could list its connections, should another program move it.
     #[must_use]
     pub fn could_name(&self, now: Time, vip: &str) -> bool {
-        self.knowing(now, vip).any(|id| self.keeps(id).is_ok())
+        self.peers_with_router(now, vip).any(|id| self.keeps(id).is_ok())
     }
 
-    /// The node to which another program has moved a virtual address, or will: the only one that knows it, or the one whose adverts
-    /// were heard from `source`.
+    /// The node to which another program has moved a virtual address, or will: the only one that knows it, or the one
+    /// whose adverts come from `source`.
     ///
     /// # Errors
-    /// Why there is none that can send packets on, in one line.
+    /// Why no such node can forward packets, in one line.
     pub fn new_holder(&self, now: Time, vip: &str, source: Option<IpAddr>) -> Result<u64, String> {
-        let all: Vec<u64> = self.knowing(now, vip).collect();
+        let all: Vec<u64> = self.peers_with_router(now, vip).collect();
         let new_holder = match all[..] {
             [] => return Err(format!("no other node that knows {vip} is reachable")),
             [one] => one,
@@ -329,27 +330,28 @@ impl Peers {
         self.keeps(new_holder).map(|()| new_holder)
     }
 
-    /// Whether a node that was heard just now advertises this virtual router from there.
+    /// Whether a peer with a recent status advertises this virtual router from `source`.
     #[must_use]
     pub fn speaks_from(&self, now: Time, vip: &str, source: IpAddr) -> bool {
-        self.knowing(now, vip).any(|id| self.source(id, vip) == Some(source))
+        self.peers_with_router(now, vip).any(|id| self.source(id, vip) == Some(source))
     }
 
-    /// The source of a node's adverts for a virtual router, by its own word.
+    /// The source that a peer reports for its adverts of a virtual router.
     #[must_use]
     pub fn source(&self, id: u64, vip: &str) -> Option<IpAddr> {
-        let (_, standing) = self.known.get(&id)?.heard.as_ref()?;
-        of(standing, vip)?.source.parse().ok()
+        let (_, status) = self.known.get(&id)?.heard.as_ref()?;
+        of(status, vip)?.source.parse().ok()
     }
 
-    /// ... and over IPv6, where it advertises over both families.
+    /// The peer's IPv6 source, if it advertises over both families.
     #[must_use]
     pub fn second_source(&self, id: u64, vip: &str) -> Option<IpAddr> {
-        let (_, standing) = self.known.get(&id)?.heard.as_ref()?;
-        of(standing, vip)?.second_source.parse().ok()
+        let (_, status) = self.known.get(&id)?.heard.as_ref()?;
+        of(status, vip)?.second_source.parse().ok()
     }
 
-    /// Who sent an advert: a node that advertises over both families is known by its IPv4 source, whichever it was heard from.
+    /// Normalises the source of an advert: a node that advertises over both families is identified by its IPv4
+    /// source.
     #[must_use]
     pub fn known_as(&self, vip: &str, source: IpAddr) -> IpAddr {
         let is_second = |id: &&u64| source.is_ipv6() && self.second_source(**id, vip) == Some(source);
@@ -357,24 +359,24 @@ impl Peers {
     }
 }
 
-fn of<'s>(standing: &'s Standing, vip: &str) -> Option<&'s VipStanding> {
-    standing.vips.iter().find(|standing| standing.name == vip)
+fn of<'s>(status: &'s PeerStatus, vip: &str) -> Option<&'s RouterStatus> {
+    status.vips.iter().find(|status| status.name == vip)
 }
 
-/// Its priority, or why it cannot take over.
+/// The peer's priority, or why it cannot take over.
 fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
-    let Some((heard, standing)) = &known.heard else { return Err("has not reported yet".to_owned()) };
+    let Some((heard, status)) = &known.heard else { return Err("has not reported yet".to_owned()) };
     let age = now.since(*heard);
-    if age > STANDING_FRESH {
+    if age > STATUS_MAX_AGE {
         return Err(format!(
             "was last heard {} ms ago (if it is up, `cygnet node drain --force` here leaves the address to it)",
             age.as_millis()
         ));
     }
-    if !standing.ready {
-        return Err(format!("cannot serve: {}", standing.reason));
+    if !status.ready {
+        return Err(format!("cannot serve: {}", status.reason));
     }
-    match of(standing, vip) {
+    match of(status, vip) {
         None => Err(format!("does not know {vip}")),
         Some(vip) if !vip.standby => Err("does not stand by".to_owned()),
         Some(vip) => Ok(vip.priority),
@@ -383,8 +385,8 @@ fn can_take(now: Time, known: &Known, vip: &str) -> Result<u32, String> {
 
 fn standby(now: Time, known: &Known, vip: &str) -> Option<(u8, IpAddr)> {
     let priority = can_take(now, known, vip).ok()?;
-    let (_, standing) = known.heard.as_ref()?;
-    Some((u8::try_from(priority).ok()?, of(standing, vip)?.source.parse().ok()?))
+    let (_, status) = known.heard.as_ref()?;
+    Some((u8::try_from(priority).ok()?, of(status, vip)?.source.parse().ok()?))
 }
 
 #[cfg(test)]

@@ -1,18 +1,18 @@
-//! How good this node says it is on the wire, where the better one wins by the protocol's own rules; pure.
+//! The priority that this node advertises, so that the better node wins by the protocol's own rules; pure.
 //!
-//! Nodes that hear each other over their own connection compare what they can serve ([`crate::vip::fitness`]), and who is worse hands over. Where a
-//! node cannot compare itself with each of the others, their advertisements are all that is left, and these say a priority and
-//! nothing else. So a node that cannot serve everything, and does not know about the others, advertises a priority below all that are
-//! configured, and the lower the more services it has lost:
+//! Over the cluster link, nodes compare the services that they can serve ([`crate::vip::fitness`]), and the worse one
+//! hands over. Without that link only the adverts are left, which carry just a priority. So a node that has lost
+//! services, and lacks the status of a peer, advertises a priority below all configured ones, the lower the more it
+//! has lost:
 //!
 //! ```text
 //!    254 ......................... 10   9  8  7 ... 1
 //!    as configured: serves all     |    has lost 1, 2, 3 ... services, and hears no words of some other node
 //!                                  well again, for some seconds: better than who is not, worse than who was well all the time
 //! ```
-//! All nodes reckon alike. Who can serve more has the higher priority and takes the address; nodes that are equally unable
-//! have the same, and nothing moves. A holder goes down late and up at once, a standby down at once and up late: what is broken for all of
-//! them is not noticed by all in the same moment, and must not move the address either.
+//! All nodes use the same rule. The node that can serve more has the higher priority and takes the address; between
+//! equals nothing moves. A holder lowers its priority late and raises it at once, a standby does the opposite: the
+//! nodes do not notice a common fault at the same moment, and it must not move the address.
 //!
 //! A router that is no node of the cluster (keepalived) sees the low priority too, as with `track_script` or `track_interface`.
 
@@ -25,23 +25,23 @@ use crate::vip::fitness::{BETTER_FOR, Change, Fitness, FitnessMonitor, Rival, WO
 /// Lost services are counted down from here, or from the lowest priority that is configured if that is lower still.
 pub const RANK_LOW: u8 = 10;
 
-/// Instead of [`WORSE_FOR`] where the kernel itself says that the way to the other nodes is down: they see that in the same moment.
+/// Replaces [`WORSE_FOR`] if the cluster link's interface is down, which the peers see at the same moment.
 pub const CERTAIN_FOR: Duration = Duration::from_millis(500);
 
 /// A holder that cannot serve trusts a standby's improved fitness after this time.
 pub const RECOVERY_DELAY: Duration = WORSE_FOR;
 
-/// A node that yields, and whose addresses the better one did not take, asks again after this time.
-const YIELD_AGAIN: Duration = Duration::from_secs(5);
+/// A yielding node retries a failed hand-over after this time.
+const YIELD_RETRY: Duration = Duration::from_secs(5);
 
-/// What a node knows of the others at this moment.
+/// A node's current view of its peers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Sight {
-    /// Those that serve, and were heard just now.
+pub struct PeerView {
+    /// The ready peers with a recent status.
     pub rivals: Vec<Rival>,
-    /// Some other node was not heard just now, or there may be routers that are no nodes.
+    /// A peer's status is stale, or there may be routers outside the cluster.
     pub unsure: bool,
-    /// The kernel says that the way to them is down.
+    /// The cluster link's interface is down.
     pub certain: bool,
     /// The lowest priority that is configured on any node.
     pub lowest: u8,
@@ -50,11 +50,11 @@ pub struct Sight {
 /// The result of an update.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RankOutcome {
-    /// What the comparison has come to, if that has changed.
+    /// The result of the comparison, if it has changed.
     pub change: Option<Change>,
-    /// Whether this node says from now on that it cannot serve, or does not any more; with the reason.
+    /// Whether this node starts or stops advertising that it cannot serve, with the reason.
     pub told: Option<(bool, String)>,
-    /// Everything that is held here is to be handed over to this node.
+    /// The node to which all held addresses must be handed over.
     pub hand_over: Option<u64>,
 }
 
@@ -62,7 +62,7 @@ pub struct RankOutcome {
 #[derive(Clone, Debug, Default)]
 pub struct Ranking {
     judge: FitnessMonitor,
-    /// No more than this priority.
+    /// The upper limit of the priority.
     limit: Option<u8>,
     /// Since when the limit is to go down, or up.
     falls: Option<Time>,
@@ -73,13 +73,13 @@ pub struct Ranking {
 }
 
 impl Ranking {
-    /// To whom this node yields at this moment, by what the nodes have said.
+    /// The node to which this one currently yields, according to the status messages.
     #[must_use]
     pub fn yields(&self) -> Option<&Yield> {
         self.judge.yields()
     }
 
-    /// Whether it says on the wire that it cannot serve, because it cannot compare itself.
+    /// Whether this node advertises that it cannot serve, because it lacks the status of a peer.
     #[must_use]
     pub fn is_limited(&self) -> bool {
         self.limit.is_some()
@@ -91,7 +91,7 @@ impl Ranking {
         self.compared(base).min(self.limit.unwrap_or(u8::MAX))
     }
 
-    /// The same by comparison alone: what the nodes go by while they hear each other.
+    /// The priority from the comparison alone, which the nodes use while the cluster link works.
     #[must_use]
     pub fn compared(&self, base: u8) -> u8 {
         self.judge.priority(base)
@@ -112,14 +112,14 @@ impl Ranking {
         own: &Fitness,
         holds: bool,
         busy: bool,
-        sight: &Sight,
+        sight: &PeerView,
     ) -> RankOutcome {
         let change = self.judge.update(now, own, holds, &sight.rivals);
         if matches!(change, Some(Change::Recovers(_))) {
             self.yielded = None;
         }
         let is_better = |rival: &&Rival| rival.fitness.lost.len() < own.lost.len();
-        let again = self.yielded.is_none_or(|last| now.since(last) >= YIELD_AGAIN);
+        let again = self.yielded.is_none_or(|last| now.since(last) >= YIELD_RETRY);
         let better = self.judge.yields().and_then(|to| sight.rivals.iter().find(|rival| rival.node == to.to));
         let hand_over = better.filter(is_better).filter(|_| holds && again && !busy).map(|rival| rival.node);
         if hand_over.is_some() {
@@ -131,10 +131,10 @@ impl Ranking {
         RankOutcome { change, told, hand_over }
     }
 
-    fn limit(&mut self, now: Time, own: &Fitness, holds: bool, sight: &Sight) {
+    fn limit(&mut self, now: Time, own: &Fitness, holds: bool, sight: &PeerView) {
         let lost = own.lost.len();
         let low = sight.lowest.min(RANK_LOW);
-        // Who has said it on the wire does not take it back while it knows of a better one.
+        // A lowered priority stays while a better node is known.
         let knows_better =
             || self.is_limited() && sight.rivals.iter().any(|rival| rival.fitness.lost.len() < lost);
         let wanted = (lost > 0 && (sight.unsure || knows_better()))
@@ -143,12 +143,12 @@ impl Ranking {
         let falls = (to < is).then(|| self.falls.unwrap_or(now));
         let rises = (to > is).then(|| self.rises.unwrap_or(now));
         (self.falls, self.rises) = (falls, rises);
-        let patience = match (holds, sight.certain) {
+        let extra_delay = match (holds, sight.certain) {
             (false, _) => Duration::ZERO,
             (true, true) => CERTAIN_FOR,
             (true, false) => WORSE_FOR,
         };
-        if falls.is_some_and(|since| now.since(since) >= patience) {
+        if falls.is_some_and(|since| now.since(since) >= extra_delay) {
             (self.limit, self.falls) = (wanted, None);
             self.why = unable(own);
         }
@@ -161,7 +161,7 @@ impl Ranking {
                 _ => "the nodes hear each other again, and no other one can serve more".to_owned(),
             };
         } else if waited >= RECOVERY_DELAY {
-            // Time runs on until it is as good as one that was well all the while.
+            // The timer runs on until the node ranks like one that never had a fault.
             self.limit = Some(to.min(low).max(is));
             self.why = match lost {
                 0 => "everything can be served from here again, but not for long yet".to_owned(),

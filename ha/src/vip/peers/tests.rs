@@ -1,4 +1,4 @@
-//! Who is known to live, and who takes over from whom.
+//! Tests of the peers' liveness, and of the choice of a successor.
 
 use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
@@ -21,9 +21,9 @@ fn source(id: u64) -> IpAddr {
     IpAddr::from([192, 0, 2, u8::try_from(id).expect("small")])
 }
 
-fn standing(id: u64, standby: bool, priority: u32) -> Standing {
+fn status(id: u64, standby: bool, priority: u32) -> PeerStatus {
     let (name, source) = ("www".into(), source(id).to_string());
-    let vip = VipStanding {
+    let vip = RouterStatus {
         name,
         source,
         standby,
@@ -36,88 +36,88 @@ fn standing(id: u64, standby: bool, priority: u32) -> Standing {
         held_back: false,
     };
     let seal = vec![u8::try_from(id).expect("small"); 32];
-    Standing { seal, ready: true, reason: String::new(), vips: vec![vip], ..Standing::default() }
+    PeerStatus { seal, ready: true, reason: String::new(), vips: vec![vip], ..PeerStatus::default() }
 }
 
 #[test]
-fn a_last_word_counts_once_and_only_for_the_life_that_it_ends() {
+fn death_notice_counts_once_and_only_for_its_process() {
     let mut peers = nodes(1);
     assert_eq!(peers.on_death_notice(ms(0), &[2; 32]), None, "whose seal was never told");
-    peers.receive(ms(0), 2, standing(2, false, 150));
+    peers.receive(ms(0), 2, status(2, false, 150));
     assert_eq!(peers.on_death_notice(ms(1), &[9; 32]), None, "another secret");
     let holder_gone = Orphaned { vip: "www".into(), source: source(2), rival: None };
     assert_eq!(peers.on_death_notice(ms(1), &[2; 32]), Some((2, vec![holder_gone])));
     assert_eq!(peers.on_death_notice(ms(2), &[2; 32]), None, "a replay");
-    // Its next life has another seal: the old word does not end it.
-    peers.receive(ms(3), 2, Standing { seal: vec![77; 32], ..standing(2, false, 150) });
+    // The next process has another hash, so the old notice does not apply to it.
+    peers.receive(ms(3), 2, PeerStatus { seal: vec![77; 32], ..status(2, false, 150) });
     assert_eq!(peers.on_death_notice(ms(4), &[2; 32]), None, "a replay");
-    // A node without guard has no seal, and no empty word is one.
-    peers.receive(ms(5), 2, Standing { seal: Vec::new(), ..standing(2, false, 150) });
+    // A node without a guard has no hash, and no notice matches that.
+    peers.receive(ms(5), 2, PeerStatus { seal: Vec::new(), ..status(2, false, 150) });
     assert_eq!(peers.on_death_notice(ms(6), &[0; 32]), None);
 }
 
 #[test]
-fn another_process_of_a_node_is_told_from_the_one_that_was_heard_before() {
+fn restart_of_a_peer_is_detected() {
     let mut peers = nodes(2);
-    let restarted = || Standing { seal: vec![77; 32], ..standing(2, true, 100) };
-    assert!(peers.receive(ms(0), 2, standing(2, true, 100)));
-    assert!(!peers.receive(ms(500), 2, standing(2, true, 110)));
+    let restarted = || PeerStatus { seal: vec![77; 32], ..status(2, true, 100) };
+    assert!(peers.receive(ms(0), 2, status(2, true, 100)));
+    assert!(!peers.receive(ms(500), 2, status(2, true, 110)));
     assert!(peers.receive(ms(900), 2, restarted()));
     assert!(!peers.receive(ms(1_000), 2, restarted()));
     assert!(!peers.receive(ms(1_000), 9, restarted()), "a stranger");
 }
 
 #[test]
-fn with_three_nodes_a_survivor_knows_the_better_one() {
+fn survivor_of_three_knows_its_better_rival() {
     let mut peers = nodes(3);
-    peers.receive(ms(0), 2, standing(2, false, 150));
-    peers.receive(ms(0), 3, standing(3, true, 90));
-    peers.receive(ms(0), 4, standing(4, true, 120));
+    peers.receive(ms(0), 2, status(2, false, 150));
+    peers.receive(ms(0), 3, status(3, true, 90));
+    peers.receive(ms(0), 4, status(4, true, 120));
     let (_, holder_gone) = peers.on_death_notice(ms(1), &[2; 32]).expect("known");
     assert_eq!(holder_gone[0].rival, Some((120, source(4))));
-    // Who was not heard for long is no rival: it may be dead as well.
-    peers.receive(ms(5_000), 2, standing(2, false, 150));
-    peers.receive(ms(5_000), 3, standing(3, true, 90));
+    // A peer with a stale status is no rival: it may be dead as well.
+    peers.receive(ms(5_000), 2, status(2, false, 150));
+    peers.receive(ms(5_000), 3, status(3, true, 90));
     let (_, holder_gone) = peers.on_death_notice(ms(5_001), &[2; 32]).expect("known");
     assert_eq!(holder_gone[0].rival, Some((90, source(3))));
 }
 
 #[test]
-fn a_successor_stands_by_is_ready_and_was_heard_just_now() {
+fn successor_must_be_a_ready_standby_with_a_recent_status() {
     let mut peers = nodes(2);
     let why = |peers: &Peers, now, to| peers.successor(now, "www", to).expect_err("nobody");
     assert_eq!(why(&peers, ms(0), Some("lb2")), "lb2 has not reported yet");
     assert_eq!(why(&peers, ms(0), Some("lb9")), "lb9 is no other node of this cluster");
     assert_eq!(why(&nodes(0), ms(0), None), "there is no other node");
-    peers.receive(ms(0), 2, standing(2, true, 100));
-    peers.receive(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, status(2, true, 100));
+    peers.receive(ms(0), 3, status(3, true, 120));
     assert_eq!(peers.successor(ms(0), "www", None), Ok(3));
     assert_eq!(peers.successor(ms(0), "www", Some("lb2")), Ok(2));
 }
 
 #[test]
-fn who_cannot_take_over_is_named_with_the_reason() {
+fn unsuitable_successor_is_reported_with_the_reason() {
     let mut peers = nodes(1);
     let why = |peers: &Peers, now| peers.successor(now, "www", None).expect_err("nobody");
     peers.receive(
         ms(0),
         2,
-        Standing { ready: false, reason: "worker 1 hangs".into(), ..standing(2, true, 100) },
+        PeerStatus { ready: false, reason: "worker 1 hangs".into(), ..status(2, true, 100) },
     );
     assert_eq!(why(&peers, ms(1)), "lb2 cannot serve: worker 1 hangs");
-    peers.receive(ms(0), 2, standing(2, false, 100));
+    peers.receive(ms(0), 2, status(2, false, 100));
     assert_eq!(why(&peers, ms(1)), "lb2 does not stand by");
-    peers.receive(ms(0), 2, Standing { vips: Vec::new(), ..standing(2, true, 100) });
+    peers.receive(ms(0), 2, PeerStatus { vips: Vec::new(), ..status(2, true, 100) });
     assert_eq!(why(&peers, ms(1)), "lb2 does not know www");
-    peers.receive(ms(0), 2, standing(2, true, 100));
+    peers.receive(ms(0), 2, status(2, true, 100));
     assert_eq!(peers.successor(ms(2_000), "www", None), Ok(2));
     let silent = why(&peers, ms(2_001));
     assert!(
         silent.starts_with("lb2 was last heard 2001 ms ago (if it is up, `cygnet node drain --force` "),
         "{silent}"
     );
-    // A stranger is not heard.
-    peers.receive(ms(2_001), 7, standing(7, true, 200));
+    // An unknown node is ignored.
+    peers.receive(ms(2_001), 7, status(7, true, 200));
     assert_eq!(peers.source(7, "www"), None);
     assert_eq!(peers.source(2, "www"), Some(source(2)));
     // A node that was removed and replaced under the same number is another one.
@@ -126,34 +126,34 @@ fn who_cannot_take_over_is_named_with_the_reason() {
 }
 
 #[test]
-fn who_has_an_address_that_another_program_has_moved_is_the_only_other_node_or_the_one_that_is_heard() {
+fn new_holder_of_an_external_move_is_the_only_peer_or_the_advertising_one() {
     let keeps = Some(message::Keeps::default());
-    let knows = |id| Standing { keeps: keeps.clone(), ..standing(id, true, 100) };
+    let knows = |id| PeerStatus { keeps: keeps.clone(), ..status(id, true, 100) };
     let mut peers = nodes(2);
     assert!(!peers.could_name(ms(0), "www"));
     assert!(peers.new_holder(ms(0), "www", Some(source(2))).is_err(), "not heard yet");
     peers.receive(ms(0), 2, knows(2));
     // A witness knows no virtual router.
-    peers.receive(ms(0), 3, Standing { vips: Vec::new(), ..knows(3) });
+    peers.receive(ms(0), 3, PeerStatus { vips: Vec::new(), ..knows(3) });
     assert_eq!(peers.new_holder(ms(1), "www", None), Ok(2));
     assert!(peers.could_name(ms(1), "www") && !peers.could_name(ms(2_001), "www"), "heard for long");
     peers.receive(ms(1), 3, knows(3));
     assert!(peers.new_holder(ms(1), "www", None).is_err());
     assert_eq!(peers.new_holder(ms(1), "www", Some(source(3))), Ok(3));
     // An older version, and a kernel without nf_tables.
-    peers.receive(ms(1), 3, standing(3, true, 100));
+    peers.receive(ms(1), 3, status(3, true, 100));
     assert!(
         peers.new_holder(ms(1), "www", Some(source(3))).expect_err("it cannot").contains("older version")
     );
     let why_not = "no nf_tables".to_owned();
-    peers.receive(ms(1), 2, Standing { keeps: Some(message::Keeps { why_not }), ..knows(2) });
+    peers.receive(ms(1), 2, PeerStatus { keeps: Some(message::Keeps { why_not }), ..knows(2) });
     assert!(!peers.could_name(ms(1), "www"));
 }
 
 #[test]
 fn a_node_that_advertises_over_both_families_is_known_by_its_ipv4_source() {
     let mut peers = nodes(2);
-    peers.receive(ms(0), 3, standing(3, true, 100));
+    peers.receive(ms(0), 3, status(3, true, 100));
     let six: IpAddr = "fe80::3".parse().expect("an address");
     assert_eq!(peers.known_as("www", six), source(3));
     assert_eq!(peers.known_as("www", source(9)), source(9));
@@ -164,21 +164,21 @@ fn a_node_that_advertises_over_both_families_is_known_by_its_ipv4_source() {
 fn the_preferred_node_is_better_stands_by_and_has_not_handed_the_address_over_on_purpose() {
     let mut peers = nodes(2);
     assert_eq!(peers.preferred(ms(0), "www", 100), None);
-    peers.receive(ms(0), 2, standing(2, true, 150));
-    peers.receive(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, status(2, true, 150));
+    peers.receive(ms(0), 3, status(3, true, 120));
     assert_eq!(peers.preferred(ms(0), "www", 100), Some(2));
     assert_eq!(peers.preferred(ms(0), "www", 150), None);
-    let mut moved = standing(2, true, 150);
+    let mut moved = status(2, true, 150);
     moved.vips[0].stands_back = true;
     peers.receive(ms(1), 2, moved);
     assert_eq!(peers.preferred(ms(1), "www", 100), Some(3));
 }
 
-/// It says that it cannot serve, and was configured with `base`.
-fn limited(id: u64, priority: u32, base: u32) -> Standing {
-    let mut standing = standing(id, false, priority);
-    standing.vips[0].base = base;
-    standing
+/// The status of a node that cannot serve, and was configured with `base`.
+fn limited(id: u64, priority: u32, base: u32) -> PeerStatus {
+    let mut status = status(id, false, priority);
+    status.vips[0].base = base;
+    status
 }
 
 /// A standby that has stood by since the start, with this priority.
@@ -209,7 +209,7 @@ fn advert(priority: u8) -> Message {
 }
 
 #[test]
-fn a_node_that_cannot_serve_and_is_heard_by_its_adverts_alone_is_relieved_preempting_or_not() {
+fn unfit_holder_without_cluster_link_is_replaced_even_without_preemption() {
     let mut peers = nodes(1);
     peers.receive(ms(0), 2, limited(2, 9, 150));
     let relieves = |peers: &Peers, now, holder: &Holder, priority| {
@@ -224,7 +224,7 @@ fn a_node_that_cannot_serve_and_is_heard_by_its_adverts_alone_is_relieved_preemp
         assert!(relieves(&peers, 6_000, &standby_of(9, preempt), 8), "less unable");
         let stranger = peers.relieves(ms(6_000), &holder, (0, 100), source(9), &advert(9));
         assert_eq!(stranger, None, "it may have this priority by its configuration");
-        // Never heard since this node began: its source is not known.
+        // The peer has sent no status since this node started, so its source is unknown.
         assert!(nodes(1).relieves(ms(6_000), &holder, (0, 100), source(2), &advert(9)).is_some());
     }
     peers.receive(ms(6_000), 2, limited(2, 9, 150));
@@ -232,26 +232,26 @@ fn a_node_that_cannot_serve_and_is_heard_by_its_adverts_alone_is_relieved_preemp
 }
 
 #[test]
-fn of_two_that_could_relieve_a_node_the_better_one_does_if_it_serves_as_much() {
+fn better_of_two_standbys_replaces_an_unfit_holder_if_equally_fit() {
     let mut peers = nodes(2);
-    peers.receive(ms(0), 2, standing(2, false, 150));
-    peers.receive(ms(6_000), 3, standing(3, true, 120));
+    peers.receive(ms(0), 2, status(2, false, 150));
+    peers.receive(ms(6_000), 3, status(3, true, 120));
     let relieves = |peers: &Peers, priority| {
         peers.relieves(ms(6_100), &standby_of(priority, true), (0, 90), source(2), &advert(9))
     };
     assert_eq!(relieves(&peers, 100), None);
     let reason = Some(Reason::Relieves { from: source(2), priority: 9 });
     assert_eq!(relieves(&peers, 130), reason);
-    peers.receive(ms(6_000), 3, Standing { lost: vec!["web".into()], ..standing(3, true, 120) });
+    peers.receive(ms(6_000), 3, PeerStatus { lost: vec!["web".into()], ..status(3, true, 120) });
     assert_eq!(relieves(&peers, 100), reason);
 }
 
 #[test]
-fn what_a_node_sees_of_the_others() {
+fn sight_reflects_the_status_of_the_peers() {
     let mut peers = nodes(2);
     assert!(Peers::default().sight(ms(0), 100, false).unsure, "there may be routers that are no nodes");
     peers.receive(ms(0), 2, limited(2, 9, 80));
-    peers.receive(ms(0), 3, standing(3, true, 120));
+    peers.receive(ms(0), 3, status(3, true, 120));
     let sight = peers.sight(ms(2_000), 100, false);
     assert_eq!((sight.unsure, sight.certain, sight.lowest, sight.rivals.len()), (false, false, 80, 2));
     assert!(peers.sight(ms(2_001), 100, false).unsure, "one is silent");

@@ -7,7 +7,7 @@ use cygnet_netlink::wire::Mac;
 
 use crate::vip::transfer::{FLOWS_PER_MESSAGE, TransferMessage};
 
-/// A word of a transfer; one of its parts is there.
+/// A message of a transfer, of which exactly one part is set.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Transfer {
     /// The virtual router's name in the configuration.
@@ -19,40 +19,40 @@ pub struct Transfer {
     /// The sender's own address on the link, as text.
     #[prost(string, tag = "3")]
     pub source: String,
-    /// ... and its MAC.
+    /// The sender's MAC on the link.
     #[prost(bytes = "vec", tag = "4")]
     pub mac: Vec<u8>,
-    /// "Prepare".
+    /// The old holder is about to move the address.
     #[prost(bool, tag = "5")]
     pub prepare: bool,
     /// Flows that begin or end to be forwarded.
     #[prost(message, optional, tag = "6")]
     pub flows: Option<Flows>,
-    /// "The address stays here".
+    /// The old holder keeps the address.
     #[prost(bool, tag = "7")]
     pub abort: bool,
-    /// "Done up to this number".
+    /// Confirms all messages up to this number.
     #[prost(uint64, optional, tag = "8")]
     pub confirm: Option<u64>,
-    /// "I cannot", and why.
+    /// The new holder refuses, for this reason.
     #[prost(string, optional, tag = "9")]
     pub refuse: Option<String>,
-    /// "Prepare, for it is gone already": another program has moved the address. Who does not know this word prepares.
+    /// Like `prepare`, but another program has already moved the address. Older versions treat it as `prepare`.
     #[prost(bool, tag = "10")]
     pub lost: bool,
 }
 
-/// Some flows.
+/// A change to the forwarded flows.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Flows {
-    /// Counts from 1; 0: these have ended, after the move. Who does not expect it from the new holder ignores it.
+    /// Counts from 1; 0: these flows have ended after the move. Older versions ignore that from the new holder.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// The last one of a list.
     #[prost(bool, tag = "2")]
     pub last: bool,
-    /// They are IPv6: 36 bytes each, otherwise 12: the client's address and port, ours and its port. IPv4 ones among them are
-    /// written as mapped addresses (RFC 4291 section 2.5.5.2).
+    /// The flows are IPv6: 36 bytes each, otherwise 12: the client's address and port, ours and its port. IPv4 ones
+    /// among them are written as mapped addresses (RFC 4291 section 2.5.5.2).
     #[prost(bool, tag = "3")]
     pub v6: bool,
     /// To be forwarded.
@@ -117,7 +117,7 @@ impl Transfer {
         Some((self.source.parse().ok()?, Mac(self.mac.as_slice().try_into().ok()?)))
     }
 
-    /// Whatever must not be too long.
+    /// The texts whose length is limited.
     pub(super) fn texts(&self) -> impl Iterator<Item = &str> {
         [self.vip.as_str(), self.source.as_str()].into_iter().chain(self.refuse.as_deref())
     }
@@ -136,7 +136,7 @@ fn packed(flows: &[Flow], v6: bool) -> Vec<u8> {
     bytes
 }
 
-/// `None`: too many, or a part of one.
+/// Decodes flows; `None` if there are too many, or the last is truncated.
 fn unpacked(bytes: &[u8], v6: bool) -> Option<Vec<Flow>> {
     let length = if v6 { 18 } else { 6 };
     if !bytes.len().is_multiple_of(2 * length) || bytes.len() > 2 * length * FLOWS_PER_MESSAGE {
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn each_word_of_a_transfer_survives_the_wire_and_the_longest_fits() {
+    fn transfer_messages_round_trip_and_the_longest_fits() {
         for said in [
             TransferMessage::Prepare,
             TransferMessage::Lost,
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_that_is_too_long_or_ends_within_a_flow_is_none() {
+    fn oversized_or_truncated_flow_list_is_rejected() {
         let one = packed(&[flow(1, 1, false)], false);
         assert_eq!(unpacked(&one, false), Some(vec![flow(1, 1, false)]));
         assert_eq!(unpacked(&one[1..], false), None);
@@ -221,7 +221,7 @@ mod tests {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn any_bytes_are_flows_or_none(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
+        fn decoding_any_flow_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200), v6: bool) {
             let _ = unpacked(&bytes, v6);
         }
     }

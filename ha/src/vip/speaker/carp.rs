@@ -6,7 +6,7 @@
 //! - \[2\] FreeBSD, manual carp(4) (`net.inet.carp.preempt`, `net.inet.carp.demotion`) and `sys/netinet/ip_carp.c`: `carp_setrun`,
 //!   `carp_input_c`, `carp_master_down_locked`;
 //! - \[3\] UCarp 1.5.2, `src/carp.c`: `carp_setrun`, `carp_master_down`, `packethandler` (equals: the lower address wins);
-//! - \[4\] ours: what is told below.
+//! - \[4\] our additions, described below.
 //!
 //! ```text
 //!                     +--------+
@@ -25,30 +25,34 @@
 //!  +--------------+  a better advert [1,2,3]; the same from a lower address [3]; any, after it was frozen [4]
 //! ```
 //!
-//! Better is the smaller of (demotion, advbase, advskew): OpenBSD looks at the demotion first, the others send 0. Between
-//! equals the lower address wins, as with ucarp; the BSDs give way to an equal whoever it is. So that one of two stays in
-//! every mixture, a host that gives way to an equal repeats its claim with an advskew that is higher by one, and takes over again soon
-//! if the other one has given way as well. ucarp compares addresses in the byte order of the machine, so that with x86 and ARM the last
-//! octet counts first: an equal that should give way by our order, and does not, is given way to after two intervals.
+//! Better is the smaller of (demotion, advbase, advskew): OpenBSD looks at the demotion first, the others send 0.
+//! Between equals the lower address wins, as with ucarp; the BSDs give way to any equal. So that one of two stays in
+//! every mixture, a host that gives way to an equal repeats its claim with an advskew that is higher by one, and
+//! takes over again soon if the other one has given way as well. ucarp compares addresses in the byte order of the
+//! machine, so that with x86 and ARM the last octet counts first: an equal that should give way by our order, and
+//! does not, is given way to after two intervals.
 //!
-//! The last word of a loser, and the bow-out of one that was frozen, are for the Master: a Backup that has just heard that one does
-//! not take over because of them. Of three equals two would take the address from each other for ever.
+//! A loser's final advert, and the bow-out after a freeze, are meant for the Master. A Backup that has just received
+//! the Master's advert does not take over because of them; otherwise two of three equals would take the address from
+//! each other for ever.
 //!
-//! A host that yields to a better one ([`crate::vip::fitness`]) says it in both ways: its advskew is above that of the better one,
-//! which is what FreeBSD (whose `net.inet.carp.demotion` is added to the advskew) and ucarp compare, and its demotion is 1. That is how
-//! OpenBSD has it: a demoted Master is replaced by whoever is not, also where nobody preempts.
+//! A host that yields to a better one ([`crate::vip::fitness`]) signals that in two ways: its advskew is above that
+//! of the better one, which is what FreeBSD (whose `net.inet.carp.demotion` is added to the advskew) and ucarp
+//! compare, and its demotion is 1. That is how OpenBSD has it: a demoted Master is replaced by any host that is not
+//! demoted, even without preemption.
 //!
-//! A vhid may have addresses of both families. Its adverts go over both then, the same bytes with the same counter (as OpenBSD
-//! does; FreeBSD counts on between the two), and there is one election. The BSDs have a timer for each family, and take over when
-//! one of them is silent; here an advert over either sets the one timer: who is heard lives, and a family that is lost on the way
-//! makes no second Master. An IPv6 address is never the lower one, so that between equals the IPv4 addresses decide.
+//! A vhid may have addresses of both families. Its adverts go over both then, the same bytes with the same counter
+//! (as OpenBSD does; FreeBSD counts on between the two), and there is one election. The BSDs have a timer for each
+//! family, and take over when one of them is silent; here an advert over either sets the one timer: any advert proves
+//! that the Master lives, and a family that is lost on the way makes no second Master. An IPv6 address is never the
+//! lower one, so that between equals the IPv4 addresses decide.
 //!
-//! The timers of a Backup are made of its own advbase and advskew, never of what it heard. Only adverts that passed
-//! every check, the HMAC included, come here (the watcher sees to that). advskew, advbase and demotion are not signed, though:
-//! who can repeat an advert on the link can change them.
+//! The timers of a Backup are made of its own advbase and advskew, never of those it received. Only adverts that
+//! passed every check, the HMAC included, come here (the watcher sees to that). advskew, advbase and demotion are not
+//! signed, though: an attacker who can replay an advert on the link can change them.
 //!
-//! As with VRRP the loser repeats its claim once after it has dropped the address, so that the winner announces; answers to claims are
-//! spaced; and who was frozen listens before it acts.
+//! As with VRRP the loser repeats its claim once after it has dropped the address, so that the winner announces;
+//! responses to claims are rate-limited; and a host that was frozen listens before it acts.
 
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -64,7 +68,7 @@ use crate::time::Time;
 pub const ADVSKEW_MAX: u8 = 254;
 /// advbase and advskew of a bow-out (OpenBSD; every implementation takes it for the end).
 const BOW_OUT: u8 = 255;
-/// So many of its own advbase a Backup waits, and so many must a foreign interval stay below.
+/// A Backup waits for this many of its own advbase, and a foreign interval must stay below that.
 const INTERVALS: u32 = 3;
 
 /// The advskew for a priority of VRRP's kind (higher is better): one number in the node's file serves both protocols.
@@ -73,13 +77,13 @@ pub fn advskew_of(priority: u8) -> u8 {
     ADVSKEW_MAX - priority.min(ADVSKEW_MAX)
 }
 
-/// The priority for an advskew: the way back.
+/// The inverse of [`advskew_of`].
 #[must_use]
 pub fn priority_of(advskew: u8) -> u8 {
     ADVSKEW_MAX - advskew.min(ADVSKEW_MAX)
 }
 
-/// What the speaker needs to know.
+/// The settings of a CARP host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// Virtual host identifier, 1..=255.
@@ -94,15 +98,15 @@ pub struct Settings {
     pub advskew: u8,
     /// Whether a worse master is replaced.
     pub preempt: bool,
-    /// For so long a worse master is followed before it is replaced.
+    /// How long a worse master is followed before it is replaced.
     pub preempt_delay: Duration,
     /// Signs the adverts.
     pub password: String,
-    /// Where the counter begins: a random number, so that no advert of an earlier life is repeated.
+    /// The initial counter: a random number, so that no advert of an earlier process is repeated.
     pub counter: u64,
 }
 
-/// An equal that should give way, by our order of addresses, and goes on.
+/// An equal that keeps advertising although our order of addresses says that it should give way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Insists {
     source: IpAddr,
@@ -110,11 +114,11 @@ pub(super) struct Insists {
     last: Time,
 }
 
-/// What CARP has beside the states.
+/// The CARP-specific state.
 #[derive(Clone, Debug)]
 pub(super) struct Host {
     pub(super) settings: Settings,
-    /// The counter of what is said for us when this process is gone.
+    /// The counter of the bow-out that the guard sends.
     last_counter: u64,
     demotion: u8,
 }
@@ -141,7 +145,7 @@ impl Host {
         seconds(self.settings.advbase) * INTERVALS + self.skew()
     }
 
-    /// Returns whether it is another one.
+    /// Sets the priority. True if it has changed.
     pub(super) fn set_priority(&mut self, priority: u8) -> bool {
         let advskew = advskew_of(priority);
         std::mem::replace(&mut self.settings.advskew, advskew) != advskew
@@ -159,8 +163,8 @@ impl Host {
         self.signed(BOW_OUT, BOW_OUT)
     }
 
-    /// The bow-out of a Master that ends now, for somebody who says it should this process be killed. It has a counter of its own,
-    /// which no regular advert reaches, so that it is always the same and no replay.
+    /// A Master's bow-out, for the guard to send if this process is killed. It has a counter of its own, which no
+    /// regular advert reaches, so that it is always the same and no replay.
     pub(super) fn resignation(&self) -> Option<Message> {
         self.advertisement(BOW_OUT, BOW_OUT, self.last_counter)
     }
@@ -172,8 +176,9 @@ impl Host {
         self.advertisement(advbase, advskew, self.settings.counter)
     }
 
-    /// ucarp and FreeBSD count on from what they heard last. If ours were behind theirs, they would come back to counters that
-    /// they have used, and be taken for replays. Ahead is the half of the range that comes next: it has no end.
+    /// Advances our counter to a received one. ucarp and FreeBSD continue from the last counter that they received:
+    /// if ours were behind, they would reuse counters, and their adverts would look like replays. The counter wraps,
+    /// so "ahead" means the next half of the range.
     fn follow_counter(&mut self, heard: u64) {
         if heard.wrapping_sub(self.settings.counter) < u64::MAX / 2 {
             self.settings.counter = heard;
@@ -189,7 +194,8 @@ impl Host {
 }
 
 impl Speaker {
-    /// Says whether this node wants to be replaced, whoever preempts. VRRP knows nothing of the kind. A Master tells at once.
+    /// Sets whether this node wants to be replaced, even without preemption. A Master advertises the change at once.
+    /// VRRP has no equivalent.
     pub fn demote(&mut self, now: Time, demoted: bool) -> Vec<Action> {
         let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
         let demotion = u8::from(demoted);
@@ -199,8 +205,8 @@ impl Speaker {
         self.advertise_rank(now)
     }
 
-    /// The password, which signs each advert, may change in a running election. Not advbase: who advertises more often is preferred, so
-    /// that another one is another election. Returns whether adverts are others now.
+    /// Applies new settings; true if the adverts change. The password may change in a running election. advbase may
+    /// not, because it is a part of the rank.
     pub(super) fn retune_carp(&mut self, now: Time, new: Settings) -> bool {
         let Rules::Carp(rules) = &mut self.rules else { return false };
         let signs_anew = new.password != rules.settings.password;
@@ -209,7 +215,7 @@ impl Speaker {
         signs_anew
     }
 
-    /// An advert of CARP.
+    /// Handles a CARP advert.
     pub(super) fn carp_advert(&mut self, now: Time, source: IpAddr, advert: &Advertisement) -> Vec<Action> {
         let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
         let mut addresses = rules.settings.addresses.iter();
@@ -219,7 +225,7 @@ impl Speaker {
         }
         rules.follow_counter(advert.counter);
         let own = rules.rank();
-        let mut actions = self.notice_a_stall(now);
+        let mut actions = self.detect_stall(now);
         match self.state {
             State::Down => {}
             State::Backup(_) => actions.extend(self.carp_in_backup(now, source, advert, own)),
@@ -237,7 +243,7 @@ impl Speaker {
     ) -> Vec<Action> {
         let Rules::Carp(rules) = &self.rules else { return Vec::new() };
         let (preempt, delay, theirs) = (rules.settings.preempt, rules.settings.preempt_delay, rank(advert));
-        // The last word of a loser, or of one that was frozen: whoever is Master answers it.
+        // The final advert of a loser, or of a host that was frozen: the Master responds to it.
         if (advert.is_resignation() || own < theirs) && self.follows_another(now, source) {
             return Vec::new();
         }
@@ -248,7 +254,7 @@ impl Speaker {
         if seconds(advert.advbase) > seconds(own.advbase) * INTERVALS {
             return self.elected(now, Reason::TooSlow { from: source, rank: theirs });
         }
-        // OpenBSD: a host that demotes itself wants to be replaced, whoever preempts.
+        // OpenBSD: a host that demotes itself wants to be replaced, even without preemption.
         let preempt = preempt && !self.stands_back && !self.preempt_timer.lasts(now, delay);
         if own < theirs && (preempt || theirs.demote > own.demote) {
             return self.elected(now, Reason::PreemptsRank { from: source, rank: theirs });
@@ -260,7 +266,7 @@ impl Speaker {
         Vec::new()
     }
 
-    /// Whether a Backup has just heard a Master, and it was not this host.
+    /// Whether a Backup has just received an advert of a Master other than `source`.
     fn follows_another(&self, now: Time, source: IpAddr) -> bool {
         let State::Backup(backup) = &self.state else { return false };
         backup.heard.is_some_and(|heard| heard != source) && now < backup.set + self.interval()
@@ -273,14 +279,14 @@ impl Speaker {
         advert: &Advertisement,
         own: Rank,
     ) -> Vec<Action> {
-        if let Some(actions) = self.unless_claim(now, source, advert.is_resignation()) {
+        if let Some(actions) = self.handle_non_claim(now, source, advert.is_resignation()) {
             return actions;
         }
         let Rules::Carp(rules) = &self.rules else { return Vec::new() };
         let (is_lower, theirs) = (source < rules.settings.source, rank(advert));
         let (reason, advskew) = match theirs.cmp(&own) {
             Ordering::Less => (Reason::Better { to: source, rank: theirs }, own.advskew),
-            // A BSD gives way to an equal, and nobody would be left.
+            // A BSD gives way to an equal, which would leave no Master.
             Ordering::Equal if is_lower => (Reason::LowerAddress(source), own.advskew.saturating_add(1)),
             Ordering::Equal if self.insists(now, source) => {
                 (Reason::Insists(source), own.advskew.saturating_add(1))
@@ -289,20 +295,20 @@ impl Speaker {
         };
         self.state = State::Backup(Backup { equal: theirs == own, ..Backup::new(now, Some(source)) });
         let Rules::Carp(rules) = &mut self.rules else { return Vec::new() };
-        // The repeated claim of the loser: the winner announces when it hears it.
+        // The loser's repeated claim, which makes the winner announce.
         let claim = rules.signed(own.advbase, advskew).map(Action::Send);
         std::iter::once(Action::BecomeStandby(reason)).chain(claim).collect()
     }
 
-    /// Whether an equal goes on although it hears us, or does not hear us: for two intervals now. One of two has to give way.
+    /// Whether an equal has kept advertising for two intervals despite our adverts. One of the two has to give way.
     fn insists(&mut self, now: Time, source: IpAddr) -> bool {
-        let patience = self.interval() * 2;
+        let time_limit = self.interval() * 2;
         let State::Active(master) = &mut self.state else { return false };
-        let goes_on = master.insists.filter(|it| it.source == source && now.since(it.last) <= patience);
+        let goes_on = master.insists.filter(|it| it.source == source && now.since(it.last) <= time_limit);
         let since = goes_on.map_or(now, |it| it.since);
         master.insists = Some(Insists { source, since, last: now });
-        // A bit less, for they come in the same rhythm.
-        now.since(since) >= patience * 7 / 8
+        // Slightly less, because both advertise at the same interval.
+        now.since(since) >= time_limit * 7 / 8
     }
 }
 

@@ -1,11 +1,12 @@
-//! What only nodes of one cluster do with each other, over a connection of their own ([`crate::vip::peers`]), and what a group asks of its
-//! members ([`crate::vip::group`]).
+//! Extensions of the election for the nodes of one cluster ([`crate::vip::peers`]), and for sync groups
+//! ([`crate::vip::group`]).
 //!
-//! A Backup that is told for certain that the Active router is dead, or is asked to take over, does not wait for its timer. An Active
-//! router that has asked so gives way to the one that it asked, and to no other, as if that one were better, does not repeat its claim,
-//! and stands back from preempting it; what the latter hears from the former meanwhile has crossed its own advert, and is no claim.
+//! A Backup does not wait for its timer if the Active router is known to be dead, or requests a takeover. An Active
+//! router that has made that request gives way to its successor alone, as if that were better. It does not repeat its
+//! claim, and does not preempt later. Its adverts that cross the successor's first one are no claims.
 //!
-//! A router of a group asks before it becomes Active: it stays a Backup that would, until it is told to, or hears a better one.
+//! A router of a group needs consent to become Active. It stays a Backup until it gets that, or a better router
+//! advertises.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::time::Time;
 use crate::vip::Role;
 
 impl Speaker {
-    /// A worse holder has so much longer than the configured delay, before it is preempted, to hand over by itself.
+    /// Sets the time beyond the configured delay in which a worse holder may hand over before it is preempted.
     pub fn set_grace(&mut self, grace: Duration) {
         self.preempt_timer.grace = grace;
     }
@@ -34,7 +35,7 @@ impl Speaker {
     /// The router at `source` is gone for certain: its process has ended, and its addresses with it. A Backup that follows it takes
     /// over: `at_once`, or as after a resignation, when a better one does.
     pub fn holder_gone(&mut self, now: Time, source: IpAddr, at_once: bool, reason: Reason) -> Vec<Action> {
-        let stalled = self.notice_a_stall(now);
+        let stalled = self.detect_stall(now);
         if !stalled.is_empty() {
             return stalled;
         }
@@ -56,7 +57,7 @@ impl Speaker {
         self.stands_back && self.role() == Role::Standby
     }
 
-    /// Leaves the address to whoever has it, from the next start on, until this one becomes Active again for another reason.
+    /// Stops preempting from the next start on, until this router becomes Active for another reason.
     pub fn stand_back(&mut self) {
         self.stands_back = true;
     }
@@ -73,17 +74,17 @@ impl Speaker {
         backup.wish.as_ref().map(|wish| &wish.reason)
     }
 
-    /// It may take over, if it would.
+    /// Allows a requested takeover.
     pub fn consent(&mut self, now: Time) -> Vec<Action> {
-        let stalled = self.notice_a_stall(now);
+        let stalled = self.detect_stall(now);
         match self.takeover_request().cloned() {
-            // Whoever was frozen wishes for nothing any more.
+            // A freeze cancels the request.
             Some(reason) => self.become_active(now, reason),
             None => stalled,
         }
     }
 
-    /// Gives way although nobody better was heard, and resigns, but stays in the election.
+    /// Resigns although no better router has advertised, but stays in the election.
     pub fn step_down(&mut self, now: Time, why: &str) -> Vec<Action> {
         if self.role() != Role::Active {
             return Vec::new();
@@ -94,10 +95,10 @@ impl Speaker {
         std::iter::once(standby).chain(resigns).collect()
     }
 
-    /// The Active router at `from` hands over to us.
+    /// Takes over from the Active router at `from`, which has requested it.
     pub fn take(&mut self, now: Time, from: IpAddr) -> Vec<Action> {
-        let stalled = self.notice_a_stall(now);
-        // Whoever was frozen does not know how old that is.
+        let stalled = self.detect_stall(now);
+        // After a freeze the request may be stale.
         if !stalled.is_empty() || self.role() != Role::Standby {
             return stalled;
         }

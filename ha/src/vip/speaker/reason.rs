@@ -1,4 +1,4 @@
-//! Why a role changes, in words for the operator.
+//! The reasons for a change of role, with their texts for the operator.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::events::Severity;
 
-/// What a CARP host advertises of itself; the smaller is the better.
+/// The rank that a CARP host advertises; smaller is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Rank {
     /// OpenBSD's demotion counter.
@@ -33,7 +33,7 @@ pub enum Reason {
     Owner,
     /// No advert for a whole Active_Down_Interval.
     Silence {
-        /// Who was heard last, if anybody.
+        /// The source of the last advert, if any.
         last: Option<IpAddr>,
         /// How long the timer ran.
         waited: Duration,
@@ -44,21 +44,21 @@ pub enum Reason {
     Preempts {
         /// The Active router.
         from: IpAddr,
-        /// Its priority.
+        /// That router's priority.
         priority: u8,
     },
-    /// The Active router is a node that says that it cannot serve ([`crate::vip::peers::rank`]).
+    /// The Active router is a node that advertises that it cannot serve ([`crate::vip::peers::rank`]).
     Relieves {
         /// The Active router.
         from: IpAddr,
-        /// Its priority.
+        /// That router's priority.
         priority: u8,
     },
     /// Another router has a higher priority.
     Higher {
-        /// The other.
+        /// The other router.
         to: IpAddr,
-        /// Its priority.
+        /// That router's priority.
         priority: u8,
     },
     /// Another router has the same priority and a higher address.
@@ -67,14 +67,14 @@ pub enum Reason {
     PreemptsRank {
         /// The active host.
         from: IpAddr,
-        /// What it advertised.
+        /// That host's advertised rank.
         rank: Rank,
     },
     /// CARP: another host is better.
     Better {
-        /// The other.
+        /// The other host.
         to: IpAddr,
-        /// What it advertised.
+        /// That host's advertised rank.
         rank: Rank,
     },
     /// CARP: another host is as good, and has the lower address.
@@ -85,16 +85,16 @@ pub enum Reason {
     TooSlow {
         /// The active host.
         from: IpAddr,
-        /// What it advertised.
+        /// That host's advertised rank.
         rank: Rank,
     },
-    /// The active node has died, and its guard has said so.
+    /// The active node has died, and its guard has sent a death notice.
     Died(IpAddr),
-    /// The active node has let go of the address, and has said so over the nodes' own connection.
+    /// The active node has reported over the cluster link that it released the address.
     Released(IpAddr),
     /// The active node hands over to this one.
     Inherits(IpAddr),
-    /// The process before this one held it, on this node.
+    /// The predecessor process on this node held the address.
     Succeeds,
     /// This node has handed over to another.
     HandedOver(IpAddr),
@@ -103,14 +103,14 @@ pub enum Reason {
         /// How late the timer was noticed.
         late: Duration,
     },
-    /// Another member of its group has given way: the group's own words.
+    /// Another member of the sync group has given way, for this reason.
     Together(String),
-    /// This node takes no part any more: the holder's own words.
+    /// The holder has left the election, for this reason.
     Withdrawn(String),
 }
 
 impl Reason {
-    /// How much a change of role for this reason matters.
+    /// The severity of a change of role for this reason.
     #[must_use]
     pub fn severity(&self) -> Severity {
         match self {
@@ -124,8 +124,8 @@ impl Reason {
         }
     }
 
-    /// Whether another holds the address already when it is given up for this reason, and has announced it: what is under way
-    /// here may end in peace.
+    /// Whether this reason implies that another router has taken and announced the address, so that requests in
+    /// flight may finish here.
     #[must_use]
     pub fn has_successor(&self) -> bool {
         matches!(

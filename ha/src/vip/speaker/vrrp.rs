@@ -1,7 +1,7 @@
-//! The VRRP election, version 3 over IPv4 and IPv6 (RFC 9568 section 6.4) and version 2 (RFC 3768 section 6.4), pure: adverts
-//! and the time go in, actions come out. The diagram and the section numbers are those of RFC 9568; version 2 has the
-//! same states, says "Master" for Active, and differs in its timers: the interval is everybody's own and in whole
-//! seconds, and Skew_Time does not depend on it.
+//! The VRRP election, version 3 over IPv4 and IPv6 (RFC 9568 section 6.4) and version 2 (RFC 3768 section 6.4), pure:
+//! adverts and the time go in, actions come out. The diagram and the section numbers are those of RFC 9568; version 2
+//! has the same states, says "Master" for Active, and differs in its timers: each router uses its own interval, in
+//! whole seconds, and Skew_Time does not depend on it.
 //!
 //! ```text
 //!                        +--------------+
@@ -26,18 +26,18 @@
 //! watcher sees to that): junk on the wire cannot silence an Active router.
 //!
 //! Five additions to the RFC, none of which another implementation can notice as a fault:
-//! - An Active router that hears a lower claim, or a resignation, not only answers with an advert but announces the
-//!   address again: hosts may have learnt the other's MAC.
-//! - A router that gives way to a better one repeats its own claim once, *after* it has dropped the address. The better one
-//!   answers such a claim by announcing (we do, keepalived does). Without it, a split brain that heals with an advert
-//!   of the better router is announced by nobody, and hosts keep the wrong MAC for half a minute.
-//! - A router that finds its timer overdue by more than Active_Down_Interval (and [`super::STALL_MIN`]) was frozen: others may have
-//!   acted. A Backup starts with a fresh Active_Down_Timer rather than act on an old one. An Active router claims nothing for
-//!   one interval: an advert that it finds in its queue, or hears meanwhile, ends its term; if there is none it goes on,
-//!   for nobody took over.
-//! - A Backup whose host does not run for more than half an interval, but less than that, listens for one interval more before it
-//!   acts. Its driver looks at the clock while it hears nothing ([`Speaker::kept_waiting`]).
-//! - Answers are at least [`super::CLAIM_RESPONSE_SPACING`] apart, however many claims come in.
+//! - An Active router that receives a lower claim, or a resignation, not only responds with an advert but announces
+//!   the address again: hosts may have learnt the other's MAC.
+//! - A router that gives way to a better one repeats its own claim once, *after* it has dropped the address. The
+//!   better one responds to such a claim by announcing (we do, keepalived does). Without it, a split brain that heals
+//!   with an advert of the better router causes no announcement, and hosts keep the wrong MAC for half a minute.
+//! - A router that finds its timer overdue by more than Active_Down_Interval (and [`super::STALL_MIN`]) was frozen:
+//!   others may have acted. A Backup starts with a fresh Active_Down_Timer rather than act on an old one. An Active
+//!   router claims nothing for one interval: an advert that it finds in its queue, or receives meanwhile, ends its
+//!   term; if there is none it goes on, because no router took over.
+//! - A Backup whose host does not run for more than half an interval, but less than that, listens for one interval
+//!   more before it acts. Its driver looks at the clock while it receives nothing ([`Speaker::kept_waiting`]).
+//! - Responses to claims are at least [`super::CLAIM_RESPONSE_SPACING`] apart, however many claims come in.
 
 mod retune;
 
@@ -67,7 +67,7 @@ pub const INTERVAL_CS_MAX: u16 = 4095;
 /// always late still takes over.
 const EXTRA_INTERVALS_MAX: u8 = 3;
 
-/// What the speaker needs to know of its virtual router.
+/// The settings of a VRRP router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     /// The version to speak; adverts of the other one are not for us.
@@ -87,40 +87,40 @@ pub struct Settings {
     pub interval_cs: u16,
     /// Preempt_Mode.
     pub preempt: bool,
-    /// For so long a lower Active router is followed before it is preempted. Not in the RFC; an owner does not wait.
+    /// How long a lower Active router must advertise before it is preempted. Not in the RFC; an owner does not wait.
     pub preempt_delay: Duration,
-    /// What the adverts carry, version 2 only.
+    /// The authentication in the adverts, version 2 only.
     pub auth: Auth,
-    /// The checksum form to send in version 3 over IPv4; `None`: as the router that was heard last.
+    /// The checksum form to send in version 3 over IPv4; `None`: that of the last received advert.
     pub checksum: Option<ChecksumForm>,
 }
 
 impl Settings {
-    fn within_bounds(mut self) -> Self {
+    fn clamped(mut self) -> Self {
         self.priority = self.priority.max(1);
         self.interval_cs = match self.version {
             Version::V3 => self.interval_cs.clamp(1, INTERVAL_CS_MAX),
-            // What the field can say, so that what is sent is what we go by.
+            // Rounded to what the field can hold, so that our timers match our adverts.
             Version::V2 => (self.interval_cs / CS_PER_SECOND).clamp(1, 255) * CS_PER_SECOND,
         };
         self
     }
 }
 
-/// What VRRP has beside the states.
+/// The VRRP-specific state.
 #[derive(Clone, Debug)]
 pub(super) struct Router {
     pub(super) settings: Settings,
-    /// Active_Adver_Interval: the Active router's interval, our own until one is heard.
+    /// Active_Adver_Interval: the Active router's interval, our own until one is received.
     active_interval: Duration,
-    /// The checksum form that we send: as the last router that we heard. keepalived's at first, for it is the most common
-    /// peer and accepts no other.
+    /// The checksum form that we send: that of the last received advert. keepalived's at first, because it is the
+    /// most common peer and accepts no other.
     checksum: ChecksumForm,
 }
 
 impl Router {
     pub(super) fn new(settings: Settings) -> Self {
-        let settings = settings.within_bounds();
+        let settings = settings.clamped();
         let active_interval = centiseconds(settings.interval_cs);
         let checksum = settings.checksum.unwrap_or(ChecksumForm::PseudoHeader);
         Self { settings, active_interval, checksum }
@@ -146,7 +146,7 @@ impl Router {
         self.active_interval * 3 + self.skew()
     }
 
-    /// Returns whether it is another one.
+    /// Sets the priority. True if it has changed.
     pub(super) fn set_priority(&mut self, priority: u8) -> bool {
         let priority = priority.max(1);
         std::mem::replace(&mut self.settings.priority, priority) != priority
@@ -171,11 +171,11 @@ impl Router {
         Advertisement { version, vrid, priority, interval_cs, addresses, auth, checksum }.into()
     }
 
-    /// Sections 6.4.2 and 6.4.3: Active_Adver_Interval is what the Active router says; Skew_Time and
-    /// Active_Down_Interval follow from it. Zero says nothing, so that our own stands.
+    /// Sections 6.4.2 and 6.4.3: Active_Adver_Interval comes from the Active router's advert; Skew_Time and
+    /// Active_Down_Interval follow from it. With zero, our own interval is used.
     fn adopt_interval(&mut self, advert: &Advertisement) {
         self.active_interval = match advert.interval_cs {
-            // Version 2: everybody's own, and a differing one is not valid (RFC 3768 section 7.1).
+            // Version 2: each router uses its own interval, and a differing one is not valid (RFC 3768 section 7.1).
             _ if self.settings.version == Version::V2 => self.interval(),
             0 => self.interval(),
             said => centiseconds(said),
@@ -184,26 +184,26 @@ impl Router {
 }
 
 impl Speaker {
-    /// Whether it has the priority that takes the address from everybody.
+    /// Whether the router has the owner's priority, which always preempts.
     pub(super) fn is_owner(&self) -> bool {
         matches!(&self.rules, Rules::Vrrp(rules) if rules.settings.priority == PRIORITY_OWNER)
     }
 
-    /// Goes by our own interval until an Active router says another one.
+    /// Returns to our own interval until an Active router advertises another.
     pub(super) fn forget_interval(&mut self) {
         if let Rules::Vrrp(rules) = &mut self.rules {
             rules.active_interval = rules.interval();
         }
     }
 
-    /// An advert of VRRP.
+    /// Handles a VRRP advert.
     pub(super) fn vrrp_advert(&mut self, now: Time, source: IpAddr, advert: &Advertisement) -> Vec<Action> {
         let Rules::Vrrp(rules) = &self.rules else { return Vec::new() };
         let Settings { version, vrid, source: own, priority, .. } = rules.settings;
         if advert.version != version || advert.vrid != vrid || source.is_ipv4() != own.is_ipv4() {
             return Vec::new();
         }
-        let mut actions = self.notice_a_stall(now);
+        let mut actions = self.detect_stall(now);
         match self.state {
             State::Down => return actions,
             State::Backup(_) => self.vrrp_in_backup(now, source, advert),
@@ -252,7 +252,7 @@ impl Speaker {
         advert: &Advertisement,
         own: (u8, IpAddr),
     ) -> Vec<Action> {
-        if let Some(actions) = self.unless_claim(now, source, advert.priority == PRIORITY_RESIGNS) {
+        if let Some(actions) = self.handle_non_claim(now, source, advert.priority == PRIORITY_RESIGNS) {
             return actions;
         }
         if (advert.priority, source) <= own {
@@ -274,10 +274,9 @@ impl Speaker {
         self.poll_timeout().is_some_and(|due| now.since(due) > rules.active_interval / 2)
     }
 
-    /// This host did not run for more than half an interval, and could not hear: a silence may be its own. Where it keeps its programs
-    /// waiting, or is kept waiting itself, the Active router may be too, for instance beside it on one machine; a Backup gives it one
-    /// interval more. CARP counts in seconds, and is not in such a hurry. False: it has done so often enough, or waits for nothing of the
-    /// kind.
+    /// Handles a stall of this host of more than half an interval, which may have caused the silence. The Active
+    /// router may have stalled too, for instance on the same machine, so a Backup waits one more interval. CARP
+    /// counts in seconds, and needs no extension. False if no extension applies, or all are used up.
     pub fn kept_waiting(&mut self, now: Time) -> bool {
         let (Rules::Vrrp(rules), State::Backup(backup)) = (&self.rules, &mut self.state) else {
             return false;

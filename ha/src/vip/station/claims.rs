@@ -1,4 +1,4 @@
-//! Somebody else says that it has an address which is held here: by an advert, or by ARP.
+//! Handles other hosts' claims, by advert or by ARP, to an address that this node holds.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -15,13 +15,13 @@ use crate::vip::watch::{WatchEvent, is_virtual};
 use crate::vip::{Mode, Role, shown};
 
 /// Within this time a claim of the same rival is reported once.
-const RIVAL_REPORT: Duration = Duration::from_secs(10);
+const RIVAL_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Delay of the response to an ARP claim, or one interval if that is longer. It also limits the rate against a host
 /// that responds to each of our announcements.
 const CLAIM_RESPONSE_DELAY: Duration = Duration::from_secs(1);
 
-/// Somebody else says by ARP that it has the address.
+/// Another host's ARP claim to the address.
 #[derive(Clone, Copy, Debug)]
 struct Claim {
     address: IpAddr,
@@ -29,13 +29,13 @@ struct Claim {
     answer_at: Time,
 }
 
-/// What others say of the addresses of one virtual router.
+/// The other hosts' claims to the addresses of one virtual router.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Claims {
-    /// Who advertised it last.
+    /// The time and source of the last advert.
     pub(super) heard: Option<(Time, IpAddr)>,
     rival_reported: Option<Time>,
-    /// A claim by ARP that waits for its explanation; when one was told last.
+    /// An ARP claim that no advert has explained yet, and when one was last reported.
     claim: Option<Claim>,
     claim_reported: Option<Time>,
 }
@@ -47,7 +47,7 @@ impl Claims {
 }
 
 impl Station {
-    /// A valid advert was heard.
+    /// Handles a valid advert.
     pub(super) fn advert(&mut self, now: Time, id: RouterId, source: IpAddr, message: &Message) {
         let own = (self.node.fitness.lost.len(), self.lowest_priority());
         let node = &mut self.node;
@@ -60,24 +60,24 @@ impl Station {
         router.claims.heard = Some((now, source));
         router.on_rival_advert(now, node);
         if router.holder.role() == Role::Active && router.unsent.gives_way(now) {
-            // The other one has taken over because it cannot hear this node, nor would it hear the answer.
-            return router.stand(now, node);
+            // The other router has taken over because our adverts do not reach it, so a response would not either.
+            return router.update_ground(now, node);
         }
         router.report_rival(now, source, node);
         router.contest(now, source, node);
         router.act(now, actions, node);
-        // Takes over from a node that advertises that it cannot serve, and that is heard in no other way.
+        // Takes over from a node that advertises that it cannot serve, and that the cluster link does not reach.
         if let Some(reason) = node.peers.relieves(now, &router.holder, own, source, message) {
             let actions = router.holder.holder_gone(now, source, true, reason);
             router.act(now, actions, node);
         }
     }
 
-    /// What a watcher has to say.
-    pub(super) fn noticed(&mut self, interface: &str, router: Option<RouterId>, event: &WatchEvent) {
+    /// Handles a watcher's event.
+    pub(super) fn on_watch_event(&mut self, interface: &str, router: Option<RouterId>, event: &WatchEvent) {
         let router = self.routers.iter().find(|known| Some(known.id) == router);
         let subject = match router {
-            Some(router) if !matters(event, &router.holder) => return,
+            Some(router) if !needs_report(event, &router.holder) => return,
             Some(router) => router.subject.clone(),
             None => format!("interface {interface}"),
         };
@@ -91,12 +91,13 @@ impl Station {
 }
 
 impl Router {
-    /// Another node claims the address although we are, and stay, Active. Not within the first interval: the one that we
-    /// followed has its last word then.
+    /// Reports another node's claim while we stay Active. Not within the first interval, in which the previous holder
+    /// sends its final advert.
     fn report_rival(&mut self, now: Time, rival: IpAddr, node: &mut Node) {
         let settled =
             self.holder.role() == Role::Active && now.since(self.holder.since()) > self.settings().interval;
-        if !settled || self.claims.rival_reported.is_some_and(|last| now.since(last) < RIVAL_REPORT) {
+        if !settled || self.claims.rival_reported.is_some_and(|last| now.since(last) < RIVAL_REPORT_INTERVAL)
+        {
             return;
         }
         self.claims.rival_reported = Some(now);
@@ -109,9 +110,9 @@ impl Router {
         );
     }
 
-    /// Somebody else says by ARP or neighbour advertisement that it has an address that this node holds. It may be the node that
-    /// takes it over, whose advert comes next; so it is answered later, if this node still holds it. The MAC of a virtual
-    /// router is everybody's, and so perhaps our own.
+    /// Handles an ARP or neighbour advertisement for an address that this node holds. The sender may be taking it
+    /// over, with its advert still to come, so the response is delayed. A virtual MAC is ignored, because all nodes
+    /// share it.
     pub(super) fn claimed(&mut self, now: Time, address: IpAddr, mac: Mac) {
         let holds = self.settings().mode == Mode::Hold && self.holder.role() == Role::Active;
         if holds && self.claims.claim.is_none() && mac != self.ground.mac && !is_virtual(mac) {
@@ -127,7 +128,7 @@ impl Router {
         if self.holder.role() != Role::Active || !settled {
             return;
         }
-        if self.claims.claim_reported.is_none_or(|last| now.since(last) >= RIVAL_REPORT) {
+        if self.claims.claim_reported.is_none_or(|last| now.since(last) >= RIVAL_REPORT_INTERVAL) {
             self.claims.claim_reported = Some(now);
             let Claim { address, mac, .. } = claim;
             let what = format!("{mac} claims {address}, which is held here");
@@ -137,10 +138,10 @@ impl Router {
         self.act(now, vec![Action::Announce], node);
     }
 
-    /// Whether the last word of a host that has lost the address would lead switches back here. CARP has no other MAC for it than the virtual
-    /// one (from another the watchers of other nodes take it for forged), and a BSD that is Master does not answer it: clients' frames would
-    /// come here until its next advert.
-    pub(super) fn leads_back(&self, now: Time) -> bool {
+    /// Whether a loser's final advert would direct switches back here. CARP must send it from the virtual MAC (other
+    /// watchers take any other for forged), and a BSD Master does not respond to it. Clients' frames would come here
+    /// until its next advert.
+    pub(super) fn would_misdirect_switches(&self, now: Time) -> bool {
         let settings = self.settings();
         settings.protocol == crate::vip::Protocol::Carp
             && settings.virtual_mac
@@ -149,9 +150,9 @@ impl Router {
     }
 }
 
-/// Whether what the watcher noticed is news. Where we hold elections ourselves, the holder tells of every change of role
-/// with its reason, and while we are Active the watcher hears only the others.
-fn matters(event: &WatchEvent, holder: &Holder) -> bool {
+/// Whether a watcher's event needs a report. In hold mode the holder already reports every change of role, and while
+/// we are Active the watcher sees only the other routers.
+fn needs_report(event: &WatchEvent, holder: &Holder) -> bool {
     match holder.settings().mode {
         Mode::Watch => true,
         Mode::Hold => match event {

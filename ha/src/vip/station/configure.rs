@@ -9,7 +9,7 @@ use crate::vip::holder::Holder;
 use crate::vip::peers::PeerNode;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 
-/// Why an election ends while the program goes on.
+/// The reason for ending the election of a removed address.
 const NOT_CONFIGURED: &str = "it is not configured any more";
 const OTHER_SETTINGS: &str = "its settings have changed; a new election begins";
 
@@ -45,8 +45,8 @@ impl Station {
             if self.staying().any(|router| is_same_election(settings, &router.holder)) {
                 continue;
             }
-            // One that could not remove an address must not remove it from its successor, which sees the mark and deals
-            // with it.
+            // A router that failed to remove an address must not take it from its successor, which sees the mark and
+            // handles it.
             let leaving = self.routers.iter_mut().filter(|router| router.leaving);
             let same_place = leaving.filter(|router| router.settings().virtual_mac == settings.virtual_mac);
             same_place.for_each(|router| router.holder.cede(&settings.addresses));
@@ -57,7 +57,7 @@ impl Station {
         self.ready(now, self.node.readiness.clone());
     }
 
-    /// A virtual router that is new here. It goes on where another process of this node has it.
+    /// Creates a virtual router. It continues as Active if the predecessor process holds it.
     fn begin(&mut self, now: Time, settings: &VipSettings) -> Router {
         let (id, salt) = (self.node.draw(), self.node.draw());
         let mut holder = Holder::new(now, settings.clone(), salt);
@@ -70,7 +70,7 @@ impl Station {
         Router::new(id, holder)
     }
 
-    /// Tells every holder whether this node can serve.
+    /// Notifies every holder whether this node can serve.
     pub(super) fn ready(&mut self, now: Time, readiness: Readiness) {
         for router in &mut self.routers {
             router.holder.defer_preemption(readiness.defers_preemption);
@@ -81,16 +81,16 @@ impl Station {
         self.node.changed = true;
     }
 
-    /// The other nodes are others now. A worse holder among them has a while to hand over by itself.
-    pub(super) fn meet(&mut self, now: Time, nodes: &[PeerNode]) {
+    /// Applies a new list of peers. A worse holder among them gets time to hand over before it is preempted.
+    pub(super) fn set_peers(&mut self, now: Time, nodes: &[PeerNode]) {
         self.node.peers.set(nodes);
         let grace = if self.node.peers.is_empty() { std::time::Duration::ZERO } else { GRACE };
         self.routers.iter_mut().for_each(|router| router.holder.set_grace(grace));
-        self.next_standing = now;
+        self.next_status = now;
     }
 }
 
-/// Whether an election can go on under the new settings. Who owns the address, or does not any more, begins anew.
+/// Whether an election can go on under the new settings. A change of ownership (priority 255) restarts it.
 fn is_same_election(new: &VipSettings, running: &Holder) -> bool {
     let ownership = (new.priority == PRIORITY_OWNER) == (running.settings().priority == PRIORITY_OWNER);
     ownership && running.can_retune(new)

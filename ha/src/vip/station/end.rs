@@ -1,4 +1,4 @@
-//! The end of this process: what it holds is handed over, connections that go on here may end, and the rest is given up.
+//! Shutdown: hands the addresses over, lets remaining connections finish, and releases the rest.
 
 use std::time::Duration;
 
@@ -11,35 +11,35 @@ use crate::vip::transfer::PREPARE_MAX;
 /// How long a shutdown waits for addresses that cannot be removed; after that the guard removes them.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An end waits so long for connections that go on here although the address has moved.
-const LAST_FLOWS: Duration = Duration::from_secs(2);
+/// How long a shutdown waits for connections that continue here after a move.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why nothing is held any more.
+/// The reason for the change of role at shutdown.
 const STOPPED: &str = "this program is being stopped";
 
-/// How far it has come, and when it goes on at the latest.
+/// The stage of the shutdown, with its deadline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ending {
     /// A peer that can takes over while this node still holds the address.
     HandsOver(Time),
     /// Connections that go on here may end.
     Drains(Time),
-    /// Resigns everywhere, and waits a little for what cannot be removed.
+    /// Resigns everywhere, and waits briefly for addresses that cannot be removed.
     LetsGo(Time),
-    /// What is left in the kernel is the guard's; the last answers are waited for.
+    /// Waits for the kernel's last results. The guard removes whatever is left.
     Ended(Time),
 }
 
 impl Station {
-    /// This program is being stopped.
+    /// Begins the shutdown.
     pub(super) fn stop(&mut self, now: Time) {
         let until = now + PREPARE_MAX + HAND_OVER_TIMEOUT + LINGER_MAX;
         self.node.ending = Some(Ending::HandsOver(until));
         self.hand_over(now, &HandOver::default(), None);
     }
 
-    /// Nothing is decided any more but the end.
-    pub(super) fn lets_go(&self) -> bool {
+    /// Whether the shutdown has begun to release the addresses.
+    pub(super) fn is_releasing(&self) -> bool {
         matches!(self.node.ending, Some(Ending::LetsGo(_) | Ending::Ended(_)))
     }
 
@@ -49,12 +49,12 @@ impl Station {
         matches!(self.node.ending, Some(Ending::Ended(until)) if until <= now || is_idle())
     }
 
-    pub(super) fn go_on_ending(&mut self, now: Time) {
+    pub(super) fn advance_shutdown(&mut self, now: Time) {
         let Some(ending) = self.node.ending else { return };
         let moves =
             !self.node.handovers.is_empty() || self.routers.iter().any(|router| router.holder.lingers());
         if matches!(ending, Ending::HandsOver(until) if !moves || until <= now) {
-            self.node.ending = Some(Ending::Drains(now + LAST_FLOWS));
+            self.node.ending = Some(Ending::Drains(now + DRAIN_TIMEOUT));
         }
         let drains = self.routers.iter().any(|router| router.transfers.kept().is_some_and(|kept| kept > 0));
         if matches!(self.node.ending, Some(Ending::Drains(until)) if !drains || until <= now) {

@@ -1,4 +1,4 @@
-//! Groups of virtual routers at work ([`crate::vip::group`]): their steps done, and planned moves made whole.
+//! Runs the sync groups ([`crate::vip::group`]): executes their steps, and extends planned moves to whole groups.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +9,8 @@ use crate::vip::Role;
 use crate::vip::group::{Group, Step};
 use crate::vip::holder::Holder;
 
-/// Steps of a group in one turn, for each member: barred, consenting, claiming, and one to spare. What is left waits for the next
-/// turn.
+/// Steps of a group in one turn, for each member: barred, consenting, claiming, and one to spare. Further steps wait
+/// for the next turn.
 const STEPS_MAX: usize = 4;
 
 impl Station {
@@ -50,7 +50,7 @@ impl Station {
         self.staying().filter(move |router| router.group() == Some(group))
     }
 
-    /// These virtual routers, and whoever moves with them.
+    /// These virtual routers, and the other members of their groups.
     pub(super) fn with_their_groups(&self, names: Vec<String>) -> Vec<String> {
         let mut all: Vec<String> = Vec::new();
         for name in names {
@@ -67,8 +67,8 @@ impl Station {
         all
     }
 
-    /// Routers that could not keep their addresses leave them to whoever has them, and so do all that move with them: one that takes its own
-    /// back draws the others along.
+    /// Stops a router that could not keep its addresses from preempting, and the rest of its group too: one member
+    /// that takes over would draw the others along.
     pub(super) fn stand_back(&mut self, group: Option<&str>, name: &str) {
         for router in &mut self.routers {
             if router.name() == name || (group.is_some() && !router.leaving && router.group() == group) {
@@ -77,7 +77,7 @@ impl Station {
         }
     }
 
-    /// Whether it is the one that speaks for its group, or for itself.
+    /// Whether the router represents its group, or has none.
     pub(super) fn leads(&self, router: &Router) -> bool {
         let first = router.group().and_then(|group| self.members(group).next());
         first.is_none_or(|first| first.id == router.id)
@@ -86,7 +86,7 @@ impl Station {
     /// The node that takes a virtual router, and all that move with it.
     ///
     /// # Errors
-    /// Why there is none.
+    /// Why no node can take them.
     pub(super) fn successor(&self, now: Time, name: &str, to: Option<&str>) -> Result<u64, String> {
         let peers = &self.node.peers;
         let Some(group) = self.named(name).and_then(Router::group) else {
@@ -101,7 +101,7 @@ impl Station {
             };
             peers.successor(now, member, to).map_err(together)
         };
-        // All to the one that is best for the first.
+        // All members go to the best node for the first.
         let node = of(first, to)?;
         let to = peers.name(node);
         names.iter().try_for_each(|member| of(member, Some(&to)).map(drop))?;

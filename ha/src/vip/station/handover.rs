@@ -1,4 +1,4 @@
-//! Orders to hand addresses over: an operator's, and those that the node gives itself.
+//! Hand-overs of addresses, requested by an operator or started by the node itself.
 
 use std::time::Duration;
 
@@ -14,26 +14,26 @@ use crate::vip::transfer::PREPARE_MAX;
 /// Timeout for a peer to take an address over; it needs some milliseconds, more on a busy machine.
 pub(super) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Orders to hand over that run at a time; an operator has few hands.
+/// Maximum concurrent hand-overs by operators.
 const ORDERS_MAX: usize = 8;
 
-/// What is to be handed over.
+/// A request to hand addresses over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOver {
     /// Names in the configuration; empty: all that this node holds.
     pub vips: Vec<String>,
     /// The node; `None`: for each address the best one that stands by.
     pub to: Option<String>,
-    /// Only says what would happen.
+    /// Only report what would happen.
     pub dry_run: bool,
 }
 
-/// What came of it.
+/// The result of a hand-over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandOverReply {
-    /// Handed over (dry run: could be).
+    /// The addresses that have moved (dry run: could move).
     pub moved: Vec<Moved>,
-    /// Still here.
+    /// The addresses that stay here.
     pub refused: Vec<Kept>,
 }
 
@@ -42,17 +42,17 @@ pub struct HandOverReply {
 pub struct Moved {
     /// The name in the configuration.
     pub vip: String,
-    /// The node that has it now.
+    /// The new holder.
     pub to: String,
-    /// From the question to the new holder's first advert, ms; 0 in a dry run.
+    /// Time from the request to the new holder's first advert, ms; 0 in a dry run.
     pub took_ms: u64,
     /// Connections of the address at that moment.
     #[serde(default)]
     pub connections: usize,
-    /// Why they could not be counted, and `connections` says nothing.
+    /// Why the connections could not be counted; `connections` is meaningless then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uncounted: Option<String>,
-    /// Why they break when their clients send next; `None`: they go on until they end.
+    /// Why the connections break when their clients send next; `None`: they continue until they end.
     #[serde(default)]
     pub breaks: Option<String>,
 }
@@ -62,13 +62,13 @@ pub struct Moved {
 pub struct Kept {
     /// The name in the configuration.
     pub vip: String,
-    /// Why.
+    /// Why the address has not moved.
     pub why: String,
 }
 
-/// An order under way.
-struct Handing {
-    /// Whose question it was; `None`: one of our own.
+/// A hand-over in progress.
+struct ActiveHandOver {
+    /// The ID of the operator's request; `None` if the node started it.
     ticket: Option<u64>,
     dry_run: bool,
     result: HandOverReply,
@@ -80,13 +80,13 @@ pub(super) struct Move {
     vip: String,
     to: u64,
     since: Time,
-    /// The peer was asked to take it, then.
+    /// When the peer was requested to take the address.
     asked: Option<Time>,
-    /// The peer has said no.
+    /// The peer's reason for refusing.
     refused: Option<String>,
     /// Why connections break; `None`: they go on.
     breaks: Option<String>,
-    /// They are being counted.
+    /// The connections are being counted.
     counts: bool,
     connections: usize,
     uncounted: Option<String>,
@@ -97,8 +97,8 @@ impl Move {
         self.asked = Some(now);
     }
 
-    /// The other node does not take it, or nobody can prepare it.
-    pub(super) fn is_refused(&mut self, why: &str) {
+    /// Records that the peer has refused the move, or that it cannot be prepared.
+    pub(super) fn set_refused(&mut self, why: &str) {
         self.refused = Some(why.to_owned());
     }
 
@@ -114,9 +114,9 @@ impl Move {
     }
 }
 
-/// The orders under way, at most [`ORDERS_MAX`] and our own.
+/// The hand-overs in progress: at most [`ORDERS_MAX`], and the node's own.
 #[derive(Default)]
-pub(super) struct HandOvers(Vec<Handing>);
+pub(super) struct HandOvers(Vec<ActiveHandOver>);
 
 impl HandOvers {
     fn moves(&self) -> impl Iterator<Item = &Move> {
@@ -128,12 +128,12 @@ impl HandOvers {
         self.moves().next().is_none()
     }
 
-    /// Whether an order to move it is under way.
+    /// Whether a move of this virtual router is in progress.
     pub(super) fn has_move(&self, vip: &str) -> bool {
         self.moves().any(|one| one.vip == vip)
     }
 
-    /// When the first peer has had its time.
+    /// The earliest timeout of a peer.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.moves().filter_map(|one| one.asked).map(|asked| asked + HAND_OVER_TIMEOUT).min()
     }
@@ -143,9 +143,9 @@ impl HandOvers {
         self.0.iter_mut().flat_map(|order| &mut order.moves).filter(move |one| one.vip == vip)
     }
 
-    /// A peer does not take it.
+    /// Handles a peer's refusal.
     pub(super) fn refused(&mut self, from: u64, vip: &str, why: &str) {
-        self.of(vip).filter(|one| one.to == from).for_each(|one| one.is_refused(why));
+        self.of(vip).filter(|one| one.to == from).for_each(|one| one.set_refused(why));
     }
 }
 
@@ -161,7 +161,7 @@ impl Station {
             .order(Order::Reply { ticket, reply: HandOverReply { refused, ..HandOverReply::default() } });
     }
 
-    /// Begins an order. Without a ticket it is one of our own.
+    /// Starts a hand-over. Without a ticket it is the node's own.
     pub(super) fn hand_over(&mut self, now: Time, what: &HandOver, ticket: Option<u64>) {
         let names = if what.vips.is_empty() {
             let held = self.staying().filter(|router| router.holder.role() == Role::Active);
@@ -170,7 +170,7 @@ impl Station {
             what.vips.clone()
         };
         let (result, dry_run) = (HandOverReply::default(), what.dry_run);
-        let mut order = Handing { ticket, dry_run, result, moves: Vec::new() };
+        let mut order = ActiveHandOver { ticket, dry_run, result, moves: Vec::new() };
         for vip in self.with_their_groups(names) {
             match self.begin_move(now, &vip, what) {
                 Ok(one) => order.moves.push(one),
@@ -187,7 +187,7 @@ impl Station {
         if is_moving {
             return Err("it is being moved already".to_owned());
         }
-        // Says why not, if this node does not hold it.
+        // Fails with the reason if this node does not hold the address.
         router.holder.set_successor(None)?;
         let to = self.successor(now, name, what.to.as_deref())?;
         let breaks = self.node.cannot_keep(to);
@@ -212,12 +212,12 @@ impl Station {
         })
     }
 
-    /// Sees how the moves go, and answers whoever asked.
+    /// Checks the progress of the moves, and replies to finished requests.
     pub(super) fn follow_handovers(&mut self, now: Time) {
         let mut left = Vec::new();
         for mut order in std::mem::take(&mut self.node.handovers.0) {
             for one in std::mem::take(&mut order.moves) {
-                match self.move_goes(now, &one, order.dry_run) {
+                match self.move_result(now, &one, order.dry_run) {
                     None => order.moves.push(one),
                     Some(Ok(moved)) => order.result.moved.push(moved),
                     Some(Err(why)) => order.result.refused.push(Kept { vip: one.vip, why }),
@@ -232,8 +232,8 @@ impl Station {
         self.node.handovers.0.append(&mut left);
     }
 
-    /// `None`: it is under way.
-    fn move_goes(&mut self, now: Time, one: &Move, dry_run: bool) -> Option<Result<Moved, String>> {
+    /// The result of a move; `None` while it is in progress.
+    fn move_result(&mut self, now: Time, one: &Move, dry_run: bool) -> Option<Result<Moved, String>> {
         let to = self.node.peers.name(one.to);
         let Some((router, node)) = self.named_mut(&one.vip) else {
             return Some(Err("it is not configured any more".to_owned()));
@@ -242,7 +242,7 @@ impl Station {
             return (!one.counts).then(|| Ok(one.moved(to, Duration::ZERO, None)));
         }
         if router.holder.role() != Role::Active {
-            // The kernel may still be at it; what goes on here is counted afterwards.
+            // The kernel may still be busy; the remaining connections are counted afterwards.
             let moved = || Ok(one.moved(to, now.since(one.since), router.transfers.kept()));
             return router.has_given_up().then(moved);
         }
@@ -255,19 +255,19 @@ impl Station {
             None if over => format!("{to} did not take it within {} ms", HAND_OVER_TIMEOUT.as_millis()),
             None => return None,
         };
-        // Cannot fail: the node is Active, and nothing is asked of it.
+        // Cannot fail: the node is Active, and no successor is set.
         let _ = router.holder.set_successor(None);
         let what = format!("{} was not handed over and stays here", one.vip);
         node.emit_event(Severity::Warning, &router.subject, what, why.as_str());
-        // What was prepared is given up.
-        router.stays(now, &why, node);
+        // Cancels the prepared transfer.
+        router.abort_transfer(now, &why, node);
         Some(Err(why))
     }
 }
 
 impl Router {
-    /// The connections that will break are counted: the other node may be asked now.
-    pub(super) fn counted(&mut self, now: Time, count: Result<usize, String>, node: &mut Node) {
+    /// Handles the count of the connections that will break, and requests the takeover.
+    pub(super) fn on_counted(&mut self, now: Time, count: Result<usize, String>, node: &mut Node) {
         let mut to = None;
         for order in &mut node.handovers.0 {
             let dry_run = order.dry_run;

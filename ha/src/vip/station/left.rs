@@ -1,10 +1,10 @@
-//! What a move has left on this node: told, shown, and closed at the deadline.
+//! The connections that a move has left on this node: their events, their view, and their closing at the deadline.
 
 use std::time::Duration;
 
 use cygnet_netlink::steer::Flow;
 
-use super::unplanned::taken_by;
+use super::unplanned::move_cause;
 use super::{Node, Router, Station};
 use crate::events::Severity;
 use crate::time::{Time, milliseconds};
@@ -18,12 +18,12 @@ pub struct Leftover {
     pub vip: String,
     /// How many, where, since when.
     pub view: LeftView,
-    /// They themselves, in order; the first so many that were asked for.
+    /// The first connections in order, up to the requested limit.
     pub flows: Vec<Flow>,
 }
 
 impl Router {
-    /// Connections that still went on here were closed, or not.
+    /// Reports the result of closing the remaining connections.
     pub(super) fn closed(&mut self, closed: Option<Result<usize, String>>, node: &mut Node) {
         match closed {
             Some(Ok(count)) => {
@@ -42,7 +42,7 @@ impl Router {
         let what = format!("{count} connections go on here, through {}, until they end", self.through(node));
         let unasked = self.transfers.giver.as_ref().is_some_and(|part| part.machine.is_external());
         let why = match unasked {
-            true => format!("{} the address", taken_by(self.settings().mode)),
+            true => format!("{} the address", move_cause(self.settings().mode)),
             false => "the address was moved on purpose; 0 were broken".to_owned(),
         };
         node.emit_event(Severity::Info, &self.subject, what, why);
@@ -60,7 +60,7 @@ impl Router {
                 (Severity::Warning, what, "their deadline (drain_deadline) is over; they are kept".to_owned())
             }
             DrainEvent::Ended { of, after, closed } => {
-                let after = humane(*after);
+                let after = format_seconds(*after);
                 let what = format!(
                     "the last of {of} connections that went on here has ended, {after} after the move"
                 );
@@ -100,7 +100,7 @@ impl Router {
 }
 
 impl Station {
-    /// What is left of moves of this one. `rules`: what stands for it in nf_tables.
+    /// The view of a router's remaining connections. `rules`: its chains in nf_tables.
     pub(crate) fn moved(&self, now: Time, router: &Router, rules: Vec<String>) -> MovedView {
         let transfers = &router.transfers;
         if transfers.giver.is_none() && transfers.taker.is_none() {
@@ -120,7 +120,7 @@ impl Station {
         }
     }
 
-    /// Of all addresses, at most `limit` connections.
+    /// Lists the remaining connections of all addresses, at most `limit`.
     pub(crate) fn leftovers(&self, now: Time, limit: usize) -> Vec<Leftover> {
         let mut room = limit;
         let mut of = |router: &Router| {
@@ -134,8 +134,8 @@ impl Station {
     }
 }
 
-/// In whole seconds.
-fn humane(time: Duration) -> String {
+/// Formats a duration in whole seconds.
+fn format_seconds(time: Duration) -> String {
     let seconds = time.as_secs();
     match seconds {
         0..60 => format!("{seconds} s"),

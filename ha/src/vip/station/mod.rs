@@ -6,8 +6,8 @@
 //!                                                  +------ answers ------+
 //! ```
 //!
-//! Nothing waits here. A change of the kernel is an [`Order`], and its answer an [`Input`] that comes when it comes. Until then the
-//! router that wants the change does nothing of what follows it (`router.rs`), and all others go on.
+//! Nothing blocks here. A change in the kernel is an [`Order`], and its result a later [`Input`]. Until then that
+//! router holds back its following actions (`router.rs`), and all others continue.
 
 mod claims;
 mod configure;
@@ -41,15 +41,15 @@ use super::Role;
 use super::fitness::Fitness;
 use super::group::Group;
 use super::peers::Peers;
-use super::peers::message::{PeerMessage, Standing};
+use super::peers::message::{PeerMessage, PeerStatus};
 use super::peers::rank::Ranking;
 use crate::events::Severity;
 use crate::time::Time;
 
-/// Maximum time between two updates, because the peers' standings expire without any input.
+/// Maximum time between two updates, because the peers' status messages expire without any input.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// What all routers of this node have in common.
+/// The state that all routers of this node share.
 #[derive(Default)]
 struct Node {
     peers: Peers,
@@ -57,19 +57,19 @@ struct Node {
     handovers: HandOvers,
     fitness: Fitness,
     readiness: Readiness,
-    /// Tells this process from others; its guard's last word proves that it has died.
+    /// Identifies this process, and its guard's death notice.
     seal: Vec<u8>,
-    /// The kernel says that there is no way to the other nodes.
+    /// The cluster link's interface is down.
     cut_off: bool,
-    /// Why connections cannot go on after a move; empty: they can.
+    /// Why connections cannot survive a move; empty if they can.
     why_not_kept: String,
-    /// It is being stopped.
+    /// The stage of the shutdown, once it has begun.
     ending: Option<Ending>,
-    /// What the process before this one still holds; `None`: there is none.
+    /// The routers that the predecessor process still holds; `None` without one.
     succeeds: Option<BTreeSet<String>>,
-    /// What is to be done.
+    /// The orders for the driver.
     orders: Vec<Order>,
-    /// Something is to be shown.
+    /// The views need an update.
     changed: bool,
     chance: u64,
 }
@@ -121,30 +121,30 @@ pub(crate) struct Station {
     routers: Vec<Router>,
     groups: BTreeMap<String, Group>,
     node: Node,
-    /// Whether there may be other nodes to speak to; the last standing, and when it is to be said again.
+    /// Whether there may be peers; the last status sent, and when to send it again.
     speaks: bool,
-    said: Standing,
-    next_standing: Time,
+    said: PeerStatus,
+    next_status: Time,
     looked: Time,
 }
 
 impl Station {
-    /// `speaks`: there may be other nodes to speak to. `succeeds`: the routers that the process before this one still holds; `None`: there
-    /// is none. `chance` is a random number.
+    /// `speaks`: there may be peers. `succeeds`: the routers that the predecessor process still holds; `None` without
+    /// one. `chance` is a random seed.
     pub(crate) fn new(speaks: bool, succeeds: Option<BTreeSet<String>>, chance: u64) -> Self {
         let readiness = Readiness { reason: "starting".to_owned(), ..Readiness::default() };
         let node = Node { readiness, succeeds, chance, changed: true, ..Node::default() };
         Self { speaks, node, ..Self::default() }
     }
 
-    /// Something has happened. What is to be done now, in this order.
+    /// Handles an input. Returns the orders to execute, in order.
     pub(crate) fn input(&mut self, now: Time, input: Input) -> Vec<Order> {
         let node = &mut self.node;
         match input {
             Input::Time => self.update(now),
             Input::Configure(settings) => self.configure(now, &settings),
             Input::Ready(readiness) => self.ready(now, readiness),
-            Input::Cluster(nodes) => self.meet(now, &nodes),
+            Input::Cluster(nodes) => self.set_peers(now, &nodes),
             Input::Seal(seal) => node.seal = seal,
             Input::Fitness(fitness) => node.fitness = fitness,
             Input::CutOff(cut_off) => node.cut_off = cut_off,
@@ -154,7 +154,7 @@ impl Station {
             Input::Announce => {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, node));
             }
-            Input::ClockSet => self.next_standing = now,
+            Input::ClockSet => self.next_status = now,
             Input::Frozen(time) => {
                 for router in self.routers.iter_mut().filter(|router| router.holder.is_ours()) {
                     let actions = router.holder.frozen(now, time);
@@ -172,7 +172,7 @@ impl Station {
             }
             Input::Stop => self.stop(now),
             Input::Advert { router, source, message } => self.advert(now, router, source, &message),
-            Input::Noticed { interface, router, event } => self.noticed(&interface, router, &event),
+            Input::Noticed { interface, router, event } => self.on_watch_event(&interface, router, &event),
             of_one => {
                 let of = of_one.router();
                 if let Some(router) = self.routers.iter_mut().find(|router| Some(router.id) == of) {
@@ -195,15 +195,15 @@ impl Station {
     fn update(&mut self, now: Time) {
         self.looked = now;
         self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
-        self.take_part_again(now);
+        self.rejoin_after_pause(now);
         self.check_reachability(now);
         self.routers.retain(|router| !router.is_over());
-        if !self.lets_go() {
+        if !self.is_releasing() {
             self.poll_groups(now);
             self.routers.iter_mut().for_each(|router| router.poll_transfers(now, &mut self.node));
             self.poll_peers(now);
         }
-        self.go_on_ending(now);
+        self.advance_shutdown(now);
     }
 
     /// When [`Input::Time`] is wanted next.
@@ -212,7 +212,7 @@ impl Station {
         let speaks = self.speaks && self.node.succeeds.is_none();
         routers
             .chain(self.group_timeout())
-            .chain(speaks.then_some(self.next_standing))
+            .chain(speaks.then_some(self.next_status))
             .chain(self.node.handovers.poll_timeout())
             .fold(self.looked + POLL_INTERVAL, Ord::min)
     }
@@ -222,7 +222,8 @@ impl Station {
         self.routers.iter().filter_map(|router| router.holder.poll_interval()).min()
     }
 
-    /// This process runs now, and wanted to at `planned`. Whether that was so late that the silence of others may be its own.
+    /// Handles a wake-up that was planned for `planned`. True if it was so late that this host may have caused the
+    /// silence of other routers.
     pub(crate) fn kept_waiting(&mut self, now: Time, planned: Time) -> bool {
         let mut late = false;
         for router in &mut self.routers {
@@ -234,12 +235,12 @@ impl Station {
         late
     }
 
-    /// Whether there is anything new to be shown since this was asked last.
+    /// Whether the views have changed since the last call.
     pub(crate) fn has_changed(&mut self) -> bool {
         std::mem::take(&mut self.node.changed)
     }
 
-    /// Whether the process before this one still holds what is configured here.
+    /// Whether the predecessor process still holds a router that is configured here.
     pub(crate) fn is_to_succeed(&self) -> bool {
         self.node.succeeds.is_some()
     }
@@ -249,7 +250,7 @@ impl Station {
         &self.routers
     }
 
-    /// One of them.
+    /// Looks a virtual router up by ID.
     pub(crate) fn router(&self, id: RouterId) -> Option<&Router> {
         self.routers.iter().find(|router| router.id == id)
     }

@@ -1,4 +1,4 @@
-//! The other nodes' elections at work: what they say, what they leave when they die, and how good this node is beside them.
+//! Handles the peers' election messages and death notices, and ranks this node against them.
 
 use std::net::IpAddr;
 
@@ -9,8 +9,8 @@ use super::{Node, Station};
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::fitness::{Change, LOST_MAX};
-use crate::vip::peers::message::{Keeps, PeerMessage, Standing};
-use crate::vip::peers::{STANDING_AGAIN, STANDING_EVERY};
+use crate::vip::peers::message::{Keeps, PeerMessage, PeerStatus};
+use crate::vip::peers::{STATUS_INTERVAL, STATUS_RETRY};
 use crate::vip::speaker::Reason;
 use crate::vip::speaker::vrrp::PRIORITY_OWNER;
 use crate::vip::{Mode, Role};
@@ -55,14 +55,14 @@ impl Station {
 
     /// Handles a peer's message.
     pub(super) fn on_message(&mut self, now: Time, from: u64, message: PeerMessage) {
-        if let Some(standing) = message.standing {
+        if let Some(status) = message.status {
             for router in &mut self.routers {
-                router.compare_transfers(now, from, &standing, &mut self.node);
+                router.compare_transfers(now, from, &status, &mut self.node);
             }
             let was_silent = !self.node.peers.is_fresh(now, from);
-            if self.node.peers.receive(now, from, standing) {
-                // It hands nothing over before it knows how this node is.
-                self.next_standing = now;
+            if self.node.peers.receive(now, from, status) {
+                // The peer hands nothing over until it has our status.
+                self.next_status = now;
             } else if was_silent {
                 self.routers.iter_mut().for_each(|router| router.reclaim_neighbours(now, &mut self.node));
             }
@@ -100,10 +100,10 @@ impl Station {
     }
 
     /// Handles a message that could not be queued. A transfer detects the loss by its sequence numbers, or by the
-    /// standings.
+    /// status messages.
     pub(super) fn on_message_not_sent(&mut self, now: Time, to: Option<u64>, message: &PeerMessage) {
-        if message.standing.is_some() {
-            self.next_standing = self.next_standing.min(now + STANDING_AGAIN);
+        if message.status.is_some() {
+            self.next_status = self.next_status.min(now + STATUS_RETRY);
         }
         if let Some((to, take)) = to.zip(message.take.as_ref()) {
             let why = format!("{} cannot be reached", self.node.peers.name(to));
@@ -111,19 +111,19 @@ impl Station {
         }
     }
 
-    /// Sends our standing, and checks the progress of moves.
+    /// Sends our status, and checks the progress of moves.
     pub(super) fn poll_peers(&mut self, now: Time) {
         if self.node.succeeds.is_some() {
-            // The process before this one speaks for the node.
+            // The predecessor process still represents the node.
             return;
         }
         self.follow_handovers(now);
         self.compare(now);
         self.give_way(now);
-        self.send_standing(now);
+        self.send_status(now);
     }
 
-    /// Whether another node would serve better, and what follows from it.
+    /// Checks whether a peer would serve better, and yields to it.
     fn compare(&mut self, now: Time) {
         let (holds, lowest) = (self.holds_any(), self.lowest_priority());
         let advertises = self.routers.iter().any(|router| router.settings().mode == Mode::Hold);
@@ -158,12 +158,13 @@ impl Station {
         self.rank(now, !sight.rivals.is_empty());
     }
 
-    /// Says on the wire how good this node is: its priority, and with CARP whether it wants to be replaced. Not while an address is
-    /// being handed over: whoever hears it might take the address at once, and its connections would be lost. `hears`: the words of
-    /// another node that serves. A node without them does not know whether the one that it yields to is still better.
+    /// Updates the advertised priority, and with CARP the demotion. Not during a hand-over: a peer might take the
+    /// address at once, and break its connections. `hears`: a ready peer's status is recent. Without one, this node
+    /// cannot know whether the node that it yields to is still better.
     fn rank(&mut self, now: Time, hears: bool) {
         let node = &mut self.node;
-        // Nodes see by the priority that one of them cannot serve. Other hosts may preempt nobody unless they are asked to.
+        // Cygnet nodes see from the priority that a peer cannot serve. Other hosts may not preempt unless it is
+        // demoted.
         let demoted =
             hears && node.ranking.yields().is_some() || node.ranking.is_limited() && node.peers.is_empty();
         for router in &mut self.routers {
@@ -188,8 +189,8 @@ impl Station {
         }
     }
 
-    fn send_standing(&mut self, now: Time) {
-        if !self.speaks || (!self.node.changed && self.next_standing > now) {
+    fn send_status(&mut self, now: Time) {
+        if !self.speaks || (!self.node.changed && self.next_status > now) {
             return;
         }
         let node = &self.node;
@@ -197,20 +198,20 @@ impl Station {
             None => (node.readiness.ready, node.readiness.reason.clone()),
             Some(_) => (false, "it is being stopped".to_owned()),
         };
-        let standing = Standing {
+        let status = PeerStatus {
             seal: node.seal.clone(),
             ready,
             reason,
-            vips: self.staying().map(super::Router::standing).collect(),
+            vips: self.staying().map(super::Router::status).collect(),
             lost: node.fitness.lost.iter().take(LOST_MAX).cloned().collect(),
             keeps: Some(Keeps { why_not: node.why_not_kept.clone() }),
             transfers: self.routers.iter().flat_map(|router| router.transfers.ids()).collect(),
-            // Whoever sends it has a clock.
+            // The driver fills in the time when it sends the message.
             utc_ms: 0,
         };
-        if standing != self.said || self.next_standing <= now {
-            self.node.send_message(None, PeerMessage::standing(standing.clone()));
-            (self.said, self.next_standing) = (standing, now + STANDING_EVERY);
+        if status != self.said || self.next_status <= now {
+            self.node.send_message(None, PeerMessage::status(status.clone()));
+            (self.said, self.next_status) = (status, now + STATUS_INTERVAL);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A node of higher priority has come back, and will take its address: the holder moves it there before, so that connections go on,
-//! and the node leaves it the time for that.
+//! Handles the return of a node with higher priority. The holder hands the address over before it is preempted, so
+//! that connections survive, and the returning node waits for that.
 
 use std::time::Duration;
 
@@ -13,20 +13,21 @@ use crate::vip::{Mode, Role};
 
 /// The nodes of a cluster meet again within this time when one has started, or the network is back: a connection that failed is
 /// tried again after a second at the most.
-const MEET: Duration = Duration::from_secs(2);
+const RECONNECT_TIME: Duration = Duration::from_secs(2);
 
-/// A preferred node leaves a holder so much longer alone than `preempt_delay`, where that may be another node of the cluster. The
-/// address has a holder that serves: waiting costs nothing, and taking it costs the connections through that one.
-pub(super) const GRACE: Duration = MEET.saturating_add(PREPARE_MAX).saturating_add(HAND_OVER_TIMEOUT);
+/// The time beyond `preempt_delay` that a preferred node waits if the holder may be a peer. Waiting costs nothing
+/// while the holder serves, and preempting would break its connections.
+pub(super) const GRACE: Duration =
+    RECONNECT_TIME.saturating_add(PREPARE_MAX).saturating_add(HAND_OVER_TIMEOUT);
 
 /// An address that the preferred node did not take is not handed to it again before this time; by its own timer it takes it
 /// earlier.
 const AGAIN: Duration = Duration::from_secs(5);
 
-/// What is known of a node that would take the address from this one.
+/// The peer that would preempt this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Preferred {
-    /// It, and since when it stands by.
+    /// The peer's ID, and since when it stands by.
     node: Option<(u64, Time)>,
     /// When the address was to be moved there last.
     tried: Option<Time>,
@@ -80,7 +81,8 @@ impl Station {
         if !gives {
             return None;
         }
-        // Who cannot serve is compared by what the nodes say: one that has just begun does not know yet what it can.
+        // A node that cannot serve is ranked by the status messages: one that has just started does not know its
+        // fitness yet.
         let own = self.node.ranking.compared(router.base_priority);
         // Where connections would break anyway, the protocol does as well.
         let better = self.node.peers.preferred(now, &settings.name, own);
@@ -102,7 +104,7 @@ mod tests {
         let mut preferred = Preferred::default();
         assert_eq!(preferred.is_due(s(1), None, delay), None);
         assert_eq!(preferred.is_due(s(2), Some(7), delay), None);
-        // It was away: its time begins anew.
+        // The peer was away, so its delay starts again.
         assert_eq!(preferred.is_due(s(11), None, delay), None);
         assert_eq!(preferred.is_due(s(12), Some(7), delay), None);
         assert_eq!(preferred.is_due(s(22), Some(7), delay), Some(7));

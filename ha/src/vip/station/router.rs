@@ -1,7 +1,7 @@
-//! One virtual router of this node: its holder, and the order in which is done what the holder says.
+//! One virtual router of this node: its holder, and the ordering of the holder's actions.
 //!
-//! What follows a change of the kernel waits for the answer: nothing is announced that is not there yet, and nothing resigned from that is
-//! still there. An announcement waits for the rules of a move, too.
+//! Actions after a change in the kernel wait for its result: an address is announced only once it is added, and
+//! resigned from only once it is removed. An announcement also waits for the rules of a move.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -13,11 +13,11 @@ use super::preferred::Preferred;
 use super::transfer::Transfers;
 use super::types::{Ground, Input, Order, RouterId};
 use super::unreached::Reception;
-use super::unsent::Unsent;
+use super::unsent::SendFailures;
 use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::holder::{Action, Holder};
-use crate::vip::peers::message::{PeerMessage, VipStanding};
+use crate::vip::peers::message::{PeerMessage, RouterStatus};
 use crate::vip::speaker::vrrp::PRIORITY_RESIGNS;
 use crate::vip::transfer::CONTEST_MAX;
 use crate::vip::{Role, VipSettings};
@@ -27,7 +27,7 @@ use cygnet_netlink::wire::Message;
 /// to apply them.
 const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For what the next action waits.
+/// The event that the next action waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waits {
     Nothing,
@@ -41,24 +41,24 @@ enum Waits {
 pub(crate) struct Router {
     pub(super) id: RouterId,
     pub(super) holder: Holder,
-    /// The subject of its events.
+    /// The subject of the router's events.
     pub(super) subject: String,
     /// Not configured any more; kept until its address is gone.
     pub(super) leaving: bool,
     /// The priority that is configured.
     pub(super) base_priority: u8,
     pub(super) ground: Ground,
-    /// The last source that it had.
+    /// The router's last source address.
     spoke_from: Option<IpAddr>,
-    pub(super) unsent: Unsent,
+    pub(super) unsent: SendFailures,
     pub(super) reception: Reception,
     pub(super) claims: Claims,
     pub(super) preferred: Preferred,
     pub(super) transfers: Transfers,
-    /// The role of which an event was made last, and the one when the last actions were done.
-    told_role: Role,
+    /// The last reported role, and the role when the last actions finished.
+    reported_role: Role,
     acted_as: Role,
-    /// What the guard was told to look after.
+    /// The addresses that are registered with the guard.
     guarded: Vec<IpAddr>,
     actions: VecDeque<Action>,
     waits: Waits,
@@ -67,7 +67,6 @@ pub(crate) struct Router {
 }
 
 impl Router {
-    /// One that is new here.
     pub(super) fn new(id: RouterId, holder: Holder) -> Self {
         let settings = holder.settings();
         Self {
@@ -77,12 +76,12 @@ impl Router {
             base_priority: settings.priority,
             ground: Ground::default(),
             spoke_from: None,
-            unsent: Unsent::default(),
+            unsent: SendFailures::default(),
             reception: Reception::default(),
             claims: Claims::default(),
             preferred: Preferred::default(),
             transfers: Transfers::new(settings.drain_policy),
-            told_role: Role::Down,
+            reported_role: Role::Down,
             acted_as: Role::Down,
             guarded: Vec::new(),
             actions: VecDeque::new(),
@@ -92,27 +91,27 @@ impl Router {
         }
     }
 
-    /// Tells it from all others.
+    /// The router's unique ID.
     pub(crate) fn id(&self) -> RouterId {
         self.id
     }
 
-    /// Its role, and why.
+    /// The holder, with the role and its reason.
     pub(crate) fn holder(&self) -> &Holder {
         &self.holder
     }
 
-    /// Its settings, with the priority of this moment.
+    /// The settings, with the current priority.
     pub(crate) fn settings(&self) -> &VipSettings {
         self.holder.settings()
     }
 
-    /// It is not configured any more, and stays until its address is gone.
+    /// Whether the router is no longer configured, and only waits for its address to be removed.
     pub(crate) fn is_leaving(&self) -> bool {
         self.leaving
     }
 
-    /// Whether it has this name, and is to stay.
+    /// Whether the router has this name, and is still configured.
     pub(super) fn is(&self, name: &str) -> bool {
         !self.leaving && self.settings().name == name
     }
@@ -121,17 +120,17 @@ impl Router {
         &self.settings().name
     }
 
-    /// Nothing of it is left in the kernel, as far as can be done.
+    /// Whether the router has removed all that it can from the kernel.
     pub(super) fn is_over(&self) -> bool {
         self.leaving && self.is_idle() && !self.holder.is_ours()
     }
 
-    /// All that follows from not being active any more was done.
+    /// Whether all actions that follow the loss of the Active role are done.
     pub(super) fn has_given_up(&self) -> bool {
         self.acted_as != Role::Active
     }
 
-    /// The kernel has answered to everything, and all was done.
+    /// Whether no action or kernel request is pending.
     pub(super) fn is_idle(&self) -> bool {
         self.waits == Waits::Nothing && self.transfers.is_idle()
     }
@@ -142,12 +141,12 @@ impl Router {
         own.chain(self.transfers.poll_timeout()).chain(self.unsent.poll_timeout()).chain(waits).min()
     }
 
-    /// An input for this one alone.
+    /// Handles an input for this router.
     pub(super) fn input(&mut self, now: Time, input: Input, node: &mut Node) {
         match input {
             Input::Ground { ground, .. } => {
                 self.ground = ground;
-                self.stand(now, node);
+                self.update_ground(now, node);
             }
             Input::Seen { presences, found, packets, .. } => {
                 self.reception.count(now, packets);
@@ -165,14 +164,15 @@ impl Router {
             }
             Input::Sent(_) => self.unsent.sent(),
             Input::Claimed { address, mac, .. } => self.claimed(now, address, mac),
-            Input::RulesChanged { done, undone, .. } => self.ruled(now, done, undone, node),
+            Input::RulesChanged { done, undone, .. } => self.on_rules_changed(now, done, undone, node),
             Input::Listed { transfer, listed, .. } => self.listed(now, transfer, listed, node),
             _ => {}
         }
     }
 
-    /// Tells the election what it has beneath it. One whose adverts do not leave has no socket, and neither has one that nobody reaches.
-    pub(super) fn stand(&mut self, now: Time, node: &mut Node) {
+    /// Passes the state of the interface to the holder. A router that cannot send, or that no packets reach, counts
+    /// as having a socket error.
+    pub(super) fn update_ground(&mut self, now: Time, node: &mut Node) {
         let mut ground = self.ground.election.clone();
         self.spoke_from = ground.source.or(self.spoke_from);
         let mute = self.unsent.why().or(self.reception.why());
@@ -187,16 +187,16 @@ impl Router {
             self.act(now, actions, node);
         }
         self.respond_to_claim(now, node);
-        self.has_rules(now, node);
+        self.on_rules_ready(now, node);
     }
 
-    /// Does what the holder says, in order.
+    /// Executes the holder's actions in order.
     pub(super) fn act(&mut self, now: Time, actions: Vec<Action>, node: &mut Node) {
         node.changed |= !actions.is_empty();
         if self.holder.role() != Role::Active {
-            // Before an address goes: a death in between says nothing rather than something wrong.
-            node.order(Order::Bequeath(self.id));
-            // What waits for the kernel is not wanted any more.
+            // Before an address is removed, so that a crash in between sends no resignation rather than a wrong one.
+            node.order(Order::RegisterResignation(self.id));
+            // A pending announcement is no longer wanted.
             if self.waits_to_announce() {
                 self.waits = Waits::Nothing;
             }
@@ -211,7 +211,7 @@ impl Router {
         if self.waits_to_announce() {
             self.advertise(now, node);
         }
-        self.go_on(now, node);
+        self.run_pending_actions(now, node);
     }
 
     fn waits_to_announce(&self) -> bool {
@@ -235,17 +235,17 @@ impl Router {
         self.act(now, actions, node);
     }
 
-    /// The rules for the next action may be there.
-    pub(super) fn has_rules(&mut self, now: Time, node: &mut Node) {
+    /// Resumes the actions that wait for rules.
+    pub(super) fn on_rules_ready(&mut self, now: Time, node: &mut Node) {
         let Waits::Rules(until) = self.waits else { return };
         if until <= now || !self.transfers.is_changing() {
             (self.waits, self.waited) = (Waits::Nothing, true);
-            self.go_on(now, node);
+            self.run_pending_actions(now, node);
         }
     }
 
-    /// Whether the kernel is at rules that the next action needs: an address is announced when neighbours may learn it, and goes when it is on
-    /// the loopback.
+    /// Whether the next action must wait for a pending change of the rules: an address is announced only when
+    /// neighbours may learn it, and removed only when it is on the loopback.
     fn needs_rules(&mut self, now: Time, action: &Action, node: &mut Node) -> bool {
         if std::mem::take(&mut self.waited) {
             return false;
@@ -258,15 +258,15 @@ impl Router {
         self.transfers.is_changing()
     }
 
-    fn go_on(&mut self, now: Time, node: &mut Node) {
+    fn run_pending_actions(&mut self, now: Time, node: &mut Node) {
         while self.waits == Waits::Nothing {
-            let Some(action) = self.actions.pop_front() else { return self.acted(now, node) };
+            let Some(action) = self.actions.pop_front() else { return self.finish_actions(now, node) };
             if self.needs_rules(now, &action, node) {
                 self.actions.push_front(action);
                 let timeout = if self.is_contested(now) { CONTEST_MAX } else { RULES_TIMEOUT };
                 self.waits = Waits::Rules(now + timeout);
                 if self.waits_to_announce() && self.acted_as == Role::Active {
-                    // It is no take-over.
+                    // This is no takeover.
                     self.advertise(now, node);
                 }
                 return;
@@ -282,7 +282,8 @@ impl Router {
                     self.waits = Waits::Kernel;
                     node.order(Order::RemoveAddress { router, address });
                 }
-                // Somebody may have removed it meanwhile: it is added again, and announced then.
+                // Another program may have removed the address meanwhile. It is announced when it has been added
+                // again.
                 Action::Announce if !self.holder.is_present() => {}
                 Action::Announce => node.order(Order::Announce(router)),
                 Action::SendAdvert(advert) => self.send(now, advert, node),
@@ -292,36 +293,36 @@ impl Router {
     }
 
     fn send(&mut self, now: Time, advert: Message, node: &mut Node) {
-        if self.leads_back(now) {
+        if self.would_misdirect_switches(now) {
             return;
         }
-        // The claim that a loser repeats must not lead switches back here. Whoever resigns is known by its MAC.
+        // A loser's repeated claim must not direct switches back here. A resignation is recognised by its MAC.
         let claims = self.holder.role() == Role::Active || resigns(&advert);
         node.order(Order::Send { router: self.id, advert, claims });
     }
 
     fn report_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {
         let role = self.holder.role();
-        // Held by the process before this one: no other node has it, or had it. Not a move.
+        // The predecessor process held the address, so this is no move between nodes.
         let succeeds = node.succeeds.is_some() && role == Role::Active;
-        let is_news = std::mem::replace(&mut self.told_role, role) != role && !succeeds;
+        let is_news = std::mem::replace(&mut self.reported_role, role) != role && !succeeds;
         node.emit_event_of_kind(severity, &self.subject, if is_news { role.word() } else { "" }, what, why);
     }
 
-    /// All actions are done. Roles change before that, so the last one that was shown to the peers counts. Not one in between: whoever could
-    /// not add its address has never had it.
-    fn acted(&mut self, now: Time, node: &mut Node) {
+    /// Runs after the last pending action. Compares the role with the last one sent to the peers, and ignores those
+    /// in between: a router that failed to add its address never held it.
+    fn finish_actions(&mut self, now: Time, node: &mut Node) {
         let was = std::mem::replace(&mut self.acted_as, self.holder.role());
         let gone = |address: &IpAddr| !self.holder.holds(*address);
         let (gone, guarded): (Vec<IpAddr>, Vec<IpAddr>) =
             std::mem::take(&mut self.guarded).into_iter().partition(gone);
         self.guarded = guarded;
         gone.into_iter().for_each(|address| node.order(Order::Release(address)));
-        if was == Role::Active && self.was_taken_away(node) {
+        if was == Role::Active && self.was_lost_unplanned(node) {
             self.lost(now, node);
         }
         self.follow(now, node);
-        node.order(Order::Bequeath(self.id));
+        node.order(Order::RegisterResignation(self.id));
         self.notify_release(was, node);
     }
 
@@ -335,10 +336,10 @@ impl Router {
         }
     }
 
-    /// What the other nodes hear of it.
-    pub(super) fn standing(&self) -> VipStanding {
+    /// The router's part of the status message.
+    pub(super) fn status(&self) -> RouterStatus {
         let text = |source: Option<IpAddr>| source.map_or_else(String::new, |source| source.to_string());
-        VipStanding {
+        RouterStatus {
             name: self.name().to_owned(),
             source: text(self.holder.source()),
             standby: self.holder.role() == Role::Standby,
@@ -352,10 +353,10 @@ impl Router {
         }
     }
 
-    /// Asks another node to take the address, and gives way to it then.
+    /// Requests a peer to take the address, and gives way to it then.
     ///
     /// # Errors
-    /// Why that cannot be.
+    /// Why this router cannot hand over.
     pub(super) fn request_takeover(&mut self, now: Time, to: u64, node: &mut Node) -> Result<(), String> {
         let source = node.peers.source(to, self.name()).ok_or("the other node has no address there")?;
         self.holder.set_successor(Some(source))?;

@@ -14,7 +14,7 @@ const VIPS: [IpAddr; 2] = [
 ];
 const OWN: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 
-/// A station with one virtual router, and what it wants done.
+/// A station with one virtual router, and its orders.
 struct Bench {
     now: Time,
     station: Station,
@@ -22,13 +22,13 @@ struct Bench {
 }
 
 impl Bench {
-    /// It stands by, and nobody is there.
+    /// A standby without any other router.
     fn new() -> Self {
         let mut bench = Self { now: Time::ZERO, station: Station::new(false, None, 7), orders: Vec::new() };
         let settings = VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, VIPS.to_vec());
         bench.input(Input::Configure(vec![settings]));
         bench.input(Input::Ready(Readiness { ready: true, ..Readiness::default() }));
-        bench.stand(Link::Up);
+        bench.update_ground(Link::Up);
         bench
     }
 
@@ -44,7 +44,7 @@ impl Bench {
         self.orders.extend(self.station.input(self.now, input));
     }
 
-    fn stand(&mut self, link: Link) {
+    fn update_ground(&mut self, link: Link) {
         let election = holder::Ground { link, source: Some(OWN), socket_error: None };
         self.input(Input::Ground { router: self.id(), ground: Ground { election, ..Ground::default() } });
     }
@@ -57,7 +57,7 @@ impl Bench {
         }
     }
 
-    /// What is to be done on the wire and in the kernel since this was asked last.
+    /// The orders for the wire and the kernel since the last call.
     fn seen(&mut self) -> Vec<String> {
         let message = |order| match order {
             Order::AddAddress { address, .. } => Some(format!("add {address}")),
@@ -81,7 +81,7 @@ impl Bench {
 }
 
 #[test]
-fn a_take_over_adds_announces_and_advertises_in_this_order_however_late_the_kernel_answers() {
+fn takeover_adds_announces_and_advertises_in_order_with_a_slow_kernel() {
     let mut bench = Bench::new();
     bench.run(Duration::from_secs(5));
     assert_eq!((bench.role(), bench.seen()), (Role::Active, vec!["add 192.0.2.100".to_owned()]));
@@ -96,7 +96,7 @@ fn a_take_over_adds_announces_and_advertises_in_this_order_however_late_the_kern
 }
 
 #[test]
-fn an_end_removes_and_then_resigns_however_late_the_kernel_answers() {
+fn stop_removes_and_then_resigns_with_a_slow_kernel() {
     let mut bench = Bench::new();
     bench.run(Duration::from_secs(5));
     VIPS.into_iter().for_each(|address| bench.added(address, Ok(true)));
@@ -141,7 +141,7 @@ fn an_address_that_could_not_be_added_is_not_lost_when_it_is_tried_again() {
 }
 
 #[test]
-fn a_node_that_is_not_ready_for_it_yet_refuses_a_planned_move_and_takes_what_a_dead_node_leaves() {
+fn node_without_rules_yet_refuses_a_planned_move_but_replaces_a_dead_node() {
     let mut bench = Bench::new();
     let rules = Readiness { ready: true, not_yet: "no rules yet".to_owned(), ..Readiness::default() };
     bench.input(Input::Ready(rules));

@@ -1,4 +1,5 @@
-//! Moves that keep connections ([`crate::vip::transfer`]): the machines' wishes become orders, and what follows is told to them.
+//! Moves that keep connections ([`crate::vip::transfer`]): turns the state machines' actions into orders, and feeds
+//! the results back.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -12,35 +13,35 @@ use super::unplanned::Resets;
 use super::{Node, Router};
 use crate::time::Time;
 use crate::vip::Role;
-use crate::vip::peers::STANDING_FRESH;
-use crate::vip::peers::message::{PeerMessage, Standing, Transfer};
+use crate::vip::peers::STATUS_MAX_AGE;
+use crate::vip::peers::message::{PeerMessage, PeerStatus, Transfer};
 use crate::vip::transfer::{
     DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, SourceAction, TargetAction, TransferMessage,
     TransferSource, TransferTarget, Wanted,
 };
 
-/// What the kernel refused to undo is undone again after this time.
+/// Retry interval for removing rules after a failure.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
 
 /// Maximum pending rule changes for one virtual router; further messages of the peer are dropped. The peer has at most
 /// this many in flight.
 const PENDING_MAX: usize = 2 * MESSAGES_IN_FLIGHT;
 
-/// One part of a transfer, with what only this node knows of it.
+/// One side of a transfer, with its local state.
 pub(super) struct Part<M> {
     id: u64,
     /// The other node.
     pub(super) peer: u64,
-    /// When it began: a node that has just come back may say how it is a little later.
+    /// When the transfer began. The status of a peer that has just come back may arrive slightly later.
     pub(super) since: Time,
-    /// ... on the link, once it has said so.
+    /// The peer's address and MAC on the link, once it has sent them.
     neighbour: Option<(IpAddr, Mac)>,
     pub(super) machine: M,
 }
 
 /// A rule change that the kernel has not confirmed yet.
 enum PendingChange {
-    /// `taker`: what is sent on goes to the old holder of this transfer.
+    /// `taker`: the transfer whose old holder gets the forwarded packets.
     Wanted {
         wanted: Wanted,
         taker: Option<u64>,
@@ -62,22 +63,22 @@ enum PendingChange {
 pub(super) struct Transfers {
     pub(super) giver: Option<Part<TransferSource>>,
     pub(super) taker: Option<Part<TransferTarget>>,
-    /// What the kernel has.
+    /// The state that the kernel has.
     applied: Wanted,
-    /// Not all of it may be there: the kernel has refused a change, or not answered yet.
+    /// `applied` may be incomplete: a change has failed, or is still pending.
     unsure: bool,
-    /// Something could not be undone; it is tried again then.
+    /// When to retry a failed removal.
     again: Option<Time>,
-    /// The kernel's answers come in this order.
+    /// The pending changes, in the order of their results.
     asked: VecDeque<PendingChange>,
     /// The new holder's part is not prepared yet.
     prepares: bool,
-    /// To be said when the kernel has followed.
+    /// The message to send once the kernel has applied the change.
     owed: Option<(u64, u64, TransferMessage)>,
-    /// The other node is to be asked to take the address then.
+    /// Request the takeover once the kernel has applied the change.
     asks: bool,
     drain_policy: DrainPolicy,
-    /// That connections cannot be closed was told.
+    /// A failure to close connections was reported.
     pub(super) close_failed: bool,
     pub(super) resets: Resets,
 }
@@ -100,25 +101,26 @@ impl Transfers {
         giver.into_iter().chain(taker)
     }
 
-    /// The address has moved, and so many connections go on here.
+    /// The number of connections that continue here, if the address has moved.
     pub(super) fn kept(&self) -> Option<usize> {
         self.giver.as_ref().filter(|part| part.machine.keeps()).map(|part| part.machine.flows())
     }
 
     pub(super) fn poll_timeout(&self) -> Option<Time> {
-        // It goes on when the kernel has followed: nobody connects here any more when the connections are listed again.
+        // The source waits for the kernel, so that no new connection arrives here while the connections are listed
+        // again.
         let giver = self.giver.as_ref().filter(|_| !self.is_applying());
         let giver = giver.and_then(|part| part.machine.poll_timeout());
         let taker = self.taker.as_ref().and_then(|part| part.machine.poll_timeout());
         giver.into_iter().chain(taker).chain(self.again).chain(self.resets.poll_timeout()).min()
     }
 
-    /// The kernel has answered to everything.
+    /// Whether no change is pending in the kernel.
     pub(super) fn is_idle(&self) -> bool {
         self.asked.is_empty()
     }
 
-    /// The kernel is at a change that decides what neighbours may learn.
+    /// Whether a pending change affects which addresses neighbours may learn.
     pub(super) fn is_changing(&self) -> bool {
         self.asked
             .iter()
@@ -129,7 +131,7 @@ impl Transfers {
         self.asked.iter().any(|asked| matches!(asked, PendingChange::Wanted { .. }))
     }
 
-    /// The addresses are on the loopback, or may be.
+    /// Whether the addresses may be on the loopback.
     pub(super) fn has_loopback(&self) -> bool {
         let asked =
             |asked: &PendingChange| matches!(asked, PendingChange::Wanted { wanted, .. } if wanted.loopback);
@@ -175,7 +177,7 @@ impl Router {
                     }
                 }
                 SourceAction::Stays(why) => {
-                    node.handovers.of(self.name()).for_each(|one| one.is_refused(&why));
+                    node.handovers.of(self.name()).for_each(|one| one.set_refused(&why));
                 }
                 SourceAction::Close(flows) => {
                     node.order(Order::List { router, transfer, close: Some(flows) });
@@ -186,8 +188,8 @@ impl Router {
         }
     }
 
-    /// The address was not taken, and why.
-    pub(super) fn stays(&mut self, now: Time, why: &str, node: &mut Node) {
+    /// Cancels a transfer whose address was not taken.
+    pub(super) fn abort_transfer(&mut self, now: Time, why: &str, node: &mut Node) {
         let given = self.giver(|giver| giver.failed(why));
         self.apply_source(now, given, node);
     }
@@ -206,7 +208,7 @@ impl Router {
         node.send_message(Some(to), PeerMessage::transfer(Transfer::of(self.name(), id, own, said)));
     }
 
-    /// A list is there.
+    /// Handles a list of connections.
     pub(super) fn listed(
         &mut self,
         now: Time,
@@ -215,7 +217,7 @@ impl Router {
         node: &mut Node,
     ) {
         if transfer == 0 {
-            return self.counted(now, list.map(|(list, beyond)| list.len() + beyond), node);
+            return self.on_counted(now, list.map(|(list, beyond)| list.len() + beyond), node);
         }
         let list = list.and_then(|(list, beyond)| match beyond {
             0 => Ok(list),
@@ -256,7 +258,7 @@ impl Router {
         {
             let addresses = self.settings().addresses.clone();
             let taking = self.taker(|taker| taker.receive(now, said, &addresses));
-            self.taking(now, taking, node);
+            self.run_target_actions(now, taking, node);
         }
     }
 
@@ -265,7 +267,7 @@ impl Router {
         if let Some(part) = &self.transfers.taker
             && (part.id, part.peer) == (message.id, from)
         {
-            // Said again. The answer is under way.
+            // A repeated request, whose response is pending.
             return;
         }
         let fits = match self.holder.role() {
@@ -278,7 +280,7 @@ impl Router {
             let why = if keeps { "it does not stand by".to_owned() } else { node.why_not_kept.clone() };
             return self.send_transfer_message(from, message.id, &TransferMessage::Refuse(why), node);
         };
-        // What an earlier move the other way has left must not send back what comes from there.
+        // The rules of an earlier move in the other direction must not send the peer's packets back.
         if let Some(part) = &mut self.transfers.giver {
             part.machine.stop_handing();
         }
@@ -287,17 +289,17 @@ impl Router {
         self.transfers.taker = Some(Part { id: message.id, peer: from, since: now, neighbour, machine });
         // Before the flows of an earlier move are forgotten.
         self.update_resets(now, node);
-        // What will be named is sent on, none so far. That is confirmed when it is so.
+        // Starts forwarding with an empty set of flows, and confirms once the kernel has it.
         (self.transfers.prepares, self.transfers.applied.forward) = (true, false);
         self.follow(now, node);
     }
 
-    /// Does what the new holder's part says.
-    fn taking(&mut self, now: Time, taking: Vec<TargetAction>, node: &mut Node) {
+    /// Executes the actions of the transfer's target.
+    fn run_target_actions(&mut self, now: Time, taking: Vec<TargetAction>, node: &mut Node) {
         for next in taking {
             let Some(part) = &self.transfers.taker else { return };
             let (transfer, peer, router) = (part.id, part.peer, self.id);
-            // The address has moved already: better one of ours that goes astray than all of the other node.
+            // After an unplanned move, misrouting one of our connections is better than losing all of the peer's.
             let own = Some(part.machine.is_external());
             match next {
                 TargetAction::SendMessage(said) => self.send_transfer_message(peer, transfer, &said, node),
@@ -334,7 +336,7 @@ impl Router {
         self.change(PendingChange::Resets { withhold }, Change::Resets { withhold }, node);
     }
 
-    /// Tells the machines whether the address is here, and has the kernel follow.
+    /// Notifies the state machines whether the address is here, and updates the kernel.
     pub(super) fn follow(&mut self, now: Time, node: &mut Node) {
         let transfers = &mut self.transfers;
         if transfers.giver.is_none() && transfers.taker.is_none() && transfers.applied == Wanted::default() {
@@ -355,14 +357,14 @@ impl Router {
         self.apply(now, node);
     }
 
-    /// What the kernel is to have.
+    /// The required state of the kernel.
     fn wanted(&self) -> Wanted {
         let Transfers { giver, taker, .. } = &self.transfers;
         let (giver, taker) = (giver.as_ref().map(|it| &it.machine), taker.as_ref().map(|it| &it.machine));
         Wanted::of(self.holder.role() == Role::Active, giver, taker)
     }
 
-    /// Has the kernel make what is wanted, unless it is still at the change before: its answer leads here again.
+    /// Orders the required state from the kernel, unless a change is pending: its result calls this again.
     fn apply(&mut self, now: Time, node: &mut Node) {
         let wanted = self.wanted();
         let Transfers { giver, taker, applied, unsure, .. } = &self.transfers;
@@ -370,7 +372,7 @@ impl Router {
             return;
         }
         if wanted == *applied && !unsure {
-            return self.followed(now, node);
+            return self.on_kernel_in_sync(now, node);
         }
         let neighbour = |peer, known: Option<(IpAddr, Mac)>| {
             known.map(|(address, mac)| (address, mac, node.peers.second_source(peer, self.name())))
@@ -387,8 +389,8 @@ impl Router {
         self.change(PendingChange::Wanted { wanted, taker }, change, node);
     }
 
-    /// The kernel has all that is wanted: what was owed is said, and what is over is forgotten.
-    fn followed(&mut self, now: Time, node: &mut Node) {
+    /// Sends the delayed messages and drops finished transfers, once the kernel has the required state.
+    fn on_kernel_in_sync(&mut self, now: Time, node: &mut Node) {
         if let Some((peer, id, said)) = self.transfers.owed.take() {
             self.send_transfer_message(peer, id, &said, node);
         }
@@ -400,8 +402,8 @@ impl Router {
         transfers.taker.take_if(|part| part.machine.is_over() && !transfers.applied.forward);
     }
 
-    /// The kernel has answered to the oldest change of the rules.
-    pub(super) fn ruled(
+    /// Handles the result of the oldest pending change of the rules.
+    pub(super) fn on_rules_changed(
         &mut self,
         now: Time,
         done: Result<Vec<Flow>, String>,
@@ -413,7 +415,7 @@ impl Router {
         match asked {
             PendingChange::Wanted { wanted, taker } => {
                 self.applied(wanted, taker, done.is_ok() && undone.is_ok());
-                self.go_on_following(now, wanted, done.map(drop), undone, node);
+                self.continue_after_change(now, wanted, done.map(drop), undone, node);
             }
             PendingChange::Resets { withhold } => self.resets_changed(now, withhold, done.map(drop), node),
             PendingChange::Reconnected { transfer } => {
@@ -434,32 +436,32 @@ impl Router {
                     && self.transfers.taker.as_ref().is_some_and(|part| is_it(part, transfer))
                 {
                     let taking = self.taker(|taker| taker.done(now, number, done.map(drop)));
-                    self.taking(now, taking, node);
+                    self.run_target_actions(now, taking, node);
                 }
             }
         }
-        self.has_rules(now, node);
+        self.on_rules_ready(now, node);
     }
 
-    /// The kernel has made what was wanted then, or has not.
+    /// Records the kernel's state after a change has succeeded or failed.
     fn applied(&mut self, wanted: Wanted, taker: Option<u64>, is_whole: bool) {
         let Transfers { applied: before, taker: part, .. } = &self.transfers;
         let mut applied = match is_whole {
             true => wanted,
-            // Any of it may be there; what is not is no error when it is taken away.
+            // Any of the rules may exist; removing a missing one is no error.
             false => Wanted {
                 loopback: wanted.loopback || before.loopback,
                 hand: if wanted.hand == Hand::None { before.hand } else { wanted.hand },
                 forward: wanted.forward || before.forward,
             },
         };
-        // It is to be sent on to another node by now.
+        // The packets must go to another node by now.
         applied.forward &= part.as_ref().is_none_or(|part| Some(part.id) == taker);
         self.transfers.applied = applied;
     }
 
-    /// Tells the machines what has become of the change, and goes on to the next one.
-    fn go_on_following(
+    /// Passes the result of a change to the state machines, and starts the next change.
+    fn continue_after_change(
         &mut self,
         now: Time,
         wanted: Wanted,
@@ -477,18 +479,18 @@ impl Router {
         if self.transfers.prepares && (self.transfers.applied.forward || done.is_err()) {
             self.transfers.prepares = false;
             let taking = self.taker(|taker| taker.done(now, 0, done));
-            return self.taking(now, taking, node);
+            return self.run_target_actions(now, taking, node);
         }
         match self.transfers.again.is_some() || self.transfers.unsure {
-            // The same would be refused again: at the next change, or later.
-            true if self.wanted() == wanted => self.followed(now, node),
+            // The same change would fail again, so it waits for the next change or the retry.
+            true if self.wanted() == wanted => self.on_kernel_in_sync(now, node),
             _ => self.follow(now, node),
         }
     }
 
-    /// A node has said how it is: what it does not take part in any more ends here too.
-    pub(super) fn compare_transfers(&mut self, now: Time, from: u64, standing: &Standing, node: &mut Node) {
-        let is_gone = |id, peer| peer == from && !standing.transfers.contains(&id);
+    /// Ends the transfers that a peer's status no longer lists.
+    pub(super) fn compare_transfers(&mut self, now: Time, from: u64, status: &PeerStatus, node: &mut Node) {
+        let is_gone = |id, peer| peer == from && !status.transfers.contains(&id);
         self.forget(now, "it does not take part any more", is_gone, node);
     }
 
@@ -500,7 +502,7 @@ impl Router {
         let giver = self.transfers.giver.iter().map(|part| (part.peer, part.since));
         let taker = self.transfers.taker.iter().map(|part| (part.peer, part.since));
         let is_gone = |(peer, since): &(u64, Time)| {
-            !node.peers.is_fresh(now, *peer) && now.since(*since) > STANDING_FRESH
+            !node.peers.is_fresh(now, *peer) && now.since(*since) > STATUS_MAX_AGE
         };
         let lost: Vec<u64> = giver.chain(taker).filter(is_gone).map(|(peer, _)| peer).collect();
         if !lost.is_empty() {
@@ -512,14 +514,14 @@ impl Router {
                 self.run_source_actions(now, given, node);
             }
             let taking = self.taker(|taker| taker.timeout(now));
-            self.taking(now, taking, node);
+            self.run_target_actions(now, taking, node);
         }
     }
 
     fn forget(&mut self, now: Time, why: &str, is_it: impl Fn(u64, u64) -> bool, node: &mut Node) {
         let taker = self.transfers.taker.as_mut().filter(|part| is_it(part.id, part.peer));
         let gives = self.transfers.giver.as_ref().is_some_and(|part| {
-            // Until it has confirmed it cannot name it.
+            // The peer cannot list the transfer before it has confirmed it.
             is_it(part.id, part.peer) && (part.neighbour.is_some() || !part.machine.is_under_way())
         });
         if taker.is_none() && !gives {
@@ -532,7 +534,7 @@ impl Router {
         self.apply_source(now, given, node);
     }
 
-    /// Nothing is kept for this virtual router any more. What stays in the kernel is the guard's.
+    /// Ends this virtual router's transfers. The guard removes the rules that remain.
     pub(super) fn end_transfer(&mut self, now: Time, why: &str, node: &mut Node) {
         for told in self.giver(|giver| giver.forgotten(why)) {
             if let SourceAction::Report(told) = told {

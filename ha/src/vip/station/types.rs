@@ -1,4 +1,4 @@
-//! What goes into the station and what comes out.
+//! The inputs and orders of the station.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::vip::peers::message::PeerMessage;
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 
-/// Tells one virtual router from all others of this process, also from an earlier one of the same name.
+/// Identifies a virtual router within this process, also against an earlier one of the same name.
 pub(crate) type RouterId = u64;
 
 /// Whether this node can serve, and why not.
@@ -25,13 +25,13 @@ pub(crate) type RouterId = u64;
 pub(crate) struct Readiness {
     pub ready: bool,
     pub reason: String,
-    /// Why nothing may be handed over to it yet, although it can serve; empty: it may.
+    /// Why no address may be handed over to this node yet, although it can serve; empty if one may.
     pub not_yet: String,
     /// Forwarded connections would break in a move, so the node neither preempts nor gives way to a preferred node.
     pub defers_preemption: bool,
 }
 
-/// What a virtual router has beneath it.
+/// The state of a virtual router's interface.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ground {
     pub election: holder::Ground,
@@ -44,16 +44,16 @@ pub(crate) struct Ground {
 /// Connections of a virtual router.
 #[derive(Clone, Debug)]
 pub(crate) struct Listed {
-    /// In order, and how many there are beyond the longest list.
+    /// The sorted flows, and the number beyond the list's limit.
     pub list: Result<(Vec<Flow>, usize), String>,
     /// How many were closed before, if any were to be.
     pub closed: Option<Result<usize, String>>,
 }
 
-/// What has happened. An input with a router is for that one.
+/// An input for the station. One with a router is for that router alone.
 #[derive(Clone, Debug)]
 pub(crate) enum Input {
-    /// Time has passed. To be said after all others that are there.
+    /// Runs the timers. Send it after all other pending inputs.
     Time,
     /// These virtual routers are configured, all of which the driver supports.
     Configure(Vec<VipSettings>),
@@ -61,60 +61,60 @@ pub(crate) enum Input {
     Ready(Readiness),
     /// The other nodes of the cluster.
     Cluster(Vec<PeerNode>),
-    /// The seal of the last word that this node's guard will say.
+    /// Identifies the death notice that this node's guard will send.
     Seal(Vec<u8>),
-    /// What this node cannot do.
+    /// The services that this node cannot serve.
     Fitness(Fitness),
-    /// The kernel says that there is no way to the other nodes, or that there is one.
+    /// The cluster link's interface is down, or up again.
     CutOff(bool),
-    /// Why connections cannot go on after a move; empty: they can.
+    /// Why connections cannot survive a move; empty if they can.
     Keeps { why_not: String },
     /// Some neighbours may have missed the announcements of the held addresses.
     Announce,
     /// The time of day was set.
     ClockSet,
-    /// This process did not run for so long, and its guard has taken the addresses away, or may have.
+    /// This process did not run for this long, and its guard has taken the addresses away, or may have.
     Frozen(Duration),
-    /// Another node has said this.
+    /// A peer's message.
     PeerMessage { from: u64, message: Box<PeerMessage> },
-    /// This could not be queued for one node, or for all of them.
+    /// A message could not be queued for one peer, or for all of them.
     MessageNotSent { to: Option<u64>, message: Box<PeerMessage> },
-    /// A guard has said that the process with this seal is dead.
+    /// A guard has reported the death of the process that this value identifies.
     DeathNotice(Seal),
-    /// Addresses are to be handed over. Answered by [`Order::Reply`].
+    /// A request to hand addresses over. The reply is [`Order::Reply`].
     HandOver { ticket: u64, what: HandOver },
-    /// The process before this one has let go, or has died.
+    /// The predecessor process has released its addresses, or has died.
     Settled,
     /// This program is being stopped.
     Stop,
     /// The watcher of an interface has noticed something.
     Noticed { interface: String, router: Option<RouterId>, event: WatchEvent },
-    /// A valid advert was heard.
+    /// A valid advert was received.
     Advert { router: RouterId, source: IpAddr, message: Message },
-    /// Somebody else says by ARP or neighbour advertisement that it has an address.
+    /// Another host claims an address by ARP or neighbour advertisement.
     Claimed { router: RouterId, address: IpAddr, mac: Mac },
-    /// The interface, its addresses or its sockets are as this, or may have changed.
+    /// The current state of the interface, its addresses and its sockets.
     Ground { router: RouterId, ground: Ground },
-    /// What the kernel has of the addresses, in the order of the settings, and where they are without our doing. Not older than the last
-    /// change. `packets`: so many have come to the interface, multicast aside.
+    /// The kernel's state of the addresses, in the order of the settings, and those that other programs have added.
+    /// Not older than the last change. `packets`: the interface's count of received packets, without multicast.
     Seen { router: RouterId, presences: Vec<Presence>, found: Vec<Stray>, packets: u64 },
-    /// The answer to [`Order::AddAddress`]: whether it was new.
+    /// The result of [`Order::AddAddress`]: whether the address was new.
     Added { router: RouterId, address: IpAddr, answer: Result<bool, String> },
-    /// The answer to [`Order::RemoveAddress`].
+    /// The result of [`Order::RemoveAddress`].
     Removed { router: RouterId, address: IpAddr, answer: Result<bool, String> },
-    /// An advert has left.
+    /// An advert was sent.
     Sent(RouterId),
     /// An advert could not be sent.
     NotSent { router: RouterId, why: String },
-    /// The answer to the oldest [`Order::Rules`] of this router that has none: whether what is new is there (for [`Change::Reconnected`]: which flows),
-    /// and what is not wanted any more is gone.
+    /// The result of this router's oldest pending [`Order::Rules`]: whether the new rules were added (for
+    /// [`Change::Reconnected`]: the flows), and the old ones removed.
     RulesChanged { router: RouterId, done: Result<Vec<Flow>, String>, undone: Result<(), String> },
-    /// The answer to [`Order::List`].
+    /// The result of [`Order::List`].
     Listed { router: RouterId, transfer: u64, listed: Listed },
 }
 
 impl Input {
-    /// The virtual router that alone needs to hear of it.
+    /// The virtual router that the input is for, if it is for one alone.
     pub(super) fn router(&self) -> Option<RouterId> {
         match self {
             Self::Claimed { router, .. }
@@ -133,16 +133,16 @@ impl Input {
 /// The other node of a move, on the link: its address and MAC, and its IPv6 address where it has one of each family.
 pub(crate) type Neighbour = Option<(IpAddr, Mac, Option<IpAddr>)>;
 
-/// What a move is to have in the kernel.
+/// The rules that a move needs in the kernel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rules {
     pub before: Wanted,
-    /// Not all of that may be there.
+    /// The previous state may be incomplete.
     pub unsure: bool,
     pub wanted: Wanted,
     /// Our own address on the link.
     pub own: Option<IpAddr>,
-    /// The old holder, to which named connections are sent on.
+    /// The old holder, to which the listed connections are forwarded.
     pub giver: Neighbour,
     /// The new holder, to which new connections go.
     pub taker: Neighbour,
@@ -151,24 +151,25 @@ pub(crate) struct Rules {
 /// A change of the rules for the addresses of a virtual router.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// First what is new, then away with the rest.
+    /// Adds the new rules, then removes the others.
     Wanted(Rules),
-    /// Other connections are to be sent on. `own`: those that are this node's own are to be taken out; `Some(true)`: as far as they are known.
+    /// Changes the forwarded connections. `own`: this node's own connections are excluded; with `Some(true)`, as far
+    /// as they are known.
     Flows { add: Vec<Flow>, remove: Vec<Flow>, own: Option<bool> },
-    /// None, but a question: whose clients have begun anew here?
+    /// Changes nothing, and queries the flows whose clients have reconnected here.
     Reconnected,
     /// Resets are held back, or sent again.
     Resets { withhold: bool },
 }
 
-/// What is to be done. The driver carries it out, and the simulator.
+/// An order for the driver, or for the simulator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     /// Answered by [`Input::Added`].
     AddAddress { router: RouterId, address: IpAddr },
     /// Answered by [`Input::Removed`].
     RemoveAddress { router: RouterId, address: IpAddr },
-    /// No router holds it any more: the guard need not know it.
+    /// No router holds the address any more, so the guard can forget it.
     Release(IpAddr),
     /// One gratuitous ARP, or neighbour advertisement, for each address.
     Announce(RouterId),
@@ -176,20 +177,21 @@ pub(crate) enum Order {
     Send { router: RouterId, advert: Message, claims: bool },
     /// Answered by [`Input::Seen`] for each router.
     Look,
-    /// Adverts of this one do not leave: other sockets may do.
+    /// Reopens the sockets of a router whose adverts cannot be sent.
     Reopen(RouterId),
-    /// What the guard says of this one should this process be killed may be another thing now.
-    Bequeath(RouterId),
-    /// Tell the operator. `kind`: a stable word, or none.
+    /// Updates the resignation that the guard sends if this process is killed.
+    RegisterResignation(RouterId),
+    /// Records an event for the operator. `kind`: a stable name, or empty.
     Event { severity: Severity, subject: String, kind: &'static str, what: String, why: String },
-    /// Say something to one of the other nodes, or to all. Answered by [`Input::MessageNotSent`] only.
+    /// Sends a message to one peer, or to all. Only a failure has a result: [`Input::MessageNotSent`].
     SendMessage { to: Option<u64>, message: Box<PeerMessage> },
-    /// The answer to [`Input::HandOver`].
+    /// The reply to [`Input::HandOver`].
     Reply { ticket: u64, reply: HandOverReply },
     /// Answered by [`Input::RulesChanged`], in order.
     Rules { router: RouterId, change: Change },
-    /// Close these connections, and list those that are left. Answered by [`Input::Listed`]. `transfer` 0: it is asked how many there are.
+    /// Closes these connections, and lists the remaining ones as [`Input::Listed`]. With `transfer` 0 only their
+    /// number is needed.
     List { router: RouterId, transfer: u64, close: Option<Vec<Flow>> },
-    /// Close connections whose clients answer them no more.
+    /// Closes connections whose clients no longer respond.
     Close(Vec<Flow>),
 }

@@ -1,7 +1,9 @@
-//! A holder that no packets reach, while another node has the address as well and is reached: it gives way. Its kernel sees nothing wrong, for
-//! the cable to the first switch is whole, and what it misses of the other's adverts looks like that node's death. Pure.
+//! Makes a holder give way if no packets reach it, while they reach another node that has the address too. Its kernel
+//! sees nothing wrong, because the cable to the first switch is intact, and the missing adverts look like the peer's
+//! death. Pure.
 //!
-//! In a sync group the standby does not take the address while it hears the holder on another link. It is compared all the same.
+//! In a sync group the standby does not take the address while it receives the holder's adverts on another link. It
+//! is compared all the same.
 //!
 //! Only the difference counts: where nothing comes to either node, both keep the address, and the first client decides.
 
@@ -16,18 +18,20 @@ use crate::vip::peers::OtherHolder;
 use crate::vip::speaker::Reason;
 use crate::vip::{Mode, Role};
 
-/// A node that gets no packet for so long after another one took the address as well is not reached.
-const SILENT_FOR: Duration = Duration::from_secs(3);
+/// A node counts as unreachable if it gets no packet for this long after another node took the address as well.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The same for one that has got some: a neighbour behind the same broken switch may say a word now and then.
-const SILENT_AGAIN_FOR: Duration = Duration::from_secs(30);
+/// The timeout for a node that has received some packets: a neighbour behind the same broken switch may send now and
+/// then.
+const SILENCE_TIMEOUT_AFTER_TRAFFIC: Duration = Duration::from_secs(30);
 
 /// Interval between queries to the kernel while two nodes have the address.
 const QUERY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A node that has given way stays out for so long, unless it hears the other holder's adverts, or that one releases the address. Single packets
-/// of a neighbour behind the same broken switch must not move the address every other second.
-const OUT_MIN: Duration = Duration::from_secs(10);
+/// A node that has given way stays out for this long, unless it receives the other holder's adverts, or that one
+/// releases the address. Single packets of a neighbour behind the same broken switch must not move the address every
+/// other second.
+const REJOIN_DELAY: Duration = Duration::from_secs(10);
 
 /// Two nodes that have the address for less than this time are handing it over.
 const HAND_OVER_MAX: Duration = Duration::from_millis(500);
@@ -37,27 +41,27 @@ const HAND_OVER_MAX: Duration = Duration::from_millis(500);
 enum Change {
     /// This node gives way, and why.
     GivesWay(String),
-    /// It takes part again, and why.
+    /// This node rejoins the election, for this reason.
     TakesPart(String),
 }
 
 /// The packets that reach the interface of one virtual router while another node has the address.
 #[derive(Debug, Default)]
 pub(super) struct Reception {
-    /// Since when both have it, or since when this node has given way.
+    /// Since when both nodes have the address, or since this node gave way.
     since: Option<Time>,
-    /// Packets, by the kernel's count, and when it was asked last.
+    /// The kernel's packet count, and the time of the last query.
     count: Option<u64>,
     counted: Time,
-    /// When some came last, since then.
+    /// When packets last arrived after `since`.
     came: Option<Time>,
     asked: Time,
-    /// Why it takes no part.
+    /// Why the router is out of the election.
     out: Option<String>,
 }
 
 impl Reception {
-    /// The kernel has counted so many packets.
+    /// Records the kernel's packet count.
     pub(super) fn count(&mut self, now: Time, packets: u64) {
         let grows = self.count.replace(packets).is_some_and(|before| before != packets);
         if grows && self.since.is_some() {
@@ -66,20 +70,20 @@ impl Reception {
         self.counted = now;
     }
 
-    /// Why it takes no part, if so.
+    /// Why the router is out of the election, if so.
     pub(super) fn why(&self) -> Option<&str> {
         self.out.as_deref()
     }
 
-    /// Packets come here, while another node has the address as well.
+    /// Whether packets arrive here while another node has the address as well.
     pub(super) fn is_reached(&self) -> bool {
         self.came.is_some() && !self.is_silent()
     }
 
     fn is_silent(&self) -> bool {
         match (self.came, self.since) {
-            (Some(came), _) => self.counted.since(came) >= SILENT_AGAIN_FOR,
-            (None, Some(since)) => self.counted.since(since) >= SILENT_FOR,
+            (Some(came), _) => self.counted.since(came) >= SILENCE_TIMEOUT_AFTER_TRAFFIC,
+            (None, Some(since)) => self.counted.since(since) >= SILENCE_TIMEOUT,
             (None, None) => false,
         }
     }
@@ -102,12 +106,12 @@ impl Reception {
         asks
     }
 
-    /// What came before says nothing of what comes from now on.
+    /// Starts a new observation, and discards the earlier counts.
     fn begin(&mut self, now: Time, out: Option<String>) {
         *self = Self { since: Some(now), counted: now, asked: self.asked, out, ..Self::default() };
     }
 
-    /// `holds`: the address is here. `rival`: who else has it.
+    /// Compares the two nodes. `holds`: the address is here. `rival`: the other holder.
     fn update(
         &mut self,
         now: Time,
@@ -124,7 +128,7 @@ impl Reception {
             return None;
         };
         if self.out.is_some() {
-            return (self.came.is_some() && now.since(since) >= OUT_MIN).then(|| {
+            return (self.came.is_some() && now.since(since) >= REJOIN_DELAY).then(|| {
                 *self = Self::default();
                 Change::TakesPart(format!("packets come from the network of {interface} again"))
             });
@@ -147,7 +151,7 @@ impl Station {
 }
 
 impl Router {
-    /// Whether it hears no holder, and only its sync group keeps it from taking over.
+    /// Whether the router sees no holder, and only its sync group keeps it from taking over.
     pub(super) fn is_held_back(&self) -> bool {
         matches!(self.holder.takeover_request(), Some(Reason::Silence { .. }))
     }
@@ -175,7 +179,7 @@ impl Router {
             None => return,
         };
         node.emit_event(severity, &self.subject, what, why);
-        self.stand(now, node);
+        self.update_ground(now, node);
     }
 
     /// Announces the address, because another node has, or may have, held it during a split. If that node lost its link before the
@@ -191,7 +195,7 @@ impl Router {
         if self.reception.on_advert() {
             let what = "takes part in the election again";
             node.emit_event(Severity::Info, &self.subject, what, "advertisements of another node come again");
-            self.stand(now, node);
+            self.update_ground(now, node);
         }
     }
 }
@@ -208,7 +212,7 @@ mod tests {
         Some(OtherHolder { name: "lb2".into(), reached })
     }
 
-    /// Looks every 100 ms; the kernel counts as `count` says. When this node gives way, and when it takes part again.
+    /// Polls every 100 ms, with the packet counts of `count`. Returns when this node gives way, and when it rejoins.
     fn run(
         reception: &mut Reception,
         times: std::ops::Range<u64>,
@@ -231,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn a_holder_that_gets_nothing_gives_way_to_one_that_does_and_to_no_other() {
+    fn unreached_holder_gives_way_only_to_a_reached_one() {
         let mut reception = Reception::default();
         assert_eq!(run(&mut reception, 0..20_000, None, |time| time), [], "it is alone");
         (1..4).for_each(|packets| reception.count(ms(20_000), packets));
@@ -242,18 +246,18 @@ mod tests {
             "nobody is reached"
         );
         assert!(!reception.is_reached());
-        // A client has come to the other one.
+        // A client has reached the other node.
         assert_eq!(run(&mut reception, 40_000..60_000, rival(true).as_ref(), |_| 7), [(40_000, true)]);
         assert!(reception.why().is_some_and(|why| why.contains("lb2")), "{:?}", reception.why());
         assert_eq!(run(&mut reception, 60_000..61_000, None, |_| 7), [(60_000, false)], "it has died");
     }
 
     #[test]
-    fn who_gets_packets_keeps_the_address_and_what_came_before_does_not_count() {
+    fn reached_holder_keeps_the_address_and_earlier_packets_do_not_count() {
         let mut reception = Reception::default();
         assert_eq!(run(&mut reception, 0..20_000, rival(true).as_ref(), |time| time / 2500), []);
         assert!(reception.is_reached());
-        // Somebody near said a word once, and that was all.
+        // A neighbour sent one packet, and no more.
         assert_eq!(run(&mut reception, 20_000..60_000, rival(true).as_ref(), |_| 8), [(50_000, true)]);
         let mut reception = Reception::default();
         reception.count(ms(0), 3);
@@ -261,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn packets_end_it_after_a_while_and_adverts_at_once() {
+    fn unreached_node_rejoins_after_packets_with_a_delay_and_after_adverts_at_once() {
         let mut reception = Reception::default();
         let came = |time: u64| time.saturating_sub(5000);
         let changes = run(&mut reception, 0..14_000, rival(true).as_ref(), came);

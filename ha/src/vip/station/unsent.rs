@@ -1,7 +1,7 @@
-//! Adverts of one virtual router that do not leave this node: when it gives way, and for how long; pure.
+//! Tracks the send failures of one virtual router's adverts: when it gives way, and for how long; pure.
 //!
-//! Each is counted for itself. A firewall may drop one advert of each within a moment, which no peer minds, or all adverts of one, which
-//! those of the others beside it do not make up for.
+//! Each router is counted separately. A firewall may drop one advert of every router at once, which is harmless, or
+//! all adverts of one router, which the others' successes must not hide.
 
 use std::time::Duration;
 
@@ -11,55 +11,57 @@ use crate::events::Severity;
 use crate::time::Time;
 use crate::vip::Role;
 
-/// So many in a row, and it gives way to a peer, which has missed as many and is about to take over.
-pub(super) const ROW_MAX: u32 = 3;
+/// After this many failures in a row the router gives way to a peer, which has missed as many adverts and is about to
+/// take over.
+pub(super) const FAILURES_MAX: u32 = 3;
 
-/// It takes part again after this time.
+/// The router rejoins the election after this time.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What did not leave since the last advert that did.
+/// The send failures since the last successful advert.
 #[derive(Debug, Default)]
-pub(super) struct Unsent {
+pub(super) struct SendFailures {
     row: u32,
-    /// Why the last one did not leave.
+    /// The last error.
     why: String,
-    /// It takes no part until then.
+    /// The router is out of the election until then.
     out: Option<Time>,
 }
 
-impl Unsent {
-    /// One has left.
+impl SendFailures {
+    /// Records a sent advert.
     pub(super) fn sent(&mut self) {
         self.row = 0;
     }
 
-    /// One has not. How many that are in a row.
+    /// Records a failure. Returns the number in a row.
     pub(super) fn failed(&mut self, why: &str) -> u32 {
         self.row = self.row.saturating_add(1);
         why.clone_into(&mut self.why);
         self.row
     }
 
-    /// Somebody else has the address, or is about to take it: whether this node gives way from now on, for nobody hears it.
+    /// Whether this router starts to give way because its adverts fail. Call it when another router has the address,
+    /// or is about to take it.
     pub(super) fn gives_way(&mut self, now: Time) -> bool {
-        let gives_way = self.row >= ROW_MAX && self.out.is_none();
+        let gives_way = self.row >= FAILURES_MAX && self.out.is_none();
         if gives_way {
             self.out = Some(now + PAUSE);
         }
         gives_way
     }
 
-    /// Why it takes no part, if so.
+    /// Why the router is out of the election, if so.
     pub(super) fn why(&self) -> Option<&str> {
         self.out.map(|_| self.why.as_str())
     }
 
-    /// When [`Unsent::is_over`] wants to be called next.
+    /// When [`SendFailures::is_over`] wants to be called next.
     pub(super) fn poll_timeout(&self) -> Option<Time> {
         self.out
     }
 
-    /// Whether it takes part again from now on.
+    /// Whether the pause has just ended, so that the router rejoins the election.
     pub(super) fn is_over(&mut self, now: Time) -> bool {
         let over = self.poll_timeout().is_some_and(|until| until <= now);
         if over {
@@ -70,7 +72,7 @@ impl Unsent {
 }
 
 impl Station {
-    /// An advert did not leave.
+    /// Handles an advert that could not be sent.
     pub(super) fn not_sent(&mut self, now: Time, id: RouterId, why: &str) {
         let Some(router) = self.routers.iter_mut().find(|router| router.id == id) else { return };
         match router.unsent.failed(why) {
@@ -78,7 +80,7 @@ impl Station {
                 let what = "an advertisement could not be sent";
                 self.node.emit_event(Severity::Warning, &router.subject, what, why);
             }
-            ROW_MAX => {
+            FAILURES_MAX => {
                 self.node.order(Order::Reopen(id));
                 self.yield_unsent(now, id);
             }
@@ -86,8 +88,8 @@ impl Station {
         }
     }
 
-    /// The adverts of a holder do not leave. It gives way to whoever has missed them; where no node of the cluster could take over it keeps
-    /// the address until another router advertises it. Outside a cluster a backup is as silent as none, and it always gives way.
+    /// Makes a holder whose adverts fail give way. If no peer could take over, it keeps the address until another
+    /// router advertises it. Outside a cluster a silent backup cannot be detected, so it always gives way.
     fn yield_unsent(&mut self, now: Time, id: RouterId) {
         let Some(router) = self.router(id) else { return };
         let knows_others = router.holder.role() == Role::Active && !self.node.peers.is_empty();
@@ -98,12 +100,12 @@ impl Station {
             let why = format!("no other node can take it: {why}");
             self.node.emit_event(Severity::Warning, &router.subject, what, why);
         } else if router.unsent.gives_way(now) {
-            router.stand(now, &mut self.node);
+            router.update_ground(now, &mut self.node);
         }
     }
 
-    /// Routers whose adverts did not leave take part again after a while.
-    pub(super) fn take_part_again(&mut self, now: Time) {
+    /// Lets the routers whose adverts failed rejoin the election after their pause.
+    pub(super) fn rejoin_after_pause(&mut self, now: Time) {
         for which in 0..self.routers.len() {
             let Some(router) = self.routers.get_mut(which) else { return };
             if !router.unsent.is_over(now) {
@@ -112,11 +114,11 @@ impl Station {
             let what = "takes the address from no living node until it has held it again";
             let why = "its advertisements could not be sent; `cygnet switchover` moves it back, or a restart";
             self.node.emit_event(Severity::Info, &router.subject, what, why);
-            // Else it would draw the hosts here again and again, as mute as before.
+            // Otherwise the router would attract the traffic again and again, still unable to advertise.
             let (name, group) = (router.name().to_owned(), router.settings().sync_group.clone());
             self.stand_back(group.as_deref(), &name);
             if let Some(router) = self.routers.get_mut(which) {
-                router.stand(now, &mut self.node);
+                router.update_ground(now, &mut self.node);
             }
         }
     }
@@ -127,20 +129,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn three_in_a_row_give_way_for_a_second_and_one_that_leaves_begins_the_row_anew() {
-        let mut unsent = Unsent::default();
+    fn three_send_failures_pause_the_router_for_a_second_and_a_success_resets_the_count() {
+        let mut unsent = SendFailures::default();
         for _ in 0..2 {
             assert_eq!([1, 2].map(|_| unsent.failed("dropped")), [1, 2]);
             assert!(!unsent.gives_way(Time::ZERO));
             unsent.sent();
         }
-        assert_eq!([1, 2, 3].map(|_| unsent.failed("dropped")), [1, 2, ROW_MAX]);
-        // Until somebody else is there.
+        assert_eq!([1, 2, 3].map(|_| unsent.failed("dropped")), [1, 2, FAILURES_MAX]);
+        // The router stays in the election until another is there.
         assert_eq!((unsent.why(), unsent.poll_timeout()), (None, None));
         assert!(unsent.gives_way(Time::ZERO) && !unsent.gives_way(Time(1)), "once");
         assert_eq!((unsent.why(), unsent.poll_timeout()), (Some("dropped"), Some(Time::ZERO + PAUSE)));
-        // Its last word does not leave either.
-        assert!(unsent.failed("dropped") > ROW_MAX);
+        // The final advert cannot be sent either.
+        assert!(unsent.failed("dropped") > FAILURES_MAX);
         assert!(!unsent.is_over(Time(1)) && unsent.is_over(Time::ZERO + PAUSE));
         assert_eq!((unsent.failed("dropped"), unsent.why()), (1, None));
     }

@@ -11,11 +11,12 @@
 //!   closes those <------------------------------------- whose clients have begun anew here
 //! ```
 //!
-//! At no moment has nobody the address: the old holder lets go when the new one has announced itself, as in every hand-over
-//! ([`super::holder`]). What differs is what the kernel is told besides, and that follows from the state alone ([`Wanted`]): a
-//! failure changes the state, and the driver makes the kernel follow. So there is nothing to undo step by step.
+//! The address always has a holder: the old one releases it when the new one has announced it, as in every hand-over
+//! ([`super::holder`]). A transfer adds kernel rules, which follow from the state alone ([`Wanted`]): a failure
+//! changes the state, and the driver updates the kernel. So there is nothing to undo step by step.
 //!
-//! Where another program moves the address, the old holder is not asked, and the steps are the same but the first and the last:
+//! Where another program moves the address, the old holder gets no warning, and the steps are the same but the first
+//! and the last:
 //!
 //! ```text
 //!   old holder (TransferSource)                          new holder (TransferTarget)
@@ -26,8 +27,8 @@
 //!   serves its flows until they end, as above
 //! ```
 //!
-//! Each node names the transfers that it takes part in whenever it says how it is. A node whose partner does not name one
-//! any more, or is not heard any more, ends its own part: no message must arrive for all to be cleaned up.
+//! Each node lists its transfers in every status message. A node ends its own part when the partner no longer lists
+//! the transfer, or falls silent. So cleanup does not depend on any message.
 
 mod source;
 mod target;
@@ -40,35 +41,34 @@ use std::time::Duration;
 use cygnet_netlink::steer::Flow;
 use serde::{Deserialize, Serialize};
 
-/// New connections go to the new holder for so long before the difference is listed. Whoever was about to be accepted is, by
-/// then.
+/// New connections go to the new holder for this long before the second list is made. Handshakes in progress are
+/// complete by then.
 pub const SETTLE: Duration = Duration::from_millis(10);
 
-/// A move must have come to the point where the new holder is asked to take the address within this time; otherwise the old
-/// one goes on.
+/// The timeout for preparing a move, up to the takeover request. After it the old holder keeps the address.
 pub const PREPARE_MAX: Duration = Duration::from_secs(3);
 
-/// After an unasked move the new holder must have the address within this time, or the connections count as lost: keepalived waits for
-/// three advertisements and a part, usually one a second.
+/// After an unplanned move the new holder must have the address within this time, or the connections count as lost:
+/// keepalived waits for three advertisements and a part, usually one a second.
 pub const TAKE_MAX: Duration = Duration::from_secs(10);
 
-/// Resets are withheld for so long, at most, after the address has come, or another node has said that it lost it. Who has no connection to this service any more is told
-/// that much later.
+/// Maximum time for which resets are suppressed after the address has come, or a peer has reported losing it. Clients
+/// with dead connections get their reset that much later.
 pub const WITHHOLD_MAX: Duration = Duration::from_secs(1);
 
-/// ... after another node was heard to have an address that is and stays here: it lives, and will name its connections when it has given way. Its
-/// kernel may keep it waiting for the better part of this time.
+/// Maximum time for which resets are suppressed after a peer has claimed an address that stays here. That peer lives,
+/// and will list its connections when it has given way; its kernel may delay that for most of this time.
 pub const CONTEST_MAX: Duration = Duration::from_secs(3);
 
-/// The first word is said again after this time, until it is confirmed: the connection to a node that has just come back may not be
-/// there yet.
-pub const PREPARE_AGAIN: Duration = Duration::from_millis(100);
+/// Retry interval of the first message until it is confirmed: the link to a node that has just come back may not be
+/// up yet.
+pub const PREPARE_RETRY: Duration = Duration::from_millis(100);
 
 /// Interval at which the old holder checks which of its connections have ended.
 pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Neighbours may believe the old holder for so long although all of its connections have ended: the address is announced again
-/// after a second ([`super::holder::ANNOUNCE_AGAIN`]).
+/// Neighbours may still send to the old holder for this long after its last connection has ended: the address is
+/// announced again after a second ([`super::holder::ANNOUNCE_AGAIN`]).
 pub const STRAGGLERS: Duration = Duration::from_secs(3);
 
 /// Flows in one message: at 36 bytes each over IPv6, they fit the limit of an election message (32 KiB).
@@ -87,7 +87,7 @@ pub enum TransferMessage {
     /// Flows that begin or end to be forwarded. Numbered from 1; `last` of a list: confirmed only when nothing of the new
     /// holder's own is among them.
     Flows {
-        /// Its number.
+        /// The message's sequence number.
         number: u64,
         /// The last one of a list.
         last: bool,
@@ -96,25 +96,25 @@ pub enum TransferMessage {
         /// Ended.
         remove: Vec<Flow>,
     },
-    /// Flows that have ended, after the move; from the new holder: because their clients have begun anew there. Not numbered: what is lost
-    /// goes with the end of the transfer, or is said again.
+    /// Flows that have ended after the move; from the new holder: because their clients have reconnected there. Not
+    /// numbered: a lost message is repeated, or its flows are removed at the end of the transfer.
     Ended(Vec<Flow>),
     /// The old holder keeps the address.
     Abort,
-    /// The new holder has done what was said under this number; 0: it is prepared.
+    /// The new holder has applied the message with this number; 0: it is prepared.
     Confirm(u64),
-    /// The new holder cannot.
+    /// The new holder refuses, for this reason.
     Refuse(String),
 }
 
-/// What becomes of connections that still go on through the old holder at their deadline.
+/// The action for connections that remain on the old holder at their deadline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum AtDeadline {
-    /// They are closed, with a reset.
+    /// Close them with a reset.
     #[default]
     Close,
-    /// They go on; it is told once.
+    /// Keep them, and report that once.
     Keep,
 }
 
@@ -123,40 +123,40 @@ pub enum AtDeadline {
 pub struct DrainPolicy {
     /// After the move; `None`: for ever.
     pub deadline: Option<Duration>,
-    /// What happens then.
+    /// The action at the deadline.
     pub at_deadline: AtDeadline,
     /// The address stays on the loopback interface only for TCP connections, and not for late UDP responses. While it is
     /// there, local programs take it as their source address, and lose their connections when it goes.
     pub for_connections_only: bool,
 }
 
-/// What becomes of new connections at the old holder.
+/// The treatment of new connections at the old holder.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Hand {
-    /// They are its own.
+    /// The old holder serves them.
     #[default]
     None,
-    /// They go to the new holder.
+    /// They are forwarded to the new holder.
     New,
-    /// ... and no answer of the old one goes out.
+    /// As `New`, and the old holder sends no response to them.
     Silent,
-    /// Those that went to the new holder stay there; others are ours again.
+    /// Connections that were forwarded stay with the new holder; others are served here again.
     Known,
 }
 
-/// What a transfer wants the kernel to have.
+/// The kernel state that a transfer needs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Wanted {
     /// The address on the loopback, where no neighbour learns of it.
     pub loopback: bool,
-    /// New connections.
+    /// The treatment of new connections.
     pub hand: Hand,
-    /// Packets of the flows that were named go to the old holder.
+    /// Packets of the listed flows are forwarded to the old holder.
     pub forward: bool,
 }
 
 impl Wanted {
-    /// Of both parts that a node may have for one address. `active`: it has the address on the link.
+    /// Merges the needs of both sides that a node may have for one address. `active`: it has the address on the link.
     #[must_use]
     pub fn of(active: bool, giver: Option<&TransferSource>, taker: Option<&TransferTarget>) -> Self {
         let (giver, taker) = (giver.map(TransferSource::wanted), taker.map(TransferTarget::wanted));
@@ -169,9 +169,9 @@ impl Wanted {
     }
 }
 
-/// Whether a node holds back the resets with which it would answer packets of connections that it does not know. `did`: it does so
-/// far. `here`: so long ago the address came to the link, or another node has said that it lost it, whichever was later; `None`: it is
-/// not here. `named`: another node could name connections.
+/// Whether a node suppresses the resets for packets of unknown connections. `did`: it does so far. `here`: the time
+/// since the address came to the link, or since a peer reported losing it, whichever was later; `None` if it is not
+/// here. `named`: a peer could list connections.
 #[must_use]
 pub fn withholds(did: bool, here: Option<Duration>, named: bool, taker: Option<&TransferTarget>) -> bool {
     let learns = taker.is_some_and(|taker| taker.is_external() && !taker.knows_all());

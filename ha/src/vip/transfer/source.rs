@@ -6,8 +6,8 @@ use std::time::Duration;
 use cygnet_netlink::steer::Flow;
 
 use super::{
-    AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_AGAIN,
-    PREPARE_MAX, SETTLE, STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
+    AtDeadline, DrainPolicy, FLOWS_PER_MESSAGE, Hand, MESSAGES_IN_FLIGHT, POLL_INTERVAL, PREPARE_MAX,
+    PREPARE_RETRY, SETTLE, STRAGGLERS, TAKE_MAX, TransferMessage, Wanted,
 };
 use crate::time::Time;
 
@@ -16,50 +16,50 @@ use crate::time::Time;
 pub enum SourceAction {
     /// List the connections of the address, and call [`TransferSource::listed`].
     List,
-    /// Tell the new holder.
+    /// Send a message to the new holder.
     SendMessage(TransferMessage),
-    /// Ask the new holder to take the address, as in a move that keeps nothing.
+    /// Request the new holder to take the address, as in a move that keeps no connections.
     Ask,
     /// The address stays here, and why.
     Stays(String),
     /// Close these, then list what is left, and call [`TransferSource::listed`].
     Close(Vec<Flow>),
-    /// Close these, and call nothing: their clients have begun anew with the new holder.
+    /// Close these without a callback: their clients have reconnected to the new holder.
     Drop(Vec<Flow>),
-    /// Something to be told of the connections that went on here.
+    /// Report an event about the remaining connections.
     Report(DrainEvent),
 }
 
 /// An event about the connections that remain here after the move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DrainEvent {
-    /// So many are left at their deadline, and what happens to them.
+    /// This many connections remain at the deadline, with the action taken.
     Overdue(usize, AtDeadline),
-    /// All have ended: so many had gone on, for so long after the move; so many were closed at the deadline.
+    /// All remaining connections have ended.
     Ended {
-        /// At the move.
+        /// The number of connections at the move.
         of: usize,
-        /// After it.
+        /// The time since the move.
         after: Duration,
-        /// At the deadline.
+        /// The number closed at the deadline.
         closed: usize,
     },
-    /// So many were lost, and why; 0: nobody knows how many.
+    /// This many connections were lost, for this reason; 0 if the number is unknown.
     Lost(usize, String),
 }
 
 /// Connections that go on here although the address has moved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Left<'g> {
-    /// When it moved.
+    /// When the address moved.
     pub since: Time,
-    /// So many there were then.
+    /// The number of connections at the move.
     pub of: usize,
-    /// Those that are left, by the last list; in order.
+    /// The remaining connections as last listed, sorted.
     pub flows: &'g [Flow],
-    /// How long they may go on.
+    /// How long the connections may continue.
     pub drain_policy: DrainPolicy,
-    /// So many were closed at the deadline.
+    /// The number of connections closed at the deadline.
     pub closed: usize,
 }
 
@@ -73,13 +73,13 @@ enum Step {
     Differing,
     /// The new holder takes the address.
     Asking,
-    /// It has it; our connections go on.
+    /// The new holder has the address; our connections continue.
     Kept {
         since: Time,
     },
     /// The address is here again, and those connections with it.
     Back,
-    /// It did not take it. What was handed over to it meanwhile is served there until it ends.
+    /// The new holder did not take the address. It serves the connections forwarded meanwhile until they end.
     Failed,
     Ended,
 }
@@ -90,37 +90,37 @@ pub struct TransferSource {
     step: Step,
     /// Another program has moved the address.
     unasked: bool,
-    /// The neighbours have heard of the new holder.
+    /// The neighbours have learnt the new holder's MAC.
     heard_of: bool,
     begun: Time,
-    /// What the new holder forwards, or will; in order.
+    /// The flows that the new holder forwards, or will; sorted.
     flows: Vec<Flow>,
     /// A list is being made.
     listing: bool,
     next_look: Time,
-    /// When the first word is said again.
+    /// When to repeat the first message.
     prepare_again: Time,
-    /// What is still to be said, in this order.
+    /// The messages that wait to be sent.
     waiting: std::collections::VecDeque<TransferMessage>,
-    /// The number of the last message said, and confirmed.
+    /// The numbers of the last message sent, and of the last one confirmed.
     said: u64,
     confirmed: Option<u64>,
     numbered: u64,
     /// New connections may be handed over; not if the new holder is about to give the address back.
     hands: bool,
     drain_policy: DrainPolicy,
-    /// So many connections there were at the move.
+    /// The number of connections at the move.
     moved: usize,
-    /// The deadline was told.
+    /// The missed deadline was reported.
     overdue: bool,
-    /// So many were closed at the deadline.
+    /// The number of connections closed at the deadline.
     closed: usize,
     /// Some are being closed; the next list comes after it.
     closing: bool,
 }
 
 impl TransferSource {
-    /// Begins.
+    /// Begins a planned transfer.
     #[must_use]
     pub fn begin(now: Time) -> (Self, Vec<SourceAction>) {
         Self::begin_with(now, false, TransferMessage::Prepare)
@@ -141,7 +141,7 @@ impl TransferSource {
             flows: Vec::new(),
             listing: true,
             next_look: now,
-            prepare_again: now + PREPARE_AGAIN,
+            prepare_again: now + PREPARE_RETRY,
             waiting: std::collections::VecDeque::new(),
             said: 0,
             confirmed: None,
@@ -156,7 +156,7 @@ impl TransferSource {
         (giver, vec![SourceAction::SendMessage(first), SourceAction::List])
     }
 
-    /// What the kernel is to have.
+    /// The required state of the kernel.
     #[must_use]
     pub fn wanted(&self) -> Wanted {
         let lingers = !(self.drain_policy.for_connections_only && self.flows.is_empty());
@@ -165,7 +165,7 @@ impl TransferSource {
             Step::Back | Step::Ended => (false, Hand::None),
             Step::Settling(_) => (self.unasked, Hand::New),
             Step::Differing | Step::Asking => (self.unasked, Hand::Silent),
-            // The address may come back without a word: nothing new is to be sent away then.
+            // The address may return without notice, so new connections must not be forwarded.
             Step::Kept { .. } if self.unasked && self.heard_of => (lingers, Hand::Known),
             Step::Kept { .. } => (lingers, Hand::Silent),
             Step::Failed => (false, Hand::Known),
@@ -174,18 +174,18 @@ impl TransferSource {
         Wanted { loopback, hand, forward: false }
     }
 
-    /// The address is about to come back: what comes from there must not be sent there again.
+    /// Stops forwarding new connections, because the address is about to return and its packets would loop.
     pub fn stop_handing(&mut self) {
         self.hands = false;
     }
 
-    /// Nothing is left to be done.
+    /// Whether the transfer has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.step == Step::Ended
     }
 
-    /// The address has moved, and connections go on here.
+    /// Whether the address has moved, and connections continue here.
     #[must_use]
     pub fn keeps(&self) -> bool {
         matches!(self.step, Step::Kept { .. })
@@ -197,7 +197,7 @@ impl TransferSource {
         self.unasked
     }
 
-    /// The move is under way: neither done nor given up.
+    /// Whether the move is neither complete nor aborted.
     #[must_use]
     pub fn is_under_way(&self) -> bool {
         matches!(self.step, Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking)
@@ -237,12 +237,12 @@ impl TransferSource {
         }
     }
 
-    /// From the beginning to the last confirmation, at most.
+    /// The timeout from the start to the last confirmation.
     fn time(&self) -> Duration {
         if self.unasked { TAKE_MAX } else { PREPARE_MAX }
     }
 
-    /// That time has come.
+    /// Runs the timers.
     pub fn timeout(&mut self, now: Time) -> Vec<SourceAction> {
         match self.step {
             Step::Settling(until) if until <= now => {
@@ -256,7 +256,7 @@ impl TransferSource {
                 self.give_up(&format!("the other node {was} within {ms} ms"))
             }
             Step::Preparing if self.confirmed.is_none() && self.prepare_again <= now => {
-                self.prepare_again = now + PREPARE_AGAIN;
+                self.prepare_again = now + PREPARE_RETRY;
                 vec![SourceAction::SendMessage(if self.unasked {
                     TransferMessage::Lost
                 } else {
@@ -267,7 +267,7 @@ impl TransferSource {
                 self.listing = true;
                 vec![SourceAction::List]
             }
-            // A node that has not heard it would stay prepared for ever, and this one with it.
+            // Repeat the abort: a peer that missed it would stay prepared for ever, and this node with it.
             Step::Failed if self.next_look <= now => {
                 self.next_look = now + POLL_INTERVAL;
                 vec![SourceAction::SendMessage(TransferMessage::Abort)]
@@ -276,7 +276,7 @@ impl TransferSource {
         }
     }
 
-    /// The connections of the address, in order.
+    /// Handles the sorted list of the address's connections.
     pub fn listed(&mut self, now: Time, list: Result<Vec<Flow>, String>) -> Vec<SourceAction> {
         if !std::mem::take(&mut self.listing) {
             return Vec::new();
@@ -285,7 +285,7 @@ impl TransferSource {
         let list = match (list, self.is_under_way()) {
             (Ok(list), _) => list,
             (Err(why), true) => return self.give_up(&format!("connections cannot be listed: {why}")),
-            // Looked at again; nothing has ended meanwhile, as far as is known.
+            // Assume that no connection has ended, and list again later.
             (Err(_), false) => return Vec::new(),
         };
         let (add, remove) = (missing(&list, &self.flows), missing(&self.flows, &list));
@@ -297,16 +297,16 @@ impl TransferSource {
                 self.send()
             }
             Step::Kept { .. } | Step::Back => {
-                // It was announced at least a second ago.
+                // The address was announced at least a second ago.
                 self.heard_of = true;
-                // What was not there at the move is another's.
+                // Connections that began after the move are not ours.
                 self.flows.retain(|flow| list.binary_search(flow).is_ok());
                 let said = remove
                     .chunks(FLOWS_PER_MESSAGE)
                     .map(|some| SourceAction::SendMessage(TransferMessage::Ended(some.to_vec())));
                 let mut given: Vec<SourceAction> = said.collect();
                 given.extend(self.end_when_empty(now));
-                // What could not be closed is tried again at the next look.
+                // A failed close is retried at the next poll.
                 if !closes {
                     given.extend(self.close_when_overdue(now));
                 }
@@ -328,7 +328,7 @@ impl TransferSource {
         }
     }
 
-    /// What may go out now.
+    /// Sends the queued messages that fit into the window.
     fn send(&mut self) -> Vec<SourceAction> {
         let mut out = Vec::new();
         let Some(confirmed) = self.confirmed else { return out };
@@ -341,7 +341,7 @@ impl TransferSource {
         out
     }
 
-    /// The new holder has done what was said up to this number.
+    /// Handles the new holder's confirmation of all messages up to this number.
     pub fn confirmed(&mut self, now: Time, number: u64) -> Vec<SourceAction> {
         if number > self.said || self.confirmed.is_some_and(|before| number < before) {
             return Vec::new();
@@ -356,15 +356,15 @@ impl TransferSource {
             }
             Step::Differing if all => {
                 self.step = Step::Asking;
-                // It has it already; what is left to do is told by `active`.
+                // After an unplanned move the peer has the address already; `active` handles the rest.
                 if self.unasked { Vec::new() } else { vec![SourceAction::Ask] }
             }
             _ => out,
         }
     }
 
-    /// The new holder will not, or the kernel has refused what is wanted, or the new holder is not heard any more, or did
-    /// not take the address.
+    /// Aborts the transfer: the kernel has refused a rule, or the new holder has refused, fallen silent, or not taken
+    /// the address.
     pub fn failed(&mut self, why: &str) -> Vec<SourceAction> {
         if self.is_under_way() { self.give_up(why) } else { Vec::new() }
     }
@@ -373,7 +373,7 @@ impl TransferSource {
         self.waiting.clear();
         if self.unasked {
             self.step = Step::Ended;
-            // Without a list nobody knows how many there are.
+            // Without a list the number of connections is unknown.
             let any = self.numbered == 0 || !self.flows.is_empty();
             let told = any.then(|| SourceAction::Report(DrainEvent::Lost(self.flows.len(), why.to_owned())));
             return [SourceAction::SendMessage(TransferMessage::Abort)].into_iter().chain(told).collect();
@@ -385,7 +385,7 @@ impl TransferSource {
         vec![SourceAction::SendMessage(TransferMessage::Abort), SourceAction::Stays(why.to_owned())]
     }
 
-    /// Whether this node has the address now.
+    /// Sets whether this node has the address.
     pub fn active(&mut self, now: Time, active: bool) -> Vec<SourceAction> {
         match (self.step, active) {
             (Step::Asking, false) => {
@@ -393,12 +393,12 @@ impl TransferSource {
                 self.next_look = now + POLL_INTERVAL;
                 Vec::new()
             }
-            // Both may have it for a moment, and this one lose it again: what was named stays so.
+            // Both nodes may have the address for a moment, and this one lose it again, so the listed flows stay.
             (Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking, true) if self.unasked => {
                 self.step = Step::Back;
                 Vec::new()
             }
-            // It was lost in another way before the other one was prepared.
+            // The address was lost in another way before the peer was prepared.
             (Step::Preparing | Step::Settling(_) | Step::Differing, false) if !self.unasked => {
                 self.give_up("this node does not hold it any more")
             }
@@ -406,7 +406,7 @@ impl TransferSource {
                 self.step = Step::Back;
                 Vec::new()
             }
-            // Given away without a word of ours: another transfer, or a failure; what is here is lost.
+            // The address left through another transfer or a failure, so the connections here are lost.
             (Step::Back | Step::Failed, false) => {
                 self.step = Step::Ended;
                 Vec::new()
@@ -415,7 +415,7 @@ impl TransferSource {
         }
     }
 
-    /// The new holder does not name this transfer any more, or is gone.
+    /// Handles a new holder that no longer lists this transfer, or is gone.
     pub fn forgotten(&mut self, why: &str) -> Vec<SourceAction> {
         match self.step {
             Step::Preparing | Step::Settling(_) | Step::Differing | Step::Asking => {
@@ -452,7 +452,7 @@ impl TransferSource {
         }
     }
 
-    /// At the deadline, and at each look after it until none is left: the kernel may have refused.
+    /// Closes the remaining connections at the deadline, and at each later poll, because the kernel may have refused.
     fn close_when_overdue(&mut self, now: Time) -> Vec<SourceAction> {
         let (Step::Kept { since }, Some(deadline)) = (self.step, self.drain_policy.deadline) else {
             return Vec::new();
@@ -496,7 +496,7 @@ impl TransferSource {
     }
 }
 
-/// What is in `of` and not in `from`; both are in order.
+/// The flows in `of` that are not in `from`; both are sorted.
 fn missing(of: &[Flow], from: &[Flow]) -> Vec<Flow> {
     of.iter().filter(|flow| from.binary_search(flow).is_err()).copied().collect()
 }

@@ -12,9 +12,9 @@ const LISTS: usize = 2;
 enum Step {
     /// Receives the old holder's flows, with the virtual address on `lo`.
     Prepared,
-    /// It has the address, or had it: flows of the old holder are forwarded.
+    /// This node has or had the address, and forwards the old holder's flows.
     Taken,
-    /// The old holder keeps the address. What it had handed over is served here until it ends.
+    /// The old holder keeps the address. The connections that it had forwarded are served here until they end.
     Straggling,
     Ended,
 }
@@ -22,13 +22,13 @@ enum Step {
 /// An action for the new holder's driver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TargetAction {
-    /// Answer.
+    /// Send a message to the old holder.
     SendMessage(TransferMessage),
     /// Change the forwarded flows; then [`TransferTarget::done`].
     Change(TransferMessage),
     /// List the connections of the address on this node, and call [`TransferTarget::listed`].
     List,
-    /// Tell the old holder whose clients have begun anew here, with [`TransferMessage::Ended`].
+    /// Send the flows whose clients have reconnected here to the old holder, as [`TransferMessage::Ended`].
     Reconnected,
 }
 
@@ -36,22 +36,22 @@ pub enum TargetAction {
 #[derive(Clone, Debug)]
 pub struct TransferTarget {
     step: Step,
-    /// The last number that was taken in.
+    /// The number of the last accepted message.
     number: u64,
     next_look: Option<Time>,
-    /// What the old holder has named, less what it has said to have ended.
+    /// The number of the old holder's flows that have not ended.
     flows: usize,
     /// Another program has moved the address, or will.
     unasked: bool,
-    /// This message ends a list; so many lists there were since the address came.
+    /// The message that ends a list, and the number of lists since the address came.
     ends_list: Option<u64>,
     lists: usize,
-    /// To be confirmed when this node has the address.
+    /// The message to confirm once this node has the address.
     owed: Option<u64>,
 }
 
 impl TransferTarget {
-    /// The old holder prepares a move. To be answered with [`TransferTarget::done`] when the kernel has what is wanted.
+    /// Begins a planned transfer. Call [`TransferTarget::done`] when the kernel has the required state.
     #[must_use]
     pub fn begin() -> Self {
         Self {
@@ -72,24 +72,24 @@ impl TransferTarget {
         Self { unasked: true, next_look: Some(now + TAKE_MAX), ..Self::begin() }
     }
 
-    /// What the kernel is to have.
+    /// The required state of the kernel.
     #[must_use]
     pub fn wanted(&self) -> Wanted {
         Wanted {
-            // Nobody is sent here before the address is.
+            // In an unplanned move no packet is sent here before the address arrives.
             loopback: !self.unasked && matches!(self.step, Step::Prepared | Step::Straggling),
             forward: matches!(self.step, Step::Prepared | Step::Taken),
             ..Wanted::default()
         }
     }
 
-    /// This node has the address, and sends the packets of so many connections on to the old holder.
+    /// The number of connections that this node forwards to the old holder, once it has the address.
     #[must_use]
     pub fn sends_on(&self) -> Option<usize> {
         (self.step == Step::Taken).then_some(self.flows)
     }
 
-    /// Every connection that the old holder had when the address came here was named.
+    /// Whether the old holder has listed every connection that it had when the address came here.
     #[must_use]
     pub fn knows_all(&self) -> bool {
         self.unasked && self.step == Step::Taken && self.lists >= LISTS
@@ -101,12 +101,12 @@ impl TransferTarget {
         self.unasked
     }
 
-    /// Flows are taken in.
+    /// Whether the target accepts flows in its current step.
     fn learns(&self) -> bool {
         self.step == Step::Prepared || (self.unasked && self.step == Step::Taken)
     }
 
-    /// Nothing is left to be done.
+    /// Whether the transfer has ended.
     #[must_use]
     pub fn is_over(&self) -> bool {
         self.step == Step::Ended
@@ -118,7 +118,7 @@ impl TransferTarget {
         self.next_look.filter(|_| self.step != Step::Ended && (self.step != Step::Prepared || self.unasked))
     }
 
-    /// That time has come.
+    /// Runs the timers.
     pub fn timeout(&mut self, now: Time) -> Vec<TargetAction> {
         if self.poll_timeout().is_none_or(|due| due > now) {
             return Vec::new();
@@ -129,14 +129,14 @@ impl TransferTarget {
             return vec![TargetAction::Reconnected];
         }
         if self.unasked {
-            // It went elsewhere, or back.
+            // The address went to another node, or back.
             self.step = Step::Ended;
             return Vec::new();
         }
         vec![TargetAction::List]
     }
 
-    /// How many connections of the address are here.
+    /// Handles the count of the address's connections on this node.
     pub fn listed(&mut self, now: Time, count: Option<usize>) {
         if self.step != Step::Straggling {
             return;
@@ -178,7 +178,7 @@ impl TransferTarget {
         }
     }
 
-    /// The kernel has what is wanted, and the flows under this number; or not, and why.
+    /// Handles the kernel's result for the message with this number.
     pub fn done(&mut self, now: Time, number: u64, done: Result<(), String>) -> Vec<TargetAction> {
         if !self.learns() {
             return Vec::new();
@@ -189,7 +189,7 @@ impl TransferTarget {
         if self.ends_list.take_if(|ends| *ends == number).is_some() {
             self.lists += 1;
             if self.unasked && self.step == Step::Prepared {
-                // The old holder serves whoever still comes there until then.
+                // Until then the old holder serves the clients that still reach it.
                 self.owed = Some(number);
                 return Vec::new();
             }
@@ -203,27 +203,27 @@ impl TransferTarget {
     }
 
     fn straggle(&mut self, now: Time) {
-        // After an unasked move nothing was handed over before the address came.
+        // After an unplanned move nothing was handed over before the address came.
         self.step = if self.unasked { Step::Ended } else { Step::Straggling };
         self.next_look = Some(now);
     }
 
-    /// Whether this node has the address now. What there is to say then.
+    /// Sets whether this node has the address. Returns the message that is due then.
     pub fn active(&mut self, now: Time, active: bool) -> Option<TransferMessage> {
         match (self.step, active) {
             (Step::Prepared, true) => {
                 (self.step, self.next_look) = (Step::Taken, Some(now + POLL_INTERVAL));
             }
-            // The handed ones are served on the link's address now.
+            // The forwarded connections are served on the link's address now.
             (Step::Straggling, true) => self.step = Step::Ended,
-            // When it comes back there will be others.
+            // When the address returns, there will be other connections.
             (Step::Taken, false) => self.lists = 0,
             _ => {}
         }
         self.owed.take_if(|_| active).map(TransferMessage::Confirm)
     }
 
-    /// The old holder does not name this transfer any more, or is gone.
+    /// Handles an old holder that no longer lists this transfer, or is gone.
     pub fn forgotten(&mut self, now: Time) {
         match self.step {
             Step::Prepared => self.straggle(now),

@@ -1,4 +1,4 @@
-//! Both parts together, under a clock, a network and kernels that fail as they like.
+//! Tests both sides together, with a clock, a network and kernels that fail at random.
 
 mod unasked;
 
@@ -27,14 +27,14 @@ struct Pair {
     alive: [bool; 2],
     /// Connections that live on each node.
     live: [BTreeSet<Flow>; 2],
-    /// What the second one forwards, and whose clients have begun anew with it.
+    /// The flows that the second node forwards, and those whose clients have reconnected to it.
     forwarded: BTreeSet<Flow>,
     anew: BTreeSet<Flow>,
     to: [VecDeque<TransferMessage>; 2],
-    /// What the kernel refuses from now on, on each node.
+    /// Whether each node's kernel refuses changes from now on.
     refuses: [bool; 2],
     asked: bool,
-    /// The first one's kernel closes connections when it is told to.
+    /// Whether the first node's kernel closes connections on request.
     closes: bool,
     told: Vec<String>,
 }
@@ -100,7 +100,7 @@ impl Pair {
         let now = self.now;
         let given = self.giver.as_mut().map(|giver| input(giver, now)).unwrap_or_default();
         self.given(given);
-        // The kernel follows what is wanted; where it refuses, the transfer fails.
+        // The kernel applies the required state; if it refuses, the transfer fails.
         if self.refuses[0] && self.wanted(0).hand != Hand::None {
             let given =
                 self.giver.as_mut().map(|giver| giver.failed("the kernel refuses")).unwrap_or_default();
@@ -159,7 +159,7 @@ impl Pair {
         }
     }
 
-    /// The second node takes the address, as in every hand-over, and the first hears it.
+    /// The second node takes the address, as in every hand-over, and the first sees that.
     fn moves(&mut self) {
         if !std::mem::take(&mut self.asked) || !self.alive[1] {
             return;
@@ -193,8 +193,8 @@ impl Pair {
         self.taking(taking);
     }
 
-    /// Each says what it takes part in, after all that it has said before.
-    fn standings(&mut self) {
+    /// Each node sends its list of transfers, after its earlier messages.
+    fn statuses(&mut self) {
         while self.to.iter().any(|queue| !queue.is_empty()) {
             (0..2).for_each(|to| self.deliver(to));
         }
@@ -229,12 +229,12 @@ impl Pair {
             Event::End(port) => _ = self.live[0].remove(&flow(1000 + port)),
             Event::Reconnected(port) => self.begins_anew(flow(1000 + port)),
             Event::Pass(ms) => self.pass(Duration::from_millis(ms.into())),
-            Event::Standing => self.standings(),
+            Event::PeerStatus => self.statuses(),
             Event::Move => self.moves(),
         }
     }
 
-    /// A client does not know its connection any more, and uses its port again.
+    /// A client forgets its connection, and reuses its port.
     fn begins_anew(&mut self, flow: Flow) {
         if self.active[1] && self.forwarded.remove(&flow) {
             self.anew.insert(flow);
@@ -247,7 +247,7 @@ impl Pair {
         for round in 0..20 {
             (0..50).for_each(|_| (0..2).for_each(|to| self.deliver(to)));
             self.moves();
-            self.standings();
+            self.statuses();
             if round == 10 {
                 self.live = [BTreeSet::new(), BTreeSet::new()];
             }
@@ -257,7 +257,7 @@ impl Pair {
 }
 
 #[test]
-fn a_move_hands_all_over_and_ends_when_the_last_connection_has() {
+fn transfer_ends_with_its_last_connection() {
     let mut pair = Pair::new(2500);
     let mut handed = false;
     for _ in 0..200 {
@@ -277,7 +277,7 @@ fn a_move_hands_all_over_and_ends_when_the_last_connection_has() {
     pair.live[0].clear();
     for _ in 0..5 {
         pair.pass(POLL_INTERVAL);
-        pair.standings();
+        pair.statuses();
     }
     assert!(pair.forwarded.is_empty());
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
@@ -300,11 +300,11 @@ fn moved(flows: u16, drain_policy: DrainPolicy) -> Pair {
 
 fn look(pair: &mut Pair) {
     pair.pass(POLL_INTERVAL);
-    pair.standings();
+    pair.statuses();
 }
 
 #[test]
-fn what_is_left_is_counted_on_both_nodes_and_its_end_is_told() {
+fn remaining_connections_are_counted_on_both_nodes_and_their_end_is_reported() {
     let mut pair = moved(1000, DrainPolicy::default());
     for port in 0..990 {
         pair.live[0].remove(&flow(1000 + port));
@@ -319,7 +319,7 @@ fn what_is_left_is_counted_on_both_nodes_and_its_end_is_told() {
 }
 
 #[test]
-fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_not_waited_for() {
+fn connection_of_a_reconnected_client_is_closed() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.begins_anew(flow(1001));
     look(&mut pair);
@@ -327,7 +327,8 @@ fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_no
     assert_eq!(pair.live[0], BTreeSet::from([flow(1000), flow(1002)]));
     assert_eq!(pair.giver.as_ref().and_then(TransferSource::left).map(|left| left.flows.len()), Some(2));
     assert_eq!(pair.taker.as_ref().and_then(TransferTarget::sends_on), Some(2));
-    // It is said again and again for some seconds, and the same port may be a connection of the old holder once more by then.
+    // The message is repeated for some seconds, and the old holder may have a new connection with the same port by
+    // then.
     pair.live[0].insert(flow(1001));
     (0..3).for_each(|_| look(&mut pair));
     assert!(pair.live[0].contains(&flow(1001)));
@@ -338,7 +339,7 @@ fn a_connection_whose_client_has_begun_anew_with_the_new_holder_is_closed_and_no
 }
 
 #[test]
-fn at_the_deadline_they_are_closed_or_kept_as_configured_and_it_is_told_once() {
+fn deadline_closes_or_keeps_connections_and_is_reported_once() {
     let deadline = Some(Duration::from_secs(10));
     let mut pair =
         moved(7, DrainPolicy { deadline, at_deadline: AtDeadline::Keep, ..DrainPolicy::default() });
@@ -358,15 +359,15 @@ fn at_the_deadline_they_are_closed_or_kept_as_configured_and_it_is_told_once() {
 }
 
 #[test]
-fn what_is_lost_with_the_new_holder_is_told() {
+fn connections_lost_with_the_new_holder_are_reported() {
     let mut pair = moved(3, DrainPolicy::default());
     pair.dies(1);
-    pair.standings();
+    pair.statuses();
     assert_eq!(pair.told, [r#"Lost(3, "it is not heard")"#]);
 }
 
 #[test]
-fn what_was_handed_over_before_a_failure_is_served_until_it_ends() {
+fn connections_forwarded_before_a_failure_are_served_until_they_end() {
     let mut pair = Pair::new(3);
     while pair.wanted(0).hand == Hand::None {
         (0..2).for_each(|to| pair.deliver(to));
@@ -375,14 +376,14 @@ fn what_was_handed_over_before_a_failure_is_served_until_it_ends() {
     pair.refuses[0] = true;
     pair.pass(Duration::from_millis(20));
     assert_eq!(pair.told, ["the kernel refuses"]);
-    pair.standings();
+    pair.statuses();
     pair.pass(POLL_INTERVAL);
     assert_eq!(pair.wanted(0).hand, Hand::Known);
     assert_eq!(pair.wanted(1), Wanted { loopback: true, ..Wanted::default() });
     pair.live[1].clear();
     for _ in 0..3 {
         pair.pass(POLL_INTERVAL);
-        pair.standings();
+        pair.statuses();
     }
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
     assert_eq!(pair.active, [true, false]);
@@ -409,7 +410,7 @@ enum Event {
     End(u16),
     Reconnected(u16),
     Pass(u16),
-    Standing,
+    PeerStatus,
     Move,
 }
 
@@ -422,7 +423,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => (0..2000_u16).prop_map(Event::End),
         2 => (0..2000_u16).prop_map(Event::Reconnected),
         8 => (0..100_u16).prop_map(Event::Pass),
-        2 => Just(Event::Standing),
+        2 => Just(Event::PeerStatus),
         4 => Just(Event::Move),
     ]
 }
@@ -431,7 +432,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_fails_one_of_the_two_goes_on_and_nothing_is_left_behind(
+    fn any_failure_leaves_one_holder_and_no_rules(
         flows in 0..2000_u16,
         events in prop::collection::vec(event(), 0..120),
     ) {

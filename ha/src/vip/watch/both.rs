@@ -1,8 +1,9 @@
 //! Virtual hosts that are advertised over both families at once (CARP).
 //!
-//! Nothing in an advert says that the host that sends it over IPv6 is the one that sends it over IPv4, and the BSDs send both from
-//! the virtual MAC. So each family is watched by itself: in each there is one holder, and a second one is a rival. They say the same
-//! unless something is wrong on the way; what IPv6 says is told only while IPv4 is silent.
+//! Nothing in an advert says that the host that sends it over IPv6 is the one that sends it over IPv4, and the BSDs
+//! send both from the virtual MAC. So each family is watched by itself: in each there is one holder, and a second one
+//! is a rival. Both agree unless the network has a fault, so the events of IPv6 are reported only while IPv4 is
+//! silent.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,15 +14,15 @@ use super::{WatchSettings, Watcher};
 use crate::time::Time;
 use crate::vip::families;
 
-/// The IPv6 sides of those that have both. What is known of one that is still the same is kept.
-pub(super) fn second_sides(
+/// The IPv6 state of the routers with both families. An unchanged router keeps its state.
+pub(super) fn ipv6_routers(
     wanted: &[WatchSettings],
     before: &[Router],
     mut known: BTreeMap<usize, Router>,
 ) -> BTreeMap<usize, Router> {
     let has_both = |(_, settings): &(usize, &WatchSettings)| families(&settings.addresses).count() > 1;
     let side = |(index, settings): (usize, &WatchSettings)| {
-        let old = before.iter().position(|router| router.settings.is_of_the_same(settings));
+        let old = before.iter().position(|router| router.settings.has_same_identity(settings));
         let old = old.and_then(|old| known.remove(&old));
         let mut router = old.unwrap_or_else(|| Router::new(settings.clone()));
         router.settings = settings.clone();
@@ -31,8 +32,8 @@ pub(super) fn second_sides(
 }
 
 impl Watcher {
-    /// What is known of a virtual router over the family of `source`, and the last counters that were heard over the other: FreeBSD
-    /// counts on between the two.
+    /// A virtual router's state for the family of `source`, and the last counters received over the other: FreeBSD
+    /// shares one counter between the two.
     pub(super) fn side(&mut self, index: usize, source: IpAddr) -> (&mut Router, Vec<u64>) {
         let first = &mut self.routers[index];
         match self.second.get_mut(&index) {
@@ -42,7 +43,7 @@ impl Watcher {
         }
     }
 
-    /// Something valid was heard from there: what IPv4 tells as well is told once.
+    /// Merges the events of both families after a valid advert, so that each is reported once.
     pub(super) fn reconcile(
         &mut self,
         now: Time,
@@ -53,18 +54,18 @@ impl Watcher {
         if source.is_ipv6() && self.second.contains_key(&index) {
             let first = &mut self.routers[index];
             first.on_other_family_advert();
-            if first.spoke_at(now) {
+            if first.was_advertising_at(now) {
                 changes.clear();
             }
         }
     }
 
-    /// What is due over IPv6.
+    /// Runs the timers of the IPv6 side.
     pub(super) fn expire_second(&mut self, now: Time, changes: &mut Vec<WatchEvent>) {
         for (index, second) in &mut self.second {
             let (held, mut own) = (second.last_held(), Vec::new());
             second.expire(now, *index, &mut own);
-            if !held.is_some_and(|held| self.routers[*index].spoke_at(held)) {
+            if !held.is_some_and(|held| self.routers[*index].was_advertising_at(held)) {
                 changes.extend(own);
             }
         }

@@ -1,4 +1,4 @@
-//! What the watcher reports.
+//! The watcher's events.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -7,25 +7,25 @@ use std::time::Duration;
 use cygnet_netlink::wire::Mac;
 
 use super::Reason;
-use super::reason::apart;
+use super::reason::describe_offset;
 use crate::events::Severity;
 use crate::vip::{Protocol, shown};
 
-/// Why the holder changed from one node to another without a moment of nobody.
+/// Why the address passed directly from one holder to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// A better advertisement, the old holder did not resign (RFC 9568 section 6.4.3).
     Preempted,
-    /// The old holder resigned while another was speaking.
+    /// The old holder resigned while another was advertising.
     Resigned,
     /// The old holder had fallen silent.
     TimedOut,
 }
 
-/// Something to be known, about a virtual router (by its index in the settings) or about the segment.
+/// An event about a virtual router (by its index in the settings), or about the segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WatchEvent {
-    /// Somebody holds the address, nobody did before.
+    /// A router has taken an address that had no holder.
     Appeared {
         /// Index of the virtual router.
         router: usize,
@@ -46,39 +46,39 @@ pub enum WatchEvent {
         to: IpAddr,
         /// Priority (VRRP) or advskew (CARP) of the present holder.
         priority: u8,
-        /// How it came.
+        /// The cause of the change.
         change: Change,
     },
-    /// The holder resigned; nobody holds the address now.
+    /// The holder resigned, and the address has no holder now.
     Resigned {
         /// Index of the virtual router.
         router: usize,
-        /// Who resigned.
+        /// The router that resigned.
         holder: IpAddr,
     },
-    /// The holder fell silent without a resignation (crash or cut); nobody holds the address now.
+    /// The holder fell silent without a resignation (crash or cut), and the address has no holder now.
     TimedOut {
         /// Index of the virtual router.
         router: usize,
-        /// Who fell silent.
+        /// The router that fell silent.
         holder: IpAddr,
-        /// For how long.
+        /// The length of the silence.
         silent: Duration,
     },
-    /// Two claim the address at the same time.
+    /// Two routers claim the address at the same time.
     SecondHolder {
         /// Index of the virtual router.
         router: usize,
-        /// The preferred one.
+        /// The preferred router.
         holder: IpAddr,
-        /// The other one.
+        /// The other router.
         rival: IpAddr,
     },
     /// A second holder fell silent or resigned.
     SecondHolderGone {
         /// Index of the virtual router.
         router: usize,
-        /// Who.
+        /// The former rival.
         rival: IpAddr,
     },
     /// The holder advertises another priority (VRRP) or advskew (CARP).
@@ -87,21 +87,21 @@ pub enum WatchEvent {
         router: usize,
         /// The holder.
         holder: IpAddr,
-        /// Before.
+        /// The old value.
         from: u8,
-        /// Now.
+        /// The new value.
         to: u8,
     },
-    /// The address goes to and fro.
+    /// The holder changes repeatedly.
     Flapping {
         /// Index of the virtual router.
         router: usize,
-        /// So many changes of the holder ...
+        /// The number of changes within `window`.
         changes: usize,
-        /// ... in this time.
+        /// The period of observation.
         window: Duration,
     },
-    /// Nothing valid was heard since the start.
+    /// No valid advertisement was received since the start.
     NothingHeard {
         /// Index of the virtual router.
         router: usize,
@@ -112,45 +112,45 @@ pub enum WatchEvent {
         router: Option<usize>,
         /// The source address of the packet, if it could be read.
         source: Option<IpAddr>,
-        /// What is wrong.
+        /// The kind of anomaly.
         anomaly: Anomaly,
-        /// So many of the same kind were not reported since the last report.
+        /// The number of suppressed anomalies of this kind since the last report.
         suppressed: u64,
     },
 }
 
-/// What is wrong on the segment.
+/// A problem on the segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Anomaly {
     /// A packet was discarded.
     Discarded(Reason),
     /// A packet was discarded because it has none of our addresses: another pair uses the number.
     OtherAddresses {
-        /// What only its list has.
+        /// The addresses that only the sender lists.
         foreign: Vec<IpAddr>,
-        /// What only ours has.
+        /// The addresses that only this node lists.
         missing: Vec<IpAddr>,
     },
-    /// A packet counted although its list of addresses is another than ours.
+    /// A packet was accepted although its list of addresses differs from ours.
     OtherList {
-        /// What only its list has.
+        /// The addresses that only the sender lists.
         foreign: Vec<IpAddr>,
-        /// What only ours has.
+        /// The addresses that only this node lists.
         missing: Vec<IpAddr>,
     },
-    /// A packet counted although it is not signed as it should be: mode enforce would have discarded it.
+    /// A packet was accepted without a valid signature; mode enforce would have discarded it.
     Unproven(Reason),
-    /// The clock of a sender is far from ours, though near enough yet; or it is too far, and the sender is a node of ours that has
-    /// told what time it has.
+    /// A sender's clock differs from ours, but is still within the window; or it is outside, and the sender is a peer
+    /// that has reported its time.
     ClockDrift {
-        /// By so many seconds it is ahead; negative: behind.
+        /// Seconds that the sender's clock is ahead; negative: behind.
         ahead_s: i32,
-        /// From more than so many on it would be too far.
+        /// The largest allowed difference, seconds.
         window_s: u16,
     },
     /// Advertisements of a virtual router that is not configured here.
     UnknownRouter {
-        /// Its protocol.
+        /// The unknown router's protocol.
         protocol: Protocol,
         /// VRID or vhid.
         id: u8,
@@ -166,26 +166,26 @@ pub enum Anomaly {
     OtherMac,
     /// A sender advertises at another interval than is configured here; over VRRPv2 such a packet is discarded instead.
     OtherInterval {
-        /// What it says (CARP: its advbase).
+        /// The advertised interval (CARP: advbase).
         told: Duration,
-        /// What is configured.
+        /// The configured interval.
         configured: Duration,
     },
-    /// Somebody else than the holder says by ARP or neighbour advertisement that it has the address.
+    /// A host other than the holder claims the address by ARP or neighbour advertisement.
     OtherAnswers(Mac),
     /// An unknown virtual router claims an address that this node has for itself.
     OwnAddressClaimed(IpAddr),
     /// A stream of packets that had to be discarded.
     JunkRate {
-        /// So many ...
+        /// The number of packets within `window`.
         packets: usize,
-        /// ... in this time.
+        /// The period of observation.
         window: Duration,
     },
 }
 
 impl Anomaly {
-    /// A short stable word, the key of rate limiting.
+    /// A short stable name, the key of rate limiting.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -227,7 +227,7 @@ impl WatchEvent {
         }
     }
 
-    /// A short stable word for it.
+    /// The event's short stable name.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         match self {
@@ -244,13 +244,13 @@ impl WatchEvent {
         }
     }
 
-    /// Whether it is something that must not be: counted, and shown until it is forgotten with its router.
+    /// Whether the event is an anomaly, which is counted and shown until its router is removed.
     #[must_use]
     pub const fn is_anomaly(&self) -> bool {
         matches!(self, Self::SecondHolder { .. } | Self::Flapping { .. } | Self::Anomaly { .. })
     }
 
-    /// How much it matters.
+    /// The severity.
     #[must_use]
     pub const fn severity(&self) -> Severity {
         match self {
@@ -272,7 +272,7 @@ impl WatchEvent {
             {
                 Severity::Alert
             }
-            // The clock: two nodes that do not hear each other both take the address.
+            // A clock difference makes two nodes discard each other's adverts, and both take the address.
             Self::Anomaly {
                 anomaly: Anomaly::Discarded(Reason::OwnSource | Reason::Spoof | Reason::AuthClock { .. }),
                 ..
@@ -330,8 +330,8 @@ impl fmt::Display for WatchEvent {
     }
 }
 
-/// What only one of two lists has.
-fn differ(f: &mut fmt::Formatter<'_>, foreign: &[IpAddr], missing: &[IpAddr]) -> fmt::Result {
+/// Writes the addresses that only one of two lists has.
+fn write_difference(f: &mut fmt::Formatter<'_>, foreign: &[IpAddr], missing: &[IpAddr]) -> fmt::Result {
     for (addresses, whose) in [(foreign, "the sender"), (missing, "this node")] {
         if !addresses.is_empty() {
             write!(f, "; only {whose} has {}", shown(addresses))?;
@@ -349,24 +349,24 @@ impl fmt::Display for Anomaly {
                 f,
                 "a node's clock is {} this node's, and {window_s} s are allowed: one of the clocks is wrong (NTP puts it right). Its \
                  advertisements count only because it has reported its time over the cluster's own connection",
-                apart(*ahead_s)
+                describe_offset(*ahead_s)
             ),
             Self::ClockDrift { ahead_s, window_s } => write!(
                 f,
                 "a sender's clock is {} this node's; from more than {window_s} s on its advertisements do not count (NTP puts \
                  it right)",
-                apart(*ahead_s)
+                describe_offset(*ahead_s)
             ),
             Self::OtherAddresses { foreign, missing } => {
                 write!(f, "discarded: {}", Reason::AddressMismatch)?;
-                differ(f, foreign, missing)
+                write_difference(f, foreign, missing)
             }
             Self::OtherList { foreign, missing } => {
                 f.write_str(
                     "another list of virtual addresses is advertised than is configured here; it counts all the same, but \
                      keepalived before 2.3.3 does not hear this node until the lists are equal",
                 )?;
-                differ(f, foreign, missing)
+                write_difference(f, foreign, missing)
             }
             Self::UnknownRouter { protocol, id } => {
                 let protocol = match protocol {

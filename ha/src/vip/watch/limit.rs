@@ -1,25 +1,24 @@
-//! Keeps reports rare, whatever comes in. Counters are kept elsewhere and miss nothing.
+//! Rate-limits reports. Counters are kept elsewhere and miss nothing.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::time::Time;
 
-/// The same anomaly of the same source is reported again after this time at the earliest, and each further time
-/// after twice as long ...
+/// Minimum interval before the same anomaly of the same source is reported again. It doubles after each report.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(30);
-/// ... up to this: a lasting state of affairs (a foreign virtual router) must not turn over the memory of events.
-/// When it was quiet for so long, it begins anew.
+/// The longest such interval, so that a lasting anomaly (a foreign virtual router) does not flush the event history.
+/// After this long without the anomaly, the interval is reset.
 pub const REPORT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 /// How many (router, anomaly, source) are remembered, at some 80 bytes each. With more, the oldest is forgotten,
 /// and [`BURST`] is what bounds the rate.
 const KEYS_KEPT: usize = 128;
-/// So many reports may come at once, ...
+/// The largest burst of reports.
 const BURST: u32 = 32;
-/// ... and then one in this time.
+/// The sustained rate: one report in this time.
 const REFILL: Duration = Duration::from_secs(1);
 
-/// What makes two anomalies the same: router, name, source.
+/// Identifies an anomaly: router, name, source.
 pub(super) type Key = (Option<usize>, &'static str, Option<IpAddr>);
 
 /// A bucket of [`BURST`] tokens, one more each [`REFILL`].
@@ -54,7 +53,7 @@ impl Bucket {
 struct Seen {
     key: Key,
     reported: Time,
-    /// The next report not before `reported` and this.
+    /// The delay from `reported` to the next report.
     pause: Duration,
     last: Time,
     suppressed: u64,
@@ -100,7 +99,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn the_same_anomaly_is_reported_ever_more_rarely_and_the_rest_is_counted() {
+    fn repeated_anomaly_is_reported_with_backoff_and_counted() {
         let mut limiter = Limiter::default();
         let key = (Some(0), "checksum", None);
         let mut report = |second: u32| limiter.admit(Time::ZERO + SECOND * second, key);
@@ -128,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quiet_time_fills_the_bucket_and_no_more() {
+    fn quiet_time_refills_the_bucket_up_to_its_size() {
         let mut bucket = Bucket::default();
         let later = Time::ZERO + SECOND * 1000;
         let granted = (0..100).filter(|_| bucket.take(later)).count();

@@ -1,17 +1,18 @@
 //! The address lists of two routers with one number, compared.
 //!
-//! A list that differs does not keep an advertisement out of the election: RFC 9568 section 7.1 lets the receiver compare them, and
-//! does not have it discard anything; keepalived has gone by that since 2.3.3, for version 2 as well. Who discards it takes the sender
-//! for dead, and both hold what they have in common. That is so while an address is added to one router after the other.
+//! A list that differs does not keep an advertisement out of the election: RFC 9568 section 7.1 lets the receiver
+//! compare them, and does not have it discard anything; keepalived has gone by that since 2.3.3, for version 2 as
+//! well. A router that discards it takes the sender for dead, and both hold their common addresses. That is so while
+//! an address is added to one router after the other.
 //!
-//! Where the two have nothing in common they do not compete: another pair uses the same number, and if its advertisements counted, nobody
-//! would hold the addresses of this one.
+//! Where the two have nothing in common they do not compete: another pair uses the same number, and if its
+//! advertisements counted, this pair's addresses would have no holder.
 
 use std::net::{IpAddr, Ipv6Addr};
 
 use cygnet_netlink::wire::Message;
 
-/// What only one side has.
+/// The addresses that only one side lists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Difference {
     pub(super) foreign: Vec<IpAddr>,
@@ -19,7 +20,7 @@ pub(super) struct Difference {
 }
 
 impl Difference {
-    /// How the list of a message differs from ours. CARP does not tell its own.
+    /// How the list of a message differs from ours. CARP adverts carry no list.
     pub(super) fn of(message: &Message, ours: &[IpAddr]) -> Self {
         let Message::Vrrp(advert) = message else { return Self::default() };
         let only = |here: &[IpAddr], there: &[IpAddr]| {
@@ -64,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_an_interface_in_a_link_local_address_is_no_difference() {
+    fn embedded_interface_index_in_a_link_local_address_is_ignored() {
         let ours = all(&["fe80::100", "2001:db8::100"]);
         assert!(all(&["fe80:2::100", "2001:db8::100"]).iter().all(|heard| contains(&ours, *heard)));
         assert!(!overlap(&all(&["fe80:2::101", "2001:db8:2::100"]), &ours));

@@ -1,13 +1,14 @@
-//! Watches the advertisements on one interface and says who holds each virtual address, and what is wrong.
+//! Watches the advertisements on one interface, and reports the holder of each virtual address and any anomalies.
 //!
 //! Pure: packets and times go in ([`Watcher::packet`], [`Watcher::timeout`]), events come out, the state can be
 //! read at any moment. Only an advertisement that passes every check changes anything but a counter, and only
 //! such a one is handed on ([`ValidAdvert`]). Memory is bounded whatever comes in; reports are rare, counters
 //! miss nothing.
 //!
-//! What it cannot do: VRRP has no protection unless there are keys ([`crate::vip::auth`]), so a forged packet with the right
-//! MAC, or from an address of its own, is believed (and seen as a second holder); of CARP only a part is signed. Advertisements between
-//! unicast peers do not reach a third port of a switch; where the peers are configured, what others claim is discarded.
+//! Limits: VRRP has no protection unless there are keys ([`crate::vip::auth`]), so a forged packet with the right
+//! MAC, or from an address of its own, is accepted (and seen as a second holder); of CARP only a part is signed.
+//! Advertisements between unicast peers do not reach a third port of a switch; where the peers are configured, other
+//! hosts' adverts are discarded.
 
 mod both;
 mod event;
@@ -31,11 +32,11 @@ use cygnet_netlink::wire::{Error, HOP_LIMIT, Mac, Message, carp, ip, parse_adver
 pub use event::{Anomaly, Change, WatchEvent};
 pub use limit::{REPORT_INTERVAL, REPORT_INTERVAL_MAX};
 pub use neighbour::{CLAIMANTS_MAX, Claimant, is_virtual};
-pub use proof::PROVEN_KEPT;
+pub use proof::SIGNED_SENDERS_MAX;
 pub use reason::{Counters, Reason};
 pub use rhythm::Rhythm;
 pub use router::{FLAPPING_CHANGES, FLAPPING_WINDOW, Holder, RouterView, SENDERS_KEPT};
-pub use segment::{STRANGER_ADDRESSES_KEPT, STRANGERS_KEPT, Stranger};
+pub use segment::{UNKNOWN_ADDRESSES_MAX, UNKNOWN_SENDERS_MAX, UnknownSender};
 pub use sender::COUNTERS_KEPT;
 pub use tally::{Tallies, Tally};
 
@@ -51,9 +52,9 @@ use segment::Segment;
 /// Nodes whose clocks are known, at most: a cluster has fewer, each with a source for either family.
 pub const CLOCKS_KEPT: usize = 64;
 
-/// So many discarded packets ...
+/// This many discarded packets within [`JUNK_WINDOW`] are reported as a stream of junk.
 pub const JUNK_PACKETS: usize = 10;
-/// ... within this time are reported as a stream of junk.
+/// The period over which [`JUNK_PACKETS`] are counted.
 pub const JUNK_WINDOW: Duration = Duration::from_secs(10);
 
 /// A virtual router as its speakers are configured.
@@ -63,22 +64,22 @@ pub struct WatchSettings {
     pub protocol: Protocol,
     /// VRID or vhid.
     pub id: u8,
-    /// All its addresses, in any order. It is heard over their families: one, or with CARP both.
+    /// All addresses, in any order. The router is watched over their families: one, or with CARP both.
     pub addresses: Vec<IpAddr>,
-    /// Advertisement interval. VRRPv2: must be met exactly; else a first guess, the packets say better.
+    /// Advertisement interval. VRRPv2: must match exactly; otherwise a default until an advert gives the real one.
     pub interval: Duration,
     /// The plain text of VRRPv2, or the key of CARP.
     pub password: Option<String>,
-    /// Who may speak, where the speakers are unicast peers; nobody: whoever is on the segment.
+    /// The unicast peers that may advertise; empty: any host on the segment.
     pub peers: Vec<IpAddr>,
-    /// The least TTL or hop limit of what comes to a single address from a peer.
+    /// The lowest accepted TTL or hop limit of a peer's unicast advert.
     pub min_ttl: u8,
-    /// How adverts of VRRP are signed; `None`: what is signed counts like anything else.
+    /// The signing of VRRP adverts; with `None` signatures are ignored.
     pub auth: Option<AuthSettings>,
 }
 
 impl WatchSettings {
-    /// What a watcher needs of the settings of an election.
+    /// Extracts a watcher's settings from those of an election.
     #[must_use]
     pub fn of(vip: &VipSettings) -> Self {
         Self {
@@ -93,20 +94,20 @@ impl WatchSettings {
         }
     }
 
-    /// Whether what a sender has signed for one can be played to the other.
+    /// Whether an advert signed for one router could be replayed to the other.
     fn is_same_router(&self, other: &Self) -> bool {
         (self.protocol, self.id) == (other.protocol, other.id)
             && families(&self.addresses).eq(families(&other.addresses))
     }
 
     /// Whether both are of one virtual router.
-    fn is_of_the_same(&self, other: &Self) -> bool {
+    fn has_same_identity(&self, other: &Self) -> bool {
         (self.protocol, self.id) == (other.protocol, other.id) && self.addresses == other.addresses
     }
 
-    /// Whether it may come this way: from a peer where there are peers, and from nearby (keepalived checks the TTL of multicast
-    /// only; the wire layer has done that).
-    fn may_come(&self, packet: &ip::Packet<'_>) -> Result<(), Reason> {
+    /// Checks the packet's origin: a configured peer if there are any, and the TTL of unicast. (keepalived checks the
+    /// TTL of multicast only; the wire layer has done that.)
+    fn check_origin(&self, packet: &ip::Packet<'_>) -> Result<(), Reason> {
         if !self.peers.is_empty() && !self.peers.contains(&packet.source) {
             return Err(Reason::NotAPeer);
         }
@@ -123,26 +124,26 @@ impl WatchSettings {
 pub struct ValidAdvert {
     /// Index of the virtual router in the settings.
     pub router: usize,
-    /// Who sent it.
+    /// The sender's address.
     pub source: IpAddr,
-    /// What it says. The interval of VRRPv3 may be 0.
+    /// The content. The interval of VRRPv3 may be 0.
     pub message: Message,
 }
 
 /// The result of inspecting a packet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observation {
-    /// To be reported.
+    /// The events to report.
     pub events: Vec<WatchEvent>,
     /// The advertisement, if it passed all checks.
     pub valid: Option<ValidAdvert>,
     /// Why it was discarded, otherwise.
     pub discarded: Option<Reason>,
-    /// Which virtual router a discarded packet is about, as far as that can be told: a guess if it is malformed.
+    /// The virtual router that a discarded packet is for; a guess if it is malformed.
     pub about: Option<usize>,
     /// The source address of a discarded packet, if it could be read.
     pub source: Option<IpAddr>,
-    /// Somebody says by ARP or neighbour advertisement that it has an address of this virtual router: which, and where.
+    /// An ARP or neighbour advertisement that claims a virtual address: the router's index, the address, and the MAC.
     pub answered: Option<(usize, IpAddr, Mac)>,
 }
 
@@ -151,7 +152,7 @@ pub struct Observation {
 pub struct Watcher {
     own: Vec<IpAddr>,
     routers: Vec<Router>,
-    /// What is heard over IPv6 of those that are advertised over both families, by their index.
+    /// The IPv6 state of the routers that are advertised over both families, by their index.
     second: BTreeMap<usize, Router>,
     segment: Segment,
     started: bool,
@@ -164,18 +165,18 @@ pub struct Watcher {
     changes: Bucket,
     suppressed: u64,
     clock: Clock,
-    /// By how many milliseconds the clocks of other nodes are ahead of ours, by their own word.
+    /// Milliseconds that each peer's reported clock is ahead of ours.
     clocks: BTreeMap<IpAddr, i128>,
 }
 
 impl Watcher {
-    /// `own`: this node's fixed addresses on the interface. Call [`Watcher::timeout`] once at the start: the time until
-    /// it is said that nothing is heard runs from the first call.
+    /// `own`: this node's fixed addresses on the interface. Call [`Watcher::timeout`] once at the start: the timeout
+    /// for the first advert runs from that call.
     #[must_use]
     pub fn new(own: Vec<IpAddr>, routers: Vec<WatchSettings>) -> Self {
         Self {
             own,
-            second: both::second_sides(&routers, &[], BTreeMap::new()),
+            second: both::ipv6_routers(&routers, &[], BTreeMap::new()),
             routers: routers.into_iter().map(Router::new).collect(),
             segment: Segment::default(),
             started: false,
@@ -190,30 +191,30 @@ impl Watcher {
         }
     }
 
-    /// Says what time of day it is, since 1970 (UTC): signed adverts have it. Until it is told for the first time none of them
-    /// is fresh, unless it is by order alone.
+    /// Sets the time of day, since 1970 (UTC), against which signed adverts are checked. Before the first call none
+    /// is fresh, unless only their order counts.
     pub fn clock(&mut self, now: Time, utc: Duration) {
         if let Some(step_ms) = self.clock.set(now, utc) {
             self.clocks.values_mut().for_each(|ahead_ms| *ahead_ms -= step_ms);
         }
     }
 
-    /// The clock of a node of ours that sends from there is so far ahead of this one's (negative: behind), by its own word over a
-    /// connection that nobody can forge or delay for long. What it signs is compared with its own clock too: one that is wrong is told, and does
-    /// no harm.
+    /// Sets how far the clock of the peer at `source` is ahead of ours (negative: behind), as reported over the
+    /// authenticated cluster link. Its signed adverts are also checked against its own clock, so a wrong clock is
+    /// reported and does no harm.
     pub fn clock_of(&mut self, source: IpAddr, ahead_ms: i128) {
         if self.clocks.len() < CLOCKS_KEPT || self.clocks.contains_key(&source) {
             self.clocks.insert(source, ahead_ms);
         }
     }
 
-    /// Replaces addresses and settings; what is known of a virtual router that is still the same one is kept.
+    /// Replaces addresses and settings. An unchanged virtual router keeps its state.
     pub fn configure(&mut self, own: Vec<IpAddr>, routers: Vec<WatchSettings>) {
         self.own = own;
         let mut old = std::mem::take(&mut self.routers);
-        self.second = both::second_sides(&routers, &old, std::mem::take(&mut self.second));
+        self.second = both::ipv6_routers(&routers, &old, std::mem::take(&mut self.second));
         for settings in routers {
-            let known = old.iter().position(|router| router.settings.is_of_the_same(&settings));
+            let known = old.iter().position(|router| router.settings.has_same_identity(&settings));
             let mut router = match known {
                 Some(at) => old.swap_remove(at),
                 None => {
@@ -230,10 +231,11 @@ impl Watcher {
         self.started = false;
     }
 
-    /// A packet was captured: of IP protocol 112, ARP, or a neighbour advertisement; `bytes` begin with the IP or ARP header.
+    /// Handles a captured packet: IP protocol 112, ARP, or a neighbour advertisement. `bytes` begin with the IP or
+    /// ARP header.
     pub fn packet(&mut self, now: Time, source_mac: Mac, bytes: &[u8]) -> Observation {
         let mut heard = Observation { events: self.timeout(now), ..Observation::default() };
-        if neighbour::is_one(bytes) {
+        if neighbour::is_neighbour_packet(bytes) {
             match neighbour::claim(source_mac, bytes) {
                 Ok((address, mac)) => self.on_neighbour_claim(now, address, mac, &mut heard),
                 Err(error) => self.discard(now, None, None, Reason::Wire(error), &mut heard),
@@ -264,7 +266,7 @@ impl Watcher {
         heard
     }
 
-    /// A well-formed message: the index of its virtual router, or why it is discarded.
+    /// Handles a well-formed message. Returns the index of its virtual router, or why it is discarded.
     fn message(
         &mut self,
         now: Time,
@@ -293,15 +295,15 @@ impl Watcher {
         let utc = self.clock.utc(now);
         let theirs = self.clocks.get(&source).copied().unwrap_or(0);
         let differs = Difference::of(message, &self.routers[index].settings.addresses);
-        // Whoever forges a list must not make our own addresses virtual.
+        // A forged list must not make our own addresses virtual.
         let others = differs.foreign.iter().filter(|address| !self.own.contains(address));
-        let foreign = others.take(STRANGER_ADDRESSES_KEPT).copied().collect();
-        // Beyond a router it is that one's MAC, and another one's when that fails.
+        let foreign = others.take(UNKNOWN_ADDRESSES_MAX).copied().collect();
+        // A routed packet has the gateway's MAC, which changes when the gateway fails over.
         let mac = if packet.hop_limit == HOP_LIMIT { mac } else { Mac::default() };
         let (router, counters) = self.side(index, source);
         let about = |reason| (Some(index), reason);
-        router.settings.may_come(packet).map_err(about)?;
-        let unproven = router.prove(&Clocks::new(utc, theirs), packet, message).map_err(about)?;
+        router.settings.check_origin(packet).map_err(about)?;
+        let unproven = router.verify_signature(&Clocks::new(utc, theirs), packet, message).map_err(about)?;
         let claim = router.check(now, (mac, source), message, &counters).map_err(about)?;
         let mut changes = Vec::new();
         let mut anomalies = router.receive((now, index), mac, source, claim, &mut changes);
@@ -389,7 +391,7 @@ impl Watcher {
         self.discard_as(now, router, source, (reason, Anomaly::Discarded(reason)), heard);
     }
 
-    /// What is to be reported of a well-formed message that is discarded.
+    /// The anomaly to report for a well-formed message that is discarded.
     fn anomaly(&self, router: Option<usize>, reason: Reason, message: &Message) -> Anomaly {
         match (router.and_then(|index| self.routers.get(index)), message) {
             (Some(router), Message::Vrrp(_)) if reason == Reason::AddressMismatch => {
@@ -450,7 +452,7 @@ impl Watcher {
         }
     }
 
-    /// Counts what is wrong, whether it is reported or not.
+    /// Counts an anomaly, whether it is reported or not.
     fn note(&mut self, now: Time, event: &WatchEvent) {
         let of_router = event.router().and_then(|index| self.routers.get_mut(index));
         of_router.map_or(&mut self.tallies, |router| &mut router.view.anomalies).note(now, event);
@@ -494,8 +496,8 @@ impl Watcher {
         self.routers.iter().chain(self.second.values()).filter_map(Router::poll_timeout).min()
     }
 
-    /// What is known of the virtual router with this index; `None` if there is none. Of one that is advertised over both families
-    /// it is what IPv4 says, unless a holder is heard over IPv6 alone.
+    /// The state of the virtual router with this index, if there is one. With both families it is that of IPv4,
+    /// unless a holder advertises over IPv6 alone.
     #[must_use]
     pub fn get(&self, index: usize) -> Option<&RouterView> {
         let first = &self.routers.get(index)?.view;
@@ -503,7 +505,7 @@ impl Watcher {
         second.filter(|second| first.holder.is_none() && second.holder.is_some()).or(Some(first))
     }
 
-    /// What is known of the virtual router with this index, in the order of the settings.
+    /// The state of the virtual router with this index, in the order of the settings.
     ///
     /// # Panics
     /// Like a slice, if there is none.
@@ -526,7 +528,7 @@ impl Watcher {
 
     /// Senders of virtual routers that are not configured here.
     #[must_use]
-    pub fn strangers(&self) -> &[Stranger] {
+    pub fn unknown_senders(&self) -> &[UnknownSender] {
         &self.segment.strangers
     }
 
@@ -536,7 +538,7 @@ impl Watcher {
         &self.discarded
     }
 
-    /// What was wrong on the segment and is about no virtual router of ours, by name.
+    /// The anomalies on the segment that concern none of our virtual routers, by name.
     #[must_use]
     pub fn anomalies(&self) -> &Tallies {
         &self.tallies

@@ -1,13 +1,14 @@
 //! Tracks the hosts that claim a virtual address by ARP or neighbour advertisement.
 //!
 //! A host that holds the address without advertising (a daemon that was killed and left it behind, a second daemon, a
-//! machine that was given the same address) is heard by nothing else. What is heard is what every host on the link
-//! believes: the MAC that the packet names.
+//! machine that was given the same address) cannot be detected otherwise. The tracked MAC is the one in the packet's
+//! payload, which every host on the link caches.
 //!
-//! A claim is explained if its MAC is that of somebody who advertises now, or the virtual MAC of the router. One that is
-//! not is doubted, until the holder either changes (then it was the announcement of the new one) or advertises again (then
-//! two hosts have the address). Where the speakers advertise from virtual MACs but announce real ones, as ucarp does, the
-//! first claim of a holder that has settled explains its own MAC, and another one is doubted until that is heard again.
+//! A claim is explained if its MAC is that of a router that advertises now, or the virtual MAC of the router. Any
+//! other claim is suspect, until the holder either changes (then it was the announcement of the new one) or
+//! advertises again (then two hosts have the address). Where the speakers advertise from virtual MACs but announce
+//! real ones, as ucarp does, the first claim of a holder that has settled explains its own MAC, and another one is
+//! suspect until that MAC is seen again.
 
 use std::net::IpAddr;
 
@@ -21,18 +22,18 @@ pub const CLAIMANTS_MAX: usize = 8;
 /// A host that claims the address by ARP or NDP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claimant {
-    /// Where the address is, by its word.
+    /// The claimed MAC.
     pub mac: Mac,
-    /// When it said so last.
+    /// The time of the last claim.
     pub heard: Time,
-    /// How often it did.
+    /// The number of claims.
     pub count: u64,
 }
 
-/// Reads who says that it has which address. `bytes` begin with the ARP or the IPv6 header.
+/// Parses the claimed address and MAC. `bytes` begin with the ARP or the IPv6 header.
 ///
 /// # Errors
-/// Why the packet says nothing that a host would believe.
+/// Why a host would ignore the packet.
 pub(super) fn claim(source_mac: Mac, bytes: &[u8]) -> Result<(IpAddr, Mac), Error> {
     if !is_ipv6(bytes) {
         let packet = arp::Packet::parse(bytes)?;
@@ -47,7 +48,7 @@ fn is_ipv6(bytes: &[u8]) -> bool {
 }
 
 /// Whether a captured packet is about neighbours: ARP, whose first byte is 0, or ICMPv6.
-pub(super) fn is_one(bytes: &[u8]) -> bool {
+pub(super) fn is_neighbour_packet(bytes: &[u8]) -> bool {
     const NEXT_HEADER_AT: usize = 6;
     const ICMPV6: u8 = 58;
     bytes.first() == Some(&0) || is_ipv6(bytes) && bytes.get(NEXT_HEADER_AT) == Some(&ICMPV6)
@@ -59,27 +60,27 @@ pub fn is_virtual(mac: Mac) -> bool {
     mac.0[..4] == [0x00, 0x00, 0x5e, 0x00]
 }
 
-/// What is heard of one virtual router's addresses.
+/// The ARP and NDP claims to one virtual router's addresses.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Neighbours {
-    /// The MAC of the holder, by its own announcements, where its advertisements do not tell.
+    /// The holder's MAC from its announcements, if its advertisements do not show it.
     settled: Option<Mac>,
     doubted: Option<Mac>,
 }
 
 impl Neighbours {
-    /// Another one holds the address: what it says of itself is explained.
+    /// Handles a new holder, which explains the pending claim.
     pub(super) fn holder_changed(&mut self) {
         *self = Self::default();
     }
 
-    /// What was doubted has found another explanation.
+    /// Clears the suspect claim, which has found another explanation.
     pub(super) fn explained(&mut self) {
         self.doubted = None;
     }
 
-    /// Somebody has it, whose advertisements do not come from this MAC. `by_adverts`: these would tell.
-    /// Returns a MAC that is now known to be beside the holder's.
+    /// Handles a claim from a MAC that sends no advertisements. `by_adverts`: the advertisements show the holder's
+    /// real MAC. Returns a MAC that is now known to compete with the holder's.
     pub(super) fn claimed(&mut self, mac: Mac, by_adverts: bool, has_settled: bool) -> Option<Mac> {
         if by_adverts {
             self.doubted = Some(mac);
@@ -96,7 +97,7 @@ impl Neighbours {
         None
     }
 
-    /// The holder has advertised again. Returns a MAC that claims the address beside it.
+    /// Handles another advert of the holder. Returns a MAC that claims the address beside it.
     pub(super) fn holder_advertised(&mut self) -> Option<Mac> {
         if self.settled.is_some() { None } else { self.doubted.take() }
     }

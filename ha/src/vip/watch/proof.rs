@@ -9,30 +9,30 @@ use cygnet_netlink::wire::trailer::{LENGTH, Stamp, Trailer};
 use super::{Anomaly, Reason};
 use crate::vip::auth::{AuthSettings, Freshness};
 
-/// How many senders' stamps of one virtual router are remembered. Only who knows a key gets a place; with more, the one heard
-/// longest ago is forgotten.
-pub const PROVEN_KEPT: usize = 16;
+/// Maximum senders whose stamps are remembered for one virtual router. Only senders with a valid key count; the least
+/// recently seen is evicted.
+pub const SIGNED_SENDERS_MAX: usize = 16;
 
-/// What was heard of one sender, signed.
+/// The last stamps of one sender.
 #[derive(Clone, Copy, Debug)]
 struct Mark {
     source: IpAddr,
-    /// The last that was fresh.
+    /// The last fresh stamp.
     accepted: Option<Stamp>,
-    /// The last that was genuine, fresh or not.
+    /// The last stamp with a valid signature, fresh or not.
     latest: Option<Stamp>,
 }
 
-/// What time it is here, and there.
+/// Our time of day, and the sender's.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clocks {
     utc: Duration,
-    /// By the sender's own clock, if it is a node of ours and has told.
+    /// The sender's time, if it is a peer that has reported it.
     theirs: Duration,
 }
 
 impl Clocks {
-    /// The sender's clock is ahead by so much.
+    /// `ahead_ms`: how far the sender's clock is ahead of ours.
     pub(super) fn new(utc: Duration, ahead_ms: i128) -> Self {
         let ahead = Duration::from_millis(u64::try_from(ahead_ms.unsigned_abs()).unwrap_or(u64::MAX));
         let theirs = if ahead_ms < 0 { utc.saturating_sub(ahead) } else { utc.saturating_add(ahead) };
@@ -47,31 +47,32 @@ impl Clocks {
     }
 }
 
-/// What a genuine and fresh advert says of the sender's clock: by so many seconds it is ahead of ours (negative: behind).
+/// The offset of the sender's clock according to a valid, fresh advert: seconds ahead of ours (negative: behind).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Proven {
     pub(super) ahead_s: i32,
 }
 
 impl Proven {
-    /// What is to be said of clocks that are more than half the window apart. One second is none: stamps are compared in whole
-    /// ones.
+    /// The anomaly for clocks that are more than half the window apart. One second does not count, because stamps are
+    /// compared in whole seconds.
     pub(super) fn drift(self, window_s: u16) -> Option<Anomaly> {
         let is_far = self.ahead_s.unsigned_abs() > u32::from((window_s / 2).max(1));
         is_far.then_some(Anomaly::ClockDrift { ahead_s: self.ahead_s, window_s })
     }
 }
 
-/// The stamps of the senders of one virtual router, by which replays are known. They are not kept on disk: what was heard within
-/// the window before a start can be sent once more after it.
+/// The stamps of one virtual router's senders, for replay detection. They are not kept on disk, so an advert from
+/// within the window before a start can be replayed once.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Proofs {
-    /// Whoever was heard longest ago comes first.
+pub(super) struct ReplayFilter {
+    /// The least recently seen sender comes first.
     marks: VecDeque<Mark>,
 }
 
-impl Proofs {
-    /// Judges the advert `message` with this trailer, at this time. Stamps are remembered of genuine ones only.
+impl ReplayFilter {
+    /// Verifies the advert `message` with this trailer, at this time. Only the stamps of valid signatures are
+    /// remembered.
     pub(super) fn check(
         &mut self,
         auth: &AuthSettings,
@@ -89,7 +90,7 @@ impl Proofs {
         self.order(auth.freshness, clocks, source, trailer.stamp)
     }
 
-    /// Whether it is new.
+    /// Checks that the stamp is newer than the sender's earlier ones.
     fn order(
         &mut self,
         freshness: Freshness,
@@ -103,12 +104,12 @@ impl Proofs {
         };
         let mark = self.mark(source);
         let follows = mark.latest.is_none_or(|latest| stamp.is_after(latest));
-        // One that is outside the window orders only what the window refuses anyway; without it a sender is heard again
-        // whose clock has been put right.
+        // A remembered stamp outside the window adds no protection, and would block a sender whose clock has been
+        // corrected.
         let accepted = mark.accepted.filter(|accepted| beyond(*accepted).is_none());
         let is_old = accepted.is_some_and(|accepted| !stamp.is_after(accepted));
         match beyond(stamp) {
-            // Not heard before: no replay, as far as can be known here.
+            // The stamp is new, so as far as we know this is no replay.
             Some((ahead_s, window_s)) if follows => {
                 mark.latest = Some(stamp);
                 Err(Reason::AuthClock { ahead_s, window_s })
@@ -125,7 +126,7 @@ impl Proofs {
     fn mark(&mut self, source: IpAddr) -> &mut Mark {
         let known = self.marks.iter().position(|mark| mark.source == source);
         let mark = known.and_then(|at| self.marks.remove(at));
-        if self.marks.len() == PROVEN_KEPT {
+        if self.marks.len() == SIGNED_SENDERS_MAX {
             self.marks.pop_front();
         }
         self.marks.push_back(mark.unwrap_or(Mark { source, accepted: None, latest: None }));

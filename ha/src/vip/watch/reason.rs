@@ -14,9 +14,9 @@ pub enum Reason {
     AddressMismatch,
     /// Signed under a key of ours, but too long ago, or in the future.
     AuthClock {
-        /// By so many seconds the sender's clock is ahead of ours; negative: behind.
+        /// Seconds that the sender's clock is ahead of ours; negative: behind.
         ahead_s: i32,
-        /// So many seconds are allowed.
+        /// The largest allowed difference, seconds.
         window_s: u16,
     },
     /// Not signed under the key that it names.
@@ -24,11 +24,11 @@ pub enum Reason {
         /// The identifier of the key.
         id: u8,
     },
-    /// The authentication trailer is none that we know.
+    /// The authentication trailer has an unknown format.
     AuthMalformed,
     /// Not signed at all.
     AuthMissing,
-    /// Signed under a key of ours, but not later than what was heard before.
+    /// Signed under a key of ours, but not newer than an earlier advert.
     AuthReplay,
     /// Another type of authentication than ours (VRRPv2).
     AuthType,
@@ -57,12 +57,12 @@ pub enum Reason {
     UnknownId,
     /// VRRPv2 where version 3 is configured, or the other way round.
     VersionMismatch,
-    /// Malformed, as the wire says.
+    /// The packet is malformed.
     Wire(wire::Error),
 }
 
 impl Reason {
-    /// A short stable word for counters.
+    /// A short stable name for counters.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -107,7 +107,7 @@ impl std::fmt::Display for Reason {
                 "signed under a key of ours, but the sender's clock is {} this node's, and {window_s} s are allowed: one of the \
                  clocks is wrong (NTP puts it right), and until then each node may hold the address; or an old \
                  advertisement was sent again",
-                apart(*ahead_s)
+                describe_offset(*ahead_s)
             ),
             Self::AuthHmac { id } => {
                 write!(f, "not signed under key {id} as this node has it: another secret on one side, or forged")
@@ -142,8 +142,8 @@ impl std::fmt::Display for Reason {
     }
 }
 
-/// How far another clock is from ours, in words that go before "this node's".
-pub(super) fn apart(ahead_s: i32) -> String {
+/// Describes another clock's offset, as text that goes before "this node's".
+pub(super) fn describe_offset(ahead_s: i32) -> String {
     let side = if ahead_s < 0 { "behind" } else { "ahead of" };
     format!("{} s {side}", ahead_s.unsigned_abs())
 }

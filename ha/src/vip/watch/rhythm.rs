@@ -2,37 +2,37 @@
 
 use std::time::Duration;
 
-/// Of each deviation so much enters the mean: what RFC 3550 section 6.4.1 takes for the jitter of RTP, for the same reason
-/// (a spike fades within some twenty packets).
-const SHARE: u32 = 16;
+/// The weight of each deviation in the running mean is 1/16, as for the jitter of RTP (RFC 3550 section 6.4.1): a
+/// spike fades within some twenty packets.
+const JITTER_DIVISOR: u32 = 16;
 
-/// The rhythm of the present holder's advertisements, since it holds the address.
+/// The timing of the current holder's advertisements, since it took the address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rhythm {
-    /// Its valid advertisements.
+    /// The number of valid advertisements.
     pub adverts: u64,
-    /// What it says of its interval; its fallback where it says 0. For CARP with the skew.
+    /// The advertised interval, or the fallback if that is 0. For CARP with the skew.
     pub interval: Duration,
-    /// How far the time between two of them is from that, in the running mean.
+    /// The running mean of the deviation from that interval.
     pub jitter: Duration,
-    /// The longest time between two of them.
+    /// The longest time between two advertisements.
     pub longest: Duration,
-    /// How many did not come when the next one did, to the nearest whole number; late ones count as if they had not come.
+    /// The number of missed advertisements, rounded; late ones count as missed.
     pub missed: u64,
 }
 
 impl Rhythm {
-    /// The first advertisement.
+    /// Starts with the first advertisement.
     pub(super) fn begin(interval: Duration) -> Self {
         Self { adverts: 1, interval, ..Self::default() }
     }
 
-    /// Another one, so long after the one before, which had announced `interval` until this one.
-    pub(super) fn beat(&mut self, since_last: Duration, interval: Duration) {
+    /// Records an advertisement that came `since_last` after the previous one, and announces `interval`.
+    pub(super) fn record_advert(&mut self, since_last: Duration, interval: Duration) {
         self.adverts = self.adverts.saturating_add(1);
         let due = std::mem::replace(&mut self.interval, interval);
         let off = since_last.abs_diff(due);
-        self.jitter = self.jitter - self.jitter / SHARE + off / SHARE;
+        self.jitter = self.jitter - self.jitter / JITTER_DIVISOR + off / JITTER_DIVISOR;
         self.longest = self.longest.max(since_last);
         self.missed = self.missed.saturating_add(missing(since_last, due));
     }
@@ -52,19 +52,19 @@ mod tests {
 
     fn after(gaps: &[u32]) -> Rhythm {
         let mut rhythm = Rhythm::begin(MS * 100);
-        gaps.iter().for_each(|gap| rhythm.beat(MS * *gap, MS * 100));
+        gaps.iter().for_each(|gap| rhythm.record_advert(MS * *gap, MS * 100));
         rhythm
     }
 
     #[test]
-    fn a_regular_speaker_misses_nothing() {
+    fn regular_adverts_count_no_misses() {
         let rhythm = after(&[100; 50]);
         assert_eq!((rhythm.adverts, rhythm.missed, rhythm.jitter), (51, 0, Duration::ZERO));
         assert_eq!((rhythm.longest, rhythm.interval), (MS * 100, MS * 100));
     }
 
     #[test]
-    fn what_did_not_come_is_counted_to_the_nearest_whole() {
+    fn missed_adverts_are_rounded_to_the_nearest_count() {
         assert_eq!(after(&[149]).missed, 0);
         assert_eq!(after(&[151]).missed, 1);
         assert_eq!(after(&[200, 100, 340]).missed, 3);
@@ -81,10 +81,10 @@ mod tests {
     #[test]
     fn an_interval_that_changes_counts_from_the_next_advertisement_on() {
         let mut rhythm = Rhythm::begin(MS * 100);
-        rhythm.beat(MS * 100, MS * 1000);
-        rhythm.beat(MS * 1000, MS * 1000);
+        rhythm.record_advert(MS * 100, MS * 1000);
+        rhythm.record_advert(MS * 1000, MS * 1000);
         assert_eq!((rhythm.missed, rhythm.jitter), (0, Duration::ZERO));
-        rhythm.beat(Duration::MAX, Duration::ZERO);
-        rhythm.beat(MS, Duration::ZERO);
+        rhythm.record_advert(Duration::MAX, Duration::ZERO);
+        rhythm.record_advert(MS, Duration::ZERO);
     }
 }

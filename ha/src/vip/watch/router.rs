@@ -1,4 +1,4 @@
-//! One virtual router as it is heard: who holds it, who claims it besides, until when.
+//! The observed state of one virtual router: its holder, its rivals, and their timeouts.
 //!
 //! ```text
 //!              valid advertisement                 better one (preempted), or any while
@@ -8,7 +8,7 @@
 //!     └──── no rival is left ───────────┘  └─ resigns or is silent; a rival that is left takes H's place
 //! ```
 //!
-//! Who was preempted is no rival for its last word: one claim within one interval.
+//! A preempted router may send one final advert within one interval without counting as a rival.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ use cygnet_netlink::wire::{Mac, Message, ip};
 
 use super::event::{Anomaly, Change, WatchEvent};
 use super::neighbour::{self, Claimant, Neighbours};
-use super::proof::{Clocks, Proofs};
+use super::proof::{Clocks, ReplayFilter};
 use super::rhythm::Rhythm;
 use super::sender::{Claim, Sender};
 use super::tally::Tallies;
@@ -28,35 +28,34 @@ use crate::time::Time;
 use crate::vip::Protocol;
 use crate::vip::auth::AuthMode;
 
-/// How many senders of one virtual router are remembered; with more, the one heard longest ago is forgotten, but
-/// never the holder.
+/// Maximum senders remembered for one virtual router. The least recently seen is evicted, but never the holder.
 pub const SENDERS_KEPT: usize = 16;
-/// So many changes from one node to another ...
+/// This many changes of the holder within [`FLAPPING_WINDOW`] are reported as flapping.
 pub const FLAPPING_CHANGES: usize = 4;
-/// ... within this time are reported as flapping.
+/// The period over which [`FLAPPING_CHANGES`] are counted.
 pub const FLAPPING_WINDOW: Duration = Duration::from_secs(30);
 /// Silence is reported after this many intervals without a valid advertisement since the start.
 const SILENCE_INTERVALS: u32 = 4;
 
-/// Who holds a virtual address.
+/// The holder of a virtual address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
     /// The source of its advertisements: the node's identity, whatever the MAC.
     pub source: IpAddr,
     /// Priority (VRRP) or advskew (CARP).
     pub priority: u8,
-    /// Since when it holds.
+    /// When it became the holder.
     pub since: Time,
     /// When its last valid advertisement came.
     pub heard: Time,
 }
 
-/// What is known of one virtual router.
+/// The observed state of one virtual router.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouterView {
-    /// Who holds it, `None` if nobody is heard.
+    /// The holder; `None` if no router advertises.
     pub holder: Option<Holder>,
-    /// Who else claims it at this moment, in ascending order.
+    /// The other routers that currently claim the address, in ascending order.
     pub rivals: Vec<IpAddr>,
     /// Valid advertisements.
     pub valid: u64,
@@ -64,7 +63,7 @@ pub struct RouterView {
     pub rhythm: Rhythm,
     /// The hosts that claim the address by ARP or neighbour advertisement; at most [`neighbour::CLAIMANTS_MAX`].
     pub answers: Vec<Claimant>,
-    /// What was wrong, by name.
+    /// The anomalies, by name.
     pub anomalies: Tallies,
     /// Discarded packets that carried its number.
     pub discarded: Counters,
@@ -74,12 +73,12 @@ pub struct RouterView {
 pub(super) struct Router {
     pub(super) settings: WatchSettings,
     pub(super) view: RouterView,
-    pub(super) proofs: Proofs,
+    pub(super) proofs: ReplayFilter,
     /// Virtual addresses that the last holder has and we do not.
     pub(super) foreign: Vec<IpAddr>,
     senders: Vec<Sender>,
     last_holder: Option<(IpAddr, Time)>,
-    /// Who was preempted, and when, until it has spoken once more.
+    /// The preempted router and the time, until it has sent its final advert.
     displaced: Option<(IpAddr, Time)>,
     neighbours: Neighbours,
     changes: VecDeque<Time>,
@@ -91,7 +90,7 @@ impl Router {
         Self {
             settings,
             view: RouterView::default(),
-            proofs: Proofs::default(),
+            proofs: ReplayFilter::default(),
             foreign: Vec::new(),
             senders: Vec::new(),
             last_holder: None,
@@ -108,8 +107,8 @@ impl Router {
         }
     }
 
-    /// Whether a message is signed as it should be. What is wrong but does not matter is returned.
-    pub(super) fn prove(
+    /// Verifies a message's signature. Returns an anomaly that the mode tolerates.
+    pub(super) fn verify_signature(
         &mut self,
         clocks: &Clocks,
         packet: &ip::Packet<'_>,
@@ -135,18 +134,18 @@ impl Router {
         self.nothing_heard_at = None;
     }
 
-    /// Whether this one claims the address here.
+    /// Whether the router at `source` currently claims the address.
     pub(super) fn hears(&self, source: IpAddr) -> bool {
         self.sender(source).is_some_and(|sender| sender.active)
     }
 
-    /// When a holder was heard last.
+    /// The time of the last advert of any holder.
     pub(super) fn last_held(&self) -> Option<Time> {
         self.last_holder.map(|(_, last)| last)
     }
 
-    /// Whether a holder was heard at that time, or so short a time before that the next one was not due yet.
-    pub(super) fn spoke_at(&self, time: Time) -> bool {
+    /// Whether a holder had advertised at that time, or so shortly before that its next advert was not due yet.
+    pub(super) fn was_advertising_at(&self, time: Time) -> bool {
         let recent = self.usual_interval() * SILENCE_INTERVALS;
         self.last_held().is_some_and(|last| time.since(last) <= recent)
     }
@@ -212,7 +211,7 @@ impl Router {
             anomalies.push(Anomaly::OtherInterval { told: claim.told, configured });
         }
         let Some(at) = self.senders.iter().position(|sender| sender.source == source) else {
-            // A stranger's resignation says nothing and is not remembered.
+            // The resignation of an unknown sender is ignored.
             if !claim.resigns {
                 self.admit(index, Sender::new(now, source, mac, claim), events);
                 self.claim(now, index, source, events);
@@ -251,7 +250,7 @@ impl Router {
             return None;
         }
         if !self.view.rivals.is_empty() {
-            // Two speak, and that is said; which of them this is cannot be known.
+            // Two routers advertise, which is reported already; this claim may be from either.
             self.neighbours.explained();
             return None;
         }
@@ -271,7 +270,7 @@ impl Router {
         self.senders.push(sender);
     }
 
-    /// `source` has said that it holds the address.
+    /// Handles an advert in which `source` claims the address.
     fn claim(&mut self, now: Time, index: usize, source: IpAddr, events: &mut Vec<WatchEvent>) {
         let Some(claimant) = self.senders.iter_mut().find(|sender| sender.source == source) else { return };
         claimant.active = true;
@@ -304,9 +303,10 @@ impl Router {
         }
     }
 
-    /// Whoever was just preempted may speak once more, within one interval: it repeats its claim so that the better one
-    /// announces the address again (we do; keepalived with `higher_prio_send_advert`), or its advert and the better one's
-    /// have crossed. Not with CARP: ucarp notices up to a second late, and holds the address until then.
+    /// Whether this is the final advert of a router that was just preempted. It may send one, within one interval: it
+    /// repeats its claim so that the better one announces the address again (we do; keepalived with
+    /// `higher_prio_send_advert`), or its advert and the better one's have crossed. Not with CARP: ucarp notices up
+    /// to a second late, and holds the address until then.
     fn is_final_advert(&mut self, now: Time, source: IpAddr) -> bool {
         let Some((_, since)) = self.displaced.filter(|(displaced, _)| *displaced == source) else {
             return false;
@@ -340,7 +340,7 @@ impl Router {
     fn refresh_holder(&mut self, source: IpAddr) {
         let sender = self.senders.iter().find(|sender| sender.source == source);
         if let Some((sender, holder)) = sender.zip(self.view.holder.as_mut()) {
-            self.view.rhythm.beat(sender.heard.since(holder.heard), sender.claim.interval);
+            self.view.rhythm.record_advert(sender.heard.since(holder.heard), sender.claim.interval);
             holder.priority = sender.claim.priority;
             holder.heard = sender.heard;
             self.last_holder = Some((source, sender.heard));
@@ -353,7 +353,7 @@ impl Router {
         }
     }
 
-    /// Makes `source` the holder. `from`: whom it replaces without a moment of nobody, and how.
+    /// Makes `source` the holder. `from`: the holder that it directly replaces, and how.
     fn install(
         &mut self,
         now: Time,
@@ -403,7 +403,7 @@ impl Router {
         }
     }
 
-    /// The holder is gone: a rival takes its place, or nobody.
+    /// Handles the loss of the holder. A rival replaces it, if there is one.
     fn lose_holder(&mut self, now: Time, index: usize, change: Change, events: &mut Vec<WatchEvent>) {
         let Some(Holder { source: holder, heard, .. }) = self.view.holder else { return };
         self.set_active(holder, false);
@@ -427,8 +427,8 @@ impl Router {
         }
     }
 
-    /// Does what is due. One thing may make another one due (deadlines depend on who else speaks); each step ends
-    /// a claim.
+    /// Expires the claims that have timed out. One expiry may make another due, because deadlines depend on the other
+    /// senders; each step ends a claim.
     pub(super) fn expire(&mut self, now: Time, index: usize, events: &mut Vec<WatchEvent>) {
         for _ in 0..=SENDERS_KEPT {
             if self.poll_timeout().is_none_or(|due| due > now) {

@@ -1,4 +1,4 @@
-//! What else lives on the segment: virtual routers that are not configured here.
+//! Tracks the virtual routers on the segment that are not configured here.
 
 use std::net::IpAddr;
 
@@ -8,23 +8,23 @@ use cygnet_netlink::wire::vrrp::Version;
 use crate::time::Time;
 use crate::vip::Protocol;
 
-/// How many senders of unknown virtual routers are remembered; with more, the one heard longest ago is forgotten.
-pub const STRANGERS_KEPT: usize = 128;
-/// How many virtual addresses of each are remembered. With [`STRANGERS_KEPT`]: at most 70 KiB.
-pub const STRANGER_ADDRESSES_KEPT: usize = 32;
+/// Maximum remembered senders of unknown virtual routers; the least recently seen is evicted.
+pub const UNKNOWN_SENDERS_MAX: usize = 128;
+/// How many virtual addresses of each are remembered. With [`UNKNOWN_SENDERS_MAX`]: at most 70 KiB.
+pub const UNKNOWN_ADDRESSES_MAX: usize = 32;
 
 /// A sender of a virtual router that is not configured here. Nothing of it is verified beyond the checksum.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stranger {
+pub struct UnknownSender {
     /// The protocol.
     pub protocol: Protocol,
     /// VRID or vhid.
     pub id: u8,
-    /// Who advertises.
+    /// The sender's address.
     pub source: IpAddr,
-    /// Which addresses (CARP does not say them).
+    /// The advertised addresses; CARP carries none.
     pub addresses: Vec<IpAddr>,
-    /// When it was heard last.
+    /// The time of the last advertisement.
     pub heard: Time,
 }
 
@@ -41,12 +41,12 @@ pub(super) fn protocol(message: &Message) -> Protocol {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Segment {
-    pub(super) strangers: Vec<Stranger>,
+    pub(super) strangers: Vec<UnknownSender>,
 }
 
 impl Segment {
-    /// Remembers who sent `message`; returns the first of `own` addresses that it claims. Own addresses are not
-    /// remembered: a forged packet must not make us believe that our own address is virtual.
+    /// Records the sender of `message`; returns the first of `own` addresses that it claims. Own addresses are not
+    /// remembered: a forged packet must not make our own address virtual.
     pub(super) fn remember(
         &mut self,
         now: Time,
@@ -60,13 +60,13 @@ impl Segment {
             Message::Carp(_) => &[],
         };
         let others = claimed.iter().filter(|address| !own.contains(address));
-        let addresses = others.take(STRANGER_ADDRESSES_KEPT).copied().collect();
-        let stranger = Stranger { protocol, id, source, addresses, heard: now };
-        let same = |known: &Stranger| (known.protocol, known.id, known.source) == (protocol, id, source);
+        let addresses = others.take(UNKNOWN_ADDRESSES_MAX).copied().collect();
+        let stranger = UnknownSender { protocol, id, source, addresses, heard: now };
+        let same = |known: &UnknownSender| (known.protocol, known.id, known.source) == (protocol, id, source);
         if let Some(known) = self.strangers.iter_mut().find(|known| same(known)) {
             *known = stranger;
         } else {
-            if self.strangers.len() == STRANGERS_KEPT {
+            if self.strangers.len() == UNKNOWN_SENDERS_MAX {
                 let oldest =
                     self.strangers.iter().enumerate().min_by_key(|(_, known)| known.heard).map(|(at, _)| at);
                 self.strangers.swap_remove(oldest.unwrap_or(0));
@@ -76,7 +76,7 @@ impl Segment {
         claimed.iter().find(|address| own.contains(address)).copied()
     }
 
-    /// Whether the number was heard in the other protocol family (VRRP or CARP).
+    /// Whether the number was seen in the other protocol family (VRRP or CARP).
     pub(super) fn number_in_other_protocol(&self, message: &Message) -> bool {
         let is_carp = matches!(message, Message::Carp(_));
         self.strangers

@@ -1,5 +1,4 @@
-//! One sender of a virtual router: what it claims, for how long that counts, and whether a packet is really its
-//! own.
+//! One sender of a virtual router: its claim, the timeouts of that claim, and the detection of spoofed packets.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -14,9 +13,9 @@ use crate::time::Time;
 /// How many different CARP counters of a sender are remembered, 8 bytes each. ucarp counts one up a second, so
 /// this is about a minute; an older packet is still refused when it comes from another MAC.
 pub const COUNTERS_KEPT: usize = 64;
-/// The priority of a backup that has not been heard yet: the default of RFC 9568 section 5.2.4.
+/// The assumed priority of an unknown backup: the default of RFC 9568 section 5.2.4.
 const BACKUP_PRIORITY: u8 = 100;
-/// Intervals below this are not believed: a timer must not run hot.
+/// Shorter intervals are not accepted, so that a timer cannot spin.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CENTISECOND: Duration = Duration::from_millis(10);
 const SECOND: Duration = Duration::from_secs(1);
@@ -32,7 +31,7 @@ enum Kind {
     },
 }
 
-/// What an advertisement says of its sender.
+/// The rank and timing in an advertisement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Claim {
     kind: Kind,
@@ -40,7 +39,7 @@ pub(super) struct Claim {
     pub(super) rank: u32,
     /// Priority (VRRP) or advskew (CARP), for people.
     pub(super) priority: u8,
-    /// What deadlines are counted in: the interval, for CARP advbase.
+    /// The unit of deadlines: the interval, for CARP advbase.
     base: Duration,
     /// The interval as it stands in the packet (CARP: advbase), to compare with what is configured.
     pub(super) told: Duration,
@@ -93,7 +92,7 @@ impl Claim {
         }
     }
 
-    /// After this long without a word the sender no longer holds the address: the time after which the best
+    /// After this long without an advertisement the sender no longer holds the address: the time after which the best
     /// backup takes over (RFC 9568 section 6.1 Active_Down_Interval; CARP: 3 x advbase + advskew/256 s).
     pub(super) fn down_after(&self, backup: Option<&Self>) -> Duration {
         let backup = backup.map(|claim| claim.priority);
@@ -113,13 +112,13 @@ impl Claim {
         self.base * 5 / 2
     }
 
-    /// After this long a second holder is taken to be gone. `usual` is an interval that is known to be in use:
-    /// what the second holder says of its own is not believed beyond it.
+    /// After this long a second holder is taken to be gone. `usual` is an interval that is known to be in use: it
+    /// caps the interval that the second holder advertises.
     pub(super) fn rival_after(&self, usual: Duration) -> Duration {
         self.interval.min(usual) * 5 / 2
     }
 
-    /// Whether the two say the same, but for what changes in every packet.
+    /// Whether two claims are equal, except for the fields that change in every packet.
     fn same_content(&self, other: &Self) -> bool {
         (self.rank, self.base, self.interval, self.resigns)
             == (other.rank, other.base, other.interval, other.resigns)
@@ -129,7 +128,7 @@ impl Claim {
 #[derive(Clone, Debug)]
 pub(super) struct Sender {
     pub(super) source: IpAddr,
-    /// The MAC that the address is bound to, as long as it is heard from there.
+    /// The MAC that the sender's address is bound to, while adverts come from there.
     pub(super) mac: Mac,
     mac_heard: Time,
     pub(super) heard: Time,
@@ -155,12 +154,12 @@ impl Sender {
 
     /// Whether a packet with this address is the sender's own.
     ///
-    /// - CARP: an older counter coming back is a replay. But ucarp continues from any valid counter that it hears, and so
-    ///   may repeat its own: from the sender's own MAC, a counter that follows the last one of anybody is in order.
-    ///   An unchanged counter is always in order (OpenBSD).
-    /// - Another MAC, while the known one is heard: other content is forged. CARP counts every packet as such, since its
-    ///   content is signed only in part. The same content is let through (it changes nothing), and so is a sender of VRRP that now
-    ///   speaks from the MAC of the virtual router: that one is anybody's.
+    /// - CARP: an older counter coming back is a replay. But ucarp continues from any valid counter that it receives,
+    ///   and so may repeat its own: from the sender's own MAC, a counter that follows the last one of any sender is
+    ///   in order. An unchanged counter is always in order (OpenBSD).
+    /// - Another MAC, while the known one still advertises: other content is forged. CARP counts every packet as
+    ///   such, since its content is signed only in part. The same content is let through (it changes nothing), and so
+    ///   is a sender of VRRP that now speaks from the MAC of the virtual router: all routers share that one.
     pub(super) fn accepts(
         &self,
         now: Time,
@@ -180,7 +179,7 @@ impl Sender {
         if other_mac && self.is_bound(now) && !harmless { Err(Reason::Spoof) } else { Ok(()) }
     }
 
-    /// Takes over what an accepted packet says; true if its MAC is another one.
+    /// Applies an accepted packet; true if its MAC has changed.
     pub(super) fn update(&mut self, now: Time, mac: Mac, claim: Claim) -> bool {
         let other_mac = mac != self.mac;
         if !other_mac {

@@ -1,18 +1,18 @@
-//! What was noticed, counted by its name: the memory behind the lines of `cygnet vip`.
+//! Counts the watcher's events by name, for `cygnet vip`.
 
 use std::collections::BTreeMap;
 
 use super::WatchEvent;
 use crate::time::Time;
 
-/// So often, and last then.
+/// The count and the last occurrence of one kind of event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
-    /// How often it was noticed, reported or not.
+    /// The number of occurrences, reported or not.
     pub count: u64,
-    /// When last.
+    /// The time of the last occurrence.
     pub last: Time,
-    /// The last of them.
+    /// The last event.
     pub event: WatchEvent,
 }
 
@@ -28,12 +28,12 @@ impl Tallies {
         (tally.last, tally.event) = (now, event.clone());
     }
 
-    /// All of them, by name.
+    /// All tallies, by name.
     pub fn iter(&self) -> impl Iterator<Item = (&'static str, &Tally)> {
         self.0.iter().map(|(name, tally)| (*name, tally))
     }
 
-    /// How often this was noticed.
+    /// The number of events with this name.
     #[must_use]
     pub fn count(&self, name: &str) -> u64 {
         self.0.get(name).map_or(0, |tally| tally.count)

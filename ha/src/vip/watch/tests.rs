@@ -91,7 +91,7 @@ fn names(heard: &Observation) -> Vec<&'static str> {
 }
 
 #[test]
-fn silence_from_the_start_is_said_once() {
+fn initial_silence_is_reported_once() {
     let mut watcher = Watcher::new(vec![], vec![settings(Protocol::Vrrp3)]);
     assert_eq!(watcher.poll_timeout(), Some(Time::ZERO));
     assert_eq!(watcher.timeout(at(500)), []);
@@ -104,7 +104,7 @@ fn silence_from_the_start_is_said_once() {
 }
 
 #[test]
-fn a_valid_advertisement_comes_out_as_it_was_sent() {
+fn valid_advertisement_is_passed_on_unchanged() {
     let mut watcher = watcher(Protocol::Vrrp3);
     let heard = watcher.receive(10, A, &vrrp3(150));
     let message = Message::Vrrp(vrrp3(150));
@@ -117,10 +117,10 @@ fn a_valid_advertisement_comes_out_as_it_was_sent() {
 }
 
 #[test]
-fn the_deadline_is_that_of_the_best_backup_heard() {
+fn holder_deadline_is_that_of_the_best_known_backup() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, B, &vrrp3(200));
-    // Nobody else is known: a backup of priority 100 is assumed, skew 156/256 s.
+    // No other router is known: a backup of priority 100 is assumed, skew 156/256 s.
     assert_eq!(watcher.poll_timeout(), Some(Time::ZERO + Duration::from_nanos(3_609_375_000)));
     watcher.receive(100, A, &vrrp3(250));
     // B is known now: skew 56/256 s.
@@ -128,7 +128,7 @@ fn the_deadline_is_that_of_the_best_backup_heard() {
 }
 
 #[test]
-fn a_resignation_counts_only_from_the_one_who_holds() {
+fn resignation_counts_only_from_the_holder() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(150));
     assert!(watcher.receive(10, C, &vrrp3(0)).events.is_empty());
@@ -159,7 +159,7 @@ fn a_rival_takes_the_place_of_a_holder_that_resigns_or_lowers_itself() {
 }
 
 #[test]
-fn the_last_word_of_a_preempted_holder_makes_no_second_holder() {
+fn final_advert_of_a_preempted_holder_makes_no_second_holder() {
     for protocol in [Protocol::Vrrp3, Protocol::Vrrp2] {
         let mut watcher = watcher(protocol);
         let advert = |priority| if protocol == Protocol::Vrrp2 { vrrp2(priority) } else { vrrp3(priority) };
@@ -167,7 +167,7 @@ fn the_last_word_of_a_preempted_holder_makes_no_second_holder() {
         watcher.receive(300, B, &advert(150));
         assert_eq!(watcher.receive(301, A, &advert(100)).events, [], "its last word");
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(B)), 0));
-        // The handover back, at once: the other one has a last word too.
+        // An immediate handover back: the other router may send a final advert too.
         watcher.receive(400, A, &advert(200));
         assert_eq!(watcher.receive(401, B, &advert(150)).events, []);
         assert_eq!((watcher.holder(), watcher.router(0).rivals.len()), (Some(ip(A)), 0));
@@ -189,22 +189,22 @@ fn a_preempted_holder_that_goes_on_or_speaks_late_is_a_second_holder() {
     let mut late = preempted();
     late.receive(1300, B, &vrrp3(150));
     assert_eq!(late.receive(1301, A, &vrrp3(100)).events, std::slice::from_ref(&second));
-    // One that speaks too often is not excused by the interval that it claims.
+    // A router that advertises too often is not excused by the interval that it claims.
     let mut slow = preempted();
     slow.receive(1300, B, &vrrp3(150));
     let claim = Advertisement { interval_cs: 4095, ..vrrp3(100) };
     assert_eq!(slow.receive(1301, A, &claim).events[..1], [second]);
-    // CARP has no last word: who goes on speaking goes on holding.
+    // CARP has no final advert: a host that keeps advertising keeps holding.
     let mut ucarp = watcher(Protocol::Carp);
     ucarp.hear_carp(0, A, mac(A), &carp(100, 1));
     ucarp.hear_carp(300, B, mac(B), &carp(0, 9));
     assert_eq!(ucarp.hear_carp(301, A, mac(A), &carp(100, 2)).events.len(), 1);
-    // Somebody else has no last word.
+    // A third router gets no allowance for a final advert.
     assert_eq!(preempted().receive(301, C, &vrrp3(100)).events.len(), 1);
 }
 
 #[test]
-fn a_driver_that_comes_late_finds_the_same_state() {
+fn late_timeout_call_gives_the_same_state() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(150));
     watcher.receive(100, B, &vrrp3(100));
@@ -215,14 +215,14 @@ fn a_driver_that_comes_late_finds_the_same_state() {
 }
 
 #[test]
-fn an_interval_of_zero_makes_no_timer_of_zero() {
+fn interval_of_zero_sets_no_zero_timer() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &Advertisement { interval_cs: 0, ..vrrp3(150) });
     assert!(watcher.poll_timeout().unwrap() > at(3000));
 }
 
 #[test]
-fn another_mac_with_other_content_is_forged_while_the_sender_is_heard() {
+fn other_mac_with_other_content_is_discarded_while_the_sender_is_live() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(150));
     for forged in [vrrp3(0), vrrp3(200), Advertisement { interval_cs: 4095, ..vrrp3(150) }] {
@@ -230,7 +230,7 @@ fn another_mac_with_other_content_is_forged_while_the_sender_is_heard() {
         assert_eq!((heard.discarded, heard.valid), (Some(Reason::Spoof), None));
     }
     assert_eq!(watcher.router(0).discarded["spoof"], 3);
-    // The sender itself may say what it likes.
+    // The sender itself may change its content.
     assert_eq!(watcher.receive(1100, A, &vrrp3(0)).discarded, None);
 }
 
@@ -243,7 +243,7 @@ fn the_same_content_from_another_mac_is_accepted_but_does_not_move_the_binding()
         assert!(heard.valid.is_some());
     }
     assert_eq!(watcher.hear_from(2100, A, mac(C), &vrrp3(0)).discarded, Some(Reason::Spoof));
-    // Its old MAC silent for the whole down interval, the new one is its own.
+    // Once the old MAC is silent for the whole down interval, the new one is accepted.
     assert!(watcher.hear_from(3000, A, mac(C), &vrrp3(150)).valid.is_some());
     assert!(watcher.hear_from(4000, A, mac(C), &vrrp3(150)).valid.is_some());
     assert!(watcher.hear_from(4100, A, mac(C), &vrrp3(0)).valid.is_some());
@@ -295,7 +295,7 @@ fn an_old_counter_is_a_replay_unless_it_follows_one_just_heard() {
         assert!(watcher.hear_carp(second as u64 * 1000, A, mac(A), &carp(0, counter)).valid.is_some());
     }
     assert_eq!(watcher.hear_carp(3100, A, mac(A), &carp(0, 900)).discarded, Some(Reason::Replay));
-    // ucarp adopts what it hears: after B's 19, A's 20 is in order, and then its own 21.
+    // ucarp adopts received counters: after B's 19, A's 20 is in order, and then its own 21.
     assert!(watcher.hear_carp(3200, B, mac(B), &carp(100, 19)).valid.is_some());
     assert_eq!(watcher.hear_carp(3300, A, mac(C), &carp(0, 20)).discarded, Some(Reason::Replay));
     assert!(watcher.hear_carp(4000, A, mac(A), &carp(0, 20)).valid.is_some());
@@ -346,12 +346,12 @@ fn unknown_virtual_routers_are_remembered_without_our_own_addresses() {
     assert_eq!(names(&heard), ["unknown-id", "own-address-claimed"]);
     watcher.receive(0, A, &vrrp3(150));
     watcher.receive(5, A, &vrrp3(150));
-    // Each with the time at which it was heard, not that of the question.
+    // Each address has the time of its advert, not that of the query.
     assert_eq!(watcher.seen_addresses().collect::<Vec<_>>(), [(ip(VIP), at(5)), (ip(200), at(0))]);
 }
 
 #[test]
-fn the_rhythm_is_that_of_the_holder_since_it_holds() {
+fn timing_statistics_cover_the_current_holder_only() {
     let mut watcher = watcher(Protocol::Vrrp3);
     for ms in [0, 1000, 2000, 4100] {
         watcher.receive(ms, B, &vrrp3(100));
@@ -362,7 +362,7 @@ fn the_rhythm_is_that_of_the_holder_since_it_holds() {
     watcher.receive(4200, A, &vrrp3(150));
     let rhythm = watcher.router(0).rhythm;
     assert_eq!((rhythm.adverts, rhythm.missed, rhythm.interval.as_millis()), (1, 0, 1000));
-    // What is discarded has no part in it.
+    // Discarded packets do not count.
     watcher.hear_from(4900, A, mac(C), &vrrp3(0));
     assert_eq!(watcher.router(0).rhythm, rhythm);
 }
@@ -382,7 +382,7 @@ fn another_interval_is_named_and_counted_where_the_protocol_allows_it() {
 }
 
 #[test]
-fn each_anomaly_is_counted_where_it_belongs_however_rarely_it_is_reported() {
+fn anomalies_are_counted_per_router_despite_rate_limited_reports() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(150));
     for n in 0..1000 {
@@ -409,7 +409,7 @@ impl Watcher {
 }
 
 #[test]
-fn who_has_the_address_beside_the_holder_is_named_once_the_holder_speaks_again() {
+fn competing_arp_claim_is_reported_at_the_next_advert_of_the_holder() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(150));
     assert_eq!(watcher.hear_arp(100, mac(A)).answered, Some((0, ip(VIP), mac(A))));
@@ -418,28 +418,28 @@ fn who_has_the_address_beside_the_holder_is_named_once_the_holder_speaks_again()
     let answers: Vec<(Mac, u64)> = watcher.router(0).answers.iter().map(|it| (it.mac, it.count)).collect();
     assert_eq!(answers, [(mac(A), 1), (mac(C), 1)]);
     assert_eq!(watcher.router(0).anomalies.count("other-answers"), 1);
-    // A virtual MAC is everybody's.
+    // All routers share a virtual MAC.
     watcher.hear_arp(1100, Mac([0, 0, 0x5e, 0, 1, 51]));
     assert_eq!(names(&watcher.receive(2000, A, &vrrp3(150))), [""; 0]);
-    // Other addresses are nobody's business.
+    // Claims to other addresses are ignored.
     let heard = watcher.packet(at(2100), mac(C), &arp(mac(C), ip(77)));
     assert_eq!(heard, Observation::default());
 }
 
 #[test]
-fn who_announces_and_then_takes_over_answers_for_nobody_else() {
+fn announcement_before_a_takeover_is_no_competing_claim() {
     let mut watcher = watcher(Protocol::Vrrp3);
     watcher.receive(0, A, &vrrp3(100));
     watcher.hear_arp(900, mac(B));
     watcher.receive(901, B, &vrrp3(150));
     assert_eq!(names(&watcher.receive(1900, B, &vrrp3(150))), [""; 0]);
-    // The one that was replaced goes on answering.
+    // The replaced holder keeps answering ARP.
     watcher.hear_arp(2000, mac(A));
     assert_eq!(names(&watcher.receive(2900, B, &vrrp3(150))), ["other-answers"]);
 }
 
 #[test]
-fn two_macs_that_answer_in_turn_are_named_where_adverts_come_from_a_virtual_mac() {
+fn alternating_macs_are_reported_when_adverts_use_a_virtual_mac() {
     let virtual_mac = Mac([0, 0, 0x5e, 0, 0, 51]);
     let mut watcher = watcher(Protocol::Carp);
     let mut counter = 0;
@@ -492,8 +492,8 @@ fn memory_is_bounded_under_a_flood_and_the_holder_is_never_forgotten() {
     assert_eq!(watcher.holder(), Some(ip(A)));
     assert_eq!(watcher.router(0).rivals.len(), SENDERS_KEPT - 1);
     assert_eq!(watcher.router(0).valid, 2001);
-    assert_eq!(watcher.strangers().len(), STRANGERS_KEPT);
-    assert!(watcher.seen_addresses().count() <= STRANGERS_KEPT * STRANGER_ADDRESSES_KEPT + 1);
+    assert_eq!(watcher.unknown_senders().len(), UNKNOWN_SENDERS_MAX);
+    assert!(watcher.seen_addresses().count() <= UNKNOWN_SENDERS_MAX * UNKNOWN_ADDRESSES_MAX + 1);
     assert_eq!(watcher.discarded()["unknown-id"], 2000);
     assert!(watcher.suppressed() > 3000);
 }
@@ -530,7 +530,7 @@ fn unicast(from: u8, hop_limit: u8) -> Vec<u8> {
 }
 
 #[test]
-fn only_peers_are_heard_where_there_are_peers() {
+fn only_configured_unicast_peers_are_accepted() {
     let with_peers = WatchSettings { peers: vec![ip(A), ip(OWN)], ..settings(Protocol::Vrrp3) };
     let mut watcher = Watcher::new(vec![ip(OWN)], vec![with_peers]);
     let heard = watcher.packet(at(10), mac(C), &unicast(C, 255));
@@ -544,7 +544,7 @@ fn only_peers_are_heard_where_there_are_peers() {
 }
 
 #[test]
-fn peers_may_have_to_be_near() {
+fn min_ttl_discards_distant_peers() {
     let near = WatchSettings { peers: vec![ip(A)], min_ttl: 254, ..settings(Protocol::Vrrp3) };
     let mut watcher = Watcher::new(vec![ip(OWN)], vec![near]);
     assert!(watcher.packet(at(10), mac(A), &unicast(A, 254)).valid.is_some());
@@ -603,7 +603,7 @@ fn a_router_that_speaks_both_versions_is_no_junk() {
 }
 
 #[test]
-fn a_peer_beyond_a_router_may_come_through_another_one() {
+fn routed_peer_may_change_its_gateway() {
     let peers = WatchSettings { peers: vec![ip(A)], ..settings(Protocol::Vrrp3) };
     let mut watcher = Watcher::new(vec![ip(OWN)], vec![peers]);
     assert!(watcher.packet(at(10), mac(B), &unicast(A, 64)).valid.is_some());

@@ -35,10 +35,10 @@ fn with_ucarp_on_one_vhid_there_is_one_holder_after_each_step() {
         lab.ucarp("u", 10, "secret");
         lab.wait_for_holder("u");
         lab.wait_for_follower("a", lab.address("u"));
-        // ucarp says nothing when it ends: we wait out its time.
+        // ucarp sends nothing when it ends, so we wait for its timeout.
         lab.end_keepalived();
         lab.wait_for_holder("a");
-        // It comes back worse, and follows us; it takes over when we bow out.
+        // ucarp comes back worse, and follows us; it takes over when we bow out.
         lab.ucarp("u", 240, "secret");
         lab.stays_holder("a", Duration::from_secs(2));
         lab.end("a");

@@ -33,7 +33,7 @@ fn the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down() {
         wait("hosts know a", || lab.neighbour() == lab.mac("a"));
         wait("b says so", || lab.says("b", "higher priority 150"));
 
-        // Its link goes down, and comes back.
+        // The holder's link goes down, and comes back.
         lab.ip("-n a link set eth0 down");
         let begin = Instant::now();
         lab.wait_for_holder("b");
@@ -51,14 +51,14 @@ fn the_better_node_holds_the_address_and_it_moves_on_stop_and_on_link_down() {
         lab.cable("a");
         lab.wait_for_holder("a");
 
-        // It gets another name while it works, and then its old one.
+        // The interface is renamed while it works, and then gets its old name.
         lab.ip("-n a link set eth0 name lan0");
         lab.wait_for_holder("b");
         wait("a says why", || lab.view("a").reason == "eth0 has another name now");
         lab.ip("-n a link set lan0 name eth0");
         lab.wait_for_holder("a");
 
-        // It cannot serve any more.
+        // The holder cannot serve any more.
         lab.tell("a", "unready no listener on 192.0.2.100:80");
         lab.wait_for_holder("b");
         wait("a says why", || lab.view("a").reason == "not ready: no listener on 192.0.2.100:80");
@@ -85,7 +85,7 @@ fn a_node_that_only_watches_names_the_holder_and_never_touches_the_address() {
             assert!(!lab.has("w"), "a watcher added the address");
             std::thread::sleep(Duration::from_millis(50));
         }
-        // Another daemon adds it here, and takes it away.
+        // Another daemon adds the address here, and removes it.
         lab.ip("-n w addr add 192.0.2.100/32 dev eth0");
         wait("w is Active", || lab.view("w").role == Role::Active);
         lab.end("w");
@@ -122,8 +122,8 @@ fn several_addresses_of_one_router_move_together_and_a_killed_node_leaves_none()
 }
 
 #[test]
-fn while_the_lists_of_addresses_differ_one_node_holds_what_both_have() {
-    in_lab("election::while_the_lists_of_addresses_differ_one_node_holds_what_both_have", || {
+fn one_node_holds_the_common_addresses_while_the_lists_differ() {
+    in_lab("election::one_node_holds_the_common_addresses_while_the_lists_differ", || {
         let mut lab = Lab::new(&["a", "b"]);
         lab.start("a", "hold 100 100 preempt");
         lab.wait_for_holder("a");
@@ -189,7 +189,7 @@ fn an_ipv6_address_is_elected_announced_and_moves() {
     });
 }
 
-/// The host on the bridge asks for the address itself, and hears one MAC whoever holds it.
+/// Checks that the host on the bridge resolves the address to one MAC, whichever node holds it.
 fn has_one_mac(test: &str, more: &str, mac: &str) {
     in_lab(test, || {
         let mut lab = Lab::new(&["a", "b"]);
@@ -200,7 +200,7 @@ fn has_one_mac(test: &str, more: &str, mac: &str) {
             lab.ip("neigh flush dev br0");
             let socket = std::net::UdpSocket::bind(own).expect("a socket");
             wait("the host knows the virtual MAC", || {
-                // An error is the answer to the one before: nobody listens.
+                // An error is the ICMP reply to the previous datagram: the port is closed.
                 let _ = socket.send_to(b"who has it?", (address, 9));
                 [lab.neighbour(), lab.neighbour_six()].iter().any(|known| known == mac)
             });

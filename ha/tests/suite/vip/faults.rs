@@ -1,4 +1,4 @@
-//! What disturbs a node: death, freezing, strangers, a busy machine.
+//! Faults of a node: death, freezing, foreign routers, a busy machine.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::process::Command;
@@ -10,8 +10,8 @@ use super::lab::{Lab, VIP, VIP_TWO, in_lab, wait};
 use super::stranger::Stranger;
 
 #[test]
-fn a_deleted_address_comes_back_and_a_foreign_claim_is_answered() {
-    in_lab("faults::a_deleted_address_comes_back_and_a_foreign_claim_is_answered", || {
+fn deleted_address_is_restored_and_a_foreign_claim_gets_a_response() {
+    in_lab("faults::deleted_address_is_restored_and_a_foreign_claim_gets_a_response", || {
         let mut lab = Lab::new(&["a"]);
         lab.start("a", "hold 150 100 preempt");
         lab.wait_for_holder("a");
@@ -35,7 +35,7 @@ fn a_deleted_address_comes_back_and_a_foreign_claim_is_answered() {
         });
         assert_eq!(lab.view("a").role, Role::Active);
 
-        // A better one gets it.
+        // A better router gets the address.
         wait("a gives way", || {
             stranger.claim(200);
             lab.view("a").role == Role::Standby && !lab.has("a")
@@ -82,8 +82,8 @@ fn a_killed_node_leaves_no_address_and_a_frozen_one_neither() {
 }
 
 #[test]
-fn a_lone_node_that_was_frozen_puts_the_address_back_and_says_why_it_was_gone() {
-    in_lab("faults::a_lone_node_that_was_frozen_puts_the_address_back_and_says_why_it_was_gone", || {
+fn frozen_lone_node_restores_the_address_and_reports_the_cause() {
+    in_lab("faults::frozen_lone_node_restores_the_address_and_reports_the_cause", || {
         let mut lab = Lab::new(&["a"]);
         lab.start("a", "hold 150 50 preempt");
         lab.wait_for_holder("a");
@@ -119,7 +119,7 @@ fn an_address_left_behind_by_node_and_guard_is_removed_by_the_next_start() {
         lab.start("a", "hold 50 50 preempt");
         lab.wait_for_holder("b");
         wait("a says so", || lab.says("a", "an earlier process of Cygnet left it there"));
-        // Without our mark it is somebody else's, and stays.
+        // Without our mark the address belongs to another program, and stays.
         lab.ip("-n a addr add 192.0.2.100/32 dev eth0");
         wait("a is surprised", || lab.says("a", "it is left alone"));
         assert!(lab.has("a"));
@@ -127,8 +127,8 @@ fn an_address_left_behind_by_node_and_guard_is_removed_by_the_next_start() {
 }
 
 #[test]
-fn an_address_that_something_else_has_left_is_told_with_what_removes_it() {
-    in_lab("faults::an_address_that_something_else_has_left_is_told_with_what_removes_it", || {
+fn stray_address_is_reported_with_its_removal_command() {
+    in_lab("faults::stray_address_is_reported_with_its_removal_command", || {
         let mut lab = Lab::new(&["a", "b"]);
         lab.start("a", "hold 150 100 preempt");
         lab.wait_for_holder("a");
@@ -209,8 +209,8 @@ fn a_flood_of_claims_and_junk_moves_nothing() {
 }
 
 #[test]
-fn elections_at_twenty_milliseconds_stand_still_on_a_busy_machine() {
-    in_lab("faults::elections_at_twenty_milliseconds_stand_still_on_a_busy_machine", || {
+fn elections_at_twenty_milliseconds_are_stable_on_a_busy_machine() {
+    in_lab("faults::elections_at_twenty_milliseconds_are_stable_on_a_busy_machine", || {
         let mut lab = Lab::new(&["a", "b"]);
         lab.start("a", "hold 150 20 preempt");
         lab.start("b", "hold 100 20 preempt");

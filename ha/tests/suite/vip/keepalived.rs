@@ -18,7 +18,7 @@ fn with_keepalived_in_one_group_there_is_one_holder_each_way() {
         lab.wait_for_holder("k");
         lab.wait_for_follower("a", lab.address("k"));
         wait("a says so", || lab.says("a", "higher priority 150"));
-        // It resigns; it comes back worse, and follows us.
+        // keepalived resigns, comes back worse, and follows us.
         lab.end_keepalived();
         lab.wait_for_holder("a");
         wait("a says so", || lab.says("a", "has resigned"));
@@ -51,7 +51,7 @@ fn lists_agree(test: &str, settings: &str, addresses: [IpAddr; 2]) {
         lab.end_keepalived();
         wait("a has both", || all(&lab, "a") && none(&lab, "k"));
         wait("a says why", || lab.says("a", "has resigned"));
-        // Worse, it follows; it hears that we resign, and that we are back.
+        // A worse keepalived follows us, and sees our resignation and our return.
         lab.keepalived_with("k", 50, &addresses);
         lab.stays_holder("a", Duration::from_secs(2));
         lab.end("a");
@@ -143,7 +143,7 @@ fn with_keepalived_in_one_group_of_version_two_there_is_one_holder_at_a_time() {
         lab.end_keepalived();
         lab.wait_for_holder("a");
         wait("a says so", || lab.says("a", "has resigned"));
-        // With another password each is deaf to the other: said, not obeyed.
+        // With another password each discards the other's adverts, and that is reported.
         lab.keepalived_two("k", 50, "other");
         wait("the wrong password is told", || lab.says("a", "password"));
         lab.end_keepalived();
@@ -157,14 +157,15 @@ fn keepalived_need_not_wait_for_three_intervals_when_our_process_is_killed() {
         lab.start("a", "hold 100 1000 preempt v2 secret");
         lab.wait_for_holder("a");
         lab.keepalived_two("k", 50, "secret");
-        // It hears us: else it would take the address after 3.8 s of its own.
+        // keepalived accepts our adverts; otherwise it would take the address after 3.8 s.
         lab.stays_holder("a", Duration::from_secs(5));
         let begin = Instant::now();
         lab.signal("a", "KILL");
         lab.wait_for_holder("k");
         let gap = begin.elapsed();
         println!("keepalived has the address {} ms after the kill", gap.as_millis());
-        // Skew_Time for priority 50: 0.8 s; without the guard's word 3.8 s, less what was left of our interval.
+        // Skew_Time for priority 50: 0.8 s; without the guard's resignation 3.8 s, less what was left of our
+        // interval.
         assert!(gap < Duration::from_millis(2_500), "{gap:?}");
         lab.end_keepalived();
         assert_eq!(lab.complaints(), [] as [String; 0]);
@@ -172,8 +173,8 @@ fn keepalived_need_not_wait_for_three_intervals_when_our_process_is_killed() {
 }
 
 #[test]
-fn a_split_brain_heals_and_hosts_know_the_one_that_stays() {
-    in_lab("keepalived::a_split_brain_heals_and_hosts_know_the_one_that_stays", || {
+fn healed_split_brain_leaves_hosts_with_the_remaining_holder() {
+    in_lab("keepalived::healed_split_brain_leaves_hosts_with_the_remaining_holder", || {
         let mut lab = Lab::new(&["a", "b", "k"]);
         lab.start("a", "hold 100 50 preempt");
         lab.start("b", "hold 150 50 preempt");

@@ -14,10 +14,10 @@ use super::node::SETTINGS;
 /// The virtual address of all tests.
 pub(crate) const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100));
 
-/// A second one, for the tests that say so.
+/// A second address, for the tests that need one.
 pub(crate) const VIP_TWO: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 101));
 
-/// The IPv6 one, for the tests that say so.
+/// The IPv6 address, for the tests that need one.
 pub(crate) const VIP_SIX: IpAddr = IpAddr::V6(std::net::Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100));
 
 /// The link-local address with which keepalived's IPv6 groups begin.
@@ -31,7 +31,7 @@ const KEEPALIVED_LOG: &str = "/run/keepalived.log";
 const INSIDE: &str = "CYGNET_TEST_LAB";
 
 /// No condition takes longer, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// Two looks at who holds an address are some 30 ms apart. The quickest neighbour takes over after 200 ms.
 const HALT: Duration = Duration::from_millis(150);
 
@@ -66,7 +66,7 @@ pub(crate) fn in_lab(test: &str, body: impl FnOnce()) {
 
 /// Waits for a condition, or fails.
 pub(crate) fn wait(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "it did not happen: {what}");
         std::thread::sleep(Duration::from_millis(5));
@@ -81,7 +81,7 @@ fn run(program: &str, arguments: &str) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// What a node has said.
+/// The output of a node.
 #[derive(Default)]
 struct TransferMessage {
     views: Vec<VipView>,
@@ -222,7 +222,7 @@ impl Lab {
             .collect()
     }
 
-    /// What the node shows; a picture of nothing before it has shown anything.
+    /// The node's last view; an empty one before the first.
     pub(crate) fn view(&self, name: &str) -> VipView {
         let said = self.nodes[name].said.lock().expect("no panic");
         said.views.first().cloned().unwrap_or_else(|| VipView {
@@ -257,13 +257,14 @@ impl Lab {
         self.nodes[name].said.lock().expect("no panic").events.clone()
     }
 
-    /// Whether some event of the node holds these words.
+    /// Whether some event of the node contains this text.
     pub(crate) fn says(&self, name: &str, words: &str) -> bool {
         self.events(name).iter().any(|event| event.contains(words))
     }
 
-    /// Until this node takes part in the election and knows who has won it. Whom it has heard is not enough: it hears before it
-    /// takes part (over IPv6 its own address may not be used for a second or two), and would not take part in a hand-over.
+    /// Waits until this node takes part in the election and knows the winner. A received advert is not enough: the
+    /// node captures before it takes part (over IPv6 its own address may be unusable for a second or two), and would
+    /// refuse a hand-over.
     pub(crate) fn wait_for_follower(&self, name: &str, holder: IpAddr) {
         wait(&format!("{name} follows {holder}"), || {
             let view = self.view(name);
@@ -282,14 +283,14 @@ impl Lab {
         run("ip", &format!("-n {name} -o addr show")).contains(&format!(" {address}/"))
     }
 
-    /// Who has the virtual address, by the kernels' words.
+    /// The nodes whose kernels have the virtual address.
     fn holders(&self) -> Vec<&str> {
         self.names.iter().map(String::as_str).filter(|name| self.has(name)).collect()
     }
 
-    /// Until this node, and no other, has the address and, if it is ours, says so.
+    /// Waits until only this node has the address and, if it runs our driver, reports that.
     pub(crate) fn wait_for_holder(&self, name: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let holders = self.holders();
             let shown = self.nodes.get(name).is_none_or(|_| self.view(name).address_present);
@@ -421,7 +422,7 @@ impl Lab {
         self.keepalived_with(name, priority, &[VIP]);
     }
 
-    /// The same with a list of addresses of one family.
+    /// Starts a keepalived with a list of addresses of one family.
     pub(crate) fn keepalived_with(&mut self, name: &str, priority: u8, addresses: &[IpAddr]) {
         let prefix = if addresses.iter().all(IpAddr::is_ipv4) { 32 } else { 128 };
         if prefix == 128 {
@@ -477,9 +478,9 @@ impl Lab {
         });
     }
 
-    /// What keepalived has said against packets that it heard.
+    /// keepalived's complaints about received packets.
     pub(crate) fn complaints(&self) -> Vec<String> {
-        /// The words of keepalived 2.2's `vrrp_check_packet` and `vrrp_in_chk`.
+        /// The messages of keepalived 2.2's `vrrp_check_packet` and `vrrp_in_chk`.
         const WORDS: [&str; 8] =
             ["invalid", "bogus", "drop", "not present", "mismatch", "expect", "incorrect", "malformed"];
         let log = std::fs::read_to_string(KEEPALIVED_LOG).unwrap_or_default();
@@ -511,7 +512,7 @@ impl Lab {
         self.keepalived = Some(child.expect("keepalived starts"));
     }
 
-    /// Ends it in good order: it resigns.
+    /// Stops keepalived in an orderly way, so that it resigns.
     pub(crate) fn end_keepalived(&mut self) {
         let mut child = self.keepalived.take().expect("a running keepalived");
         run("kill", &format!("-TERM {}", child.id()));

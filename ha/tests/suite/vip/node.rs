@@ -1,4 +1,4 @@
-//! A node: the driver, told what to do by lines on its input, telling what it sees by lines on its output.
+//! A node: the driver, controlled by lines on its input, and reporting by lines on its output.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, Write};

@@ -1,4 +1,4 @@
-//! Somebody who is no node of ours.
+//! A foreign VRRP sender.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -7,7 +7,7 @@ use cygnet_netlink::wire::vrrp::{Advertisement, Auth, ChecksumForm, Version};
 
 use super::lab::VIP;
 
-/// Somebody on the bridge who speaks VRRP.
+/// A host on the bridge that sends VRRP packets.
 pub(crate) struct Stranger {
     socket: AdvertSocket,
 }

@@ -1,8 +1,8 @@
-//! Servers that answer clients themselves.
+//! Tests of servers that respond to clients directly.
 
 use super::*;
 
-/// Two servers with the virtual addresses, which they show to nobody.
+/// Two servers with the virtual addresses, for which they do not answer ARP.
 pub(super) fn servers() {
     for (host, end) in [("d1", "21"), ("d2", "22")] {
         ip(&format!("netns add {host}"));
@@ -25,7 +25,7 @@ pub(super) fn servers() {
 }
 
 #[test]
-fn servers_answer_their_clients_themselves_whichever_node_has_the_address() {
+fn direct_return_works_through_either_holder() {
     in_namespace(|| {
         lab();
         servers();
@@ -50,7 +50,8 @@ fn servers_answer_their_clients_themselves_whichever_node_has_the_address() {
             before,
             "the other node sends them to the same servers, without being told"
         );
-        // Another program may delete the table. Clients acknowledge the last answer up to 40 ms later, and would be reset meanwhile.
+        // Another program may delete the table. Clients acknowledge the last response up to 40 ms later, and would be
+        // reset meanwhile.
         std::thread::sleep(std::time::Duration::from_millis(100));
         inside("b", || {
             run("nft", "flush ruleset");

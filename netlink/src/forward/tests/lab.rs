@@ -93,13 +93,13 @@ pub(super) fn add_address(host: &str, end: &str) {
     ip(&format!("-n {host} address add 2001:db8::{end}/64 dev eth0 nodad"));
 }
 
-/// Answers each byte, of TCP and of UDP, with the last byte of its own address, and the byte.
+/// Responds to each byte, over TCP and UDP, with the last byte of the server's address and that byte.
 pub(super) fn serve(server: SocketAddr) {
     let name = server.ip().to_string().as_bytes().last().copied().expect("a digit");
     serve_as(name, server);
 }
 
-/// The same with this name.
+/// Like [`serve`], with `name` instead of the address's last byte.
 pub(super) fn serve_as(name: u8, server: SocketAddr) {
     let listener = TcpListener::bind(server).expect("a listener");
     let socket = UdpSocket::bind(server).expect("a socket");
@@ -143,7 +143,7 @@ pub(super) fn connect(service: &str) -> TcpStream {
     stream
 }
 
-/// The server that answers.
+/// Sends a byte, and returns the name of the server that responds.
 #[track_caller]
 pub(super) fn request(stream: &mut TcpStream, byte: u8) -> u8 {
     stream.write_all(&[byte]).expect("written");
@@ -237,7 +237,7 @@ pub(super) fn refused(service: &str) -> bool {
     [error, unreachable].iter().all(|error| error.kind() == std::io::ErrorKind::ConnectionRefused)
 }
 
-/// Waits until it is so.
+/// Waits until the condition holds.
 pub(super) fn until(mut is_so: impl FnMut() -> bool) {
     let start = std::time::Instant::now();
     while !is_so() {

@@ -18,7 +18,7 @@ fn is_refused(service: &str) -> bool {
 }
 
 #[test]
-fn who_begins_too_many_connections_is_refused_and_others_are_not() {
+fn only_the_client_above_the_rate_is_refused() {
     in_namespace(|| {
         lab();
         ip("address add 192.0.2.77/24 dev br0");
@@ -32,7 +32,7 @@ fn who_begins_too_many_connections_is_refused_and_others_are_not() {
 
             let one_more = flow(vip);
             one_more.send(b"?").expect("sent");
-            // The kernel says so at most once a second, and has just told the client of a shorter way.
+            // The kernel sends an ICMP error at most once a second, and has just sent the client a redirect.
             one_more.set_read_timeout(Some(Duration::from_millis(50))).expect("set");
             one_more.recv(&mut [0]).expect_err("no answer");
             flows.iter().for_each(|flow| _ = request_udp(flow, 2));
@@ -67,7 +67,7 @@ fn who_begins_too_many_connections_is_refused_and_others_are_not() {
 }
 
 #[test]
-fn a_client_that_goes_on_trying_gets_what_it_may_have() {
+fn persistent_client_gets_its_allowed_rate() {
     in_namespace(|| {
         lab();
         let _forward = open("a", &limited(Rate { connections: 20, within: Duration::from_secs(1) }));
@@ -81,7 +81,7 @@ fn a_client_that_goes_on_trying_gets_what_it_may_have() {
 }
 
 #[test]
-fn servers_that_answer_clients_themselves_are_spared_as_well() {
+fn rate_limit_also_applies_to_direct_return() {
     in_namespace(|| {
         lab();
         direct::servers();

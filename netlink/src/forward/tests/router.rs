@@ -39,7 +39,7 @@ fn a_host_that_was_no_router_forwards_nothing_for_others() {
         });
         assert!(routes_nothing());
         request(&mut connect(VIP), 1);
-        // The guard stays for the next process, until somebody makes the host a router.
+        // The guard stays for the next process, until another program makes the host a router.
         drop(forward);
         forward = open("a", &services(&SERVERS));
         assert!(routes_nothing());
@@ -54,7 +54,7 @@ fn a_host_that_was_no_router_forwards_nothing_for_others() {
 }
 
 #[test]
-fn it_does_not_become_a_router_when_the_last_service_goes() {
+fn host_does_not_become_a_router_when_the_last_service_goes() {
     in_namespace(|| {
         lab();
         drop(open("a", &services(&SERVERS)));

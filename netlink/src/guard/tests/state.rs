@@ -21,7 +21,7 @@ fn entry(interface: u32, address: &str) -> (u32, IpAddr) {
 }
 
 #[test]
-fn lines_are_understood_as_they_are_written() {
+fn lines_round_trip() {
     let (interface, address) = entry(u32::MAX, "ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe");
     let (other, v4) = entry(3, "192.0.2.100");
     let text = lines::parent(4711)
@@ -38,7 +38,7 @@ fn lines_are_understood_as_they_are_written() {
 }
 
 #[test]
-fn a_line_that_makes_no_sense_is_skipped_and_the_next_one_counts() {
+fn malformed_line_is_skipped() {
     let long = "hold 1 10.0.0.1".to_owned() + &" ".repeat(5000);
     for nonsense in
         ["", "hold", "hold 1", "hold x 10.0.0.1", "hold 1 10.0.0.256", "hold -1 ::1", "adieu", &long]
@@ -55,13 +55,13 @@ fn a_line_counts_only_when_it_has_ended() {
 }
 
 #[test]
-fn what_is_held_is_bounded() {
+fn held_addresses_are_bounded() {
     let many: String = (0..3000).map(|i| lines::hold(i, entry(0, "::1").1)).collect();
     assert_eq!(told(&many).held.len(), HELD_MAX);
 }
 
 #[test]
-fn a_last_word_is_understood_as_it_is_written_and_the_newest_counts() {
+fn death_notice_line_round_trips_and_the_newest_wins() {
     let own: SocketAddr =
         "[ffff:ffff:ffff:ffff:ffff:ffff:ffff:fffe%4294967295]:65535".parse().expect("an address");
     let (old, new) = (DeathNotice::new().expect("random"), DeathNotice::new().expect("random"));
@@ -78,7 +78,7 @@ fn a_last_word_is_understood_as_it_is_written_and_the_newest_counts() {
 }
 
 #[test]
-fn other_datagrams_are_no_last_words() {
+fn other_datagrams_are_not_death_notices() {
     let good = DeathNotice::new().expect("random").datagram();
     let mut other = good;
     other[0] ^= 1;
@@ -92,7 +92,7 @@ fn other_datagrams_are_no_last_words() {
 }
 
 #[test]
-fn a_resignation_is_understood_as_it_is_written_and_taken_back() {
+fn resignation_line_round_trips_and_can_be_withdrawn() {
     let one = Resignation {
         interface: "eth0.100".to_owned(),
         source: "fe80::1".parse().expect("an address"),
@@ -122,7 +122,7 @@ fn a_resignation_is_understood_as_it_is_written_and_taken_back() {
 }
 
 #[test]
-fn links_are_told_and_taken_back_and_share_their_room_with_the_addresses() {
+fn links_are_registered_and_share_the_limit_with_addresses() {
     let one = "link cyg4-51-2\nlink cyg6-51-2\nunlink cyg6-51-2\nlink\nunlink\n";
     assert_eq!(told(one).links, BTreeSet::from(["cyg4-51-2".to_owned()]));
     let many: String =
@@ -148,7 +148,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_are_survived(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
+    fn any_bytes_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
         let mut heard = GuardState::default();
         heard.receive(&bytes);
         prop_assert!(heard.held.len() <= HELD_MAX);

@@ -283,7 +283,7 @@ fn any_of(lines: &'static [&'static str]) -> impl Strategy<Value = Vec<&'static 
 }
 
 #[test]
-fn whatever_the_routes_say_we_start_where_any_other_program_does_unless_that_is_virtual() {
+fn source_matches_the_kernels_choice_unless_that_is_virtual() {
     in_namespace(|| {
         veth("eth0", "eth1");
         let config = ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(100) };

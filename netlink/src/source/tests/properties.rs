@@ -103,7 +103,7 @@ proptest! {
     }
 
     #[test]
-    fn one_good_address_on_the_ways_interface_is_always_enough(
+    fn one_usable_address_on_the_outgoing_interface_is_enough(
         mut s in snapshots(), source in prop::option::of(host()), virtuals in virtuals()
     ) {
         s.addresses.push(super::address(ETH0, "10.0.0.200/24"));

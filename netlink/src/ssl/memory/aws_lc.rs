@@ -3,8 +3,7 @@
 
 use std::ffi::c_void;
 
-/// Always true: the hooks are set when the program is linked. OpenSSL must be told at the start of the
-/// process.
+/// Always true: the hooks are set when the program is linked. OpenSSL needs this call at the start of the process.
 pub fn manage_memory() -> bool {
     true
 }
@@ -43,7 +42,7 @@ mod tests {
     use super::super::{FREE_LISTS, reusing_memory};
 
     #[test]
-    fn what_the_library_gives_back_is_cleared_and_used_again() {
+    fn freed_memory_is_cleared_and_reused() {
         const SIZE: usize = 1000;
         reusing_memory(|| {
             // SAFETY: a block of the library, written and read within its size, given back once.

@@ -26,7 +26,7 @@ unsafe extern "C" fn allocate(size: usize, _file: *const c_char, _line: c_int) -
 }
 
 /// # Safety
-/// As that of `realloc`.
+/// As for `realloc`.
 unsafe extern "C" fn reallocate(
     block: *mut c_void,
     size: usize,
@@ -47,7 +47,7 @@ unsafe extern "C" fn reallocate(
 }
 
 /// # Safety
-/// As that of `free`.
+/// As for `free`.
 unsafe extern "C" fn release(block: *mut c_void, _file: *const c_char, _line: c_int) {
     if !block.is_null() {
         // SAFETY: by this function's contract.

@@ -10,7 +10,7 @@ const GRATUITOUS: [u8; 42] = [
 ];
 
 #[test]
-fn a_gratuitous_request_is_this_frame() {
+fn gratuitous_request_has_the_expected_bytes() {
     assert_eq!(gratuitous_request(MAC, Ipv4Addr::new(192, 0, 2, 100)), GRATUITOUS);
 }
 
@@ -38,7 +38,7 @@ fn padding_is_ignored_and_damage_refused() {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(
+    fn arp_packet_round_trips(
         operation: u16, sender_mac: [u8; 6], sender_ip: [u8; 4], target_mac: [u8; 6], target_ip: [u8; 4],
     ) {
         let packet = Packet {

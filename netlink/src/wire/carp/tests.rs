@@ -165,7 +165,7 @@ fn carp_and_vrrp_are_told_apart_by_byte_3_and_length() {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(
+    fn advertisement_round_trips(
         vhid in 1u8.., advskew: u8, demote: u8, advbase: u8, counter: u64, hmac: [u8; 20],
     ) {
         let packet = Advertisement { vhid, advskew, authlen: AUTHLEN, demote, advbase, counter, hmac };

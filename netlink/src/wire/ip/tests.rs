@@ -100,7 +100,7 @@ fn dont_fragment_is_no_fragment() {
 }
 
 #[test]
-fn what_cannot_be_written_is_refused() {
+fn unencodable_packet_is_refused() {
     let mixed = Packet { source: v6().source, ..v4() };
     assert_eq!(mixed.emit(0, &mut [0; 64]), Err(Error::Family));
     assert_eq!(v4().emit(0, &mut [0; 31]), Err(Error::IpLength));
@@ -111,7 +111,7 @@ fn what_cannot_be_written_is_refused() {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(
+    fn packet_round_trips(
         source: [u8; 16], destination: [u8; 16], is_v4: bool, hop_limit: u8, protocol: u8, tos: u8,
         payload in proptest::collection::vec(any::<u8>(), 0..100),
     ) {

@@ -39,7 +39,8 @@ fn v6() -> Advertisement {
     Advertisement { priority: 100, interval_cs: 100, ..v3(&["fe80::5:1", "2001:db8::100"]) }
 }
 
-/// Advertisement, where from and to, key, stamp, trailer. Made with Python's hmac module, from what keepalived's source says.
+/// Test vectors: advertisement, source, destination, key, stamp, trailer. Computed with Python's hmac module,
+/// following keepalived's source.
 fn cases() -> [(Advertisement, IpAddr, IpAddr, Key, Stamp, [u8; LENGTH]); 3] {
     let (a, group) = (A.into(), GROUP.into());
     let (b6, group6) = ("fe80::ff:fe00:2".parse().unwrap(), "ff02::12".parse().unwrap());

@@ -12,7 +12,7 @@ const V2_PASS: [u8; 24] = [
 ];
 /// Packet 1 of vrrp3-100ms-crash.pcap: pseudo header in the checksum.
 const V3: [u8; 12] = [0x31, 0x33, 0x96, 0x01, 0x00, 0x0a, 0xd3, 0xcb, 192, 0, 2, 100];
-/// The same by the letter of RFC 9568: the sum of d3cb without the pseudo header a290 (see `checksum`).
+/// The advertisement with the checksum of RFC 9568: the sum of d3cb without the pseudo header a290 (see `checksum`).
 const V3_MESSAGE_ONLY: [u8; 12] = [0x31, 0x33, 0x96, 0x01, 0x00, 0x0a, 0x76, 0x5c, 192, 0, 2, 100];
 /// Packet 1 of vrrp3-ipv6-graceful.pcap.
 const V3_IPV6: [u8; 40] = [
@@ -171,7 +171,7 @@ fn unknown_authentication_is_kept_as_it_is() {
 }
 
 #[test]
-fn what_cannot_be_expressed_is_cut() {
+fn oversized_values_are_truncated() {
     let group = GROUP.into();
     let many = Advertisement { addresses: vec![[192, 0, 2, 100].into(); 300], interval_cs: 65_535, ..v3() };
     let read = parse_v4(&many.emit(A.into(), group)).unwrap();
@@ -221,7 +221,7 @@ prop_compose! {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_back(advertisement in advertisement(), v4 in v4_address(), v6 in v6_address()) {
+    fn advertisement_round_trips(advertisement in advertisement(), v4 in v4_address(), v6 in v6_address()) {
         let over_ipv6 = advertisement.addresses[0].is_ipv6();
         let source = if over_ipv6 { v6 } else { v4 };
         let destination = if over_ipv6 { "ff02::12".parse().unwrap() } else { GROUP.into() };

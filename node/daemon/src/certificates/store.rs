@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use cygnet_ha::clock::unix_s;
 use cygnet_ha::consensus::PrivatePem;
-use cygnet_ha::state::SealedCertificate;
+use cygnet_ha::state::EncryptedCertificate;
 use cygnet_traffic::health::Password;
 use cygnet_traffic::tls::{KeptCertificates, Parts, bundle, facts};
 
@@ -25,7 +25,7 @@ impl CertificateStore {
     /// All stored certificates, with their contents if this node can decrypt them.
     pub(crate) fn list(&self) -> StoredCertificates {
         let (sealed, open) = (self.node.log.certificates(), self.kept.watch().borrow().clone());
-        let view = |(name, sealed): (&str, &Arc<SealedCertificate>)| {
+        let view = |(name, sealed): (&str, &Arc<EncryptedCertificate>)| {
             self.describe(name, sealed, open.get(name).and_then(Option::as_ref))
         };
         StoredCertificates { certificates: sealed.iter().map(view).collect() }
@@ -34,7 +34,7 @@ impl CertificateStore {
     fn describe(
         &self,
         name: &str,
-        sealed: &SealedCertificate,
+        sealed: &EncryptedCertificate,
         pem: Option<&PrivatePem>,
     ) -> StoredCertificate {
         let cluster = Arc::clone(&self.node.running.borrow().cluster);

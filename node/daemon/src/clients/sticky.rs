@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_ha::consensus;
-use cygnet_ha::state::ClientFact;
+use cygnet_ha::state::ClientRecord;
 use cygnet_traffic::clients::{ClientEntry, ClientTable};
 
 /// How long changes are batched. Many connections of one client within this time yield one log entry.
@@ -27,6 +27,6 @@ pub(crate) async fn share_clients(clients: Arc<ClientTable>, log: consensus::Han
     }
 }
 
-fn to_log_entry(entry: ClientEntry) -> ClientFact {
-    ClientFact { service: entry.service, client: entry.client, server: entry.server, seen: entry.seen }
+fn to_log_entry(entry: ClientEntry) -> ClientRecord {
+    ClientRecord { service: entry.service, client: entry.client, server: entry.server, seen: entry.seen }
 }

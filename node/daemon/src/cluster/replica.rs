@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use cygnet_ha::consensus::{Applied, CertificateSet, TicketSet};
-use cygnet_ha::state::{Admin, ClientFact, Configuration, Machines, Names, Servers, State};
+use cygnet_ha::state::{Admin, ClientRecord, Configuration, Machines, Names, Servers, State};
 use cygnet_traffic::clients::ClientTable;
 use cygnet_traffic::plan;
 use cygnet_traffic::tls::{KeptCertificates, Tickets};
@@ -72,7 +72,7 @@ impl Replica {
         self.published.send_replace(Arc::new(replicated));
     }
 
-    fn insert_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientFact>) {
+    fn insert_clients<'f>(&self, facts: impl Iterator<Item = &'f ClientRecord>) {
         if let Some(table) = &self.clients {
             table.insert_remote(
                 facts.map(|entry| (&*entry.service, entry.client, &*entry.server, entry.seen)),
@@ -94,7 +94,7 @@ impl Applied for Replica {
         self.publish(state);
     }
 
-    fn clients(&mut self, facts: &[ClientFact]) {
+    fn clients(&mut self, facts: &[ClientRecord]) {
         self.insert_clients(facts.iter());
     }
 

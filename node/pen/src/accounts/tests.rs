@@ -57,7 +57,7 @@ fn after_the_tracking_time_a_slot_is_free_for_another_client() {
 }
 
 #[test]
-fn what_several_workers_know_of_a_client_is_added_up() {
+fn client_statistics_of_several_workers_are_summed() {
     let accounts = Accounts::new(2, 10);
     accounts.opened(0, client(1), 100);
     accounts.closed(0, client(1), Some(0), 10, 1);

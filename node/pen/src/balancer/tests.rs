@@ -25,7 +25,7 @@ fn remembered(balancer: &Balancer, clients: u32) -> usize {
 }
 
 #[test]
-fn as_many_clients_keep_their_servers_as_clients_max_says() {
+fn clients_max_sets_the_number_of_tracked_clients() {
     let folder = tempfile::tempdir().unwrap();
     let mut balancer = balancer("", folder.path());
     assert_eq!(remembered(&balancer, 2000), 2000);

@@ -39,7 +39,7 @@ fn effects_are_those_of_the_command() {
 }
 
 #[test]
-fn a_listener_that_cannot_be_is_refused_and_the_old_one_stays() {
+fn invalid_listener_is_refused_and_the_old_one_stays() {
     let world = World::default();
     let mut pen = Pen { listen_words: Some("8000".to_owned()), ..Pen::default() };
     let outcome = pen.command("listen 127.0.0.1:99999", world.environment());
@@ -48,7 +48,7 @@ fn a_listener_that_cannot_be_is_refused_and_the_old_one_stays() {
 }
 
 #[test]
-fn direct_server_return_is_refused_once_it_is_too_late_and_may_be_said_again() {
+fn direct_server_return_cannot_be_enabled_late_but_may_be_repeated() {
     let mut pen = Pen::default();
     let early = World::default();
     assert_eq!(pen.command("dsr_if eth0", early.environment()).response, "");
@@ -61,7 +61,7 @@ fn direct_server_return_is_refused_once_it_is_too_late_and_may_be_said_again() {
 }
 
 #[test]
-fn what_an_included_file_says_goes_to_our_stdout_and_its_errors_have_a_place() {
+fn included_file_prints_to_stdout_and_its_errors_have_a_location() {
     let expected = [
         Effect::Apply,
         Effect::Message("/file:3: server: max: 'x' is not a number".to_owned()),
@@ -74,7 +74,7 @@ fn what_an_included_file_says_goes_to_our_stdout_and_its_errors_have_a_place() {
 }
 
 #[test]
-fn only_the_first_line_counts_and_only_spaces_part_words() {
+fn only_the_first_line_counts_and_only_spaces_separate_words() {
     let world = World::default();
     let mut pen = Pen::default();
     let mut response = |line: &str| pen.command(line, world.environment()).response;

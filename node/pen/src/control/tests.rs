@@ -14,7 +14,7 @@ struct Fixture {
     path: PathBuf,
 }
 
-/// A control socket that answers each command with its reverse.
+/// A control socket that responds to each command with its reverse.
 async fn echoing() -> Fixture {
     answering(|line| line.chars().rev().collect()).await
 }
@@ -49,7 +49,7 @@ async fn ask(path: &Path, command: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn a_connection_is_one_line_and_one_answer() {
+async fn connection_carries_one_command_and_one_response() {
     let fixture = echoing().await;
     assert_eq!(ask(&fixture.path, b"abc\r\nmore\n").await, "cba");
     assert_eq!(ask(&fixture.path, b"abc\n").await, "cba");
@@ -80,7 +80,7 @@ async fn a_command_in_pieces_is_one_command() {
 }
 
 #[tokio::test]
-async fn silent_clients_neither_stop_others_nor_keep_their_place() {
+async fn silent_clients_neither_block_others_nor_keep_their_slot() {
     let fixture = echoing().await;
     let begun = Instant::now();
     let mut silent = Vec::new();
@@ -88,7 +88,7 @@ async fn silent_clients_neither_stop_others_nor_keep_their_place() {
         silent.push(UnixStream::connect(&fixture.path).await.unwrap());
     }
     assert_eq!(ask(&fixture.path, b"abc\n").await, "cba");
-    // The first ones were closed to make room.
+    // The first clients were closed to free their slots.
     let mut nothing = [0; 1];
     assert_eq!(timeout(LIMIT, silent[0].read(&mut nothing)).await.unwrap().unwrap_or(0), 0);
     assert!(begun.elapsed() < READ_TIMEOUT);

@@ -49,7 +49,7 @@ impl Sink {
                 datagram.extend_from_slice(beginning(&line.text, TEXT_MAX));
                 datagram.truncate(DATAGRAM_MAX - 1);
                 datagram.push(b'\n');
-                // It is no reason to stop if nobody is listening now.
+                // A missing receiver is no reason to stop.
                 let _ = socket.send(&datagram);
                 Ok(())
             }

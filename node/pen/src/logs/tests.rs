@@ -12,7 +12,7 @@ fn line(text: &[u8]) -> Line {
 }
 
 #[test]
-fn a_line_of_the_file_says_who_when_where_and_what() {
+fn log_line_has_client_time_server_and_data() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("log");
     std::fs::write(&file, "before\n").unwrap();
@@ -31,7 +31,7 @@ fn a_line_of_the_file_says_who_when_where_and_what() {
 }
 
 #[test]
-fn a_turn_writes_the_old_file_to_its_end() {
+fn rotation_completes_the_old_file() {
     let folder = tempfile::tempdir().unwrap();
     let (old, new) = (folder.path().join("old"), folder.path().join("new"));
     let (logs, writer) = Logs::start(Messages::stderr()).unwrap();
@@ -63,7 +63,7 @@ fn a_datagram_is_what_penlogd_expects() {
 }
 
 #[test]
-fn what_does_not_fit_is_left_out_and_counted_and_nobody_waits() {
+fn overflow_is_dropped_and_counted_without_blocking() {
     let (logs, writer) = Logs::start(Messages::stderr()).unwrap();
     // Simulates a busy writer.
     logs.waiting_bytes.fetch_add(BYTES_MAX - 10, Ordering::Relaxed);

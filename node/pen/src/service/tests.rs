@@ -15,7 +15,7 @@ fn pen(lines: &[&str]) -> Pen {
 }
 
 #[test]
-fn servers_are_named_by_their_slots_and_empty_slots_keep_their_place() {
+fn servers_are_named_by_their_slots_and_empty_slots_are_kept() {
     let mut pen =
         pen(&["server 0 address 127.0.0.1 port 80 max 3 hard 4 weight 5 prio 6", "server 2 address /run/x"]);
     pen.emergency = Some(pen.servers[0].clone());
@@ -45,7 +45,7 @@ fn defaults_are_pens() {
 }
 
 #[test]
-fn times_that_make_no_sense_do_no_harm() {
+fn invalid_timeouts_are_harmless() {
     let service = pen(&["timeout -3", "blacklist -3", "tracking -1"]).service();
     assert_eq!((service.connect_timeout, service.blacklist), (Duration::from_secs(1), Duration::ZERO));
     assert_eq!(service.sticky, Some(Duration::MAX));
@@ -61,7 +61,7 @@ fn a_source_of_zeros_lifts_the_one_before_and_still_wins_over_transparent() {
 }
 
 #[test]
-fn a_list_out_of_range_and_a_negative_limit_let_nobody_pass() {
+fn acl_out_of_range_and_negative_limit_refuse_all_clients() {
     let pen = pen(&[
         "acl 3 deny 192.0.2.1",
         "client_acl 3",
@@ -120,7 +120,7 @@ fn tls_is_as_wide_as_pens_until_options_narrow_it() {
 }
 
 #[test]
-fn the_translation_has_names_for_files_and_says_what_is_lost() {
+fn translation_names_files_and_lists_lost_settings() {
     let mut pen = pen(&[
         "acl 3 deny 192.0.2.1",
         "client_acl 3",
@@ -147,7 +147,7 @@ fn the_translation_has_names_for_files_and_says_what_is_lost() {
 }
 
 #[test]
-fn weights_are_translated_where_pen_looks_at_them() {
+fn weights_are_translated_only_where_pen_uses_them() {
     for (option, expected) in [("-r", [1, 1]), ("-h", [1, 1]), ("-W", [10, 1])] {
         let line = format!("{option} -e 10.0.0.3:80 80 10.0.0.1:80:0:0:10 10.0.0.2:80:0:0:1");
         let Translation { config, untranslated } = started(&line, &World::default()).to_config();

@@ -70,7 +70,7 @@ proptest! {
     }
 
     #[test]
-    fn whatever_was_set_is_written_and_read_the_same(lines in proptest::collection::vec(line(), 1..30)) {
+    fn any_settings_round_trip_through_write(lines in proptest::collection::vec(line(), 1..30)) {
         let world = World::default();
         let mut pen = started("-F /first 127.0.0.1:8000 127.0.0.1:80", &world);
         for line in &lines {

@@ -1,8 +1,7 @@
 //! `commands.txt` has the responses of Pen 0.34.1, line by line, and ours where they differ.
 //!
-//! `= OPTIONS` starts a balancer, and `> COMMAND` sends it a command. `|` is a line of Pen's response, and `~`
-//! a last line without its newline. `!` and `?` are the same for our answer, if it differs; the `#` above
-//! explains why.
+//! `= OPTIONS` starts a balancer, and `> COMMAND` sends it a command. `|` is a line of Pen's response, and `~` a last
+//! line without its newline. `!` and `?` are the same for our response, if it differs; the `#` above explains why.
 
 use super::*;
 use crate::penctl_refusals;
@@ -55,7 +54,7 @@ fn filled_in(text: &str) -> String {
 }
 
 #[test]
-fn every_command_is_answered_as_pen_does_or_for_a_reason_otherwise() {
+fn every_command_gets_pens_response_or_a_documented_difference() {
     let mut wrong = Vec::new();
     let mut checked = 0;
     for (options, rows) in sessions() {
@@ -79,7 +78,7 @@ fn every_command_is_answered_as_pen_does_or_for_a_reason_otherwise() {
 }
 
 #[test]
-fn an_answer_of_our_own_is_one_that_penctl_fails_on_or_a_value() {
+fn own_responses_are_values_or_make_penctl_fail() {
     for (_, rows) in sessions() {
         for row in rows {
             let Some(ours) = row.ours else { continue };

@@ -46,7 +46,7 @@ fn busy() -> (Pen, World) {
 }
 
 #[test]
-fn the_html_page_is_pens_to_the_byte() {
+fn html_page_matches_pens_exactly() {
     let (mut pen, world) = busy();
     let page = include_str!("status.html");
     assert_eq!(response(&mut pen, "status", &world), page);
@@ -86,7 +86,7 @@ fn clients_servers_and_connections_are_shown_as_pen_shows_them() {
 }
 
 #[test]
-fn the_text_is_pens_but_for_the_clients_where_pen_shows_garbage() {
+fn text_page_matches_pens_except_where_pen_shows_garbage() {
     let (pen, world) = busy();
     let expected = [
         "Time 2026-11-22 21:53:21, 2 servers, 1 current",
@@ -106,7 +106,7 @@ fn the_text_is_pens_but_for_the_clients_where_pen_shows_garbage() {
 }
 
 #[test]
-fn a_page_cannot_be_bent_by_the_path_of_a_server() {
+fn server_path_cannot_inject_into_a_page() {
     let (mut pen, world) = busy();
     response(&mut pen, "server 0 address /<script>&", &world);
     let page = pages::html(&pen, &world);

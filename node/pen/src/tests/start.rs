@@ -10,7 +10,7 @@ fn stop(line: &str) -> Stop {
 }
 
 #[test]
-fn nothing_to_listen_on_is_the_usage_text_and_success() {
+fn missing_listener_prints_usage_and_succeeds() {
     let usage = Stop { out: options::USAGE.to_owned(), err: String::new(), code: 0 };
     for line in ["", "-N", "-t 0 8000", "-t abc 8000", "-f"] {
         assert_eq!(stop(line), usage, "{line}");
@@ -76,7 +76,7 @@ fn obsolete_options_say_so_and_the_start_goes_on() {
 }
 
 #[test]
-fn commands_run_in_the_place_where_they_stand() {
+fn option_commands_run_in_command_line_order() {
     let line = ["-O", "nonsense", "-O", "blacklist", "-b", "12", "-oblacklist", "8000", "-O", "timeout"];
     let line: Vec<_> = line.iter().map(|word| (*word).to_owned()).collect();
     let start = parse(&line, &World::default()).expect("starts");
@@ -148,7 +148,7 @@ fn servers_are_read_in_all_their_forms() {
 }
 
 #[test]
-fn a_server_with_an_impossible_port_is_told_of_and_never_connected_to() {
+fn server_with_an_invalid_port_is_reported_and_never_used() {
     let start =
         parse(&arguments("8000 127.0.0.1:99999 127.0.0.1:nosuch"), &World::default()).expect("starts");
     assert_eq!(start.pen.servers.iter().map(|slot| slot.port).collect::<Vec<_>>(), [0, 0]);

@@ -66,7 +66,7 @@ server 3 address 127.0.0.9 port 90 max 1 hard 2 weight 3 prio 4 acl 5
 web_stats /run/lab/st2";
 
 #[test]
-fn the_file_is_pens_to_the_byte() {
+fn written_file_matches_pens_exactly() {
     let world = World::default();
     let mut pen = started(
         "-f -u root -C 127.0.0.1:9000 -p /run/lab/pid -X 127.0.0.1:8000 127.0.0.1:8001 127.0.0.1:8002:3:4:5:6",
@@ -101,7 +101,7 @@ fn again(first: &str, world: World) -> String {
 }
 
 #[test]
-fn what_was_written_and_read_is_written_the_same() {
+fn written_file_round_trips() {
     let world = World::default();
     let mut pen = started("-f -F /first 127.0.0.1:8000 127.0.0.1:8001", &World::default());
     let more = "\
@@ -147,7 +147,7 @@ fn pens_own_file_is_read_without_complaint() {
     let world = World::default().with_file("/pens", PENS);
     let mut pen = Pen { config_file: Some("/pens".into()), ..Pen::default() };
     let outcome = pen.read_configuration(world.environment());
-    // Commands like `client_acl 3` answer with their value, as always.
+    // Commands like `client_acl 3` respond with their value, as always.
     assert_eq!(outcome.response, "30\n3\n0\n0\n3\n20\n/run/lab/st2\n");
     assert!(outcome.effects.iter().all(|effect| !matches!(effect, crate::Effect::Message(_))));
     assert_eq!(pen.servers.len(), 4);

@@ -15,7 +15,7 @@ use crate::state::{Command, Kind, Origin, PutConfig};
 pub(super) struct Faults {
     pub(super) lose: u64,
     pub(super) double: u64,
-    /// At most so many ticks.
+    /// The longest delay, ticks.
     pub(super) delay: u64,
     pub(super) crash: u64,
 }
@@ -29,10 +29,10 @@ pub(super) struct Group {
     now: u64,
     sequence: u64,
     pub(super) faults: Faults,
-    /// What was applied at each index by anybody; all must agree.
+    /// The entry that any node applied at each index; all must agree.
     pub(super) applied: BTreeMap<u64, AppliedEntry>,
     pub(super) restored: BTreeSet<u64>,
-    /// Disks came back from backups: nodes may apply different entries, and have to drop what others send.
+    /// Disks were restored from backups: nodes may apply different entries, and have to drop others' messages.
     pub(super) set_back: bool,
 }
 
@@ -149,7 +149,7 @@ impl Group {
         if let Some(stored) = disk.stored() {
             stored.check().unwrap();
         }
-        // A fault that was meant for the old life must not hit the new one.
+        // A fault that was meant for the old process must not hit the new one.
         let mut core = match Core::open(self.settings[Self::at(id)].clone(), disk) {
             Ok(core) => core,
             Err(_) => Core::open(self.settings[Self::at(id)].clone(), self.disk(id).clone()).unwrap(),
@@ -178,7 +178,7 @@ impl Group {
     fn propose_as(&mut self, id: u64, origin: Option<Origin>, kind: Kind) {
         let command = Command { origin, ..Command::new(kind) };
         if let Some(core) = &mut self.cores[Self::at(id)] {
-            // A follower refuses; that is part of the game.
+            // A follower refuses the proposal, which is expected.
             let _ = core.propose(command.encode(), false);
             self.advance(id);
         }
@@ -211,7 +211,7 @@ impl Group {
     }
 
     fn deliver(&mut self) {
-        // Messages that answer messages go out in the same tick, within reason.
+        // Responses go out in the same tick, up to a limit.
         for _ in 0..8 {
             let now = self.now;
             let (due, later) = std::mem::take(&mut self.network).into_iter().partition(|(at, _)| *at <= now);
@@ -223,7 +223,7 @@ impl Group {
             for (_, message) in due {
                 let (from, to) = (message.from, message.to);
                 if self.is_up(to) {
-                    // Only what a node without its log refuses may be refused here, and whoever was removed.
+                    // Only a node without its log may reject a message here, or any node one from a removed member.
                     let waits = self.set_back
                         || self.core(to).is_waiting()
                         || self.core(to).is_incomplete()
@@ -236,7 +236,7 @@ impl Group {
         }
     }
 
-    /// Does what is due on a node: after its start, what was committed before is applied.
+    /// Advances a node. After its start, that applies the entries committed before.
     pub(super) fn advance(&mut self, id: u64) {
         let Ok(output) = self.core(id).advance() else {
             self.stop(id);
@@ -280,13 +280,13 @@ impl Group {
         }
     }
 
-    /// The leader that everybody follows.
+    /// The leader that all nodes follow.
     pub(super) fn leader(&mut self) -> Option<u64> {
         let leader = self.cores.iter().flatten().find(|core| core.is_leader())?.settings.id;
         self.cores.iter().flatten().all(|core| core.leader() == Some(leader)).then_some(leader)
     }
 
-    /// There is a leader, and all have applied all.
+    /// Whether there is a leader, and all nodes have applied all entries.
     pub(super) fn settled(&mut self) -> bool {
         let Some(leader) = self.leader() else { return false };
         let last = self.core(leader).last();

@@ -39,13 +39,13 @@ impl Group {
         (1..=3).filter(|id| self.is_up(*id)).collect()
     }
 
-    /// All that are up know of a contradiction.
+    /// Whether all running nodes know of a contradiction.
     fn is_known(&mut self) -> bool {
         self.up().into_iter().all(|id| !self.core(id).contradictions().is_empty())
     }
 }
 
-/// Two of three come back from a backup, and agree on something else than what the third one has.
+/// Two of three nodes are restored from a backup, and commit other entries than the third has.
 fn two_of_three(seed: u64) -> Group {
     let mut group = Group::new(3, vec![3], seed);
     let member = |id: u64| {
@@ -69,11 +69,11 @@ fn two_of_three(seed: u64) -> Group {
 }
 
 #[test]
-fn a_log_that_contradicts_the_restored_ones_is_told_of_on_every_node() {
+fn contradicting_logs_are_reported_on_every_node() {
     for seed in 0..40 {
         let mut group = two_of_three(seed);
         group.run_until(4 * SETTLED, Group::is_known).unwrap_or_else(|| panic!("seed {seed}"));
-        // Nobody gives anything up without being asked, and the two go on.
+        // No node discards entries without an operator, and the two go on.
         group.run_until(8 * SETTLED, |_| false);
         assert!(group.is_known(), "seed {seed}");
         assert_eq!([1, 2, 3].map(|id| group.text(id)), ["second", "third", "third"], "seed {seed}");
@@ -99,12 +99,12 @@ fn an_operator_decides_which_of_the_logs_is_kept() {
 }
 
 #[test]
-fn logs_that_differ_in_nothing_that_matters_come_together_by_themselves() {
+fn logs_that_differ_only_in_soft_state_converge() {
     for seed in 0..40 {
         let mut group = Group::new(3, vec![3], seed);
         group.agree_on("first");
         let backups = [2, 3].map(|id| group.backup(id));
-        // What happened is written down all the time; nobody changes anything.
+        // Events are logged all the time, but no operator changes anything.
         for sequence in 0..8 {
             let leader = group.run_until(SETTLED, |group| group.leader().is_some()).and(group.leader());
             let batch = EventBatch { life: sequence, ..EventBatch::default() };
@@ -125,7 +125,7 @@ fn logs_that_differ_in_nothing_that_matters_come_together_by_themselves() {
 }
 
 #[test]
-fn no_backup_makes_nodes_differ_in_silence() {
+fn restored_backup_never_causes_silent_divergence() {
     for seed in 0..400 {
         let nodes = 2 + seed % 2;
         let mut group = Group::new(nodes, if seed % 4 == 1 { vec![3] } else { vec![] }, seed);

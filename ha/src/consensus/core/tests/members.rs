@@ -71,7 +71,7 @@ fn a_cluster_grows_from_one_node_to_five_and_shrinks_again() {
 }
 
 #[test]
-fn a_member_that_restarts_remembers_who_belongs_to_the_cluster() {
+fn restarted_member_remembers_the_member_list() {
     let mut group = first(3);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
     join(&mut group, 2);
@@ -90,7 +90,7 @@ fn a_member_that_restarts_remembers_who_belongs_to_the_cluster() {
 }
 
 #[test]
-fn a_leader_that_is_to_leave_hands_over_first() {
+fn leader_hands_over_before_its_removal() {
     let mut group = first(5);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
     join(&mut group, 2);
@@ -106,7 +106,7 @@ fn a_leader_that_is_to_leave_hands_over_first() {
 }
 
 #[test]
-fn a_voter_that_lost_its_disk_does_not_help_to_lose_what_it_had_acknowledged() {
+fn voter_with_a_lost_disk_cannot_cause_loss_of_committed_entries() {
     for seed in 0..40 {
         let mut group = first(seed);
         group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
@@ -158,7 +158,7 @@ fn in_a_pair_a_voter_that_lost_its_disk_lets_the_other_lead() {
 }
 
 #[test]
-fn a_node_that_waits_for_the_log_takes_it_from_a_leader_that_joined_after_it() {
+fn waiting_node_fetches_the_log_from_a_leader_that_joined_later() {
     let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(3, vec![1, 2, 3], Vec::new()) };
     let mut core = Core::open(settings, MemoryStore::default()).unwrap();
     let mut message = Message { from: 4, to: 3, term: 2, ..Message::default() };
@@ -168,7 +168,7 @@ fn a_node_that_waits_for_the_log_takes_it_from_a_leader_that_joined_after_it() {
 }
 
 #[test]
-fn a_snapshot_from_before_the_third_voter_lets_no_node_vote_that_lost_its_log() {
+fn old_two_voter_snapshot_does_not_let_an_incomplete_node_vote() {
     let settings = CoreSettings { begin: Begin::Fetch, ..CoreSettings::new(2, vec![1, 2, 3], vec![3]) };
     let mut core = Core::open(settings, MemoryStore::default()).unwrap();
     let mut state = State::begin([1, 2].map(|id| record(id, Standing::Voter)), &[]).unwrap();
@@ -188,7 +188,7 @@ fn a_snapshot_from_before_the_third_voter_lets_no_node_vote_that_lost_its_log() 
 }
 
 #[test]
-fn a_learner_that_does_not_run_is_made_no_voter_whoever_asks_and_the_quorum_stays() {
+fn stopped_learner_is_not_promoted_through_any_node() {
     let mut group = first(6);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
     group.propose(1, add(2));

@@ -1,4 +1,4 @@
-//! Clusters that lose their quorum and go on in another life of the log.
+//! Clusters that lose their quorum, and continue in a new epoch.
 
 use super::group::Group;
 use super::members::{first, join};
@@ -17,14 +17,14 @@ fn lead(group: &mut Group, id: u64) {
 }
 
 #[test]
-fn the_survivor_of_a_pair_goes_on_alone_and_the_other_gives_up_what_it_had_not_shared() {
+fn recovered_survivor_continues_and_its_peer_discards_unshared_entries() {
     for seed in 0..20 {
         let mut group = first(seed);
         group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
         join(&mut group, 2);
         group.put(1, "both have it");
         group.run_until(SETTLED, |group| group.all_at_version(1)).unwrap();
-        // Node 1 leads, is alone, and writes down what nobody else gets.
+        // Node 1 leads, is alone, and appends an entry that no other node gets.
         group.run_until(SETTLED, |group| {
             group.core(2).hand_over_to(Some(1));
             group.leader() == Some(1)
@@ -38,7 +38,7 @@ fn the_survivor_of_a_pair_goes_on_alone_and_the_other_gives_up_what_it_had_not_s
         group.run_until(SETTLED, |group| group.core(2).is_leader()).expect("the survivor leads alone");
         group.put(2, "after the recovery");
         group.run_until(SETTLED, |group| group.core(2).state().version() == 2).unwrap();
-        // The other one comes back into another life of the log.
+        // The other node comes back into a new epoch.
         let epoch = group.core(2).epoch();
         group.start(1);
         let discarded = group.adopt(1, epoch);
@@ -60,7 +60,7 @@ fn the_survivor_of_a_pair_goes_on_alone_and_the_other_gives_up_what_it_had_not_s
 }
 
 #[test]
-fn a_node_that_crashes_between_two_lives_of_the_log_still_has_the_old_one() {
+fn crash_during_an_epoch_change_keeps_the_old_log() {
     let mut group = first(2);
     group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
     join(&mut group, 2);
@@ -98,22 +98,22 @@ fn a_voter_that_lost_its_disk_lets_the_other_of_a_pair_lead_also_after_a_recover
     group.stop(1);
     group.stop(2);
     group.lose_disk(1);
-    // The first thing that it hears is that the cluster lives in another epoch.
+    // The node first learns that the cluster is in another epoch.
     group.adopt(1, epoch);
     group.start(2);
     group.run_until(SETTLED, Group::settled).expect("the pair goes on");
 }
 
 #[test]
-fn what_was_agreed_on_without_the_survivor_is_named_when_it_is_given_up() {
-    // So many entries come after it; with the many, the log is cut behind it.
+fn entries_discarded_by_a_recovery_are_reported() {
+    // The number of later entries; with 60, the log is compacted beyond it.
     for later in [0, 60] {
         let mut group = first(4);
         group.run_until(SETTLED, |group| group.leader().is_some()).unwrap();
         join(&mut group, 2);
         join(&mut group, 3);
         lead(&mut group, 1);
-        // Node 1 is cut off, with an entry that nobody else gets; the others go on.
+        // Node 1 is cut off, with an entry that no other node gets; the others go on.
         group.stop(2);
         group.stop(3);
         group.put(1, "nobody else has it");

@@ -1,11 +1,11 @@
-//! What released versions have stored is opened whole, and gone on with: see `ha/fixtures/released/README.md`.
+//! The stored state of released versions opens completely, and stays usable: see `ha/fixtures/released/README.md`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::*;
 use crate::consensus::credentials::{Credentials, IdentityFile};
-use crate::consensus::seal::Sealer;
+use crate::consensus::encryption::SecretCipher;
 use crate::consensus::store::redb::{FILE_NAME, RedbStore};
 use crate::consensus::store::{Identity, Stored};
 use crate::state::{Admin, MACHINES_LEVEL, State};
@@ -24,14 +24,15 @@ fn stored(release: &str, node: u64) -> Stored {
     RedbStore::open(copy.path(), &identity).unwrap().load().unwrap().expect("it has a log")
 }
 
-fn sealer(release: &str) -> Sealer {
-    Sealer::new(&Credentials::load(&folder(release, 1)).unwrap().signer.unwrap(), "released").unwrap()
+fn cipher(release: &str) -> SecretCipher {
+    SecretCipher::new(&Credentials::load(&folder(release, 1)).unwrap().signer.unwrap(), "released").unwrap()
 }
 
 /// The text of a stored certificate or password.
-fn unsealed(release: &str, state: &State, name: &str) -> String {
+fn decrypted(release: &str, state: &State, name: &str) -> String {
     let (_, kept) = state.certificates().iter().find(|(known, _)| *known == name).expect("it is stored");
-    String::from_utf8(sealer(release).open_certificate(name, &kept.sealed).expect("it still opens")).unwrap()
+    String::from_utf8(cipher(release).decrypt_certificate(name, &kept.encrypted).expect("it still opens"))
+        .unwrap()
 }
 
 /// Opens a pair, checks what all releases have stored and that the pair goes on, and returns its state.
@@ -63,9 +64,12 @@ fn opened(release: &str) -> State {
     assert_eq!(state.members().voters(), [1, 2]);
     assert!(state.members().tokens().iter().any(|token| token.witness));
     assert!(state.chronicle().after(0).any(|event| event.event.kind == "active"));
-    assert!(unsealed(release, &state, "shop").contains("PRIVATE KEY"));
+    assert!(decrypted(release, &state, "shop").contains("PRIVATE KEY"));
     assert!(
-        state.tickets().current().is_some_and(|key| sealer(release).open(key.number, &key.sealed).is_some())
+        state
+            .tickets()
+            .current()
+            .is_some_and(|key| cipher(release).decrypt(key.number, &key.encrypted).is_some())
     );
     group.agree_on("a new configuration");
     state
@@ -83,12 +87,12 @@ fn a_pair_of_the_second_release_has_its_names_machines_and_passwords_too() {
     assert_eq!(resolved.map(|place| place.address), Some([10, 77, 0, 50].into()));
     let drain = state.machines().get([10, 77, 0, 51].into()).expect("a drained machine");
     assert_eq!((drain.name.as_str(), drain.comment.as_str()), ("db2", "new disk"));
-    assert!(unsealed("c129c41", &state, "chat").contains("Bearer not-a-real-secret"));
+    assert!(decrypted("c129c41", &state, "chat").contains("Bearer not-a-real-secret"));
     assert_eq!(state.level(), MACHINES_LEVEL, "a node of that release can still follow");
 }
 
 #[test]
-fn a_node_of_a_release_knows_who_it_is() {
+fn identity_files_of_releases_still_load() {
     for (release, id) in RELEASES.into_iter().flat_map(|release| [(release, 1), (release, 2)]) {
         let identity = IdentityFile::load(&folder(release, id)).unwrap().expect("it is in a cluster");
         let names: Vec<&str> = identity.members.iter().map(|member| member.name.as_str()).collect();
@@ -97,7 +101,7 @@ fn a_node_of_a_release_knows_who_it_is() {
             (id, ["lb1", "lb2"][id as usize - 1], vec!["lb1", "lb2"])
         );
         assert!(identity.cluster == "released" && identity.secure && !identity.witness);
-        // Written anew it is the same, but for what a later version adds.
+        // Written again, the state is the same, except for the additions of later versions.
         let copy = tempfile::tempdir().unwrap();
         identity.save(copy.path()).unwrap();
         let read = |folder: &Path| -> serde_json::Value {

@@ -1,4 +1,4 @@
-//! Nodes with more than one address, and with other ones than they had.
+//! Nodes with several addresses, and with changed ones.
 
 use std::net::SocketAddr;
 
@@ -10,7 +10,7 @@ use super::*;
 use crate::consensus::frame::{Frame, HEADER, decode, decode_header};
 use crate::state::ADDRESSES_LEVEL;
 
-/// The next frame that the node under test says; `None` at the end of the connection.
+/// The next frame that the node under test sends; `None` at the end of the connection.
 async fn next(stream: &mut TcpStream) -> Option<Frame> {
     let mut header = [0; HEADER];
     stream.read_exact(&mut header).await.ok()?;
@@ -29,7 +29,7 @@ async fn called(listener: &TcpListener) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_moves_to_another_address_of_its_peer_and_back_to_the_first_when_that_is_well() {
+async fn link_fails_over_to_a_second_address_and_returns_to_the_first() {
     let (dir, mut members) = (tempfile::tempdir().unwrap(), silent::members(2));
     let (first, second) = (members[1].address, own_address());
     members[1].more = vec![second];
@@ -38,14 +38,14 @@ async fn a_node_moves_to_another_address_of_its_peer_and_back_to_the_first_when_
     let via = || handle.status().members[1].via;
     let stream = called(&here).await;
     wait("the first address", || via() == Some(first)).await;
-    // It cannot be reached any more.
+    // The peer becomes unreachable.
     drop((stream, here));
     let mut spare = called(&there).await;
     wait("the second address", || via() == Some(second)).await;
     let here = TcpListener::bind(first).await.unwrap();
     let back = called(&here);
     tokio::pin!(back);
-    // What is said over the old connection meanwhile is read to its end.
+    // Frames still sent over the old connection are read to its end.
     let mut stream = loop {
         tokio::select! {
             stream = &mut back => break stream,
@@ -56,14 +56,14 @@ async fn a_node_moves_to_another_address_of_its_peer_and_back_to_the_first_when_
         while matches!(next(&mut stream).await, Some(Frame::Ping { .. })) && via() != Some(first) {}
     };
     let rest = async { while next(&mut spare).await.is_some() {} };
-    let both = async { tokio::join!(rest, async { drop(tokio::time::timeout(PATIENCE, proof).await) }) };
-    tokio::time::timeout(PATIENCE, both).await.expect("the old connection ends");
+    let both = async { tokio::join!(rest, async { drop(tokio::time::timeout(TIMEOUT, proof).await) }) };
+    tokio::time::timeout(TIMEOUT, both).await.expect("the old connection ends");
     wait("the first address again", || via() == Some(first)).await;
     handle.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_learn_where_a_member_listens_now_and_remember_it() {
+async fn new_member_address_is_replicated_and_stored() {
     let (mut one, mut two) = members::pair().await;
     let known =
         |node: &members::Node| node.handle().status().members[1].addresses().collect::<Vec<SocketAddr>>();
@@ -74,7 +74,7 @@ async fn all_nodes_learn_where_a_member_listens_now_and_remember_it() {
     wait("a connection there", || one.handle().status().members[1].via == Some(addresses[0])).await;
     one.handle().put_config(config("one")).await.unwrap();
     one.stop().await;
-    // From what it has written down.
+    // The node restarts from its disk.
     one.start();
     wait("the pair", || one.handle().status().quorum && known(&one) == addresses).await;
     one.stop().await;
@@ -82,7 +82,7 @@ async fn all_nodes_learn_where_a_member_listens_now_and_remember_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_older_than_the_log_is_told_so_and_gets_nothing() {
+async fn node_too_old_for_the_log_is_refused_with_the_reason() {
     let (mut one, mut two) = members::pair().await;
     two.stop().await;
     two.start_on(&[own_address(), own_address()]);
@@ -106,13 +106,13 @@ async fn a_node_that_is_older_than_the_log_is_told_so_and_gets_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_may_have_to_give_its_log_back_uses_nothing_new_until_it_may() {
+async fn new_features_stay_unused_until_the_level_is_raised() {
     let (mut one, mut two) = members::pair().await;
     two.stop().await;
     two.level = ADDRESSES_LEVEL - 1;
     two.start_on(&[own_address(), own_address()]);
     wait("the pair", || one.handle().status().quorum && two.handle().status().quorum).await;
-    tokio::time::sleep(3 * crate::consensus::limits::TEND_EVERY).await;
+    tokio::time::sleep(3 * crate::consensus::limits::MAINTENANCE_INTERVAL).await;
     assert!(
         one.handle().status().members[1].more.is_empty(),
         "an entry that the program before does not know"
@@ -124,7 +124,7 @@ async fn a_node_that_may_have_to_give_its_log_back_uses_nothing_new_until_it_may
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_of_a_new_epoch_is_said_over_a_connection_that_was_greeted_in_the_one_before() {
+async fn connections_of_an_old_epoch_carry_no_new_messages() {
     let (dir, members) = (tempfile::tempdir().unwrap(), silent::members(2));
     let listener = TcpListener::bind(members[1].address).await.unwrap();
     let handle = start(settings("demo", 1, &members, dir.path()), Seen::default());

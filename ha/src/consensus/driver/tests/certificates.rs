@@ -19,15 +19,14 @@ fn shop(text: &str) -> CertificateSet {
     [("shop".to_owned(), Some(pem(text)))].into()
 }
 
-/// No file of the log has the key in it.
+/// Asserts that no file of the log contains the plain key.
 fn nothing_lies_open(node: &Node) {
     let file = std::fs::read(node.dir.path().join(FILE_NAME)).unwrap();
     assert!(!file.windows(SECRET.len()).any(|part| part == SECRET.as_bytes()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_nodes_have_a_certificate_after_a_change_a_restart_and_a_recovery_and_a_witness_cannot_open_it()
-{
+async fn certificate_survives_change_restart_and_recovery_and_witness_cannot_decrypt_it() {
     let (mut one, mut two) = pair().await;
     one.handle().put_certificate("shop", &pem(SECRET), false, "anna").await.unwrap();
     assert_eq!(one.seen.certificates(), shop(SECRET), "whoever is told that it is there can use it");
@@ -58,12 +57,12 @@ async fn both_nodes_have_a_certificate_after_a_change_a_restart_and_a_recovery_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_an_older_node_none_is_taken_and_the_level_is_named() {
+async fn certificate_is_refused_while_a_member_is_too_old() {
     let (mut one, mut two) = pair().await;
     two.stop().await;
     two.level = 6;
     two.start();
-    wait("the older node", || one.handle().shared.surroundings().common_level() == 6).await;
+    wait("the older node", || one.handle().shared.node_context().common_level() == 6).await;
     let put = async || one.handle().put_certificate("shop", &pem(SECRET), false, "anna").await;
     let refused = put().await.unwrap_err();
     assert_eq!(refused, ProposeError::TooOld { common: 6, needed: 7 });
@@ -72,7 +71,7 @@ async fn beside_an_older_node_none_is_taken_and_the_level_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_plain_links_and_beyond_the_limit_none_is_taken() {
+async fn certificate_is_refused_with_plain_links_or_beyond_the_limit() {
     let dir = tempfile::tempdir().unwrap();
     let handle = start(alone(dir.path()), Seen::default());
     wait("a leader", || handle.status().quorum).await;

@@ -1,15 +1,15 @@
-//! What happened on one node, as the others remember it.
+//! Tests of the replicated event history.
 
 use std::sync::Arc;
 
 use super::{Cluster, Handle, Seen, Settings, settings, wait};
-use crate::consensus::limits::EVENTS_AT_ONCE;
+use crate::consensus::limits::EVENTS_BURST;
 use crate::events::{EventLog, Severity};
 use crate::state::chronicle::BATCH_EVENTS_MAX;
 
 const SUBJECT: &str = "test";
 
-/// What a node remembers of these tests: by whom, and what.
+/// The test events in a node's history, each with its origin.
 fn remembered(handle: &Handle) -> Vec<(u64, String)> {
     let chronicle = handle.chronicle();
     let ours = chronicle.after(0).filter(|remembered| remembered.event.subject == SUBJECT);
@@ -21,7 +21,7 @@ fn record(cluster: &Cluster, id: u64, what: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_happens_on_one_node_is_known_to_both_once_across_a_restart_and_a_time_without_a_quorum() {
+async fn events_replicate_once_across_a_restart_and_a_lost_quorum() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     record(&cluster, 1, "one");
@@ -35,7 +35,7 @@ async fn what_happens_on_one_node_is_known_to_both_once_across_a_restart_and_a_t
     cluster.start(2);
     let all = [both, vec![(1, "alone".to_owned())]].concat();
     wait("what happened meanwhile", || [1, 2].iter().all(|id| remembered(cluster.handle(*id)) == all)).await;
-    // Both forget their own rings; what they told each other is on their disks.
+    // Both lose their own rings; the replicated events are on their disks.
     cluster.stop_all().await;
     cluster.start(1);
     cluster.start(2);
@@ -48,11 +48,11 @@ async fn what_happens_on_one_node_is_known_to_both_once_across_a_restart_and_a_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_happens_just_before_a_stop_is_known_to_the_others() {
+async fn events_just_before_a_stop_are_replicated() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     for id in [3 - leader, leader] {
-        // A node does not wait long for a slow disk: of a few last words one must come.
+        // A stopping node does not wait long for a slow disk, so one of several tries must succeed.
         let mut came = false;
         for _ in 0..5 {
             record(&cluster, id, "the last word");
@@ -73,12 +73,12 @@ async fn what_happens_just_before_a_stop_is_known_to_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_flood_of_events_reaches_the_others_slowly_and_in_its_order() {
+async fn event_flood_is_rate_limited_and_stays_in_order() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     let begin = std::time::Instant::now();
-    // One batch more than may come at once is not paid for when the rest is due.
-    let count = EVENTS_AT_ONCE as usize + BATCH_EVENTS_MAX + 10;
+    // One batch beyond the burst exceeds the rate limit when the rest is due.
+    let count = EVENTS_BURST as usize + BATCH_EVENTS_MAX + 10;
     for number in 0..count {
         record(&cluster, 3 - leader, &format!("{number:03}"));
     }
@@ -89,7 +89,7 @@ async fn a_flood_of_events_reaches_the_others_slowly_and_in_its_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_a_node_that_does_not_know_events_in_the_log_none_comes_there_until_it_is_updated() {
+async fn events_are_not_replicated_while_a_member_is_too_old() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let members = super::silent::members(2);
     let start = |id: usize, level: u32| {

@@ -1,4 +1,4 @@
-//! The driver by hand: no thread, no connections, only its disk is real.
+//! The driver, stepped by hand: no thread and no connections; only its disk is real.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -22,7 +22,7 @@ use crate::consensus::store::redb::RedbStore;
 use crate::consensus::store::{Epoch, Identity};
 use crate::state::{Admin, Command, Kind, SetServer, State};
 
-/// Node 1 of two, which has not heard of the other.
+/// Node 1 of two, not yet connected to the other.
 fn driver(dir: &Path) -> (Driver, Seen, Receiver<(usize, Order)>) {
     let member = |id: u64| Member {
         id,
@@ -53,7 +53,7 @@ fn drain(service: &str, server: &str) -> Command {
 }
 
 #[test]
-fn a_snapshot_that_only_drains_a_server_is_shown_although_the_version_is_the_same() {
+fn snapshot_with_only_a_drain_is_published_despite_the_same_version() {
     let dir = tempfile::tempdir().unwrap();
     let (mut driver, seen, _inputs) = driver(dir.path());
     driver.begin();
@@ -66,7 +66,7 @@ fn a_snapshot_that_only_drains_a_server_is_shown_although_the_version_is_the_sam
 }
 
 #[test]
-fn nobody_else_may_read_what_a_node_keeps_in_its_state_directory() {
+fn state_directory_files_are_private() {
     let dir = tempfile::tempdir().unwrap();
     let (mut driver, _, _inputs) = driver(dir.path());
     driver.begin();
@@ -89,7 +89,7 @@ fn nobody_else_may_read_what_a_node_keeps_in_its_state_directory() {
 }
 
 #[test]
-fn a_learner_does_not_keep_a_node_of_a_pair_that_lost_its_log_from_voting_for_the_other() {
+fn learner_does_not_stop_a_pair_member_with_a_lost_log_from_voting() {
     let dir = tempfile::tempdir().unwrap();
     let settings =
         Settings { begin: Begin::Fetch, learners: vec![3], ..settings("demo", 2, &members(3), dir.path()) };
@@ -100,7 +100,7 @@ fn a_learner_does_not_keep_a_node_of_a_pair_that_lost_its_log_from_voting_for_th
 }
 
 #[test]
-fn a_new_life_gives_other_numbers_to_its_changes_even_in_the_same_moment() {
+fn restarted_node_uses_new_sequence_numbers() {
     let dir = tempfile::tempdir().unwrap();
     let first = || driver(dir.path()).0.node.settings.first_sequence;
     // No clock and no log in between: only chance keeps a hundred lives apart.
@@ -110,14 +110,13 @@ fn a_new_life_gives_other_numbers_to_its_changes_even_in_the_same_moment() {
 }
 
 #[tokio::test]
-async fn the_fate_of_a_snapshot_reaches_raft_also_when_the_inbox_is_full_and_nobody_waits_for_a_dead_thread()
-{
+async fn snapshot_result_reaches_raft_despite_a_full_inbox_and_a_dead_thread_blocks_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (driver, _, inputs) = driver(dir.path());
     while driver.shared.order(Order::SoftWaiting) {}
     let shared = Arc::clone(&driver.shared);
     let told = tokio::spawn(async move {
-        shared.input_surely(|| Input::SnapshotSent { peer: 2, sent: false }).await;
+        shared.input_reliably(|| Input::SnapshotSent { peer: 2, sent: false }).await;
     });
     tokio::time::sleep(TICK).await;
     assert!(!told.is_finished(), "the inbox is full");
@@ -135,5 +134,5 @@ async fn the_fate_of_a_snapshot_reaches_raft_also_when_the_inbox_is_full_and_nob
     assert!(found);
     drop(inputs);
     driver.shared.ended.store(true, Ordering::Relaxed);
-    driver.shared.input_surely(|| Input::SnapshotSent { peer: 2, sent: false }).await;
+    driver.shared.input_reliably(|| Input::SnapshotSent { peer: 2, sent: false }).await;
 }

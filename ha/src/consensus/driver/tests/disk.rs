@@ -12,7 +12,7 @@ use crate::consensus::limits::SLOW_TURN;
 use crate::consensus::store::StoreError;
 use crate::consensus::{Applied, Handle, ProposeError, StartError};
 use crate::events::Severity;
-use crate::state::{ClientFact, State};
+use crate::state::{ClientRecord, State};
 
 /// Set in the second run, inside of the namespace: the folder that was prepared.
 const ENTERED: &str = "CYGNET_TEST_DISK";
@@ -46,7 +46,7 @@ fn proved() {
     fs::write(std::env::var_os(PROOF).unwrap(), "").unwrap();
 }
 
-/// Takes all the room that is left.
+/// Fills the remaining disk space.
 fn fill(file: &PathBuf) {
     let mut filler = File::create(file).unwrap();
     let block = vec![0x5a; 64 * 1024];
@@ -55,8 +55,8 @@ fn fill(file: &PathBuf) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_costs_the_node_its_voice_names_the_remedy_and_leaves_what_was_agreed() {
-    let test = "a_full_disk_costs_the_node_its_voice_names_the_remedy_and_leaves_what_was_agreed";
+async fn full_disk_stops_consensus_with_a_remedy_and_keeps_committed_state() {
+    let test = "full_disk_stops_consensus_with_a_remedy_and_keeps_committed_state";
     let Some(dir) = enter(test, "mount -t tmpfs -o size=6m none \"$DISK\"") else { return };
     let settings = settings("demo", 1, &members(1), &dir);
     let handle = start(settings.clone(), Seen::default());
@@ -64,7 +64,7 @@ async fn a_full_disk_costs_the_node_its_voice_names_the_remedy_and_leaves_what_w
     handle.put_config(config("one")).await.unwrap();
     let filler = dir.join("filler");
     fill(&filler);
-    // The file has some room of its own.
+    // The file has some free pages of its own.
     let mut agreed = 1;
     let error = loop {
         match handle.put_config(config(&"x".repeat(300_000))).await {
@@ -105,8 +105,8 @@ async fn a_read_only_disk_is_named_at_the_start_with_its_remedy() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_disk_that_became_read_only_costs_a_node_its_voice_also_after_a_restart_and_nothing_else() {
-    let test = "a_disk_that_became_read_only_costs_a_node_its_voice_also_after_a_restart_and_nothing_else";
+async fn read_only_disk_stops_only_consensus_also_after_a_restart() {
+    let test = "read_only_disk_stops_only_consensus_also_after_a_restart";
     let Some(dir) = enter(test, "mount -t tmpfs none \"$DISK\"") else { return };
     let settings = settings("demo", 1, &members(1), &dir);
     let handle = start(settings.clone(), Seen::default());
@@ -134,12 +134,12 @@ impl Applied for Slow {
         std::thread::sleep(SLOW_TURN);
     }
     fn servers(&mut self, _state: &State) {}
-    fn clients(&mut self, _facts: &[ClientFact]) {}
+    fn clients(&mut self, _records: &[ClientRecord]) {}
     fn restored(&mut self, _state: &State) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_turn_that_takes_long_is_told_with_what_to_look_at_and_only_once() {
+async fn slow_turn_is_reported_once_with_a_remedy() {
     let dir = tempfile::tempdir().unwrap();
     let settings = settings("demo", 1, &members(1), dir.path());
     let handle = start(settings.clone(), Slow);

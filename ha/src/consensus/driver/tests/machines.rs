@@ -1,11 +1,11 @@
-//! A drained machine, between nodes of which one does not know that.
+//! A drained machine in a pair of which one node is too old for that.
 
 use super::*;
 use crate::state::command::MACHINES_LEVEL;
 use crate::state::{DrainedMachine, SetMachine};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_machine_is_drained_when_all_nodes_know_what_that_means_and_one_service_always() {
+async fn machine_drain_needs_its_feature_level_but_server_drain_does_not() {
     let (mut one, mut two) = members::pair().await;
     two.stop().await;
     two.level = MACHINES_LEVEL - 1;

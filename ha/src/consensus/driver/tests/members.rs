@@ -27,11 +27,11 @@ pub(super) struct Node {
     events: EventLog,
     handle: Option<Handle>,
     pub(super) seen: Seen,
-    /// The newest kind of command that it knows.
+    /// The node's feature level.
     pub(super) level: u32,
 }
 
-/// What a node would do at its start with the files that `init` or `join` have left.
+/// The settings that a node derives from the files of `init` or `join`.
 fn settings_of(dir: &Path, events: &EventLog) -> Settings {
     let identity = IdentityFile::load(dir).unwrap().expect("a member");
     let members: Vec<Member> = identity.members.iter().map(Member::from).collect();
@@ -64,7 +64,7 @@ impl Node {
         self.start_with(settings_of(self.dir.path(), &self.events));
     }
 
-    /// With other addresses in its file than the cluster knows.
+    /// Starts the node with other addresses in its file than the cluster knows.
     pub(super) fn start_on(&mut self, addresses: &[SocketAddr]) {
         let mut settings = settings_of(self.dir.path(), &self.events);
         let own = settings.members.iter_mut().find(|member| member.id == settings.id).unwrap();
@@ -164,7 +164,7 @@ async fn a_node_joins_by_a_token_as_a_learner_and_becomes_a_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_token_that_was_used_has_ended_or_is_from_elsewhere_lets_nobody_in() {
+async fn used_expired_and_foreign_tokens_are_refused() {
     let (mut one, mut two) = pair().await;
     let used = one.handle().tokens()[0].clone();
     assert_eq!(used.used_by, 2);
@@ -197,7 +197,7 @@ async fn a_token_that_was_used_has_ended_or_is_from_elsewhere_lets_nobody_in() {
     }
 }
 
-/// Replaces a node's certificate by one that is signed so.
+/// Replaces a node's certificate by one with this authority, ID and lifetime.
 fn resign(node: &Node, authority: &Authority, id: u64, days: i64) {
     let old = Credentials::load(node.dir.path()).unwrap();
     let public = PKey::public_key_from_der(&old.key.public_key_to_der().unwrap()).unwrap();
@@ -208,7 +208,7 @@ fn resign(node: &Node, authority: &Authority, id: u64, days: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_certificate_that_has_ended_or_is_anothers_is_refused_with_the_reason_on_both_sides() {
+async fn expired_or_foreign_certificate_is_refused_with_the_reason_on_both_sides() {
     let (mut one, mut two) = pair().await;
     two.stop().await;
     let authority = Credentials::load(one.dir.path()).unwrap().signer.unwrap();
@@ -238,7 +238,8 @@ async fn a_certificate_that_has_ended_or_is_anothers_is_refused_with_the_reason_
     two.start();
     wait("the refusal", || one.said("its certificate is that of node 3")).await;
     two.stop().await;
-    // One that ends soon still counts, and is renewed by the other, for this node has no key to sign with.
+    // A certificate that expires soon is still valid. The other node renews it, because this one has no key to sign
+    // with.
     resign(&two, &authority, 2, 100);
     two.start();
     wait("a quorum", || one.handle().status().quorum && two.handle().status().quorum).await;
@@ -267,7 +268,7 @@ async fn a_certificate_that_is_due_is_renewed_at_the_start() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_is_removed_is_told_so_and_the_rest_goes_on() {
+async fn removed_member_is_notified_and_the_cluster_continues() {
     let (mut one, mut two) = pair().await;
     one.handle().remove_member(2, false).await.unwrap();
     wait("one voter", || one.voters() == 1).await;
@@ -285,7 +286,7 @@ async fn a_member_that_is_removed_is_told_so_and_the_rest_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_survivor_is_recovered_and_the_other_follows_and_votes_again_also_when_it_loses_its_log() {
+async fn peer_follows_a_recovered_survivor_and_votes_again_even_after_losing_its_log() {
     let (mut one, mut two) = pair().await;
     one.handle().put_config(config("both")).await.unwrap();
     wait("both have it", || two.seen.config() == "both").await;
@@ -307,7 +308,7 @@ async fn the_survivor_is_recovered_and_the_other_follows_and_votes_again_also_wh
     one.stop().await;
     two.stop().await;
     std::fs::remove_file(one.dir.path().join(FILE_NAME)).unwrap();
-    // Its first start finds nobody who could give it a new one.
+    // At its first start the node finds no peer that could renew the certificate.
     one.start();
     one.stop().await;
     one.start();
@@ -319,9 +320,9 @@ async fn the_survivor_is_recovered_and_the_other_follows_and_votes_again_also_wh
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_recovery_that_is_asked_for_while_the_leader_changes_is_refused() {
+async fn recovery_during_a_leader_change_is_refused() {
     let (mut one, _) = first().await;
-    // What a node shows between one leader and the next.
+    // A node's view between one leader and the next.
     let mut view = CoreView::clone(&one.handle().shared.view.load());
     view.leader = None;
     one.handle().shared.view.store(Arc::new(view));
@@ -345,7 +346,7 @@ async fn leadership_goes_to_the_node_that_holds_the_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_mixed_pair_of_two_levels_works_together_and_takes_no_command_that_one_does_not_know() {
+async fn mixed_pair_works_and_refuses_commands_above_the_common_level() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let member = |id: u64| Member {
         id,
@@ -365,7 +366,7 @@ async fn a_mixed_pair_of_two_levels_works_together_and_takes_no_command_that_one
     new.put_config(config("by the new one")).await.unwrap();
     let refused = new.remove_member(2, true).await.unwrap_err();
     assert_eq!(refused, ProposeError::TooOld { common: 1, needed: 2 });
-    tokio::time::sleep(3 * crate::consensus::limits::TEND_EVERY).await;
+    tokio::time::sleep(3 * crate::consensus::limits::MAINTENANCE_INTERVAL).await;
     assert!(new.status().members.iter().all(|member| member.standing.is_none()), "nothing was adopted");
     // The old one is updated: what was listed in the files moves into the log.
     old.stop().await;

@@ -1,4 +1,4 @@
-//! Host names of servers, between nodes of which one does not know them.
+//! Host names of servers in a pair of which one node is too old for them.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -6,7 +6,7 @@ use super::*;
 use crate::state::{NAMES_LEVEL, ResolvedAddress, ResolvedAddresses, SetNames};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_configuration_with_host_names_waits_until_all_nodes_know_them() {
+async fn configuration_with_host_names_needs_its_feature_level_on_all_nodes() {
     let (mut one, mut two) = members::pair().await;
     two.stop().await;
     two.level = NAMES_LEVEL - 1;

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_reads_on_another_node_sees_what_was_committed_a_moment_ago() {
+async fn read_on_another_node_sees_the_latest_commit() {
     let mut cluster = Cluster::new(3, None);
     let leader = cluster.settled().await;
     for round in 0..20u64 {
@@ -16,7 +16,7 @@ async fn whoever_reads_on_another_node_sees_what_was_committed_a_moment_ago() {
         assert_eq!(cluster.seen(reader).config(), text, "written on {writer}, read on {reader}");
         assert!(began.elapsed() < Duration::from_secs(2), "{:?}", began.elapsed());
     }
-    // The next leader has to commit something first; who asks meanwhile waits for it.
+    // The next leader has to commit an entry first; reads wait for that.
     cluster.stop(leader).await;
     let others = [leader % 3 + 1, (leader + 1) % 3 + 1];
     let committed = cluster.handle(others[0]).put_config(config("two of three")).await.unwrap();
@@ -45,7 +45,7 @@ async fn without_a_quorum_a_read_is_refused_in_time_and_the_only_voter_reads_at_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_cannot_answer_such_a_question_is_named_by_its_level() {
+async fn read_is_refused_with_the_level_if_a_member_is_too_old() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.stop(2).await;

@@ -10,7 +10,7 @@ impl Cluster {
         self.dirs[Self::at(id)].path().join(FILE_NAME)
     }
 
-    /// The log of a node that is stopped for it.
+    /// Stops a node, and copies its log.
     async fn backup(&mut self, id: u64) -> Vec<u8> {
         self.stop(id).await;
         let bytes = fs::read(self.log(id)).unwrap();
@@ -21,7 +21,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_restored_nodes_and_the_third_tell_that_their_logs_differ_and_one_command_settles_it() {
+async fn restored_logs_are_reported_as_contradicting_until_a_recovery() {
     let mut cluster = Cluster::new(3, Some(3));
     cluster.settled().await;
     cluster.handle(1).put_config(config("first")).await.unwrap();

@@ -1,4 +1,4 @@
-//! A raft thread that was given up or that hangs: the node and the others know, and nobody waits for ever.
+//! A raft thread that has failed or hangs: the node and its peers detect it, and no caller waits for ever.
 
 use std::path::Path;
 use std::sync::mpsc::{Receiver, sync_channel};
@@ -12,7 +12,7 @@ use super::{Seen, config, own_address, settings, wait};
 use crate::consensus::frame::{Frame, HEADER, decode, decode_header};
 use crate::consensus::limits::{NO_QUORUM_WAIT, REPLY_TIMEOUT, STOP_TIMEOUT};
 use crate::consensus::{Applied, Handle, Member, ProposeError, Settings};
-use crate::state::{ClientFact, State};
+use crate::state::{ClientRecord, State};
 
 pub(super) fn members(count: u64) -> Vec<Member> {
     (1..=count)
@@ -42,12 +42,12 @@ impl Applied for Broken {
         panic!("a bug in the plan");
     }
     fn servers(&mut self, _state: &State) {}
-    fn clients(&mut self, _facts: &[ClientFact]) {}
+    fn clients(&mut self, _records: &[ClientRecord]) {}
     fn restored(&mut self, _state: &State) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_panic_on_the_raft_thread_costs_this_node_its_voice_and_is_shown() {
+async fn raft_thread_panic_stops_consensus_and_shows_in_the_status() {
     let dir = tempfile::tempdir().unwrap();
     let settings = alone(dir.path());
     let handle = start(settings.clone(), Broken);
@@ -63,13 +63,13 @@ async fn a_panic_on_the_raft_thread_costs_this_node_its_voice_and_is_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_whose_raft_thread_was_given_up_counts_as_missing_although_it_is_connected() {
+async fn connected_peer_with_a_failed_raft_thread_counts_as_missing() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let members = members(2);
     let broken = start(settings("demo", 1, &members, one.path()), Broken);
     let whole = start(settings("demo", 2, &members, two.path()), Seen::default());
     wait("a leader", || whole.status().quorum).await;
-    // Node 1 does not survive it; whether node 2 hears of the commit before is chance.
+    // Node 1 does not survive this change; node 2 may or may not learn of the commit.
     let _ = whole.put_config(config("one")).await;
     wait("node 1 to be given up", || broken.status().stopped.is_some()).await;
     wait("node 2 to know", || whole.status().reachable == 1).await;
@@ -90,12 +90,12 @@ impl Applied for Hanging {
         let _ = self.0.lock().unwrap().recv();
     }
     fn servers(&mut self, _state: &State) {}
-    fn clients(&mut self, _facts: &[ClientFact]) {}
+    fn clients(&mut self, _records: &[ClientRecord]) {}
     fn restored(&mut self, _state: &State) {}
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_raft_thread_that_hangs_is_shown_and_neither_a_change_nor_the_end_waits_for_it() {
+async fn stuck_raft_thread_is_reported_and_blocks_neither_changes_nor_stop() {
     let dir = tempfile::tempdir().unwrap();
     let (release, hold) = sync_channel(0);
     let handle = start(alone(dir.path()), Hanging(Mutex::new(hold)));
@@ -109,20 +109,20 @@ async fn a_raft_thread_that_hangs_is_shown_and_neither_a_change_nor_the_end_wait
     drop(release);
 }
 
-/// Takes the state over for as long as the other end of the channel is there.
+/// Blocks the restore of the state until the other end of the channel is dropped.
 struct Restoring(Mutex<Receiver<()>>);
 
 impl Applied for Restoring {
     fn config(&mut self, _state: &State) {}
     fn servers(&mut self, _state: &State) {}
-    fn clients(&mut self, _facts: &[ClientFact]) {}
+    fn clients(&mut self, _records: &[ClientRecord]) {}
     fn restored(&mut self, _state: &State) {
         let _ = self.0.lock().unwrap().recv();
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_still_takes_its_state_over_says_in_its_hello_where_its_log_ends() {
+async fn hello_has_the_last_index_while_the_state_is_still_loading() {
     let (dir, members) = (tempfile::tempdir().unwrap(), members(2));
     let peer = TcpListener::bind(members[1].address).await.unwrap();
     let (release, hold) = sync_channel(0);

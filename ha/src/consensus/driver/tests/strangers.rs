@@ -1,4 +1,4 @@
-//! What connects to a node and is no member, or not in its senses.
+//! Tests with connections from unknown or misbehaving nodes.
 
 use std::net::SocketAddr;
 use std::time::Instant;
@@ -9,7 +9,9 @@ use tokio::net::{TcpSocket, TcpStream};
 use super::silent::{members, start};
 use super::{Cluster, Seen, config, settings, wait};
 use crate::consensus::frame::{Frame, HEADER, Hello, PROTOCOL, decode, decode_header};
-use crate::consensus::limits::{GREETING, PEER_STALE, READ_BODY, READ_IDLE, STRANGERS};
+use crate::consensus::limits::{
+    HANDSHAKE_TIMEOUT, PEER_STALE, READ_BODY_TIMEOUT, READ_IDLE_TIMEOUT, UNKNOWN_CONNECTIONS_MAX,
+};
 use crate::state::command::CONFIG_TEXT_MAX;
 
 async fn greet(address: SocketAddr, hello: Hello) -> Frame {
@@ -24,7 +26,7 @@ async fn greet(address: SocketAddr, hello: Hello) -> Frame {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_are_refused_with_the_reason_and_garbage_disturbs_nobody() {
+async fn unknown_nodes_are_refused_with_the_reason_and_garbage_is_harmless() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     let address = cluster.members[0].address;
@@ -60,7 +62,7 @@ async fn strangers_are_refused_with_the_reason_and_garbage_disturbs_nobody() {
     cluster.stop_all().await;
 }
 
-/// From an address that is no member's.
+/// Connects from an address that is no member's.
 async fn stranger(address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 99], 0).into()).unwrap();
@@ -68,7 +70,7 @@ async fn stranger(address: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_that_come_and_say_nothing_do_not_keep_a_member_out() {
+async fn idle_unknown_connections_do_not_lock_out_a_member() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.stop(2).await;
@@ -77,19 +79,19 @@ async fn strangers_that_come_and_say_nothing_do_not_keep_a_member_out() {
     let silent_ms = || cluster.handle(1).status().members[1].last_heard_ms;
     wait("what was heard before to be stale", || silent_ms() > Some(stale)).await;
     let mut crowd = Vec::new();
-    for _ in 0..8 * STRANGERS {
+    for _ in 0..8 * UNKNOWN_CONNECTIONS_MAX {
         crowd.push(stranger(address).await);
     }
     cluster.start(2);
     let start = Instant::now();
     wait("the member to be heard", || cluster.handle(1).status().reachable == 2).await;
-    assert!(start.elapsed() < GREETING, "{:?}", start.elapsed());
+    assert!(start.elapsed() < HANDSHAKE_TIMEOUT, "{:?}", start.elapsed());
     drop(crowd);
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn before_its_hello_nobody_may_send_more_than_a_hello() {
+async fn first_frame_is_limited_to_the_size_of_a_hello() {
     let mut cluster = Cluster::new(2, None);
     // The header of a snapshot of 32 MiB: all kinds but a hello are closed before their body is read.
     let mut header = vec![5];
@@ -98,12 +100,12 @@ async fn before_its_hello_nobody_may_send_more_than_a_hello() {
     stream.write_all(&header).await.unwrap();
     let start = Instant::now();
     let _ = stream.read_to_end(&mut Vec::new()).await;
-    assert!(start.elapsed() < GREETING / 2, "{:?}", start.elapsed());
+    assert!(start.elapsed() < HANDSHAKE_TIMEOUT / 2, "{:?}", start.elapsed());
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frame_that_stops_in_the_middle_ends_the_connection_as_silence_does() {
+async fn incomplete_frame_times_out_the_connection() {
     let mut cluster = Cluster::new(2, None);
     let mut stream = TcpStream::connect(cluster.members[0].address).await.unwrap();
     let hello = Hello {
@@ -120,13 +122,17 @@ async fn a_frame_that_stops_in_the_middle_ends_the_connection_as_silence_does() 
     stream.read_exact(&mut welcome).await.unwrap();
     stream.write_all(&[5, 0, 0, 1, 0, 7, 7, 7]).await.unwrap();
     let start = Instant::now();
-    let ended = tokio::time::timeout(READ_BODY, stream.read_to_end(&mut Vec::new())).await;
-    assert!(ended.is_ok() && start.elapsed() < READ_IDLE + GREETING, "{:?}", start.elapsed());
+    let ended = tokio::time::timeout(READ_BODY_TIMEOUT, stream.read_to_end(&mut Vec::new())).await;
+    assert!(
+        ended.is_ok() && start.elapsed() < READ_IDLE_TIMEOUT + HANDSHAKE_TIMEOUT,
+        "{:?}",
+        start.elapsed()
+    );
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_that_is_too_long_is_not_sent_and_the_connection_stands() {
+async fn oversized_message_is_dropped_and_the_connection_stays() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let members = members(2);
     let own = settings("demo", 1, &members, dirs[0].path());

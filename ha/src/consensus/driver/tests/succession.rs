@@ -22,7 +22,7 @@ async fn another_process_of_a_node_takes_the_log_over_as_the_same_member() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     cluster.handle(1).put_config(config("one")).await.unwrap();
-    cluster.handle(1).offer_clients((0..100).map(fact).collect());
+    cluster.handle(1).offer_clients((0..100).map(client_record).collect());
     wait("the clients everywhere", || cluster.up().all(|(_, seen)| seen.clients() == 100)).await;
     cluster.handle(leader).suspend().await.unwrap();
     let other = 3 - leader;
@@ -38,7 +38,7 @@ async fn another_process_of_a_node_takes_the_log_over_as_the_same_member() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_was_given_away_in_vain_goes_on_where_it_was() {
+async fn log_resumes_after_a_failed_handover() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.handle(1).put_config(config("one")).await.unwrap();
@@ -48,7 +48,7 @@ async fn a_log_that_was_given_away_in_vain_goes_on_where_it_was() {
     assert!(!status.quorum && status.stopped.is_some_and(|why| why.contains("taking the log over")));
     let refused = handle.put_config(config("two")).await.unwrap_err();
     assert!(matches!(refused, ProposeError::Stopped(_)), "{refused}");
-    handle.offer_clients((0..10).map(fact).collect());
+    handle.offer_clients((0..10).map(client_record).collect());
     handle.resume().await.unwrap();
     cluster.settled().await;
     let committed = cluster.handle(1).put_config(config("two")).await.unwrap();
@@ -59,7 +59,7 @@ async fn a_log_that_was_given_away_in_vain_goes_on_where_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_somebody_else_still_has_open_is_not_opened_twice() {
+async fn log_that_another_process_has_open_is_refused() {
     let mut cluster = Cluster::new(1, None);
     cluster.settled().await;
     cluster.handle(1).suspend().await.unwrap();

@@ -13,7 +13,7 @@ fn number(node: &Node) -> u64 {
     status.current.filter(|_| status.own.is_none()).map_or(0, |key| key.number)
 }
 
-/// Waits until both nodes seal with this key.
+/// Waits until both nodes encrypt with this key.
 async fn both_use(one: &Node, two: &Node, key: u64) -> TicketSet {
     wait(&format!("key {key}"), || number(one) == key && number(two) == key).await;
     let (ours, theirs) = (one.seen.tickets(), two.seen.tickets());
@@ -37,7 +37,7 @@ async fn restart(node: &mut Node) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn both_nodes_seal_with_the_same_key_after_a_rotation_a_restart_and_a_recovery() {
+async fn nodes_share_the_ticket_key_after_rotation_restart_and_recovery() {
     let (mut one, mut two) = pair_with_tls().await;
     let first = both_use(&one, &two, 1).await;
     one.handle().rotate_tickets("anna").await.unwrap();
@@ -68,7 +68,7 @@ async fn both_nodes_seal_with_the_same_key_after_a_rotation_a_restart_and_a_reco
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn beside_an_older_node_each_seals_with_its_own_until_that_one_is_updated() {
+async fn nodes_use_own_ticket_keys_while_a_member_is_too_old() {
     let (mut one, mut two) = pair_at(3).await;
     one.level = FEATURE_LEVEL;
     restart(&mut one).await;
@@ -84,7 +84,7 @@ async fn beside_an_older_node_each_seals_with_its_own_until_that_one_is_updated(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_the_key_of_the_authority_says_so_and_seals_with_its_own() {
+async fn node_without_the_authority_key_reports_it_and_uses_its_own_ticket_key() {
     let (mut one, mut two) = pair_with_tls().await;
     both_use(&one, &two, 1).await;
     two.stop().await;
@@ -98,7 +98,7 @@ async fn a_node_that_lost_the_key_of_the_authority_says_so_and_seals_with_its_ow
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn over_plain_links_nothing_is_shared() {
+async fn ticket_keys_are_not_shared_over_plain_links() {
     let dir = tempfile::tempdir().unwrap();
     let seen = Seen::default();
     let handle = start(alone(dir.path()), seen.clone());

@@ -22,7 +22,7 @@ fn texts(handle: &Handle) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trial_returns_although_the_node_that_began_it_is_gone_and_the_others_tell_it_once() {
+async fn trial_rolls_back_without_its_proposer_and_is_reported_once() {
     let mut cluster = Cluster::new(3, None);
     let leader = cluster.settled().await;
     cluster.handle(leader).put_config(config("good")).await.unwrap();
@@ -42,14 +42,14 @@ async fn a_trial_returns_although_the_node_that_began_it_is_gone_and_the_others_
         assert!(told.len() == 1 && told[0].severity == Severity::Warning, "{told:?}");
         assert_eq!(told[0].what, "configuration v2 was not confirmed in time; v1 is back, as v3");
     }
-    // The one that was away hears of it like of any change.
+    // The node that was away receives the rollback like any change.
     cluster.start(leader);
     wait("the late node has it", || cluster.seen(leader).config() == "good").await;
     cluster.stop_all().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trial_is_over_also_when_both_nodes_were_restarted_and_one_never_came_back() {
+async fn trial_rolls_back_after_a_restart_even_if_one_node_stays_down() {
     let mut cluster = Cluster::new(3, Some(3));
     cluster.settled().await;
     cluster.handle(1).put_config(config("good")).await.unwrap();
@@ -57,7 +57,7 @@ async fn a_trial_is_over_also_when_both_nodes_were_restarted_and_one_never_came_
     wait("all have it", || (1..=3).all(|id| cluster.seen(id).config() != "good")).await;
     cluster.stop_all().await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    // Node 1 was never heard by these lives of the others: what it knows cannot be asked.
+    // These processes have never been connected to node 1, so its feature level is unknown.
     cluster.start(2);
     cluster.start(3);
     wait("the old text", || cluster.seen(2).config() == "good").await;
@@ -66,7 +66,7 @@ async fn a_trial_is_over_also_when_both_nodes_were_restarted_and_one_never_came_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_confirmed_version_stays_and_what_was_taken_back_is_back_at_once() {
+async fn confirmed_version_stays_and_manual_rollback_is_immediate() {
     let mut cluster = Cluster::new(2, None);
     let leader = cluster.settled().await;
     let follower = 3 - leader;
@@ -87,7 +87,7 @@ async fn a_confirmed_version_stays_and_what_was_taken_back_is_back_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_changes_for_the_same_version_one_is_made() {
+async fn only_one_of_two_changes_to_the_same_version_succeeds() {
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;
     cluster.handle(1).put_config(config("one")).await.unwrap();
@@ -103,7 +103,7 @@ async fn of_two_changes_for_the_same_version_one_is_made() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pair_of_two_levels_refuses_a_trial_and_says_why() {
+async fn mixed_pair_refuses_a_trial_with_the_reason() {
     let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
     let members = super::silent::members(2);
     let start = |id: usize, level: u32| {
@@ -126,7 +126,7 @@ async fn a_pair_of_two_levels_refuses_a_trial_and_says_why() {
     updated.stop().await;
 }
 
-/// What the other node shows, once it has heard of it.
+/// The other node's pending confirmation, once it has one.
 async fn on_trial(handle: &Handle) -> Option<Confirmation> {
     wait("the trial on the other node", || handle.status().confirmation.is_some()).await;
     handle.status().confirmation

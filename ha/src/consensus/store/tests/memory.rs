@@ -17,12 +17,12 @@ struct Disk {
     fault: Option<Fault>,
 }
 
-/// What happens to the next write.
+/// The fault of the next write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// Power fails before the write reached the disk.
     Lost,
-    /// Power fails after the write reached the disk, but before anybody was told.
+    /// Power fails after the write reached the disk, but before the call returned.
     Kept,
 }
 
@@ -37,13 +37,13 @@ impl MemoryStore {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner).fault = None;
     }
 
-    /// What is on the disk.
+    /// The content of the disk.
     #[must_use]
     pub(crate) fn stored(&self) -> Option<Stored> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner).stored.clone()
     }
 
-    /// What was on the disk earlier is on it again, as after the restore of a backup.
+    /// Puts an earlier content back, as the restore of a backup does.
     pub(crate) fn restore(&self, stored: Option<Stored>) {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner).stored = stored;
     }

@@ -1,4 +1,4 @@
-//! What the driver does when the kernel does not do what it should. The driver at work is tested in `tests/suite/vip.rs`.
+//! Tests the driver with a slow or failing kernel. Its normal work is tested in `tests/suite/vip.rs`.
 
 use std::collections::BTreeSet;
 
@@ -13,10 +13,10 @@ use crate::vip::{Protocol, VipSettings};
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 100));
 
-/// No answer takes longer, on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(20);
+/// The timeout of any result, even on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// One that can serve, and looks at no interface yet.
+/// A ready driver without interfaces.
 fn driver(kernel: &Runtime, succeeds: Option<BTreeSet<String>>) -> Driver {
     let (handle, outputs, _) = VipHandle::channel();
     handle.configure(vec![VipSettings::new("www", "eth0", Protocol::Vrrp3, 51, vec![VIP])]);
@@ -35,12 +35,12 @@ fn driver(kernel: &Runtime, succeeds: Option<BTreeSet<String>>) -> Driver {
 }
 
 #[test]
-fn a_kernel_that_keeps_a_change_waiting_does_not_keep_the_elections_waiting() {
+fn blocked_address_change_does_not_delay_elections() {
     let kernel = kernel::thread().expect("a thread");
     Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
         let mut driver = driver(&kernel, None);
         for connection in ["the first", "the one that replaces it"] {
-            // As the kernel does with whoever asks while another program has the routing lock.
+            // Blocks the kernel thread, as the routing lock of another program would.
             let (release, lock) = std::sync::mpsc::sync_channel::<()>(0);
             let (waits, waiting) = tokio::sync::oneshot::channel();
             kernel.spawn(async move {
@@ -53,7 +53,7 @@ fn a_kernel_that_keeps_a_change_waiting_does_not_keep_the_elections_waiting() {
             let early = timeout(Duration::from_millis(20), driver.addresses.next()).await;
             assert!(early.is_err(), "{connection} is served by the thread of the elections");
             drop(release);
-            let done = timeout(PATIENCE, driver.addresses.next()).await.expect("an answer");
+            let done = timeout(TIMEOUT, driver.addresses.next()).await.expect("an answer");
             assert!(driver.address_changed(done).is_none() && !driver.addresses.is_busy());
             let events = driver.events.after(0);
             assert!(events.last().is_some_and(|event| event.what.ends_with(connection)), "{events:#?}");
@@ -65,7 +65,7 @@ fn a_kernel_that_keeps_a_change_waiting_does_not_keep_the_elections_waiting() {
 #[test]
 fn a_process_that_takes_over_does_not_wait_while_another_program_changes_rules() {
     let kernel = kernel::thread().expect("a thread");
-    // There is one lock for all changes of rules: whoever wants to make one waits behind this thread.
+    // All changes of rules share one lock, so they wait behind this thread.
     let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build();
     let runtime = runtime.expect("a runtime");
     let (release, lock) = std::sync::mpsc::sync_channel::<()>(0);
@@ -78,7 +78,7 @@ fn a_process_that_takes_over_does_not_wait_while_another_program_changes_rules()
         let opened = timeout(Duration::from_millis(20), driver.steering.next()).await;
         assert!(opened.is_err(), "the rules were opened by the thread of the elections");
     });
-    // Nothing is asked of this machine's kernel: what still waits ends with the runtime.
+    // No request reaches this machine's kernel: pending ones end with the runtime.
     runtime.shutdown_background();
     drop(release);
 }

@@ -1,4 +1,4 @@
-//! Which settings go together.
+//! Tests of conflicts between virtual routers.
 
 use std::net::IpAddr;
 
@@ -9,7 +9,7 @@ fn settings(name: &str, address: [u8; 4], id: u8) -> VipSettings {
 }
 
 #[test]
-fn two_that_would_disturb_each_other_are_not_handled_together() {
+fn conflicting_routers_are_refused() {
     let www = settings("www", [192, 0, 2, 100], 51);
     let reason = |other: &VipSettings| conflict(other, &www).unwrap_or_default();
     assert!(reason(&settings("www", [192, 0, 2, 101], 52)).contains("of this name"));
@@ -22,7 +22,7 @@ fn two_that_would_disturb_each_other_are_not_handled_together() {
 }
 
 #[test]
-fn two_on_one_interface_and_one_on_two_interfaces_go_together() {
+fn routers_without_a_conflict_are_accepted() {
     let www = settings("www", [192, 0, 2, 100], 51);
     let mail = settings("mail", [192, 0, 2, 101], 52);
     assert_eq!(conflict(&mail, &www), None);

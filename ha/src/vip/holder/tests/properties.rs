@@ -1,4 +1,4 @@
-//! What holds after any sequence of inputs.
+//! The invariants after any sequence of inputs.
 
 use super::*;
 use proptest::prelude::*;
@@ -35,7 +35,7 @@ fn input() -> impl Strategy<Value = Input> {
     ]
 }
 
-/// Tells the holder; what it wants done.
+/// Feeds an input to the holder, and returns its actions.
 fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presence; 2]) -> Vec<Action> {
     match input {
         Input::Ground(ground) => {
@@ -65,8 +65,8 @@ fn given(holder: &mut Holder, now: &mut Time, input: Input, kernel: &mut [Presen
 }
 
 proptest! {
-    /// Whatever happens and whichever change fails: no advert but a resignation or the loser's last word leaves a node
-    /// that is not Active, an Active node has the address, and at rest nobody else keeps what is ours.
+    /// For any inputs and failures: a node that is not Active sends only a resignation or a loser's final advert, an
+    /// Active node has the address, and at rest no other role keeps one of ours.
     #[test]
     fn the_address_and_the_adverts_follow_the_role(
         steps in prop::collection::vec(
@@ -102,8 +102,8 @@ proptest! {
                     }
                     Action::SendAdvert(advert) => {
                         let active = holder.role() == Role::Active && kernel.iter().all(|one| one.exact);
-                        let last_word = was == Role::Active || (lingered && !holder.is_ours());
-                        prop_assert!(active || priority_of(&advert) == 0 || last_word);
+                        let final_advert = was == Role::Active || (lingered && !holder.is_ours());
+                        prop_assert!(active || priority_of(&advert) == 0 || final_advert);
                     }
                     Action::Announce => prop_assert_eq!(holder.role(), Role::Active),
                     Action::Event { .. } => {}

@@ -10,17 +10,17 @@ fn ms(count: u64) -> Time {
     Time(count * 1_000_000)
 }
 
-fn alone(lowest: u8) -> Sight {
-    Sight { unsure: true, lowest, ..Sight::default() }
+fn alone(lowest: u8) -> PeerView {
+    PeerView { unsure: true, lowest, ..PeerView::default() }
 }
 
-fn beside(priority: u8, lost_there: usize) -> Sight {
+fn beside(priority: u8, lost_there: usize) -> PeerView {
     let rival = Rival { node: 2, name: "lb2".into(), priority, fitness: lost(lost_there) };
-    Sight { rivals: vec![rival], lowest: priority.min(100), ..Sight::default() }
+    PeerView { rivals: vec![rival], lowest: priority.min(100), ..PeerView::default() }
 }
 
-/// Looks every 100 ms from here to there; the priority at the end.
-fn looks(ranking: &mut Ranking, (from, to): (u64, u64), own: usize, holds: bool, sight: &Sight) -> u8 {
+/// Updates the ranking every 100 ms from `from` to `to`. Returns the final priority.
+fn looks(ranking: &mut Ranking, (from, to): (u64, u64), own: usize, holds: bool, sight: &PeerView) -> u8 {
     for now in (from..=to).step_by(100) {
         ranking.update(ms(now), &lost(own), holds, false, sight);
     }
@@ -28,7 +28,7 @@ fn looks(ranking: &mut Ranking, (from, to): (u64, u64), own: usize, holds: bool,
 }
 
 #[test]
-fn a_holder_that_hears_nobody_goes_down_after_a_while_and_up_at_once_and_a_standby_the_other_way_round() {
+fn isolated_holder_lowers_priority_late_and_standby_raises_it_late() {
     let mut ranking = Ranking::default();
     assert_eq!(looks(&mut ranking, (0, 2_900), 1, true, &alone(100)), 150);
     assert_eq!(looks(&mut ranking, (3_000, 3_000), 1, true, &alone(100)), 9);
@@ -38,22 +38,22 @@ fn a_holder_that_hears_nobody_goes_down_after_a_while_and_up_at_once_and_a_stand
     );
     assert_eq!(looks(&mut ranking, (3_100, 3_100), 0, true, &alone(100)), 150);
     assert_eq!(looks(&mut ranking, (4_000, 4_000), 3, false, &alone(100)), 7);
-    // Well again: after a while better than who cannot serve, and then as good as ever.
+    // After its recovery the node first ranks above those that cannot serve, and then at its usual priority.
     assert_eq!(looks(&mut ranking, (4_100, 7_000), 0, false, &alone(100)), 7);
     assert_eq!(looks(&mut ranking, (7_100, 14_000), 0, false, &alone(100)), 10);
     assert_eq!(looks(&mut ranking, (14_100, 14_100), 0, false, &alone(100)), 150);
 }
 
 #[test]
-fn where_the_kernel_says_that_the_link_is_down_half_a_second_is_enough() {
+fn link_down_lowers_the_priority_after_half_a_second() {
     let mut ranking = Ranking::default();
-    let sight = Sight { certain: true, ..alone(100) };
+    let sight = PeerView { certain: true, ..alone(100) };
     assert_eq!(looks(&mut ranking, (0, 400), 2, true, &sight), 150);
     assert_eq!(looks(&mut ranking, (500, 500), 2, true, &sight), 8);
 }
 
 #[test]
-fn the_priority_is_below_all_that_are_configured_as_far_as_there_is_room() {
+fn lowered_priority_is_below_all_configured_ones_where_possible() {
     for (lowest, services, priority) in [(100, 1, 9), (100, 60, 1), (5, 1, 4), (5, 9, 1), (1, 1, 1)] {
         let mut ranking = Ranking::default();
         assert_eq!(looks(&mut ranking, (0, 0), services, false, &alone(lowest)), priority, "{lowest}");
@@ -61,21 +61,21 @@ fn the_priority_is_below_all_that_are_configured_as_far_as_there_is_room() {
 }
 
 #[test]
-fn nodes_that_hear_each_other_compare_and_advertise_nothing_of_the_kind() {
+fn connected_peers_compare_fitness_without_the_low_rank() {
     let mut ranking = Ranking::default();
     assert_eq!(looks(&mut ranking, (0, 9_000), 1, true, &beside(100, 1)), 150);
     assert_eq!(looks(&mut ranking, (9_100, 12_100), 1, true, &beside(100, 0)), 99);
     assert!(!ranking.is_limited());
-    // The link is cut: whoever hears the advertisements is told. It heals, and the other one is still better.
+    // The link is cut, so the advertisements carry the rank. It heals, and the other node is still better.
     assert_eq!(looks(&mut ranking, (12_200, 15_200), 1, true, &alone(100)), 9);
     assert_eq!(looks(&mut ranking, (15_300, 20_000), 1, true, &beside(100, 0)), 9);
-    // It is not any more.
+    // The other node is no longer better.
     looks(&mut ranking, (20_100, 20_100), 1, true, &beside(100, 1));
     assert!(!ranking.is_limited());
 }
 
 #[test]
-fn what_is_held_is_handed_to_the_better_node_and_again_when_that_did_not_take_it() {
+fn handover_to_the_better_node_is_retried() {
     let mut ranking = Ranking::default();
     let mut asked = Vec::new();
     for now in (0..10_000).step_by(100) {
@@ -86,7 +86,7 @@ fn what_is_held_is_handed_to_the_better_node_and_again_when_that_did_not_take_it
     assert_eq!(asked, [(4_000, 2), (9_000, 2)]);
 }
 
-/// Three nodes that hear each other's advertisements, and perhaps the words of some.
+/// Three nodes that receive each other's advertisements, and perhaps some status messages.
 struct Segment {
     nodes: Vec<(Ranking, u8, usize)>,
     holder: usize,
@@ -112,7 +112,7 @@ impl Segment {
                 let (node, name) = (*other as u64, format!("lb{other}"));
                 Rival { node, name, priority: ranking.priority(*base), fitness: lost(*services) }
             };
-            let sight = Sight {
+            let sight = PeerView {
                 rivals: others.iter().filter(|other| self.receive(which, **other)).map(rival).collect(),
                 unsure: others.iter().any(|other| !self.receive(which, *other)),
                 certain: false,
@@ -140,9 +140,10 @@ impl Segment {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whoever hears whose words: when nothing changes any more, the address is soon on a node that can serve as much as any, and stays.
+    /// Whichever cluster links work: once nothing changes, the address soon reaches a node that can serve as much as
+    /// any, and stays.
     #[test]
-    fn the_address_comes_to_rest_on_a_node_that_can_serve_the_most(
+    fn address_settles_on_the_fittest_node(
         changes in prop::collection::vec((0..9_000_u64, 0..3_usize, 0..4_usize), 0..8),
         words in prop::sample::subsequence(vec![(0, 1), (0, 2), (1, 2)], 0..=3),
     ) {
@@ -168,9 +169,9 @@ proptest! {
         prop_assert!(after <= 3, "{:?}", segment.moves);
     }
 
-    /// What all nodes lose is not noticed by all in the same moment, and moves nothing, with the link between them or without.
+    /// A fault of all nodes, noticed at different moments, moves nothing, with or without the cluster link.
     #[test]
-    fn what_is_lost_for_all_moves_nothing(
+    fn common_fault_moves_no_address(
         notice in prop::collection::vec(0..2_900_u64, 3),
         mends in prop::collection::vec(0..2_900_u64, 3),
         words in prop::sample::select(vec![vec![], vec![(0, 1), (0, 2), (1, 2)]]),

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::vip::Role;
-use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, Spoken};
+use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, ProtocolSettings};
 
 mod company;
 
@@ -34,7 +34,7 @@ fn advert(demote: u8, advbase: u8, advskew: u8) -> Advertisement {
 }
 
 fn new(settings: Settings) -> Speaker {
-    Speaker::new(Spoken::Carp(settings))
+    Speaker::new(ProtocolSettings::Carp(settings))
 }
 
 fn inner(speaker: &Speaker) -> &Host {
@@ -69,7 +69,7 @@ fn sent(actions: &[Action]) -> Vec<(u8, u8)> {
 }
 
 #[test]
-fn what_the_giver_said_before_it_heard_its_heir_is_no_claim() {
+fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
     let mut successor = backup(settings(128));
     let taken = ms(2_000);
     successor.advert(ms(1_900), LOW, &advert(0, 1, 0).into());
@@ -166,7 +166,7 @@ fn a_backup_that_was_away_or_frozen_follows_a_worse_host_for_the_whole_delay_aga
 }
 
 #[test]
-fn a_bow_out_and_a_host_that_is_too_slow_are_not_waited_for() {
+fn backup_does_not_wait_after_a_bow_out_or_for_a_too_slow_host() {
     let mut speaker = backup(Settings { preempt: false, ..settings(100) });
     let actions = speaker.advert(ms(10), LOW, &advert(0, 255, 255).into());
     assert_eq!(actions[0], Action::BecomeActive(Reason::Resigned(LOW)));
@@ -189,7 +189,7 @@ fn a_master_gives_way_to_a_better_one_and_between_equals_to_the_lower_address() 
         let (mut speaker, now) = master(settings(100));
         let actions = speaker.advert(now + Duration::from_millis(50), source, &heard.into());
         assert_eq!(speaker.role() == Role::Standby, gives_way, "{heard:?}");
-        // The last word of the loser comes after the address is gone; the winner announces.
+        // The loser's final advert comes after the address is gone; the winner announces.
         match gives_way {
             true => assert!(matches!(actions[..], [Action::BecomeStandby(_), Action::Send(_)])),
             false => assert!(matches!(actions[..], [Action::Announce, Action::Send(_)])),
@@ -198,7 +198,7 @@ fn a_master_gives_way_to_a_better_one_and_between_equals_to_the_lower_address() 
 }
 
 #[test]
-fn a_host_that_wants_to_be_replaced_says_so_at_once_and_gives_way_to_any_other() {
+fn demoted_host_advertises_at_once_and_gives_way_to_any_other() {
     let demotions = |actions: &[Action]| -> Vec<u8> {
         let sent = actions.iter().filter_map(|action| match action {
             Action::Send(Message::Carp(advert)) => Some(advert.demote),
@@ -210,7 +210,7 @@ fn a_host_that_wants_to_be_replaced_says_so_at_once_and_gives_way_to_any_other()
     assert_eq!(demotions(&speaker.demote(now, true)), [1]);
     assert_eq!(speaker.demote(now, true), []);
     let mut recovered = speaker.clone();
-    // One with the highest advskew that is not demoted.
+    // A host with the highest advskew that is not demoted.
     let actions = speaker.advert(now, HIGH, &advert(0, 1, 254).into());
     assert!(matches!(actions[0], Action::BecomeStandby(Reason::Better { to: HIGH, .. })), "{actions:?}");
     assert_eq!(
@@ -224,7 +224,7 @@ fn a_host_that_wants_to_be_replaced_says_so_at_once_and_gives_way_to_any_other()
 }
 
 #[test]
-fn a_vhid_with_both_families_is_one_election_that_an_advert_over_either_feeds() {
+fn dual_stack_vhid_is_one_election_over_both_families() {
     let (six, host): (IpAddr, IpAddr) =
         ("2001:db8::100".parse().expect("an address"), "fe80::9".parse().expect("an address"));
     let both = Settings { addresses: vec![ADDRESS, six], ..settings(128) };
@@ -240,7 +240,7 @@ fn a_vhid_with_both_families_is_one_election_that_an_advert_over_either_feeds() 
         _ => None,
     });
     assert_eq!(signed, Some(true));
-    // Between equals IPv4 decides: a host that is heard over IPv6 alone is answered.
+    // Between equals IPv4 decides: a host that advertises over IPv6 alone gets a response.
     assert!(matches!(speaker.advert(ms(6_600), host, &advert(0, 1, 128).into())[..], [Action::Announce, _]));
     speaker.advert(ms(6_600), LOW, &advert(0, 1, 128).into());
     assert_eq!(speaker.role(), Role::Standby);
@@ -250,7 +250,7 @@ fn a_vhid_with_both_families_is_one_election_that_an_advert_over_either_feeds() 
 }
 
 #[test]
-fn a_flood_of_claims_is_answered_at_a_bounded_rate_and_not_forgotten() {
+fn claim_flood_gets_rate_limited_responses_including_the_last() {
     let (mut speaker, now) = master(settings(100));
     let claim = advert(0, 1, 200);
     assert_eq!(speaker.advert(now, HIGH, &claim.into()).len(), 2);
@@ -263,7 +263,7 @@ fn a_flood_of_claims_is_answered_at_a_bounded_rate_and_not_forgotten() {
 }
 
 #[test]
-fn who_was_frozen_as_master_listens_and_gives_way_to_whoever_claims() {
+fn frozen_master_listens_and_gives_way_to_any_claim() {
     let (mut speaker, now) = master(settings(0));
     let late = now + Duration::from_secs(60);
     assert!(speaker.timeout(late).is_empty());
@@ -277,14 +277,14 @@ fn who_was_frozen_as_master_listens_and_gives_way_to_whoever_claims() {
 }
 
 #[test]
-fn a_priority_becomes_an_advskew_that_orders_the_same_way() {
+fn priority_maps_to_advskew_in_the_same_order() {
     assert_eq!([255, 254, 150, 100, 1, 0].map(advskew_of), [0, 0, 104, 154, 253, 254]);
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Any two hosts, any ranks: an order of minutes later exactly one is master, the better one if it preempts.
+    /// For any two hosts and ranks: some minutes later exactly one is master, the better one if it preempts.
     #[test]
     fn of_two_hosts_exactly_one_is_master_in_the_end(
         skews in any::<[u8; 2]>(), bases in [1u8..4, 1u8..4], preempt: bool, starts in [0u64..9_000, 0u64..9_000],
@@ -305,7 +305,7 @@ proptest! {
                         Action::Send(Message::Carp(advert)) => Some(*advert),
                         _ => None,
                     }).collect();
-                    // Answers to answers die out; the two speak in turn.
+                    // Responses to responses die out; the two send in turn.
                     said = heard.iter().flat_map(|advert| {
                         hosts[1 - n].advert(now, four(n as u8 + 1), &(*advert).into())
                     }).collect();
@@ -325,7 +325,7 @@ proptest! {
         let slow = bases[0].max(bases[1]) > 3 * bases[0].min(bases[1]);
         if preempt && !slow {
             let rank = |n: usize| (bases[n], skews[n].min(254));
-            // Of two that are equal, the first to be master stays it.
+            // Of two equals, the first master stays master.
             if rank(0) != rank(1) {
                 let best = usize::from(rank(1) < rank(0));
                 prop_assert_eq!(hosts[best].role(), Role::Active);
@@ -337,18 +337,23 @@ proptest! {
 #[test]
 fn preemption_and_password_change_in_place_and_a_worse_master_is_left_alone_from_then_on() {
     let (mut speaker, start) = master(settings(0));
-    assert_eq!(speaker.retune(start, Spoken::Carp(Settings { preempt: false, ..settings(0) })), []);
-    let said = speaker
-        .retune(start, Spoken::Carp(Settings { preempt: false, password: "other".into(), ..settings(0) }));
+    assert_eq!(speaker.retune(start, ProtocolSettings::Carp(Settings { preempt: false, ..settings(0) })), []);
+    let said = speaker.retune(
+        start,
+        ProtocolSettings::Carp(Settings { preempt: false, password: "other".into(), ..settings(0) }),
+    );
     let [Action::Send(Message::Carp(signed))] = &said[..] else { panic!("{said:?}") };
     assert!(signed.verify("other", &[ADDRESS]) && !signed.verify("secret", &[ADDRESS]));
     assert_eq!(speaker.role(), Role::Active);
-    // One of a group that would preempt, and waits for leave.
+    // A member of a group that would preempt, and waits for consent.
     let mut waiting = backup(settings(0));
     waiting.require_consent(true);
     waiting.advert(ms(500), LOW, &advert(0, 1, 100).into());
     assert!(waiting.takeover_request().is_some());
-    assert_eq!(waiting.retune(ms(600), Spoken::Carp(Settings { preempt: false, ..settings(0) })), []);
+    assert_eq!(
+        waiting.retune(ms(600), ProtocolSettings::Carp(Settings { preempt: false, ..settings(0) })),
+        []
+    );
     assert_eq!(waiting.takeover_request(), None);
     assert_eq!(waiting.poll_timeout(), Some(ms(600) + waiting.down_interval()));
 }

@@ -1,10 +1,11 @@
-//! What may change in a running election.
+//! The settings that may change in a running election.
 //!
-//! - **Preempt_Mode and its delay** are this router's own (RFC 9568 section 6.1): nobody else knows of them.
-//! - **The interval** of version 3 is that of the Active router, which every advert says; a Backup goes by what it heard (section
-//!   6.4.2). So the Active router tells at once, and changes its rhythm only when that has had two more chances to be heard. In
-//!   version 2 each router goes by its own interval, and discards adverts with another one (RFC 3768 section 7.1): all routers
-//!   must change within three intervals, as the nodes of a cluster do, and a Backup waits afresh.
+//! - **Preempt_Mode and its delay** are local to this router (RFC 9568 section 6.1): adverts do not carry them.
+//! - **The interval** of version 3 is that of the Active router, which every advert carries; a Backup uses the
+//!   received one (section 6.4.2). So the Active router advertises the new interval at once, and sends two more
+//!   adverts at the old one. In version 2 each router goes by its own interval, and discards adverts with another one
+//!   (RFC 3768 section 7.1): all routers must change within three intervals, as the nodes of a cluster do, and a
+//!   Backup waits afresh.
 //! - **Authentication and checksum** are of each advert. Nodes that differ for a moment miss one or two.
 
 use std::time::Duration;
@@ -15,15 +16,15 @@ use super::Settings;
 use crate::time::Time;
 use crate::vip::speaker::{Rules, Speaker, State};
 
-/// After the one that is sent at once so many adverts with a longer interval come as those with the shorter one did: a Backup
-/// hears of it in time although two in a row are lost.
-const ADVERTS_AS_BEFORE: u8 = 2;
+/// A longer interval is advertised at once, and then this many times at the old interval, so that a Backup learns it
+/// in time even if two adverts are lost.
+const ADVERTS_AT_OLD_INTERVAL: u8 = 2;
 
 impl Speaker {
-    /// Returns whether adverts are others now.
+    /// Applies new settings; true if the adverts change.
     pub(in crate::vip::speaker) fn retune_vrrp(&mut self, now: Time, new: Settings) -> bool {
         let Rules::Vrrp(rules) = &mut self.rules else { return false };
-        let new = new.within_bounds();
+        let new = new.clamped();
         let (before, own) = (rules.interval(), &mut rules.settings);
         let interval = new.interval_cs != own.interval_cs;
         let other_advert = interval || new.auth != own.auth || new.checksum != own.checksum;
@@ -36,7 +37,7 @@ impl Speaker {
         other_advert
     }
 
-    /// The interval is another one; `before`: what it was.
+    /// Adjusts the timers to a new interval; `before` is the old one.
     fn follow_interval(&mut self, now: Time, before: Duration) {
         let Rules::Vrrp(rules) = &mut self.rules else { return };
         let after = rules.interval();
@@ -51,7 +52,7 @@ impl Speaker {
             }
             State::Active(active) => {
                 rules.active_interval = after;
-                active.former = (before < after).then_some((before, ADVERTS_AS_BEFORE - 1));
+                active.former = (before < after).then_some((before, ADVERTS_AT_OLD_INTERVAL - 1));
                 if active.frozen.is_none() {
                     active.advert_due = now + before.min(after);
                 }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, STALL_MIN, Spoken};
+use crate::vip::speaker::{CLAIM_RESPONSE_SPACING, CROSSING_MAX, ProtocolSettings, STALL_MIN};
 
 mod retuned;
 mod simulated;
@@ -45,7 +45,7 @@ fn advert(priority: u8, interval_cs: u16) -> Advertisement {
 }
 
 fn new(settings: Settings) -> Speaker {
-    Speaker::new(Spoken::Vrrp(settings))
+    Speaker::new(ProtocolSettings::Vrrp(settings))
 }
 
 fn router(speaker: &Speaker) -> &Router {
@@ -63,7 +63,7 @@ fn backup(priority: u8) -> Speaker {
     speaker
 }
 
-/// Active since its Active_Down_Timer fired, with the time of that.
+/// A speaker that became Active by its Active_Down_Timer, and the time of that.
 fn active(priority: u8) -> (Speaker, Time) {
     let mut speaker = backup(priority);
     let due = speaker.poll_timeout().expect("a backup has a timer");
@@ -103,7 +103,7 @@ fn version_two_counts_in_whole_seconds_and_its_skew_does_not_follow_the_interval
 }
 
 #[test]
-fn each_version_is_deaf_to_the_other_and_version_two_keeps_its_own_interval() {
+fn versions_ignore_each_other_and_version_two_keeps_its_own_interval() {
     let auth = Auth::Simple(*b"secret\0\0");
     let mut two = new(Settings { version: Version::V2, auth, ..settings(100) });
     two.start(Time::ZERO);
@@ -121,7 +121,7 @@ fn each_version_is_deaf_to_the_other_and_version_two_keeps_its_own_interval() {
 }
 
 #[test]
-fn over_ipv6_the_higher_link_local_address_wins_among_equals_and_ipv4_is_nobody() {
+fn ipv6_tie_goes_to_the_higher_link_local_address_and_ipv4_is_ignored() {
     let six = |last: u16| IpAddr::from([0xfe80, 0, 0, 0, 0, 0, 0, last]);
     let addresses = vec![IpAddr::from([0x2001, 0xdb8, 0, 0, 0, 0, 0, 0x100])];
     let mut speaker = new(Settings { source: six(5), addresses: addresses.clone(), ..settings(100) });
@@ -142,7 +142,7 @@ fn over_ipv6_the_higher_link_local_address_wins_among_equals_and_ipv4_is_nobody(
 }
 
 #[test]
-fn a_configured_checksum_form_is_sent_whatever_is_heard() {
+fn configured_checksum_form_overrides_the_received_one() {
     let fixed = Some(ChecksumForm::PseudoHeader);
     let mut speaker = new(Settings { checksum: fixed, ..settings(100) });
     speaker.start(Time::ZERO);
@@ -181,7 +181,7 @@ fn a_backup_adopts_the_interval_of_the_active_router() {
 }
 
 #[test]
-fn an_interval_of_zero_says_nothing() {
+fn advertised_interval_of_zero_is_ignored() {
     let mut speaker = backup(100);
     speaker.advert(ms(0), LOW, &advert(150, 0).into());
     assert_eq!(speaker.poll_timeout(), Some(Time(3_609_375_000)));
@@ -219,7 +219,7 @@ fn a_backup_follows_a_lower_priority_for_its_delay_and_the_grace_and_then_preemp
         speaker.advert(ms(second * 1000), LOW, &advert(50, 100).into());
         assert_eq!(speaker.poll_timeout(), Some(ms(second * 1000) + speaker.down_interval()));
     }
-    // A better one begins the time anew.
+    // A better router restarts the delay.
     speaker.advert(ms(10_500), HIGH, &advert(150, 100).into());
     for second in 11..=20 {
         speaker.advert(ms(second * 1000), LOW, &advert(50, 100).into());
@@ -290,14 +290,14 @@ fn an_active_router_advertises_steadily_and_resigns_when_it_stops() {
 }
 
 #[test]
-fn a_backup_stops_without_a_word_on_the_wire() {
+fn backup_stops_without_an_advert() {
     let actions = backup(100).stop("x");
     assert_eq!(actions, [Action::BecomeDown(Reason::Withdrawn("x".into()))]);
     assert!(new(settings(100)).stop("x").is_empty());
 }
 
 #[test]
-fn an_active_router_answers_a_lower_claim_with_an_announcement_and_an_advert() {
+fn lower_claim_triggers_an_announcement_and_an_advert() {
     let (mut speaker, start) = active(100);
     let before = speaker.poll_timeout();
     let actions = speaker.advert(start + Duration::from_millis(100), HIGH, &advert(99, 100).into());
@@ -308,7 +308,7 @@ fn an_active_router_answers_a_lower_claim_with_an_announcement_and_an_advert() {
 }
 
 #[test]
-fn an_active_router_answers_a_resignation_and_restarts_its_timer() {
+fn resignation_triggers_an_advert_and_restarts_the_timer_of_an_active_router() {
     let (mut speaker, start) = active(100);
     let now = start + Duration::from_millis(100);
     let actions = speaker.advert(now, HIGH, &advert(0, 100).into());
@@ -318,7 +318,7 @@ fn an_active_router_answers_a_resignation_and_restarts_its_timer() {
 }
 
 #[test]
-fn a_flood_of_claims_is_answered_once_in_ten_milliseconds_and_the_last_is_not_forgotten() {
+fn claim_flood_gets_one_response_in_ten_milliseconds_including_the_last() {
     let (mut speaker, start) = active(100);
     let mut answers = 0;
     for step in 0..1000u32 {
@@ -344,16 +344,16 @@ fn an_active_router_gives_way_to_a_higher_priority_and_repeats_its_claim() {
 }
 
 #[test]
-fn what_the_giver_said_before_it_heard_its_heir_is_no_claim() {
+fn advert_of_the_predecessor_that_crossed_the_takeover_is_no_claim() {
     let mut successor = backup(100);
     let taken = ms(2_000);
     successor.advert(ms(1_900), LOW, &advert(150, 100).into());
     let actions = successor.take(taken, LOW);
     assert_eq!(actions[0], Action::BecomeActive(Reason::Inherits(LOW)));
-    // It was sent when the heir's first advert was under way.
+    // This advert crossed the successor's first one.
     assert_eq!(successor.advert(taken + Duration::from_micros(400), LOW, &advert(150, 100).into()), []);
     assert_eq!(successor.role(), Role::Active);
-    // A better one from elsewhere is one; and whoever goes on after that has not let go.
+    // A better advert from another router is a claim, and so is a later one of the predecessor.
     let mut other = successor.clone();
     assert_eq!(other.advert(taken + Duration::from_millis(1), HIGH, &advert(150, 100).into()).len(), 2);
     assert_eq!(other.role(), Role::Standby);
@@ -374,7 +374,7 @@ fn between_equal_priorities_the_higher_address_wins() {
 }
 
 #[test]
-fn a_changed_priority_is_told_at_once_and_moves_the_skew_of_a_running_timer() {
+fn new_priority_is_advertised_at_once_and_updates_the_skew() {
     let (mut speaker, start) = active(200);
     assert_eq!(sent(&speaker.set_priority(start, 50)), [50]);
     assert!(speaker.set_priority(start, 50).is_empty());
@@ -411,7 +411,7 @@ fn an_active_router_that_was_frozen_listens_for_one_interval_before_it_claims_an
 }
 
 #[test]
-fn a_busy_machine_is_no_freeze_however_short_the_interval() {
+fn scheduling_delay_does_not_count_as_a_freeze() {
     let mut speaker = new(Settings { interval_cs: 1, ..settings(100) });
     speaker.start(Time::ZERO);
     let start = speaker.poll_timeout().expect("a timer");
@@ -424,7 +424,7 @@ fn a_busy_machine_is_no_freeze_however_short_the_interval() {
 }
 
 #[test]
-fn a_new_priority_is_no_claim_while_a_router_that_was_frozen_listens() {
+fn frozen_router_does_not_advertise_a_new_priority_while_it_listens() {
     let (mut speaker, start) = active(100);
     speaker.frozen(start, Duration::from_secs(9));
     assert!(speaker.set_priority(start, 120).is_empty());
@@ -457,7 +457,7 @@ fn a_frozen_backup_waits_once_more() {
 }
 
 #[test]
-fn a_backup_that_was_kept_waiting_itself_listens_for_an_interval_before_it_takes_over() {
+fn stalled_backup_listens_one_more_interval_before_it_takes_over() {
     let waiting = backup(100);
     let due = waiting.poll_timeout().expect("a timer");
     let in_time = waiting.clone().timeout(due + Duration::from_millis(500));
@@ -477,7 +477,7 @@ fn a_backup_that_was_kept_waiting_itself_listens_for_an_interval_before_it_takes
 }
 
 #[test]
-fn a_delay_in_the_middle_of_a_silence_counts_only_if_it_ends_near_the_timer() {
+fn stall_extends_the_timer_only_if_it_ends_near_the_deadline() {
     let due = backup(100).poll_timeout().expect("a timer");
     let mut early = backup(100);
     assert!(early.kept_waiting(ms(2000)));
@@ -500,7 +500,7 @@ fn adverts_of_other_routers_and_versions_change_nothing() {
 }
 
 #[test]
-fn adverts_go_out_with_the_checksum_form_that_was_heard() {
+fn adverts_use_the_received_checksum_form() {
     let (mut speaker, start) = active(100);
     let form = |actions: &[Action]| match actions.last() {
         Some(Action::Send(Message::Vrrp(advert))) => advert.checksum,
@@ -540,7 +540,7 @@ fn rfc_skew_cs(priority: u8, interval_cs: u16) -> u64 {
     (256 - u64::from(priority)) * u64::from(interval_cs) / 256
 }
 
-/// What the RFC demands of the timer of a Backup after an advert; `None` if it must stay as it was.
+/// The timer that the RFC demands of a Backup after an advert; `None` if it must not change.
 fn expected_timer_cs(
     own: u8,
     preempt: bool,
@@ -578,7 +578,7 @@ proptest! {
                 Input::Priority(priority) => speaker.set_priority(now, *priority),
                 Input::Retune { preempt, interval_cs } => {
                     let new = Settings { preempt: *preempt, interval_cs: *interval_cs, ..settings(own) };
-                    let actions = speaker.retune(now, Spoken::Vrrp(new));
+                    let actions = speaker.retune(now, ProtocolSettings::Vrrp(new));
                     prop_assert!(stalled || speaker.role() == before.role(), "{:?}", actions);
                     actions
                 }

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Which node has the address.
+/// The node that has the address.
 type Owner = Option<usize>;
 
 /// The first node has lost the address, and has so many connections.
@@ -18,7 +18,7 @@ fn lost(flows: u16, to: Owner) -> Pair {
     pair
 }
 
-/// Each node looks where the address is, as its driver does after whatever happens.
+/// Each node checks where the address is, as its driver does after every input.
 fn look(pair: &mut Pair) {
     let (now, active) = (pair.now, pair.active);
     let given = pair.giver.as_mut().map(|giver| giver.active(now, active[0])).unwrap_or_default();
@@ -45,20 +45,20 @@ fn withheld(pair: &Pair, here: Duration) -> bool {
 fn ends_with_the_last_connection(mut pair: Pair) {
     pair.live[0].clear();
     run(&mut pair, STRAGGLERS + 2 * POLL_INTERVAL);
-    pair.standings();
+    pair.statuses();
     assert!(pair.told.len() == 1 && pair.told[0].starts_with("Ended {"), "{:?}", pair.told);
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
 }
 
 #[test]
-fn a_new_holder_that_has_it_already_learns_all_and_resets_again() {
+fn new_holder_learns_all_flows_and_resumes_resets() {
     let mut pair = lost(2500, Some(1));
     assert!(withheld(&pair, Duration::ZERO));
     let mut late = false;
     for _ in 0..100 {
         run(&mut pair, Duration::from_millis(5));
         if pair.wanted(0).hand != Hand::None && !std::mem::replace(&mut late, true) {
-            // Accepted by the old holder from somebody who had not heard of the new one.
+            // The old holder accepted this from a client that had not learnt of the new one.
             assert!(withheld(&pair, Duration::ZERO), "another list is to come");
             pair.live[0].insert(flow(9));
         }
@@ -73,7 +73,7 @@ fn a_new_holder_that_has_it_already_learns_all_and_resets_again() {
 }
 
 #[test]
-fn until_the_new_holder_has_it_the_old_one_serves_who_comes_there() {
+fn old_holder_serves_clients_until_the_new_holder_has_the_address() {
     let mut pair = lost(10, None);
     run(&mut pair, Duration::from_secs(4));
     assert_eq!(pair.wanted(0), Wanted { loopback: true, ..Wanted::default() }, "no one is sent away");
@@ -94,22 +94,22 @@ fn an_address_that_comes_back_and_stays_leaves_all_as_it_was() {
     run(&mut pair, Duration::from_millis(100));
     assert_eq!(pair.forwarded, pair.live[0], "it may go again");
     run(&mut pair, TAKE_MAX);
-    pair.standings();
+    pair.statuses();
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
     assert_eq!((pair.live[0].len(), pair.told.len()), (10, 0), "{:?}", pair.told);
 }
 
 #[test]
-fn one_that_nobody_takes_is_given_up_and_told_of() {
+fn transfer_without_a_new_holder_is_aborted_and_reported() {
     let mut pair = lost(10, None);
     run(&mut pair, TAKE_MAX + POLL_INTERVAL);
-    pair.standings();
+    pair.statuses();
     assert_eq!(pair.told, [r#"Lost(10, "the other node had it not within 10000 ms")"#]);
     assert_eq!((pair.wanted(0), pair.wanted(1)), (Wanted::default(), Wanted::default()));
 }
 
 #[test]
-fn resets_are_withheld_only_while_somebody_could_name_the_connections_and_for_a_second() {
+fn resets_are_suppressed_for_at_most_a_second_and_only_if_a_peer_could_list_connections() {
     let (second, before) = (Some(WITHHOLD_MAX), Some(WITHHOLD_MAX - Duration::from_millis(1)));
     assert!(withholds(false, None, true, None), "before it comes");
     assert!(withholds(true, before, true, None));
@@ -125,7 +125,7 @@ fn resets_are_withheld_only_while_somebody_could_name_the_connections_and_for_a_
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Network(Event),
-    /// The other program has moved it.
+    /// The other program has moved the address.
     Address(Owner),
 }
 
@@ -141,7 +141,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: 500, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_the_other_program_does_nothing_is_left_behind(
+    fn any_external_moves_leave_no_rules(
         flows in 0..2000_u16,
         changes in prop::collection::vec(change(), 0..120),
         last in 0..2_usize,

@@ -6,7 +6,7 @@ use super::*;
 use crate::vip::watch::{Observation, Reason};
 use crate::vip::{Protocol, VipSettings};
 
-/// The virtual MAC, from which the BSDs send: it tells nobody apart.
+/// The virtual MAC, from which all BSD hosts send.
 const MAC: Mac = Mac([0, 0, 0x5e, 0, 1, 51]);
 const A: [&str; 2] = ["192.0.2.1", "fe80::1"];
 const B: [&str; 2] = ["192.0.2.2", "fe80::2"];
@@ -48,7 +48,7 @@ impl Watcher {
 }
 
 #[test]
-fn a_host_that_speaks_over_both_families_is_one_holder_and_told_once() {
+fn dual_stack_host_is_one_holder_and_reported_once() {
     let mut watcher = watcher();
     let mut told = Vec::new();
     for second in 0..3 {
@@ -69,7 +69,7 @@ fn a_host_that_speaks_over_both_families_is_one_holder_and_told_once() {
 }
 
 #[test]
-fn a_holder_that_is_heard_over_ipv6_alone_is_known() {
+fn holder_that_advertises_over_ipv6_alone_is_detected() {
     let mut watcher = watcher();
     for second in 0..10 {
         assert_eq!(watcher.hear_carp_over(second * 1000, A[1], 0, second).discarded, None);
@@ -78,9 +78,9 @@ fn a_holder_that_is_heard_over_ipv6_alone_is_known() {
 }
 
 #[test]
-fn a_counter_that_goes_on_from_the_other_family_is_in_order_and_an_old_one_is_not() {
+fn counter_continued_from_the_other_family_is_accepted_and_an_old_one_is_not() {
     let mut watcher = watcher();
-    // FreeBSD after a split: A has counted on by itself, and now goes on from what it hears of B.
+    // FreeBSD after a split: A has counted on by itself, and now goes on from B's counter.
     for counter in [11, 13, 15] {
         watcher.hear_carp_over(counter * 100, A[0], 0, counter);
     }

@@ -1,5 +1,5 @@
-//! Recorded exchanges of real daemons, replayed: see `netlink/fixtures/captures/README.md`. The table says what
-//! must come out of each.
+//! Recorded exchanges of real daemons, replayed: see `netlink/fixtures/captures/README.md`. The table has the
+//! expected events of each.
 
 mod table;
 
@@ -13,7 +13,7 @@ use cygnet_netlink::wire::{Mac, PROTOCOL_VRRP};
 use super::*;
 use table::{CAPTURES, Capture};
 
-/// What came out, in the words of the table.
+/// The events of a replay, in the notation of the table.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Outcome {
     /// Per virtual router.
@@ -43,7 +43,7 @@ fn change(change: Change) -> &'static str {
     }
 }
 
-/// One event in the words of the table; `at` is `12` for packet 12, `<12` for a timer that fired before it.
+/// One event in the notation of the table; `at` is `12` for packet 12, `<12` for a timer that fired before it.
 fn record(outcome: &mut Outcome, at: &str, event: &WatchEvent) {
     let (router, word) = match event {
         WatchEvent::Anomaly { source, anomaly, .. } => {
@@ -68,7 +68,7 @@ fn record(outcome: &mut Outcome, at: &str, event: &WatchEvent) {
     outcome.course[*router].push(format!("{at} {word}"));
 }
 
-/// The holder and the rivals, as one who reads only the events must believe them to be.
+/// The holder and the rivals, as derived from the events alone.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Believed {
     holder: Option<IpAddr>,
@@ -154,8 +154,8 @@ impl Replay {
     }
 }
 
-/// The packet of an Ethernet frame, if it is what the kernel's filter lets through: protocol 112, and who says that it
-/// has one of the addresses.
+/// The packet of an Ethernet frame, if it is one that the kernel's filter passes: protocol 112, or a claim to one of
+/// the addresses.
 fn filter<'f>(frame: &'f [u8], addresses: &[IpAddr]) -> Option<(Mac, &'f [u8])> {
     const ICMPV6: u8 = 58;
     let mac = Mac(frame.get(6..12)?.try_into().unwrap());
@@ -193,7 +193,7 @@ fn replay(capture: &Capture) -> Outcome {
 }
 
 #[test]
-fn every_capture_yields_what_the_table_says() {
+fn every_capture_yields_its_expected_events() {
     let mut wrong = 0;
     for capture in CAPTURES {
         let outcome = replay(capture);

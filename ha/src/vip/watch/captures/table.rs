@@ -1,11 +1,12 @@
-//! One row a capture: how the watcher is set up, and what must come out.
+//! One row for each capture: the watcher's settings, and the expected events.
 //!
 //! `course`, one list per virtual router: `12` is packet 12 of the capture, `<12` a timer that fired before it came.
-//! `A` somebody holds the address where nobody did, `- resigned` and `- timed-out` nobody does any more, `B preempts` or
-//! `B timed-out` (the former holder was) B holds it instead, `+B` and `-B` a second holder came and went, `A 150>50` a
-//! priority changed. ARP and neighbour advertisements for the addresses are played as well: they count as packets, and in no
-//! capture does anybody answer who does not advertise. `discards`: packet and reason; each is counted and changes nothing. `anomalies`: what was
-//! reported, with its source; the same of the same source is reported once in 30 s.
+//! `A` A takes an address without a holder, `- resigned` and `- timed-out` the address has no holder any more, `B
+//! preempts` or `B timed-out` (the former holder was) B holds it instead, `+B` and `-B` a second holder came and
+//! went, `A 150>50` a priority changed. ARP and neighbour advertisements for the addresses are played as well: they
+//! count as packets, and in no capture does a host claim the address without advertising. `discards`: packet and
+//! reason; each is counted and changes nothing. `anomalies`: what was reported, with its source; the same of the same
+//! source is reported once in 30 s.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -107,13 +108,13 @@ pub(super) const CAPTURES: &[Capture] = &[
         &[vrrp(Vrrp3, 51, &["192.0.2.11"], 500)],
         &[&["1 B", "12 A preempts", "20 - resigned", "21 B"]],
     ),
-    // Two holders from 18. The last word of B is packet 33, the cut is healed before 39: that B is gone is known
-    // for sure only when two of its advertisements are missing, between 41 and 42.
+    // Two holders from 18. B's last advert is packet 33, the cut is healed before 39: that B is gone is known for
+    // sure only when two of its advertisements are missing, between 41 and 42.
     clean("vrrp2-split-third-party", V2, &[&["1 A", "18 +B", "<42 -B"]]),
     // From B's side of the cut this is a crash of A, and a preemption at 26; a split brain cannot be seen here.
     clean("vrrp2-split-cut-heal", V2, &[&["1 A", "<10 - timed-out", "10 B", "26 A preempts"]]),
-    // Equal priorities: neither is better while both speak, so A stays and B is the second holder. A's last word
-    // is packet 30 (B wins the tie by its address); B is alone when two advertisements of A are missing, at 38.
+    // Equal priorities: neither is better while both speak, so A stays and B is the second holder. A's last advert is
+    // packet 30 (B wins the tie by its address); B is alone when two advertisements of A are missing, at 38.
     clean("vrrp2-split-equal-priority", V2, &[&["1 A", "18 +B", "38 B timed-out"]]),
     // All frames come from the same virtual MAC: the source address is the node.
     clean("vrrp2-vmac", V2, &[&["1 A", "9 - resigned", "10 B"]]),
@@ -125,11 +126,11 @@ pub(super) const CAPTURES: &[Capture] = &[
     Capture {
         file: "vrrp2-malformed",
         routers: V2,
-        // 45, 73 (unicast) and 78 (IP options) are well-formed claims of a stranger with a lower priority: second
-        // holder C. 53 has our own source address. keepalived on A believed it and stopped speaking; we know
-        // better, since own packets are never captured: it is reported and changes nothing. So A stays in the
-        // view, with the age of its last word, until B speaks at 56; by then A is overdue. 54 and 55 (a forged
-        // resignation) come from A's address with another MAC and another content.
+        // 45, 73 (unicast) and 78 (IP options) are well-formed claims of a third host with a lower priority: second
+        // holder C. 53 has our own source address. keepalived on A believed it and stopped speaking; we know better,
+        // since own packets are never captured: it is reported and changes nothing. So A stays in the view, with the
+        // age of its last advert, until B speaks at 56; by then A is overdue. 54 and 55 (a forged resignation) come
+        // from A's address with another MAC and another content.
         course: &[&[
             "1 A",
             "45 +C",
@@ -191,10 +192,10 @@ pub(super) const CAPTURES: &[Capture] = &[
         file: "vrrp3-malformed",
         routers: &[vrrp(Vrrp3, 51, VIP, 1000)],
         // 17 (checksum without pseudo header), 23 (reserved bits), 31 (interval 0) and 39 (interval 40.95 s) are
-        // valid claims of a lower stranger. What it says of its interval extends nobody's time: C is gone 2.5 s
-        // after 39, before 49. 68 has one address more than ours, and counts. 70 (our own source) and 72 (forged
-        // resignation, another MAC) change nothing; A is overdue when B speaks at 73. 85 to 87 are a hijack with priority
-        // 200; it ends by time-out.
+        // valid claims of a third host with a lower priority. Its advertised interval extends no timeout: C is gone
+        // 2.5 s after 39, before 49. 68 has one address more than ours, and counts. 70 (our own source) and 72
+        // (forged resignation, another MAC) change nothing; A is overdue when B speaks at 73. 85 to 87 are a hijack
+        // with priority 200; it ends by time-out.
         course: &[&[
             "1 A",
             "17 +C",

@@ -98,7 +98,7 @@ impl Watcher {
 }
 
 #[test]
-fn what_is_signed_and_fresh_counts_under_each_key() {
+fn fresh_signed_advert_is_accepted_under_each_key() {
     let mut watcher = enforcing();
     for (ms, id) in [(0, 1), (1000, 2), (2000, 1)] {
         let stamp = Stamp::at(NOON + Duration::from_millis(ms));
@@ -110,7 +110,7 @@ fn what_is_signed_and_fresh_counts_under_each_key() {
 }
 
 #[test]
-fn what_is_not_signed_as_it_should_be_has_its_name_and_moves_nothing() {
+fn badly_signed_advert_is_discarded_with_its_reason() {
     let mut watcher = enforcing();
     watcher.takes(0, &good(A, 0));
     assert_eq!(watcher.refuses(100, &unsigned(A)), Reason::AuthMissing);
@@ -135,7 +135,7 @@ fn what_is_not_signed_as_it_should_be_has_its_name_and_moves_nothing() {
 }
 
 #[test]
-fn a_replay_moves_nothing_whether_it_is_new_or_old() {
+fn recent_and_old_replays_are_discarded() {
     let mut watcher = enforcing();
     let first = good(A, 0);
     watcher.takes(0, &first);
@@ -148,7 +148,7 @@ fn a_replay_moves_nothing_whether_it_is_new_or_old() {
 }
 
 #[test]
-fn a_wrong_clock_is_told_as_an_alert_with_its_remedy() {
+fn wrong_clock_raises_an_alert_with_its_remedy() {
     for (sent, received, ahead_s) in [(0, 6000, -6), (9000, 1000, 8)] {
         let mut watcher = enforcing();
         let heard = watcher.takes(received, &good(A, sent));
@@ -163,7 +163,7 @@ fn a_wrong_clock_is_told_as_an_alert_with_its_remedy() {
 }
 
 #[test]
-fn a_clock_that_drifts_is_told_before_it_does_harm() {
+fn clock_drift_is_reported_before_it_exceeds_the_window() {
     let mut watcher = enforcing();
     assert_eq!(told(&watcher.takes(2000, &good(A, 0))), []);
     let heard = watcher.takes(6000, &good(A, 3000));
@@ -172,7 +172,7 @@ fn a_clock_that_drifts_is_told_before_it_does_harm() {
 }
 
 #[test]
-fn a_clock_that_was_put_right_is_heard_at_once() {
+fn corrected_clock_is_accepted_at_once() {
     let mut watcher = enforcing();
     // Four seconds ahead, then more than the window; then right.
     assert!(watcher.takes(0, &good(A, 4000)).valid.is_some());
@@ -186,7 +186,7 @@ fn a_clock_that_was_put_right_is_heard_at_once() {
 }
 
 #[test]
-fn a_wrong_clock_of_a_node_that_has_told_its_time_is_an_alert_and_does_no_harm() {
+fn wrong_clock_of_a_peer_with_known_time_alerts_but_is_accepted() {
     let mut watcher = enforcing();
     watcher.clock_of(A.into(), -3_600_400);
     let hour = Duration::from_secs(3600);
@@ -203,12 +203,12 @@ fn a_wrong_clock_of_a_node_that_has_told_its_time_is_an_alert_and_does_no_harm()
     assert_eq!(watcher.refuses(1500, &behind(1000)), Reason::AuthReplay);
     let other = signed(B, 150, &key(1), Stamp::at(NOON - hour));
     assert_eq!(watcher.refuses(1600, &other), Reason::AuthClock { ahead_s: -3601, window_s: 5 });
-    // When it is put right it is heard before it has told so.
+    // After its clock is corrected, the peer is accepted before it has reported that.
     assert!(watcher.takes(2000, &good(A, 2000)).valid.is_some());
 }
 
 #[test]
-fn when_our_own_clock_is_set_the_nodes_that_have_told_their_time_are_heard_on() {
+fn peers_with_known_time_stay_accepted_after_our_clock_steps() {
     let mut watcher = enforcing();
     watcher.clock_of(A.into(), 0);
     assert!(watcher.takes(0, &good(A, 0)).valid.is_some());
@@ -220,7 +220,7 @@ fn when_our_own_clock_is_set_the_nodes_that_have_told_their_time_are_heard_on() 
 }
 
 #[test]
-fn by_order_alone_clocks_do_not_matter_and_replays_still_count_for_nothing() {
+fn monotonic_freshness_ignores_clocks_and_rejects_replays() {
     let mut watcher = watcher(AuthMode::Enforce, Freshness::Monotonic);
     assert!(watcher.takes(0, &good(A, 1_000_000)).valid.is_some());
     assert!(watcher.takes(1000, &good(A, 1_001_000)).valid.is_some());
@@ -229,7 +229,7 @@ fn by_order_alone_clocks_do_not_matter_and_replays_still_count_for_nothing() {
 }
 
 #[test]
-fn the_modes_of_a_change_over_hear_everything_and_name_what_enforce_would_discard() {
+fn migration_modes_accept_all_adverts_and_report_what_enforce_would_discard() {
     for mode in [AuthMode::Permissive, AuthMode::ReceiveOnly] {
         let mut watcher = watcher(mode, Freshness::Time { window_s: 5 });
         let other = Key::new(1, &[9; 32]).unwrap();
@@ -255,7 +255,7 @@ fn the_modes_of_a_change_over_hear_everything_and_name_what_enforce_would_discar
 }
 
 #[test]
-fn without_keys_what_is_signed_counts_like_the_rest() {
+fn signatures_are_ignored_without_keys() {
     let mut watcher = Watcher::new(Vec::new(), vec![settings(None)]);
     let heard = watcher.takes(0, &good(A, 0));
     assert!(heard.valid.is_some());
@@ -263,7 +263,7 @@ fn without_keys_what_is_signed_counts_like_the_rest() {
 }
 
 #[test]
-fn other_keys_forget_neither_the_holder_nor_what_was_heard() {
+fn key_change_keeps_the_holder_and_the_replay_state() {
     let mut watcher = enforcing();
     let first = good(A, 0);
     watcher.takes(0, &first);
@@ -283,7 +283,7 @@ fn other_keys_forget_neither_the_holder_nor_what_was_heard() {
 }
 
 #[test]
-fn senders_are_bounded_and_forged_ones_take_no_place() {
+fn senders_are_bounded_and_forged_ones_are_not_stored() {
     let mut watcher = enforcing();
     let first = good(A, 0);
     watcher.takes(0, &first);
@@ -298,11 +298,11 @@ fn senders_are_bounded_and_forged_ones_take_no_place() {
         let stamp = Stamp::at(NOON + Duration::from_millis(100));
         watcher.takes(200, &signed([192, 0, 2, 100 + last], 1, &key(1), stamp));
     }
-    assert_eq!(watcher.routers[0].proofs.marks.len(), PROVEN_KEPT);
+    assert_eq!(watcher.routers[0].proofs.marks.len(), SIGNED_SENDERS_MAX);
 }
 
 #[test]
-fn no_secret_is_shown() {
+fn debug_output_hides_secrets() {
     let text = format!("{:?}", settings(Some(auth(AuthMode::Enforce, Freshness::Monotonic))));
     assert!(text.contains("keys: [Key(1), Key(2)]"), "{text}");
 }

@@ -16,8 +16,8 @@ fn adverts(actions: &[Action]) -> Vec<Advertisement> {
     sent.collect()
 }
 
-/// Everybody hears what was said, and what is said because of that, in this order; then the timers run on for a second. How many
-/// adverts that took.
+/// Delivers the adverts to all hosts, then the adverts that they cause, and runs the timers for a second. Returns the
+/// number of adverts.
 fn spread(hosts: &mut [Speaker], mut now: Time, from: usize, said: &[Action]) -> usize {
     let (end, mut count) = (now + Duration::from_secs(1), 0);
     let mut said: VecDeque<_> = adverts(said).into_iter().map(|advert| (from, advert)).collect();
@@ -39,9 +39,9 @@ fn spread(hosts: &mut [Speaker], mut now: Time, from: usize, said: &[Action]) ->
     }
 }
 
-/// ucarp, as FreeBSD, counts on from whatever it has heard last.
+/// ucarp, like FreeBSD, continues from the last counter that it received.
 #[test]
-fn the_watcher_takes_no_advert_of_a_ucarp_that_comes_back_for_a_replay() {
+fn returning_ucarp_is_not_taken_for_a_replay() {
     let vip = VipSettings::new("www", "eth0", Protocol::Carp, 51, vec![ADDRESS]);
     let watched = WatchSettings { password: Some("secret".into()), ..WatchSettings::of(&vip) };
     let mut watcher = Watcher::new(vec![OWN], vec![watched]);
@@ -49,7 +49,7 @@ fn the_watcher_takes_no_advert_of_a_ucarp_that_comes_back_for_a_replay() {
     let mut now = Time::ZERO;
     let mut ucarp = 0;
     for term in [60, 10, 5] {
-        // It is away; what we say last is what it hears first.
+        // ucarp is away; our last advert is the first that it receives.
         for _ in 0..3 {
             now = speaker.poll_timeout().expect("a timer");
             ucarp = adverts(&speaker.timeout(now))[0].counter;
@@ -71,7 +71,7 @@ fn the_watcher_takes_no_advert_of_a_ucarp_that_comes_back_for_a_replay() {
 }
 
 #[test]
-fn a_counter_that_was_heard_is_followed_forwards_only_and_over_the_end_of_its_range() {
+fn counter_follows_received_ones_only_forwards_and_wraps() {
     let next = |own: u64, heard: u64| {
         let mut speaker = backup(Settings { counter: own, ..settings(100) });
         speaker.advert(ms(10), LOW, &Advertisement { counter: heard, ..advert(0, 1, 0) }.into());
@@ -84,7 +84,7 @@ fn a_counter_that_was_heard_is_followed_forwards_only_and_over_the_end_of_its_ra
 }
 
 #[test]
-fn a_backup_that_has_just_heard_its_master_leaves_a_worse_host_and_a_bow_out_of_another_to_it() {
+fn backup_with_a_live_master_ignores_worse_hosts_and_foreign_bow_outs() {
     for theirs in [advert(0, 255, 255), advert(0, 1, 200), advert(0, 4, 0), advert(1, 1, 0)] {
         let mut speaker = backup(settings(100));
         speaker.advert(ms(1_000), LOW, &advert(0, 1, 0).into());
@@ -98,7 +98,7 @@ fn a_backup_that_has_just_heard_its_master_leaves_a_worse_host_and_a_bow_out_of_
 }
 
 #[test]
-fn the_bow_out_of_a_master_with_both_families_is_heard_at_once() {
+fn dual_stack_bow_out_takes_effect_at_once() {
     let sources = [LOW, "fe80::1".parse().expect("an address")];
     let addresses = vec![ADDRESS, "2001:db8::100".parse().expect("an address")];
     let mut speaker = backup(Settings { addresses, ..settings(100) });
@@ -111,9 +111,9 @@ fn the_bow_out_of_a_master_with_both_families_is_heard_at_once() {
     assert_eq!(speaker.role(), Role::Active);
 }
 
-/// FreeBSD and OpenBSD: a Master becomes a Backup when it hears an equal, whatever its address.
+/// FreeBSD and OpenBSD: a Master becomes a Backup when it receives an equal's advert, whatever its address.
 #[test]
-fn what_the_loser_of_two_equals_says_last_is_not_good_enough_for_a_bsd_master_to_give_way() {
+fn final_advert_of_an_equal_loser_does_not_displace_a_bsd_master() {
     for advskew in [0, 100, ADVSKEW_MAX] {
         let (mut speaker, now) = master(settings(advskew));
         let actions = speaker.advert(now, LOW, &advert(0, 1, advskew).into());
@@ -139,7 +139,7 @@ fn when_two_of_three_equals_are_master_the_lowest_address_stays_and_the_third_ta
         assert!(count < 10, "they take it from each other: {count} adverts in a second");
     };
     settle(&mut hosts, 0, &said);
-    // One that has just come hears the last word of another first.
+    // A host that has just started receives another's final advert first.
     hosts[2] = backup(host(3));
     let last = inner(&hosts[1]).advertisement(1, 101, 99).expect("a signature");
     settle(&mut hosts, 1, &[Action::Send(last)]);
@@ -171,18 +171,18 @@ fn an_equal_that_does_not_give_way_keeps_the_address_after_two_intervals() {
 }
 
 #[test]
-fn two_equals_that_both_give_way_leave_nobody_for_an_interval_and_a_half_at_most() {
+fn two_equals_that_both_give_way_leave_a_gap_of_at_most_one_and_a_half_intervals() {
     let (mut speaker, now) = master(settings(0));
     speaker.advert(now, LOW, &advert(0, 1, 0).into());
     assert_eq!(
         (speaker.role(), speaker.poll_timeout()),
         (Role::Standby, Some(now + Duration::from_millis(1_500)))
     );
-    // It is there after all: the usual time counts.
+    // The other host is there after all, so the usual timeout applies.
     let heard = now + Duration::from_secs(1);
     speaker.advert(heard, LOW, &advert(0, 1, 0).into());
     assert_eq!(speaker.poll_timeout(), Some(heard + Duration::from_secs(3)));
-    // Who has given way to a better one does not hurry.
+    // A host that has given way to a better one does not hurry.
     let (mut speaker, now) = master(settings(100));
     speaker.advert(now, LOW, &advert(0, 1, 0).into());
     assert!(speaker.poll_timeout() > Some(now + Duration::from_secs(3)));

@@ -1,10 +1,10 @@
-//! What changes in a running election, and what does not.
+//! Tests of the settings that change in a running election.
 
 use super::*;
 
 fn retuned(speaker: &mut Speaker, now: Time, new: Settings) -> Vec<Action> {
     let role = speaker.role();
-    let actions = speaker.retune(now, Spoken::Vrrp(new));
+    let actions = speaker.retune(now, ProtocolSettings::Vrrp(new));
     assert_eq!(speaker.role(), role, "{actions:?}");
     actions
 }
@@ -22,7 +22,7 @@ fn adverts(speaker: &mut Speaker, start: Time, count: usize) -> Vec<(u128, u16)>
 }
 
 #[test]
-fn a_change_of_preemption_says_nothing_and_moves_no_timer_of_an_active_router_or_of_a_follower() {
+fn preemption_change_sends_nothing_and_moves_no_timer() {
     let (mut speaker, start) = active(100);
     let due = speaker.poll_timeout();
     assert_eq!(retuned(&mut speaker, start, Settings { preempt: false, ..settings(100) }), []);
@@ -35,12 +35,12 @@ fn a_change_of_preemption_says_nothing_and_moves_no_timer_of_an_active_router_or
 }
 
 #[test]
-fn a_backup_that_is_about_to_preempt_does_not_when_it_is_told_not_to_and_does_when_it_is_told_to() {
+fn pending_preemption_follows_a_changed_setting() {
     let mut speaker = backup(150);
     for at in [500, 1500, 2500, 3300] {
         speaker.advert(ms(at), LOW, &advert(100, 100).into());
     }
-    // 3.41 s after the start it would.
+    // The router would preempt 3.41 s after the start.
     retuned(&mut speaker, ms(3400), Settings { preempt: false, ..settings(150) });
     assert_eq!(speaker.timeout(ms(3500)), []);
     for at in (4300..20_000).step_by(1000) {
@@ -82,7 +82,7 @@ fn a_backup_that_is_about_to_preempt_follows_when_its_own_priority_is_not_higher
 }
 
 #[test]
-fn a_shorter_interval_is_told_at_once_and_kept_from_then_on() {
+fn shorter_interval_is_advertised_and_used_at_once() {
     let (mut speaker, start) = active(100);
     let said = retuned(&mut speaker, start, Settings { interval_cs: 10, ..settings(100) });
     assert!(
@@ -93,7 +93,7 @@ fn a_shorter_interval_is_told_at_once_and_kept_from_then_on() {
 }
 
 #[test]
-fn a_longer_interval_is_told_in_the_old_rhythm_until_a_follower_has_heard_of_it_although_two_were_lost() {
+fn longer_interval_is_advertised_at_the_old_rate_to_survive_two_losses() {
     let (mut speaker, start) = active(100);
     let mut follower = backup(90);
     follower.advert(start, OWN, &advert(100, 100).into());
@@ -113,7 +113,7 @@ fn a_longer_interval_is_told_in_the_old_rhythm_until_a_follower_has_heard_of_it_
 }
 
 #[test]
-fn a_follower_of_version_three_goes_by_what_it_heard_and_one_of_version_two_waits_afresh() {
+fn version_three_backup_uses_the_received_interval_and_version_two_restarts_its_timer() {
     let mut three = backup(100);
     three.advert(ms(500), HIGH, &advert(150, 100).into());
     let due = three.poll_timeout();
@@ -123,7 +123,7 @@ fn a_follower_of_version_three_goes_by_what_it_heard_and_one_of_version_two_wait
     let mut follower = new(two(1000));
     follower.start(Time::ZERO);
     follower.advert(ms(500), HIGH, &Advertisement { version: Version::V2, ..advert(150, 1000) }.into());
-    // Its 3.6 s were over long ago, if they counted from the last advert.
+    // The 3.6 s would be long over if they counted from the last advert.
     assert_eq!(retuned(&mut follower, ms(9000), two(100)), []);
     assert_eq!(follower.poll_timeout(), Some(ms(9000) + Duration::from_nanos(3_609_375_000)));
     let reason = Reason::Silence { last: Some(HIGH), waited: Duration::from_nanos(3_609_375_000) };
@@ -134,7 +134,7 @@ fn a_follower_of_version_three_goes_by_what_it_heard_and_one_of_version_two_wait
 }
 
 #[test]
-fn another_password_is_in_the_advert_that_goes_out_at_once() {
+fn new_password_is_advertised_at_once() {
     let with = |auth| Settings { version: Version::V2, auth, ..settings(100) };
     let mut speaker = new(with(Auth::None));
     speaker.start(Time::ZERO);
@@ -147,7 +147,7 @@ fn another_password_is_in_the_advert_that_goes_out_at_once() {
 }
 
 #[test]
-fn who_was_frozen_claims_nothing_because_of_other_settings() {
+fn retune_does_not_make_a_frozen_router_claim() {
     let (mut speaker, start) = active(100);
     speaker.frozen(start, Duration::from_secs(5));
     let due = speaker.poll_timeout();

@@ -28,9 +28,9 @@ struct Link {
     flights: Vec<Flight>,
     /// Lost adverts in percent.
     loss: u64,
-    /// Nobody hears anybody; hosts hear all.
+    /// The routers receive nothing from each other; hosts receive everything.
     cut: bool,
-    /// Whose MAC the host has learnt.
+    /// The router whose MAC the host has learnt.
     learnt: Option<usize>,
     sent: usize,
 }
@@ -109,7 +109,7 @@ impl Link {
         (0..self.speakers.len()).filter(is_active).collect()
     }
 
-    /// By priority, then by address.
+    /// The best router: by priority, then by address.
     fn best(&self) -> usize {
         (0..self.speakers.len())
             .max_by_key(|which| (router(&self.speakers[*which]).settings.priority, *which))
@@ -143,8 +143,8 @@ proptest! {
         prop_assert_eq!(link.learnt, Some(active[0]));
     }
 
-    /// What hosts have learnt is another matter here: the loser's repeated claim may be lost as well, and then the
-    /// holder's periodic announcement heals it.
+    /// The hosts' caches are not checked here: the loser's repeated claim may be lost as well, and then the holder's
+    /// periodic announcement corrects them.
     #[test]
     fn after_any_loss_exactly_one_stays(
         seed: u64,
@@ -179,9 +179,10 @@ proptest! {
         link.run(Duration::from_millis(400 + cut_ms));
         prop_assert_eq!(link.active().len(), priorities.len(), "all are Active while they hear nobody");
         link.cut = false;
-        // Whoever refreshed last, the host may have learnt any of them.
+        // The host may have learnt any of the routers, depending on which announced last.
         link.learnt = Some((seed % priorities.len() as u64) as usize);
-        // An advert and the claim that answers it take their time, and where there were three the second claim waits for its answer.
+        // An advert and the responding claim take time, and with three routers the second claim waits for its
+        // response.
         link.run(Duration::from_millis(100) + Duration::from_micros(2 * DELAY_MAX_US) + CLAIM_RESPONSE_SPACING);
         let active = link.active();
         prop_assert_eq!(&active[..], &[link.best()]);

@@ -1,4 +1,4 @@
-//! From a picture of the kernel to what the holder asks; pure.
+//! Derives the holders' inputs from a kernel snapshot; pure.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -25,22 +25,22 @@ pub(super) struct Seen {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Own {
     pub(super) v4: Option<Ipv4Addr>,
-    /// Link-local.
+    /// The link-local IPv6 source.
     pub(super) v6: Option<Ipv6Addr>,
-    /// Of IPv6, for peers beyond this link.
+    /// The global IPv6 source, for peers beyond this link.
     pub(super) global: Option<Ipv6Addr>,
-    /// All that may be used, in the kernel's order.
+    /// All usable addresses, in the kernel's order.
     pub(super) all: Vec<IpAddr>,
 }
 
 impl Own {
-    /// The one of this family.
+    /// The source address of this family.
     pub(super) fn of(&self, is_ipv4: bool) -> Option<IpAddr> {
         if is_ipv4 { self.v4.map(IpAddr::V4) } else { self.v6.map(IpAddr::V6) }
     }
 
-    /// The one that speaks to these unicast peers: the one that they know as a peer; else that of the family, unless only a
-    /// global IPv6 address reaches them.
+    /// The source for these unicast peers: our address in their list; else that of the family, unless only a global
+    /// IPv6 address reaches them.
     pub(super) fn towards(&self, peers: &[IpAddr], is_ipv4: bool) -> Option<IpAddr> {
         let listed = || self.all.iter().find(|own| peers.contains(own)).copied();
         let afar = !is_ipv4 && peers.iter().any(|peer| !is_link_local(*peer));
@@ -48,19 +48,19 @@ impl Own {
     }
 }
 
-/// What no advert may come from, and what it should.
+/// The addresses that are forbidden or preferred as the source of adverts.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Sources {
     /// Every virtual address of the configuration.
     pub(super) virtual_addresses: BTreeSet<IpAddr>,
-    /// Those of priority 255: the node's own after all.
+    /// The virtual addresses with priority 255, which this node owns.
     pub(super) owned: BTreeSet<IpAddr>,
     /// Named by the operator.
     pub(super) preferred: Vec<IpAddr>,
 }
 
-/// What the snapshot says of an interface. `seen`: what it was so far; under another name it is not ours any more, but our
-/// address is still on it.
+/// Reads an interface from the snapshot. `seen`: its previous state. A renamed interface is no longer ours, but still
+/// has our address.
 pub(super) fn interface(snapshot: &Snapshot, name: &str, seen: &Seen, sources: &Sources) -> Seen {
     let before = seen.index;
     let gone = |link| Seen { index: before, mac: Mac::default(), link, own: Own::default() };
@@ -68,7 +68,7 @@ pub(super) fn interface(snapshot: &Snapshot, name: &str, seen: &Seen, sources: &
         None if snapshot.links.iter().any(|link| Some(link.index) == before) => gone(Link::Renamed),
         None => Seen { index: None, ..gone(Link::Missing) },
         // Another interface has the name already; first our address must go from the one that had it.
-        Some(link) if Some(link.index) != before && keeps_ours(snapshot, before, sources) => {
+        Some(link) if Some(link.index) != before && has_virtual_address(snapshot, before, sources) => {
             gone(Link::Renamed)
         }
         Some(link) => Seen {
@@ -86,17 +86,17 @@ pub(super) fn interface(snapshot: &Snapshot, name: &str, seen: &Seen, sources: &
 }
 
 /// Whether an interface still has a virtual address of ours.
-fn keeps_ours(snapshot: &Snapshot, index: Option<u32>, sources: &Sources) -> bool {
+fn has_virtual_address(snapshot: &Snapshot, index: Option<u32>, sources: &Sources) -> bool {
     let is_kept = |entry: &Address| {
         Some(entry.interface) == index && entry.ours && sources.virtual_addresses.contains(&entry.address)
     };
     snapshot.addresses.iter().any(is_kept)
 }
 
-/// Over IPv6 the source is the interface's link-local address (RFC 9568 section 5.1.2.1), once it may be used; towards peers that are not on
-/// the link it is a global one. The one in use stays as long as it is there, for the others know this node by it. Else it is the
-/// one that has been there for longest, so that a restart finds the same: the kernel has the newest first. Temporary ones come
-/// last, and then those that are not to be used any more.
+/// Chooses the IPv6 source: the interface's usable link-local address (RFC 9568 section 5.1.2.1), or a global one for
+/// peers beyond the link. The current source stays while it exists, because the peers identify this node by it.
+/// Otherwise the oldest is chosen, so that a restart finds the same; the kernel lists the newest first. Temporary
+/// addresses come last, followed by deprecated ones.
 fn source_v6(
     snapshot: &Snapshot,
     index: u32,
@@ -111,7 +111,7 @@ fn source_v6(
     let rank = |(entry, address): &(&Address, Ipv6Addr)| {
         (!entry.temporary, Some(*address) == used, !entry.deprecated)
     };
-    // Of equals it gives the last.
+    // Of equal candidates, `max_by_key` returns the last.
     candidates.max_by_key(rank).map(|(_, address)| address)
 }
 
@@ -126,7 +126,8 @@ fn is_link_local(address: IpAddr) -> bool {
     matches!(address, IpAddr::V6(address) if address.is_unicast_link_local())
 }
 
-/// Over IPv4: a named one, else the first of a subnet, else the first, and of equals the one in use; never a virtual one, unless we own it.
+/// Chooses the IPv4 source: a configured one, else the first of a subnet, else the first; among equals the current
+/// one. Never a virtual address, unless we own it.
 fn source(snapshot: &Snapshot, index: u32, used: Option<Ipv4Addr>, sources: &Sources) -> Option<Ipv4Addr> {
     let here = |entry: &&Address| entry.interface == index && !entry.ours && entry.address.is_ipv4();
     let is_own = |entry: &&Address| !sources.virtual_addresses.contains(&entry.address);
@@ -135,7 +136,7 @@ fn source(snapshot: &Snapshot, index: u32, used: Option<Ipv4Addr>, sources: &Sou
         (sources.preferred.contains(&entry.address), entry.prefix < 32, is_used)
     };
     let own = snapshot.addresses.iter().filter(here).filter(is_own);
-    // Of equals it gives the last, which is the first in the kernel's order.
+    // Of equal candidates, `max_by_key` returns the last, which is the first in the kernel's order.
     let best = own.rev().max_by_key(rank);
     let owned =
         || snapshot.addresses.iter().filter(here).find(|entry| sources.owned.contains(&entry.address));
@@ -145,7 +146,7 @@ fn source(snapshot: &Snapshot, index: u32, used: Option<Ipv4Addr>, sources: &Sou
     }
 }
 
-/// What the snapshot says of a virtual address on an interface.
+/// Looks a virtual address up on one interface.
 pub(super) fn presence(snapshot: &Snapshot, index: Option<u32>, address: IpAddr) -> Presence {
     let host = if address.is_ipv4() { 32 } else { 128 };
     let mut presence = Presence::default();
@@ -163,15 +164,15 @@ pub(super) fn presence(snapshot: &Snapshot, index: Option<u32>, address: IpAddr)
     presence
 }
 
-/// Whether neighbours find what is on this link. Not so on the loopback and on links that know no ARP (dummy), where hosts keep the
-/// addresses of others on purpose.
+/// Whether neighbours can resolve addresses on this link. Not so on the loopback and on links without ARP (dummy),
+/// where hosts keep the addresses of others on purpose.
 fn has_neighbours(snapshot: &Snapshot, index: u32) -> bool {
     let link = snapshot.link_at(index);
     index != LOOPBACK && link.is_some_and(|link| link.enabled && !link.has_no_arp)
 }
 
-/// What the snapshot says of a virtual address that another daemon moves: keepalived has it on a link of its own with `use_vmac`, and on any
-/// with `dev`.
+/// Looks on all interfaces for a virtual address that another daemon moves: keepalived has it on a link of its own
+/// with `use_vmac`, and on any with `dev`.
 pub(super) fn presence_anywhere(snapshot: &Snapshot, index: Option<u32>, address: IpAddr) -> Presence {
     let places = snapshot.addresses.iter().filter(|entry| entry.address == address && !entry.ours);
     let elsewhere = places.map(|entry| entry.interface).filter(|at| has_neighbours(snapshot, *at));
@@ -179,8 +180,8 @@ pub(super) fn presence_anywhere(snapshot: &Snapshot, index: Option<u32>, address
     places.map(|at| presence(snapshot, Some(at), address)).find(|presence| presence.any()).unwrap_or_default()
 }
 
-/// Where neighbours find these addresses although this program has not put them there. `index`: the interface of the virtual router,
-/// whatever kind it is of, with the name that the configuration gives it: it may have several.
+/// Finds the interfaces on which neighbours can reach these addresses, although this program has not added them.
+/// `index`: the virtual router's own interface, which always counts, with its configured name: it may have several.
 pub(super) fn found(
     snapshot: &Snapshot,
     (index, name): (Option<u32>, &str),
@@ -199,8 +200,8 @@ pub(super) fn found(
     snapshot.addresses.iter().filter(is_found).filter_map(stray).collect()
 }
 
-/// Every address of this host that is not virtual: what comes from one of them on the wire of this interface is our own, or a
-/// forgery. A link-local one is that of a neighbour where another interface has it (RFC 4007 section 5).
+/// Every non-virtual address of this host. A packet from one of them on this interface is our own, or forged. A
+/// link-local address of another interface may also be a neighbour's here (RFC 4007 section 5).
 pub(super) fn own_addresses(snapshot: &Snapshot, index: Option<u32>, sources: &Sources) -> Vec<IpAddr> {
     let is_ours =
         |entry: &&Address| !entry.ours && (Some(entry.interface) == index || !is_link_local(entry.address));
@@ -276,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_towards_unicast_peers_is_the_one_that_they_know() {
+    fn unicast_source_is_our_address_in_the_peer_list() {
         let all = snapshot(vec![
             address(2, "192.0.2.1", 24, false),
             address(2, "192.0.2.2", 24, false),
@@ -296,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_source_over_ipv6_stays_whatever_comes_beside_it_and_is_no_temporary_one() {
+    fn ipv6_source_is_stable_and_not_temporary() {
         // The kernel has the newest first.
         let six = |text: &str| address(2, text, 64, false);
         let temporary = Address { temporary: true, ..six("2001:db8::7e3b") };
@@ -331,7 +332,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_is_found_wherever_neighbours_can_ask_for_it() {
+    fn address_is_found_on_every_interface_that_has_neighbours() {
         let vip: IpAddr = "192.0.2.100".parse().expect("an address");
         let link = |index, name: &str| kernel::Link {
             index,
@@ -387,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn the_two_forms_of_presence_are_told_apart() {
+    fn presence_distinguishes_exact_and_shorter_prefixes() {
         let vip: IpAddr = "192.0.2.100".parse().expect("an address");
         let all = snapshot(vec![
             address(2, "192.0.2.100", 24, false),
@@ -401,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_interface_is_missing() {
+    fn missing_interface_is_reported_as_missing() {
         let seen = interface(&Snapshot::default(), "eth0", &before(Some(2)), &Sources::default());
         assert_eq!((seen.link, seen.index), (Link::Missing, None));
     }

@@ -1,4 +1,4 @@
-//! The connection that this node opens to each other one, and sends on.
+//! The outgoing connection to each peer, over which this node sends.
 
 use std::future::Future;
 use std::io;
@@ -17,27 +17,29 @@ use tokio::time::timeout;
 
 use super::authority::Who;
 use super::frame::{Frame, Hello, PROTOCOL, decode_header};
-use super::limits::{GREETING, PING_EVERY, READ_IDLE, RECONNECT_FIRST, RECONNECT_MOST, REPORT_EVERY};
+use super::limits::{
+    HANDSHAKE_TIMEOUT, PING_EVERY, READ_IDLE_TIMEOUT, RECONNECT_FIRST, RECONNECT_MAX, REPORT_EVERY,
+};
 use super::link::{Link, connect};
+use super::paths::{Backoff, HEAD_START, SILENT, source};
 use super::shared::{Input, Peer, Shared};
 use super::transport::{prepare, read_frame, record, reply};
-use super::ways::{Doubt, HEAD_START, SILENT, source};
 use crate::events::Severity;
 
-/// A better way must have worked for so long before it is taken back.
-const PROOF: Duration = Duration::from_secs(2);
+/// A connection over a preferred address must work for this long before it replaces the current one.
+const PROBATION: Duration = Duration::from_secs(2);
 
-/// A connection, and over which address.
-type Way = (Link, SocketAddr);
+/// A connection, and the peer's address that it uses.
+type PathLink = (Link, SocketAddr);
 
 /// Keeps a connection to one peer for ever.
 pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
     let id = peer.member.id;
     let mut pause = RECONNECT_FIRST;
-    let (mut last_refusal, mut doubt) = (String::new(), Doubt::new());
+    let (mut last_refusal, mut backoff) = (String::new(), Backoff::new());
     loop {
-        match reach(&shared, &peer).await {
-            Ok(way) => {
+        match connect_any(&shared, &peer).await {
+            Ok(path) => {
                 pause = RECONNECT_FIRST;
                 last_refusal.clear();
                 peer.set_refusal(None);
@@ -45,18 +47,18 @@ pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
                     &shared,
                     Severity::Info,
                     format!("connected to {}", peer.member.name),
-                    &over(&peer, way.1),
+                    &describe_path(&peer, path.1),
                 );
-                peer.ways.take(Some(way.1));
+                peer.paths.take(Some(path.1));
                 peer.outbox.open();
-                let error = match converse(&shared, &peer, way, &mut doubt).await {
+                let error = match run_connection(&shared, &peer, path, &mut backoff).await {
                     Ok(()) => "it closed the connection".to_owned(),
                     Err(error) => error.to_string(),
                 };
-                doubt.lost(Instant::now());
-                peer.ways.take(None);
+                backoff.lost(Instant::now());
+                peer.paths.take(None);
                 if peer.outbox.close() {
-                    shared.input_surely(|| Input::SnapshotSent { peer: id, sent: false }).await;
+                    shared.input_reliably(|| Input::SnapshotSent { peer: id, sent: false }).await;
                 }
                 shared.input(Input::Unreachable { peer: id });
                 record(&shared, Severity::Warning, format!("lost {}", peer.member.name), &error);
@@ -80,9 +82,9 @@ pub(super) async fn connect_forever(shared: Arc<Shared>, peer: Arc<Peer>) {
             }
         }
         tokio::select! {
-            () = tokio::time::sleep(pause) => pause = (pause * 2).min(RECONNECT_MOST),
-            // It has come up, perhaps with a log that we wait for.
-            () = peer.ways.called.notified() => pause = RECONNECT_FIRST,
+            () = tokio::time::sleep(pause) => pause = (pause * 2).min(RECONNECT_MAX),
+            // The peer has come up, perhaps with a log that we wait for.
+            () = peer.paths.called.notified() => pause = RECONNECT_FIRST,
         }
     }
 }
@@ -91,18 +93,18 @@ fn is_refusal(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidData)
 }
 
-/// For events: over which address, if there are several.
-fn over(peer: &Peer, via: SocketAddr) -> String {
-    if peer.ways.all().len() > 1 { format!("over {via}") } else { String::new() }
+/// Names the address in events, if the peer has several.
+fn describe_path(peer: &Peer, via: SocketAddr) -> String {
+    if peer.paths.all().len() > 1 { format!("over {via}") } else { String::new() }
 }
 
-/// Connects over whichever address answers first; each has a start before the next one.
-async fn reach(shared: &Arc<Shared>, peer: &Arc<Peer>) -> io::Result<Way> {
-    if let Some(reason) = shared.outdated(peer) {
+/// Connects to whichever address responds first. Each attempt gets a head start over the next.
+async fn connect_any(shared: &Arc<Shared>, peer: &Arc<Peer>) -> io::Result<PathLink> {
+    if let Some(reason) = shared.outdated_reason(peer) {
         return Err(io::Error::other(reason));
     }
     let mut failed = io::Error::other("it has no address");
-    let (mut tries, all) = (JoinSet::new(), peer.ways.all());
+    let (mut tries, all) = (JoinSet::new(), peer.paths.all());
     let mut rest = all.into_iter();
     loop {
         let next = rest.next();
@@ -112,8 +114,8 @@ async fn reach(shared: &Arc<Shared>, peer: &Arc<Peer>) -> io::Result<Way> {
         }
         let head_start = if next.is_some() && rest.len() > 0 { HEAD_START } else { Duration::MAX };
         match timeout(head_start, tries.join_next()).await {
-            Ok(Some(Ok(Ok(way)))) => return Ok(way),
-            // A node's refusal counts more than another address that is silent.
+            Ok(Some(Ok(Ok(path)))) => return Ok(path),
+            // A refusal is more informative than the timeout of another address.
             Ok(Some(Ok(Err(error)))) if !is_refusal(&failed) => failed = error,
             Ok(None) => return Err(failed),
             _ => {}
@@ -127,19 +129,19 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
     if let Some(own) = source(&own, target) {
         socket.bind(SocketAddr::new(own, 0))?;
     }
-    let stream = timeout(GREETING, socket.connect(target)).await??;
+    let stream = timeout(HANDSHAKE_TIMEOUT, socket.connect(target)).await??;
     prepare(&stream)?;
-    // What the other one has is not known before its first word.
-    if own.len().max(peer.ways.all().len()) > 1 {
+    // The peer's addresses are unknown before its first hello.
+    if own.len().max(peer.paths.all().len()) > 1 {
         SockRef::from(&stream).set_tcp_user_timeout(Some(SILENT))?;
     }
-    let mut link = timeout(GREETING, connect(shared.settings.security.as_deref(), stream)).await??;
-    believe(peer, link.who.take())?;
+    let mut link = timeout(HANDSHAKE_TIMEOUT, connect(shared.settings.security.as_deref(), stream)).await??;
+    verify_identity(peer, link.who.take())?;
     let hello = hello(shared, peer.member.id, &own);
     link.epoch = hello.epoch.unwrap_or_default().number;
     reply(&mut link, &Frame::Hello(Box::new(hello))).await?;
     let denied = |reason: &str| Err(io::Error::new(io::ErrorKind::PermissionDenied, reason));
-    match timeout(GREETING, read_frame(&mut link.bytes, decode_header, READ_IDLE)).await?? {
+    match timeout(HANDSHAKE_TIMEOUT, read_frame(&mut link.bytes, decode_header, READ_IDLE_TIMEOUT)).await?? {
         Some(Frame::Welcome) => Ok(link),
         Some(Frame::Refused(reason)) => denied(&reason),
         Some(Frame::Behind(epoch)) => {
@@ -170,8 +172,8 @@ fn hello(shared: &Shared, to: u64, own: &[SocketAddr]) -> Hello {
     }
 }
 
-/// The node that we have called must be the one that we meant.
-fn believe(peer: &Peer, proved: Option<Result<Who, String>>) -> io::Result<()> {
+/// Verifies that the certificate belongs to the peer that we meant to connect to.
+fn verify_identity(peer: &Peer, proved: Option<Result<Who, String>>) -> io::Result<()> {
     let wrong = |reason: String| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     match proved {
         Some(Err(reason)) => wrong(reason),
@@ -183,37 +185,49 @@ fn believe(peer: &Peer, proved: Option<Result<Who, String>>) -> io::Result<()> {
     }
 }
 
-/// Talks to a peer until the connection is lost. Another one may take its place meanwhile; nothing is lost then.
-async fn converse(shared: &Arc<Shared>, peer: &Arc<Peer>, way: Way, doubt: &mut Doubt) -> io::Result<()> {
-    let (mut link, mut via) = way;
+/// Sends to a peer until the connection is lost. A better connection may replace it meanwhile, without loss of
+/// frames.
+async fn run_connection(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    path: PathLink,
+    backoff: &mut Backoff,
+) -> io::Result<()> {
+    let (mut link, mut via) = path;
     loop {
-        let another = Box::pin(another(shared, peer, via, doubt.pause()));
-        let Some(next) = talk(shared, peer, link, another).await? else { return Ok(()) };
+        let another = Box::pin(await_better_connection(shared, peer, via, backoff.pause()));
+        let Some(next) = send_queued(shared, peer, link, another).await? else { return Ok(()) };
         if next.1 != via {
-            doubt.back(Instant::now());
+            backoff.back(Instant::now());
             let what = format!("talks to {} over {} again", peer.member.name, next.1);
             record(shared, Severity::Info, what, "it has been well for a while");
         }
-        peer.ways.take(Some(next.1));
+        peer.paths.take(Some(next.1));
         (link, via) = next;
     }
 }
 
-/// Waits for a connection that is better than the one over `via`: over an address that is to be used before it, or with a new hello.
-async fn another(shared: &Arc<Shared>, peer: &Arc<Peer>, via: SocketAddr, pause: Duration) -> Way {
+/// Waits for a connection that is better than the one over `via`: one to a preferred address, or one with a new
+/// hello.
+async fn await_better_connection(
+    shared: &Arc<Shared>,
+    peer: &Arc<Peer>,
+    via: SocketAddr,
+    pause: Duration,
+) -> PathLink {
     loop {
         tokio::select! {
-            () = peer.ways.greet_anew.notified() => {
+            () = peer.paths.greet_anew.notified() => {
                 if let Ok(link) = dial(shared, peer, via).await {
                     return (link, via);
                 }
             }
             () = tokio::time::sleep(pause) => {}
         }
-        let better = peer.ways.all().into_iter().take_while(|address| *address != via);
+        let better = peer.paths.all().into_iter().take_while(|address| *address != via);
         for target in better {
             if let Ok(mut link) = dial(shared, peer, target).await
-                && lasts(shared, &mut link).await
+                && survives_probation(shared, &mut link).await
             {
                 return (link, target);
             }
@@ -221,12 +235,12 @@ async fn another(shared: &Arc<Shared>, peer: &Arc<Peer>, via: SocketAddr, pause:
     }
 }
 
-/// Whether a connection stays for a while.
-async fn lasts(shared: &Shared, link: &mut Link) -> bool {
+/// Whether a new connection survives its probation.
+async fn survives_probation(shared: &Shared, link: &mut Link) -> bool {
     let (began, mut byte) = (Instant::now(), [0u8; 1]);
-    while began.elapsed() < PROOF {
+    while began.elapsed() < PROBATION {
         let said = reply(link, &ping(shared)).await.is_ok();
-        // Nothing is ever said on this side of it: what can be read is its end.
+        // The peer never writes on this connection, so a read returns only when it ends.
         if !said || timeout(PING_EVERY, link.bytes.read(&mut byte)).await.is_ok() {
             return false;
         }
@@ -235,16 +249,16 @@ async fn lasts(shared: &Shared, link: &mut Link) -> bool {
 }
 
 fn ping(shared: &Shared) -> Frame {
-    Frame::Ping { mute: shared.own_silence().is_some() }
+    Frame::Ping { mute: shared.inactive_reason().is_some() }
 }
 
-/// Sends what is queued until the connection ends, or until another one is there to go on with.
-async fn talk(
+/// Sends queued frames until the connection ends, or a better one is ready.
+async fn send_queued(
     shared: &Shared,
     peer: &Peer,
     link: Link,
-    mut another: Pin<Box<impl Future<Output = Way>>>,
-) -> io::Result<Option<Way>> {
+    mut another: Pin<Box<impl Future<Output = PathLink>>>,
+) -> io::Result<Option<PathLink>> {
     let epoch = link.epoch;
     let (mut reader, mut writer) = tokio::io::split(link.bytes);
     let mut reported: Option<Instant> = None;
@@ -253,30 +267,30 @@ async fn talk(
     loop {
         let frame = tokio::select! {
             frame = peer.outbox.next() => frame,
-            // Nothing is said on this side of the connection; only its end can be read.
+            // The peer never writes on this connection, so a read returns only when it ends.
             read = reader.read(&mut byte) => return read.map(|_| None),
             next = &mut another => {
-                // What was written is read before anything comes over the next one.
-                let _ = timeout(GREETING, writer.shutdown()).await;
-                let _ = timeout(GREETING, reader.read(&mut byte)).await;
+                // Lets the peer read all frames before any arrive over the next connection.
+                let _ = timeout(HANDSHAKE_TIMEOUT, writer.shutdown()).await;
+                let _ = timeout(HANDSHAKE_TIMEOUT, reader.read(&mut byte)).await;
                 return Ok(Some(next));
             }
             () = tokio::time::sleep_until(pinged + PING_EVERY) => ping(shared),
         };
-        // What is said of connections does not show whether this node takes part.
+        // Frames of the connection sync do not show whether this node takes part in consensus.
         if !matches!(frame, Frame::Connections(_)) {
             pinged = tokio::time::Instant::now();
         }
         if shared.epoch_number() != epoch {
             return Err(io::Error::other("this node lives in another epoch now"));
         }
-        if let Some(reason) = shared.outdated(peer) {
+        if let Some(reason) = shared.outdated_reason(peer) {
             return Err(io::Error::other(reason));
         }
         let written = write(shared, &mut writer, &frame).await;
         if matches!(frame, Frame::Snapshot(_)) {
             let sent = matches!(written, Ok(true));
-            shared.input_surely(|| Input::SnapshotSent { peer: peer.member.id, sent }).await;
+            shared.input_reliably(|| Input::SnapshotSent { peer: peer.member.id, sent }).await;
         }
         written?;
         if let Some(report) = report_due(shared, &mut reported) {
@@ -286,7 +300,7 @@ async fn talk(
     }
 }
 
-/// False if the frame is longer than the peer would take: it would end the connection, and all else with it.
+/// Writes a frame. False if it exceeds the peer's limit: sending it would end the connection.
 async fn write(shared: &Shared, writer: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> io::Result<bool> {
     let bytes = frame.encode();
     let header = bytes.first_chunk().copied().unwrap_or_default();

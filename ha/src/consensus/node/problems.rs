@@ -1,5 +1,5 @@
-//! What makes this node doubt the others: messages that it has to drop time and again, and logs that contradict each other. A single one
-//! is nobody's business; what lasts is told, for nothing that is agreed on arrives meanwhile.
+//! Tracks lasting problems with peers: messages that are dropped repeatedly, and logs that contradict each other. A
+//! single case is ignored; a lasting one is reported, because no commits arrive meanwhile.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use crate::consensus::status;
 use crate::events::Severity;
 use crate::time::Time;
 
-/// So many messages of a node that were dropped in a row ...
-const ROW: u64 = 10;
+/// Consecutive dropped messages of one node before they are reported.
+const DROPS_TO_REPORT: u64 = 10;
 
-/// ... over so much time are told of: longer than an election.
-const LASTING: Duration = Duration::from_secs(2);
+/// Minimum duration of a problem before it is reported: longer than an election.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
 
-/// After so much time without one the row is over.
-const OVER: Duration = Duration::from_secs(5);
+/// A series of dropped messages ends after this time without one.
+const SERIES_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Messages of one node that were dropped in a row.
 struct Dropped {
@@ -28,34 +28,34 @@ struct Dropped {
     told: bool,
 }
 
-/// Per node. Only members are heard, so there are few.
+/// The problems by node. Only members can send, so the map is small.
 #[derive(Default)]
-pub(super) struct Doubts {
+pub(super) struct PeerProblems {
     /// All messages that were dropped, since the start.
     pub(super) rejected: u64,
     dropped: BTreeMap<u64, Dropped>,
-    /// Since when, and whether it was told.
+    /// Each contradiction, when it began, and whether it was reported.
     contradictions: Vec<(Contradiction, Time, bool)>,
 }
 
-impl Doubts {
-    /// A message was dropped. True if that has to be told now.
+impl PeerProblems {
+    /// Counts a dropped message. True if a report is due.
     fn drop(&mut self, from: u64, reason: &str, now: Time) -> bool {
         let new = || Dropped { reason: String::new(), times: 0, first: now, last: now, told: false };
         let row = self.dropped.entry(from).or_insert_with(new);
-        if now.since(row.last) >= OVER {
+        if now.since(row.last) >= SERIES_TIMEOUT {
             *row = new();
         }
         row.times += 1;
         row.last = now;
         reason.clone_into(&mut row.reason);
-        let lasts = row.times >= ROW && now.since(row.first) >= LASTING;
+        let lasts = row.times >= DROPS_TO_REPORT && now.since(row.first) >= REPORT_AFTER;
         lasts && !std::mem::replace(&mut row.told, lasts)
     }
 
-    /// The rows that were told of and go on.
+    /// The reported series of dropped messages that still go on.
     pub(super) fn unusable(&self, now: Time) -> Vec<(u64, String, u64)> {
-        let lasting = |row: &Dropped| row.told && now.since(row.last) < OVER;
+        let lasting = |row: &Dropped| row.told && now.since(row.last) < SERIES_TIMEOUT;
         let lasting = self.dropped.iter().filter(|(_, row)| lasting(row));
         lasting.map(|(from, row)| (*from, row.reason.clone(), row.times)).collect()
     }
@@ -63,7 +63,7 @@ impl Doubts {
 
 impl<S: LogStore, R> Node<S, R> {
     /// Why this node can neither change nor confirm anything, if so.
-    pub(super) fn silenced(&self) -> Option<String> {
+    pub(super) fn refusal_reason(&self) -> Option<String> {
         let core = self.core.as_ref().filter(|core| core.is_contradicted());
         let own = core.and_then(|core| core.contradictions().first().copied());
         let contradicted = own.map(|own| self.named(&own));
@@ -82,21 +82,21 @@ impl<S: LogStore, R> Node<S, R> {
         }
     }
 
-    /// A message of `from` was dropped.
-    pub(super) fn doubt(&mut self, from: u64, reason: &str, now: Time) {
-        self.doubts.rejected += 1;
+    /// Counts a dropped message of `from`, and reports a lasting series.
+    pub(super) fn count_dropped_message(&mut self, from: u64, reason: &str, now: Time) {
+        self.problems.rejected += 1;
         tracing::debug!(from, reason, "dropped");
         let contradictions = self.core.as_ref().map(Core::contradictions).unwrap_or_default();
         if contradictions.iter().any(|found| found.node == from || found.leader == from) {
             return;
         }
-        if self.doubts.drop(from, reason, now) {
+        if self.problems.drop(from, reason, now) {
             let what = format!("what {} says of the log cannot be used here", self.name_of(from));
             self.emit_event(Severity::Alert, what, reason);
         }
     }
 
-    /// Tells of contradictions that come and go, and of a log that was begun anew.
+    /// Reports contradictions that begin or end, and a log that was reset.
     pub(super) fn watch_contradictions(&mut self, now: Time) {
         let Some(core) = &mut self.core else { return };
         let (given_up, contradictions) = (core.take_given_up(), core.contradictions());
@@ -105,20 +105,20 @@ impl<S: LogStore, R> Node<S, R> {
             let why = format!("{entries} entries were given up; no operator has changed anything with them");
             self.emit_event(Severity::Warning, what, why);
         }
-        let known = std::mem::take(&mut self.doubts.contradictions);
+        let known = std::mem::take(&mut self.problems.contradictions);
         let pair = |found: &Contradiction| (found.node, found.leader);
         for found in contradictions {
             let before = known.iter().find(|(known, ..)| pair(known) == pair(&found));
             let (since, told) = before.map_or((now, false), |(_, since, told)| (*since, *told));
-            // What the nodes settle by themselves takes a second.
-            let tell = !told && now.since(since) >= LASTING;
+            // The nodes resolve harmless contradictions within a second.
+            let tell = !told && now.since(since) >= REPORT_AFTER;
             if tell {
                 let named = self.named(&found);
                 self.emit_event(Severity::Alert, named.what(), named.remedy());
             }
-            self.doubts.contradictions.push((found, since, told || tell));
+            self.problems.contradictions.push((found, since, told || tell));
         }
-        if self.doubts.contradictions.is_empty() && known.iter().any(|(.., told)| *told) {
+        if self.problems.contradictions.is_empty() && known.iter().any(|(.., told)| *told) {
             self.emit_event(Severity::Info, "no log contradicts another one any more", "");
         }
     }
@@ -129,15 +129,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_dropped_time_and_again_is_told_once() {
-        let (mut doubts, start) = (Doubts::default(), Time(7));
+    fn only_repeated_drops_are_reported_and_only_once() {
+        let (mut problems, start) = (PeerProblems::default(), Time(7));
         let at = |ms| start + Duration::from_millis(ms);
-        let told: Vec<u64> = (0..60).filter(|n| doubts.drop(2, "no use", at(n * 100))).collect();
+        let told: Vec<u64> = (0..60).filter(|n| problems.drop(2, "no use", at(n * 100))).collect();
         assert_eq!(told, [20]);
-        assert_eq!(doubts.unusable(at(6_000)), [(2, "no use".to_owned(), 60)]);
-        assert_eq!(doubts.unusable(at(12_000)), []);
-        // A few now and then are what a change of the leader costs.
-        assert!((0..60).all(|n| !doubts.drop(3, "late", at(n * 6_000))));
-        assert!((0..9).all(|n| !doubts.drop(4, "late", at(n * 300))));
+        assert_eq!(problems.unusable(at(6_000)), [(2, "no use".to_owned(), 60)]);
+        assert_eq!(problems.unusable(at(12_000)), []);
+        // A few occasional drops are normal when the leader changes.
+        assert!((0..60).all(|n| !problems.drop(3, "late", at(n * 6_000))));
+        assert!((0..9).all(|n| !problems.drop(4, "late", at(n * 300))));
     }
 }

@@ -1,7 +1,8 @@
-//! The ways to another node. It may have an address on each link between the nodes, so that one cut link does not part them.
+//! The network paths to a peer. It may have an address on each link between the nodes, so that one cut link does not
+//! split them.
 //!
-//! The first address is the one to use; another is used while that one is silent, and left again when the first has been well for a
-//! while. What a node says of itself counts before what the log knows, for its addresses may be others since its restart.
+//! The first address is preferred. Another is used while it fails, until it has worked again for a while. The
+//! addresses that a peer announces override those in the log, because they may have changed at its restart.
 
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,46 +14,47 @@ use super::frame::Hello;
 use super::shared::Member;
 use crate::state::members::ADDRESSES_MAX;
 
-/// With several ways, bytes that are not acknowledged for so long end the connection: five pings. TCP repeats them twice before.
+/// With several paths, a connection ends if data is unacknowledged for this long: five pings. TCP retransmits twice
+/// before.
 pub(super) const SILENT: Duration = Duration::from_secs(1);
 
-/// Each address has such a start before the next one: what a greeting takes in one building, many times over.
+/// The head start of each address over the next: many times a handshake on a LAN.
 pub(super) const HEAD_START: Duration = Duration::from_millis(150);
 
-/// An address that was silent is tried again after this ...
-const BACK_FIRST: Duration = Duration::from_secs(3);
+/// The delay before a failed address is tried again.
+const BACKOFF_FIRST: Duration = Duration::from_secs(3);
 
-/// ... or later, up to this, if it was silent again soon after it had been taken back ...
-const BACK_MOST: Duration = Duration::from_secs(600);
+/// The longest such delay. It grows if the address fails again within [`FLAP_WINDOW`].
+const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
-/// ... which is within this time.
-const SOON: Duration = Duration::from_secs(60);
+/// An address that fails within this time after its return counts as flapping.
+const FLAP_WINDOW: Duration = Duration::from_secs(60);
 
-/// What is known of the ways to one peer.
+/// The addresses of one peer, and the one in use.
 #[derive(Default)]
-pub(super) struct Ways {
+pub(super) struct Paths {
     known: Mutex<Known>,
-    /// It has said hello.
+    /// Signals a hello from the peer.
     pub(super) called: Notify,
-    /// It is to hear a new hello of ours.
+    /// Signals that the peer needs a new hello from this node.
     pub(super) greet_anew: Notify,
 }
 
 #[derive(Default)]
 struct Known {
-    /// By the log, or by the node's file before there is one.
+    /// The addresses in the log, or in the node's file before there is a log.
     agreed: Vec<SocketAddr>,
-    /// By the list in this node's file, which another node's new address may stand in before it can say so.
+    /// The addresses in this node's file, which may have a peer's new address before the peer can announce it.
     listed: Vec<SocketAddr>,
-    /// By its own last word.
+    /// The addresses that the peer last announced.
     said: Vec<SocketAddr>,
-    /// The one in use.
+    /// The address in use.
     via: Option<SocketAddr>,
-    /// How many connections there were.
+    /// The number of connections so far.
     connections: u64,
 }
 
-impl Ways {
+impl Paths {
     pub(super) fn new(agreed: &Member, listed: Option<&Member>) -> Self {
         let listed = listed.map(|member| member.addresses().collect()).unwrap_or_default();
         let known = Known { agreed: agreed.addresses().collect(), listed, ..Known::default() };
@@ -63,7 +65,7 @@ impl Ways {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The log has them.
+    /// Stores the addresses from the log.
     pub(super) fn agree(&self, member: &Member) {
         self.lock().agreed = member.addresses().collect();
     }
@@ -78,7 +80,7 @@ impl Ways {
         self.lock().said.clone()
     }
 
-    /// All of them, the best one first.
+    /// All addresses, the preferred one first.
     pub(super) fn all(&self) -> Vec<SocketAddr> {
         let known = self.lock();
         if !known.said.is_empty() {
@@ -97,7 +99,7 @@ impl Ways {
         self.all().iter().any(|address| address.ip() == ip)
     }
 
-    /// There is another connection, or none.
+    /// Records the address of a new connection, or the loss of the connection.
     pub(super) fn take(&self, via: Option<SocketAddr>) {
         let mut known = self.lock();
         known.via = via;
@@ -113,7 +115,7 @@ impl Ways {
     }
 }
 
-/// The addresses that a hello names; none if one of them makes no sense.
+/// The addresses in a hello; none if one of them is invalid.
 pub(super) fn addresses_of(hello: &Hello) -> Vec<SocketAddr> {
     let one = std::slice::from_ref(&hello.address);
     let all = if hello.addresses.is_empty() { one } else { &hello.addresses };
@@ -132,21 +134,21 @@ pub(super) fn source(own: &[SocketAddr], target: SocketAddr) -> Option<IpAddr> {
     if ours.len() < 2 {
         return ours.first().copied();
     }
-    let chosen = chosen_by_the_kernel(target).filter(|ip| ours.contains(ip));
-    // The first of those that are alike.
-    chosen.or_else(|| ours.into_iter().rev().max_by_key(|ip| alike(*ip, target.ip())))
+    let chosen = kernel_source(target).filter(|ip| ours.contains(ip));
+    // Of equally similar addresses, the first.
+    chosen.or_else(|| ours.into_iter().rev().max_by_key(|ip| common_prefix_bits(*ip, target.ip())))
 }
 
 /// Connecting a socket for datagrams sends nothing.
-fn chosen_by_the_kernel(target: SocketAddr) -> Option<IpAddr> {
+fn kernel_source(target: SocketAddr) -> Option<IpAddr> {
     let any: SocketAddr = if target.is_ipv4() { ([0; 4], 0).into() } else { ([0; 16], 0).into() };
     let socket = UdpSocket::bind(any).ok()?;
     socket.connect(target).ok()?;
     socket.local_addr().ok().map(|own| own.ip())
 }
 
-/// Bits that two addresses begin with alike.
-fn alike(one: IpAddr, other: IpAddr) -> u32 {
+/// The length of the common prefix of two addresses, bits.
+fn common_prefix_bits(one: IpAddr, other: IpAddr) -> u32 {
     match (one, other) {
         (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
         (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
@@ -154,30 +156,31 @@ fn alike(one: IpAddr, other: IpAddr) -> u32 {
     }
 }
 
-/// How long a way that was silent is left alone. One that comes and goes must not take the connection along each time.
-pub(super) struct Doubt {
+/// The backoff before a failed address is tried again, so that a flapping one does not move the connection each time.
+pub(super) struct Backoff {
     pause: Duration,
     back_since: Option<Instant>,
 }
 
-impl Doubt {
+impl Backoff {
     pub(super) fn new() -> Self {
-        Self { pause: BACK_FIRST, back_since: None }
+        Self { pause: BACKOFF_FIRST, back_since: None }
     }
 
     pub(super) fn pause(&self) -> Duration {
         self.pause
     }
 
-    /// A better way was taken back.
+    /// Records the return to a preferred address.
     pub(super) fn back(&mut self, now: Instant) {
         self.back_since = Some(now);
     }
 
-    /// The connection was lost.
+    /// Records the loss of the connection.
     pub(super) fn lost(&mut self, now: Instant) {
-        let again = self.back_since.take().is_some_and(|since| now.saturating_duration_since(since) < SOON);
-        self.pause = if again { (self.pause * 2).min(BACK_MOST) } else { BACK_FIRST };
+        let again =
+            self.back_since.take().is_some_and(|since| now.saturating_duration_since(since) < FLAP_WINDOW);
+        self.pause = if again { (self.pause * 2).min(BACKOFF_MAX) } else { BACKOFF_FIRST };
     }
 }
 
@@ -202,23 +205,23 @@ mod tests {
     }
 
     #[test]
-    fn a_way_that_comes_and_goes_is_left_alone_for_longer_each_time() {
-        let (mut doubt, mut now) = (Doubt::new(), Instant::now());
-        doubt.lost(now);
-        assert_eq!(doubt.pause(), BACK_FIRST, "it was never taken back");
+    fn flapping_address_gets_a_growing_backoff() {
+        let (mut backoff, mut now) = (Backoff::new(), Instant::now());
+        backoff.lost(now);
+        assert_eq!(backoff.pause(), BACKOFF_FIRST, "it was never taken back");
         for times in [2, 4, 8] {
-            doubt.back(now);
-            now += SOON / 2;
-            doubt.lost(now);
-            assert_eq!(doubt.pause(), BACK_FIRST * times);
+            backoff.back(now);
+            now += FLAP_WINDOW / 2;
+            backoff.lost(now);
+            assert_eq!(backoff.pause(), BACKOFF_FIRST * times);
         }
-        doubt.back(now);
-        doubt.lost(now + SOON);
-        assert_eq!(doubt.pause(), BACK_FIRST);
+        backoff.back(now);
+        backoff.lost(now + FLAP_WINDOW);
+        assert_eq!(backoff.pause(), BACKOFF_FIRST);
     }
 
     #[test]
-    fn what_a_node_says_of_itself_counts_before_what_others_know() {
+    fn announced_addresses_take_precedence_over_the_log() {
         let member = |address: &str, more: &[&str]| Member {
             id: 2,
             name: "lb2".into(),
@@ -227,17 +230,17 @@ mod tests {
             witness: false,
         };
         let agreed = member("10.0.0.2:7300", &["192.0.2.2:7300"]);
-        let ways = Ways::new(&agreed, Some(&member("10.0.0.2:7300", &["10.9.0.2:7300"])));
-        assert_eq!(ways.all(), [at("10.0.0.2:7300"), at("192.0.2.2:7300"), at("10.9.0.2:7300")]);
+        let paths = Paths::new(&agreed, Some(&member("10.0.0.2:7300", &["10.9.0.2:7300"])));
+        assert_eq!(paths.all(), [at("10.0.0.2:7300"), at("192.0.2.2:7300"), at("10.9.0.2:7300")]);
         let hello = |addresses: &[&str]| Hello {
             address: addresses[0].to_owned(),
             addresses: addresses.iter().map(|address| (*address).to_owned()).collect(),
             ..Hello::default()
         };
-        ways.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "lb2"])));
-        assert_eq!(ways.all().len(), 3, "what makes no sense does not count");
-        ways.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "10.6.0.2:7300"])));
-        assert_eq!(ways.all(), [at("10.5.0.2:7300"), at("10.6.0.2:7300")]);
-        assert!(ways.has([10, 6, 0, 2].into()) && !ways.has([10, 0, 0, 2].into()));
+        paths.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "lb2"])));
+        assert_eq!(paths.all().len(), 3, "what makes no sense does not count");
+        paths.set_advertised(addresses_of(&hello(&["10.5.0.2:7300", "10.6.0.2:7300"])));
+        assert_eq!(paths.all(), [at("10.5.0.2:7300"), at("10.6.0.2:7300")]);
+        assert!(paths.has([10, 6, 0, 2].into()) && !paths.has([10, 0, 0, 2].into()));
     }
 }

@@ -1,4 +1,4 @@
-//! What the nodes tell each other of connections that their kernels forward.
+//! Tests of the connection sync over the real transport.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ async fn drive(
     let now = || Time(1) + began.elapsed();
     machine.listed(now(), &[]);
     while !machine.figures(now()).nodes.iter().any(&until) {
-        assert!(began.elapsed() < PATIENCE, "{:?}", machine.figures(now()));
+        assert!(began.elapsed() < TIMEOUT, "{:?}", machine.figures(now()));
         machine.connected(now(), &handle.connected());
         for (node, frame) in machine.poll(now()).frames {
             handle.send_connections(node, frame);
@@ -51,7 +51,7 @@ async fn drive(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_joins_is_told_a_hundred_thousand_connections_and_the_log_goes_on() {
+async fn sync_of_a_hundred_thousand_connections_does_not_block_the_log() {
     const COUNT: u32 = 100_000;
     let mut cluster = Cluster::new(2, None);
     cluster.settled().await;

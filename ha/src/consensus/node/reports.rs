@@ -1,4 +1,4 @@
-//! What a node tells people of the agreement: events, and its view for the status.
+//! A node's reports on consensus: events, and its view for the status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,16 +35,16 @@ impl<S: LogStore, R> Node<S, R> {
 
     pub(super) fn name_of(&self, id: u64) -> String {
         let own = || self.settings.listed.iter().find(|member| member.id == id).map(|own| own.name.clone());
-        let peer = self.around.peers.get(&id).map(|peer| peer.name.clone());
+        let peer = self.context.peers.get(&id).map(|peer| peer.name.clone());
         peer.or_else(own).unwrap_or_else(|| format!("node {id}"))
     }
 
-    /// The thread writes while it turns: whoever waits for a change should hear of a slow disk, and what helps.
-    pub(super) fn notice_a_slow_turn(&mut self, took: Duration, now: Time) {
-        if took < SLOW_TURN || self.slow_told.is_some_and(|told| now.since(told) < SLOW_REPORT_INTERVAL) {
+    /// Reports a slow turn with a remedy. The thread writes during a turn, so the likely cause is the disk.
+    pub(super) fn report_slow_turn(&mut self, took: Duration, now: Time) {
+        if took < SLOW_TURN || self.slow_reported.is_some_and(|told| now.since(told) < SLOW_REPORT_INTERVAL) {
             return;
         }
-        self.slow_told = Some(now);
+        self.slow_reported = Some(now);
         let what = format!("the raft thread was busy for {} ms, most likely with its disk", took.as_millis());
         let why = format!(
             "changes are late or time out, traffic and virtual addresses do not wait; look at the disk under {}",
@@ -86,7 +86,7 @@ impl<S: LogStore, R> Node<S, R> {
                 let what = format!("ticket key {number} seals session tickets in {seconds} s");
                 (SUBJECT, Severity::Info, what, format!("by {author}"))
             }
-            // That they change when it is time is no news.
+            // Scheduled rotations are not reported.
             Outcome::TicketKeyUsed { number: 1, .. } => {
                 let what = "the nodes share the keys of session tickets".to_owned();
                 let why = "a session that began on one goes on at another".to_owned();
@@ -97,11 +97,11 @@ impl<S: LogStore, R> Node<S, R> {
         self.emit_event_about(subject, severity, what, why);
     }
 
-    /// The newest kind of command that may be proposed: what every member has announced, or what is in the log already, where
-    /// a member that cannot be asked now has to understand it too.
+    /// The highest feature level that may be proposed: the one that every member has announced, or the one that the
+    /// log already needs.
     pub(super) fn level(&self) -> u32 {
         let in_log = self.core.as_ref().map_or(0, |core| core.state().level());
-        self.around.common_level().max(in_log.min(self.around.level))
+        self.context.common_level().max(in_log.min(self.context.level))
     }
 
     /// The replicated state, also after an error.
@@ -109,18 +109,18 @@ impl<S: LogStore, R> Node<S, R> {
         self.core.as_ref().map(Core::state).or(self.last_state.as_ref())
     }
 
-    /// Changes and client facts that wait.
+    /// The numbers of pending changes and client records.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn waiting(&self) -> (usize, u64) {
-        (self.changes.len(), self.facts.figures().waiting)
+        (self.changes.len(), self.records.figures().waiting)
     }
 
-    /// What the status shows of this node.
+    /// This node's view for the status.
     pub(in crate::consensus) fn view(&mut self, now: Time) -> Arc<CoreView> {
         if let Some(core) = &self.core {
             let state = core.state();
             let matched = |id: &u64| Some((*id, core.matched(*id)?));
-            let unusable = self.doubts.unusable(now).into_iter();
+            let unusable = self.problems.unusable(now).into_iter();
             let unusable = unusable.map(|(node, reason, times)| Unusable {
                 node,
                 name: self.name_of(node),
@@ -128,7 +128,7 @@ impl<S: LogStore, R> Node<S, R> {
                 times,
             });
             self.view = Arc::new(CoreView {
-                soft: self.facts.figures(),
+                soft: self.records.figures(),
                 role: core.role(),
                 term: core.term(),
                 leader: core.leader(),
@@ -138,7 +138,7 @@ impl<S: LogStore, R> Node<S, R> {
                 countdown: self.countdown.clone(),
                 rotation: self.tickets.rotation.clone(),
                 clients: state.clients().len(),
-                rejected: self.doubts.rejected,
+                rejected: self.problems.rejected,
                 voters: core.voters().to_vec(),
                 matched: core.voters().iter().chain(core.learners()).filter_map(matched).collect(),
                 stopped: None,
