@@ -271,3 +271,23 @@ fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<
         all.holder_is("lb1")
     })
 }
+
+#[test]
+fn a_switchover_lasts_although_the_preferred_standby_loses_its_servers_for_a_moment() -> Result<()> {
+    enter::lab(|| {
+        let all = CygnetPair::start(&every(100))?;
+        all.node("lb1")?.json(&["switchover", "--yes"])?;
+        all.holder_is("lb2")?;
+        for (is_blocked, event) in
+            [(true, "priority 99 instead of 150"), (false, "priority 150 instead of 99")]
+        {
+            servers_out_of_reach(&all, "lb1", is_blocked)?;
+            wait::until(LIMIT, event, || {
+                Ok(all.node("lb1")?.json(&["events"])?.to_string().contains(event).then_some(()))
+            })?;
+        }
+        wait::holds_for(Duration::from_secs(3), "lb2 holds the address", || {
+            Ok(all.pair.lab.holders(VIP)? == ["lb2"])
+        })
+    })
+}

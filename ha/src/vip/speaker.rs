@@ -320,7 +320,6 @@ impl Speaker {
         if !both!(&mut self.rules, rules => rules.set_priority(priority)) {
             return Vec::new();
         }
-        self.stands_back = false;
         if let State::Backup(backup) = &mut self.state
             && let Some((source, _)) = backup.lower.filter(|(_, theirs)| *theirs >= priority)
         {

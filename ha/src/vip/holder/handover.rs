@@ -72,7 +72,7 @@ impl Holder {
     }
 
     /// Whether this standby has handed the address over on purpose, and leaves it there although it is better: until it holds it again,
-    /// its priority changes, or it was down.
+    /// its configured priority changes, or it was down.
     #[must_use]
     pub fn stands_back(&self) -> bool {
         self.speaker.stands_back()
@@ -81,6 +81,11 @@ impl Holder {
     /// Leaves the address to its holder when this node rejoins the election, because it could not keep it.
     pub fn stand_back(&mut self) {
         self.speaker.stand_back();
+    }
+
+    /// Lets this standby preempt again after a hand-over.
+    pub fn allow_preemption(&mut self) {
+        self.speaker.allow_preemption();
     }
 
     /// Takes over from the router at `from`, which holds the address and has requested the move.

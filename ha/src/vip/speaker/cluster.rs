@@ -62,6 +62,11 @@ impl Speaker {
         self.stands_back = true;
     }
 
+    /// Lets a Backup preempt again after a hand-over.
+    pub fn allow_preemption(&mut self) {
+        self.stands_back = false;
+    }
+
     /// Sets whether a Backup needs [`Speaker::consent`] to take over.
     pub fn require_consent(&mut self, asks: bool) {
         self.asks = asks;

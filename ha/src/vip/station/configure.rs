@@ -19,7 +19,9 @@ impl Station {
         let node = &mut self.node;
         for router in self.routers.iter_mut().filter(|router| !router.leaving) {
             if let Some(settings) = wanted.iter().find(|wanted| is_same_election(wanted, &router.holder)) {
-                router.base_priority = settings.priority;
+                if std::mem::replace(&mut router.base_priority, settings.priority) != settings.priority {
+                    router.holder.allow_preemption();
+                }
                 router.transfers.set_drain_policy(settings.drain_policy);
                 let priority = if settings.priority == PRIORITY_OWNER {
                     settings.priority

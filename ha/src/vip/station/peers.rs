@@ -171,6 +171,11 @@ impl Station {
             let (role, before) = (router.holder.role(), router.settings().priority);
             let is_moving = role == Role::Active && node.handovers.has_move(router.name());
             let is_ours = router.settings().mode == Mode::Hold && router.base_priority != PRIORITY_OWNER;
+            if role == Role::Active {
+                router.held_unfit = node.ranking.why().is_some() || is_moving && router.held_unfit;
+            } else if std::mem::take(&mut router.held_unfit) {
+                router.holder.allow_preemption();
+            }
             if is_moving || !is_ours {
                 continue;
             }

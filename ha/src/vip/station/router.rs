@@ -47,6 +47,9 @@ pub(crate) struct Router {
     pub(super) leaving: bool,
     /// The priority that is configured.
     pub(super) base_priority: u8,
+    /// The node holds or held the address while it served less than another. A hand-over is then no operator's choice,
+    /// and the address may return.
+    pub(super) held_unfit: bool,
     pub(super) ground: Ground,
     /// The router's last source address.
     spoke_from: Option<IpAddr>,
@@ -74,6 +77,7 @@ impl Router {
             subject: format!("vip {}", settings.name),
             leaving: false,
             base_priority: settings.priority,
+            held_unfit: false,
             ground: Ground::default(),
             spoke_from: None,
             unsent: SendFailures::default(),
