@@ -20,7 +20,6 @@ use crate::netfilter::{ACK, HEADER, Header, Netfilter, REQUEST, append};
 use crate::nft::objects::{OUTPUT, PREROUTING, delete_table, new_table};
 use crate::nft::{Batch, Family, Kernel, Table};
 use crate::sys;
-use crate::wire::checksum::Sum;
 use crate::wire::{ip, tcp};
 
 pub(super) const TAP_TABLE: Table =
@@ -216,25 +215,21 @@ impl Segment {
     /// Encodes the IP packet.
     fn encode(&self) -> Vec<u8> {
         const WINDOW: u16 = 4096;
-        const CHECKSUM: std::ops::Range<usize> = 16..18;
         /// Two NOPs and a timestamp. Some systems drop a plain ACK without one (RFC 7323 section 3.2).
         const TIMESTAMP: [u8; 12] = [1, 1, 8, 10, 0, 0, 0, 1, 0, 0, 0, 0];
         let options: &[u8] = if self.flags == tcp::flag::ACK { &TIMESTAMP } else { &[] };
-        let length = tcp::HEADER + options.len();
-        let mut bytes = Vec::with_capacity(length);
-        bytes.extend(self.source.port().to_be_bytes());
-        bytes.extend(self.destination.port().to_be_bytes());
-        bytes.extend(self.sequence.to_be_bytes());
-        bytes.extend(self.acknowledgment.to_be_bytes());
-        bytes.extend([(length as u8 / 4) << 4, self.flags]);
-        bytes.extend(WINDOW.to_be_bytes());
-        bytes.extend([0; 4]);
-        bytes.extend(options);
+        let header = tcp::Header {
+            source: self.source.port(),
+            destination: self.destination.port(),
+            sequence: self.sequence,
+            acknowledgment: self.acknowledgment,
+            flags: self.flags,
+            window: WINDOW,
+        };
         let (source, destination, protocol) =
             (self.source.ip(), self.destination.ip(), libc::IPPROTO_TCP as u8);
-        let checksum =
-            Sum::default().pseudo_header(source, destination, protocol, length).bytes(&bytes).finish();
-        bytes[CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+        let mut bytes = [&[0; tcp::HEADER], options].concat();
+        header.emit(source, destination, &mut bytes);
         let packet = ip::Packet { source, destination, hop_limit: 64, protocol, payload: &bytes };
         let mut buffer = vec![0; packet.buffer_len()];
         // Both addresses of a connection are of one family, so this cannot fail.

@@ -1,6 +1,6 @@
 //! TCP headers (RFC 9293 section 3.1), as far as they are needed to respond to the first segment of a connection.
 
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use super::checksum::Sum;
 use super::{Error, ip, transit};
@@ -74,20 +74,26 @@ impl Header {
         })
     }
 
+    /// Writes this header to the start of `segment`, whose other bytes are its options, and computes the checksum.
+    pub(crate) fn emit(&self, from: IpAddr, to: IpAddr, segment: &mut [u8]) {
+        segment[field::SOURCE].copy_from_slice(&self.source.to_be_bytes());
+        segment[field::DESTINATION].copy_from_slice(&self.destination.to_be_bytes());
+        segment[field::SEQUENCE].copy_from_slice(&self.sequence.to_be_bytes());
+        segment[field::ACKNOWLEDGMENT].copy_from_slice(&self.acknowledgment.to_be_bytes());
+        segment[field::OFFSET] = (segment.len() as u8 / 4) << 4;
+        segment[field::FLAGS] = self.flags;
+        segment[field::WINDOW].copy_from_slice(&self.window.to_be_bytes());
+        segment[field::CHECKSUM.start..HEADER].fill(0);
+        let checksum =
+            Sum::default().pseudo_header(from, to, transit::TCP, segment.len()).bytes(segment).finish();
+        segment[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+    }
+
     /// The IPv4 packet with this header and no data, with both checksums.
     #[must_use]
     pub fn packet(&self, from: Ipv4Addr, to: Ipv4Addr) -> [u8; PACKET] {
         let mut bytes = [0; HEADER];
-        bytes[field::SOURCE].copy_from_slice(&self.source.to_be_bytes());
-        bytes[field::DESTINATION].copy_from_slice(&self.destination.to_be_bytes());
-        bytes[field::SEQUENCE].copy_from_slice(&self.sequence.to_be_bytes());
-        bytes[field::ACKNOWLEDGMENT].copy_from_slice(&self.acknowledgment.to_be_bytes());
-        bytes[field::OFFSET] = (HEADER as u8 / 4) << 4;
-        bytes[field::FLAGS] = self.flags;
-        bytes[field::WINDOW].copy_from_slice(&self.window.to_be_bytes());
-        let sum = Sum::default().pseudo_header(from.into(), to.into(), transit::TCP, HEADER);
-        let checksum = sum.bytes(&bytes).finish();
-        bytes[field::CHECKSUM].copy_from_slice(&checksum.to_be_bytes());
+        self.emit(from.into(), to.into(), &mut bytes);
         let packet = ip::Packet {
             source: from.into(),
             destination: to.into(),
