@@ -73,12 +73,13 @@ impl Sessions {
         self.done.retain(|server| dead.contains(server));
         if dead.iter().any(|server| !self.done.contains(server)) {
             if self.repeat_at.replace(Instant::now() + REPEAT_AFTER).is_none() {
-                self.closed_before = self.closed(&dead).unwrap_or_default();
+                self.closed_before = self.list_closed(services, &dead).unwrap_or_default();
             }
         } else if self.repeat_at.take_if(|at| *at <= Instant::now()).is_some() {
             self.done.clear();
             let before = std::mem::take(&mut self.closed_before);
-            let rejected: Vec<Connection> = self.closed(&dead)?.difference(&before).copied().collect();
+            let rejected: Vec<Connection> =
+                self.list_closed(services, &dead)?.difference(&before).copied().collect();
             reset(&rejected, || ())?;
         }
         let new: Vec<&Dead> = dead.iter().filter(|server| !self.done.contains(server)).collect();
@@ -91,11 +92,14 @@ impl Sessions {
 
     /// The closed connections to these servers through a held address. The kernel also counts a connection as closed
     /// when only its client was reset.
-    fn closed(&self, servers: &[Dead]) -> io::Result<HashSet<Connection>> {
+    fn list_closed(&self, services: &Services, servers: &[Dead]) -> io::Result<HashSet<Connection>> {
         let entries = Table::open()?.entries(|entry| {
             entry.is_closed()
                 && self.held.contains(&entry.connection.service.ip())
-                && servers.iter().any(|server| server.address == entry.connection.server)
+                && servers.iter().any(|server| {
+                    server.address == entry.connection.server
+                        && services.of(&entry.connection) == Some(&server.service)
+                })
         })?;
         Ok(entries.into_iter().map(|entry| entry.connection).collect())
     }
