@@ -105,9 +105,14 @@ fn is_changed(service: &Service, running: &ClusterConfig) -> bool {
         all_servers(old)
             .any(|before| before.address == server.address && transport(before) != transport(server))
     };
+    let has_other_port = |server: &Server| {
+        let before = all_servers(old).find(|before| before.name == server.name);
+        let addresses = before.and_then(|before| before.address.inet()).zip(server.address.inet());
+        addresses.is_some_and(|(before, now)| before.ip() == now.ip() && before.port() != now.port())
+    };
     old.check.as_ref().map(request) != Some(request(check))
         || old.source != service.source
-        || all_servers(service).any(is_reached_otherwise)
+        || all_servers(service).any(|server| is_reached_otherwise(server) || has_other_port(server))
 }
 
 /// A server with its new check and its running one. An error is the reason why the check cannot run.
@@ -201,4 +206,26 @@ fn plan(manager: &ConfigManager, config: &ClusterConfig) -> Result<Plan, String>
     };
     let registry = Registry::new(1).with_certificates(Arc::clone(&manager.kept));
     Ok(registry.plan(config, &ClientTable::new(64), &|_, _| Admin::Ready, &source))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_is_tried_when_a_server_gets_another_port_but_not_when_it_is_replaced() {
+        let with_server = |address: &str| {
+            let text = format!(
+                "[[service]]\nname = 'db'\nlisten = ['10.0.0.1:5432']\ncheck = {{ type = 'tcp' }}\n\
+                 server = [{{ name = 's1', address = '{address}' }}]"
+            );
+            cygnet_config::parse_cluster(&text, "c.toml").unwrap()
+        };
+        let running = with_server("10.1.0.11:5432");
+        for (address, is_tried) in
+            [("10.1.0.11:5432", false), ("10.1.0.11:5423", true), ("10.1.0.12:5432", false)]
+        {
+            assert_eq!(is_changed(&with_server(address).services[0], &running), is_tried, "{address}");
+        }
+    }
 }
