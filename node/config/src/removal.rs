@@ -1,4 +1,5 @@
-//! Limits how much one change may remove, to catch a wrong or truncated file before it is applied.
+//! Finds the changes that need `--force`: those that remove so much that the file may be wrong or truncated, and those
+//! that reset open connections.
 
 use std::collections::BTreeSet;
 
@@ -52,6 +53,23 @@ pub fn excessive(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Removal> 
             .collect();
     }
     kinds.into_iter().filter_map(|(kind, before, after)| too_much(kind, &before, &after)).collect()
+}
+
+/// The services whose open connections a change resets, because it turns direct server return on or off. Direct return
+/// tracks no connections, so it cannot tell those of the other mode from its own.
+#[must_use]
+pub fn resets(before: &ClusterConfig, after: &ClusterConfig) -> Vec<String> {
+    let mode = |service: &Service| (service.direct_return, service.dsr.is_some());
+    let is_reset = |new: &&Service| {
+        let shares_address = |old: &Service| {
+            old.transport == new.transport && old.listen.iter().any(|at| new.listen.contains(at))
+        };
+        before
+            .services
+            .iter()
+            .any(|old| mode(old) != mode(new) && (old.name == new.name || shares_address(old)))
+    };
+    after.services.iter().filter(is_reset).map(|service| service.name.clone()).collect()
 }
 
 /// The identities of the servers: their addresses. A server that has or had a host name is matched by its name and service
@@ -121,6 +139,16 @@ mod tests {
     fn larger_removals_are_reported_with_counts_for_each_kind() {
         assert_eq!(messages(&config(4, 2), &config(1, 2)), ["3 of 4 services", "6 of 8 servers"]);
         assert_eq!(messages(&config(1, 3), &config(1, 1)), ["2 of 3 servers"]);
+    }
+
+    #[test]
+    fn turning_direct_return_on_or_off_resets_connections_also_under_a_new_name() {
+        let (proxied, mut direct) = (config(2, 1), config(2, 1));
+        direct.services[1].direct_return = true;
+        assert_eq!([resets(&proxied, &direct), resets(&direct, &proxied)], [["w1"], ["w1"]]);
+        direct.services[1].name = "renamed".to_owned();
+        assert_eq!(resets(&proxied, &direct), ["renamed"]);
+        assert!(resets(&direct, &direct).is_empty() && resets(&config(1, 1), &direct).is_empty());
     }
 
     #[test]

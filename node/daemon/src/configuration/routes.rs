@@ -9,8 +9,9 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use cygnet_config::diff::{ChangeSize, diff};
 use cygnet_config::model::{ClusterConfig, NodeConfig};
-use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive};
+use cygnet_config::removal::{REMOVED_PERCENT_MAX, excessive, resets};
 use cygnet_config::shortened;
+use cygnet_ha::names::FirstNames;
 use cygnet_ha::state::configuration::CONFIRM_WITHIN_MAX_MS;
 use serde::Deserialize;
 
@@ -176,6 +177,7 @@ fn difference(running: &ConfigVersion, new: &ClusterConfig, new_text: &str) -> C
         changed: running.text != new_text,
         changes: diff(&old, new),
         excessive: excessive(&old, new).iter().map(ToString::to_string).collect(),
+        resets: resets(&old, new),
     }
 }
 
@@ -233,7 +235,7 @@ async fn apply<A: ConfigApi>(api: &A, role: Role, mut change: ApplyConfig) -> Ap
         });
     }
     if !change.force {
-        check_removals(&difference.excessive)?;
+        check_harm(&difference)?;
     }
     let unreached = preflight_all(api, &change.text).await?;
     let notes = if change.force { Vec::new() } else { findings::decide(api.try_checks(&change.text).await)? };
@@ -261,8 +263,15 @@ fn same_version(expected: Option<u64>, version: u64) -> ApiResult<()> {
     Err(ApiError::new(ErrorCode::Refused, error, "check `cygnet config diff FILE` and apply again"))
 }
 
-/// Refuses a change that removes too much, as found by [`excessive`].
-pub fn check_removals(excessive: &[String]) -> ApiResult<()> {
+/// Refuses a change that needs `force`.
+pub fn check_harm(ConfigDiff { excessive, resets, .. }: &ConfigDiff) -> ApiResult<()> {
+    if !resets.is_empty() {
+        let error = format!(
+            "turning direct server return on or off resets the open connections of {}",
+            FirstNames(resets)
+        );
+        return Err(ApiError::new(ErrorCode::Refused, error, "choose a quiet moment, and add --force"));
+    }
     if excessive.is_empty() {
         return Ok(());
     }

@@ -89,6 +89,9 @@ pub struct ConfigDiff {
     /// Removals that exceed the limit for a change without `force`, with their numbers.
     #[serde(default)]
     pub excessive: Vec<String>,
+    /// The services whose open connections the change resets. It needs `force` then.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub resets: Vec<String>,
 }
 
 /// `POST /v1/config/apply`.
@@ -110,7 +113,7 @@ pub struct ApplyConfig {
     /// Time in which the change must be confirmed, ms. Otherwise the previous version returns by itself.
     #[serde(default)]
     pub confirm_within_ms: Option<u64>,
-    /// Skip the limit on removals ([`cygnet_config::removal`]) and the trial of health checks.
+    /// Even if it removes too much or resets connections ([`cygnet_config::removal`]), and without a trial of its checks.
     #[serde(default)]
     pub force: bool,
 }

@@ -108,7 +108,13 @@ fn the_json_of_configuration_responses_is_stable() {
     let field = FieldChange { field: "id".into(), before: Some("1".into()), after: None };
     let change = Change { object: "vip www".into(), kind: ChangeKind::Changed, fields: vec![field] };
     assert_eq!(
-        shape(ConfigDiff { version: 2, changed: true, changes: vec![change], excessive: Vec::new() }),
+        shape(ConfigDiff {
+            version: 2,
+            changed: true,
+            changes: vec![change],
+            excessive: Vec::new(),
+            resets: Vec::new()
+        }),
         json!({"schema": 1, "version": 2, "changed": true, "changes": [
             {"object": "vip www", "kind": "changed", "fields": [{"field": "id", "before": "1", "after": null}]}],
             "excessive": []})

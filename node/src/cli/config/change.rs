@@ -10,7 +10,7 @@ use super::super::Session;
 use super::super::exit::{Exit, Outcome, Stop};
 use super::{describe_pending_confirmation, lint_notes, print_difference, read};
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::configuration::routes::{check_removals, nodes};
+use cygnet_daemon::configuration::routes::{check_harm, nodes};
 use cygnet_daemon::configuration::types::{
     Applied, ApplyConfig, ConfigChecked, ConfigConfirmed, ConfigDiff, ConfigText, ConfigVersion,
     ConfirmConfig, NodeApplied, RollBack, RolledBack,
@@ -64,8 +64,8 @@ struct ChangeOptions {
     /// Undo the change after this time, unless `cygnet config confirm` is run before
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
     confirm_within: Option<Duration>,
-    /// Even if it removes more than half of the virtual addresses, services or servers, or if a changed health check
-    /// fails on working servers
+    /// Even if it removes more than half of the virtual addresses, services or servers, resets open connections, or has a
+    /// changed health check that fails on working servers
     #[arg(long)]
     force: bool,
     /// Wait until all reachable nodes run the version [default: 30 s]; exits with 7 and names those that do not
@@ -95,7 +95,7 @@ pub(super) fn apply(args: &ApplyArgs, session: &mut Session<'_>) -> Outcome {
         }
     }
     if !options.force {
-        check_removals(&difference.excessive)?;
+        check_harm(&difference)?;
     }
     if args.dry_run {
         return dry_run(&text, &difference, session);
