@@ -454,6 +454,15 @@ impl Cygnet {
         outcome.context(last)
     }
 
+    /// Applies a cluster configuration once, with `--force`.
+    ///
+    /// # Errors
+    /// If it is refused.
+    pub fn force_apply(&self, text: &str) -> Result<()> {
+        let file = write_config("cluster.toml", text)?;
+        self.json(&["config", "apply", &file.display().to_string(), "--yes", "--force"]).map(drop)
+    }
+
     /// Applies a cluster configuration once.
     ///
     /// # Errors

@@ -21,7 +21,7 @@ use cygnet_lab::integrity::standing::Standing;
 use cygnet_lab::net::Link;
 use cygnet_lab::pair::{BACK, BALANCERS, CLIENT, FRONT, VIP};
 use cygnet_lab::peers::cygnet::{ClusterSettings, LIMIT};
-use cygnet_lab::process::in_node;
+use cygnet_lab::process::{Process, in_node};
 use cygnet_lab::scenario::CygnetPair;
 use cygnet_lab::wait::until;
 use cygnet_lab::{command, enter};
@@ -122,7 +122,23 @@ fn connect(standing: &mut Standing) -> Result<()> {
     standing.connect(CLIENT, SocketAddr::new(VIP6.parse()?, PORT), COUNT)
 }
 
-/// Waits until the other node has synced all connections of `node`.
+/// Opens a connection that sends nothing, and waits until it is counted. Dropping the process closes it.
+fn open_idle(all: &CygnetPair, service: SocketAddr) -> Result<Process> {
+    let count = || -> Result<u64> {
+        let counts = all.node("lb1")?.get("/v1/connections/counts")?;
+        let servers = counts["servers"].as_array().into_iter().flatten();
+        Ok(servers.filter_map(|server| server["connections"].as_u64()).sum())
+    };
+    let (before, mut client) = (count()?, in_node(CLIENT, "bash"));
+    let (address, port) = (service.ip(), service.port());
+    client
+        .args(["-c", &format!("until exec 3<>/dev/tcp/{address}/{port}; do sleep 0.1; done; exec cat <&3")]);
+    let client = Process::start(&format!("idle-{port}"), client)?;
+    until(LIMIT, "the connection to be counted", || Ok((count()? > before).then_some(())))?;
+    Ok(client)
+}
+
+/// Waits until the other node knows all connections of `node`.
 fn told(all: &CygnetPair, node: &str) -> Result<()> {
     all_told(all, node, 4 * COUNT)
 }

@@ -1,6 +1,8 @@
 //! Connection counts over all nodes, for the commands that show servers and services; and waiting until they are zero.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
 use serde::Serialize;
@@ -10,7 +12,7 @@ use super::client::with_query;
 use super::exit::Stop;
 use super::output::Screen;
 use cygnet_daemon::api::types::{ApiError, ErrorCode};
-use cygnet_daemon::connections::counts::{Counts, CountsQuery};
+use cygnet_daemon::connections::counts::{Counts, CountsQuery, plural};
 use cygnet_daemon::connections::types::{Gap, SilentNode};
 use cygnet_daemon::status::{Reason, Status, Verdict};
 
@@ -86,6 +88,7 @@ impl Drain<'_> {
         session: &mut Session<'_>,
     ) -> Result<(), Stop> {
         let mut counts = get(&self.query, session)?;
+        let all = get(&CountsQuery::default(), session)?;
         let screen = &mut session.screen;
         if !screen.is_json() {
             screen.line(line)?;
@@ -95,6 +98,15 @@ impl Drain<'_> {
                 screen.line(&format!("{} {fate}", counts.describe()))?;
             }
             print_gaps(counts.as_ref(), screen)?;
+            for (machine, connections) in
+                counts.iter().zip(&all).flat_map(|(own, all)| former_machines(own, all))
+            {
+                let what = format!(
+                    "not included: {} to {machine}, which is no longer a server",
+                    plural(connections)
+                );
+                screen.print_advice("", 2, &what, &format!("cygnet server drain {machine} --wait"))?;
+            }
             screen.out.flush()?;
         }
         if let Some(timeout) = self.wait {
@@ -107,6 +119,21 @@ impl Drain<'_> {
         }
         Ok(())
     }
+}
+
+/// The connections that the services of `own` still have to machines that have left them, and that `own` lacks.
+fn former_machines(own: &Counts, all: &Counts) -> BTreeMap<IpAddr, u64> {
+    let services: BTreeSet<&String> = own.servers.iter().map(|count| &count.upstream.service).collect();
+    let mut machines = BTreeMap::new();
+    for count in
+        all.servers.iter().filter(|count| count.removed && services.contains(&count.upstream.service))
+    {
+        let is_included = own.servers.iter().any(|included| included.upstream == count.upstream);
+        if let Some(machine) = count.upstream.machine().filter(|_| !is_included) {
+            *machines.entry(machine).or_default() += count.connections;
+        }
+    }
+    machines
 }
 
 /// Why the servers are not idle yet; empty if they are.

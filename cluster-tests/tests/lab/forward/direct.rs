@@ -22,7 +22,16 @@ fn direct_return_loses_no_connection_when_the_holder_dies() -> Result<()> {
         }
         let direct =
             cluster().text().replace("forward = \"kernel\"", "forward = \"kernel\"\ndirect_return = true");
-        all.node("lb1")?.apply(&direct)?;
+        all.node("lb1")?.apply(&cluster().text().replacen("forward = \"kernel\"\n", "", 1))?;
+        let _proxied = open_idle(&all, SocketAddr::new(VIP, PORT))?;
+        let refused = all.node("lb1")?.try_apply(&direct)?;
+        let error = String::from_utf8_lossy(&refused.stderr);
+        ensure!(error.contains("resets the open connections of db, dns"), "{refused:?}");
+        all.node("lb1")?.force_apply(&direct)?;
+        until(LIMIT, "the bypassed connection to be closed", || {
+            let counts = all.node("lb1")?.get("/v1/connections/counts")?;
+            Ok(counts["servers"].as_array().is_some_and(Vec::is_empty).then_some(()))
+        })?;
         // Clients of a server that goes up or down may be led to another one, so all are up before the first client comes, and the rules, which
         // follow the checks within a moment, know it.
         for node in BALANCERS {

@@ -51,3 +51,35 @@ fn new_clients_follow_the_servers_name_and_connected_ones_stay_also_when_the_hol
         standing.finish().map(drop)
     })
 }
+
+#[test]
+fn a_machine_that_has_left_dns_is_drained_by_its_address_with_proxied_and_forwarded_sessions() -> Result<()> {
+    enter::patient(|| {
+        let (all, _servers) = start()?;
+        let mut dns = NameServer::start(WITNESS, DNS, "db A 192.0.2.21")?;
+        let mut text = ClusterSettings { preempt: false, ..ClusterSettings::default() }.text();
+        for (name, port, keys) in [("named", 5001, "forward = \"kernel\""), ("proxied", 5002, "")] {
+            text.push_str(&format!(
+                "[[service]]\nname = \"{name}\"\nlisten = [\"{VIP}:{port}\"]\n{keys}\n\
+                 [[service.server]]\nname = \"db\"\naddress = \"db.lab.test:{PORT}\"\n"
+            ));
+        }
+        let lb1 = all.node("lb1")?;
+        lb1.force_apply(&format!("{text}[dns]\nnameservers = [\"{DNS}\"]\n"))?;
+        is_at(&all, "192.0.2.21")?;
+        let mut clients =
+            [open_idle(&all, SocketAddr::new(VIP, 5001))?, open_idle(&all, SocketAddr::new(VIP, 5002))?];
+        dns.set_records("db A 192.0.2.22")?;
+        is_at(&all, "192.0.2.22")?;
+
+        let by_name =
+            String::from_utf8(lb1.command(&["server", "drain", "db", "--yes", "--dry-run"])?.stdout)?;
+        ensure!(by_name.contains("not included: 2 connections to 192.0.2.21"), "{by_name}");
+        let unknown = lb1.command(&["server", "drain", "192.0.2.23", "--yes"])?;
+        ensure!(!unknown.status.success(), "a machine without servers and connections: {unknown:?}");
+        let waits = lb1.command(&["server", "drain", "192.0.2.21", "--yes", "--wait=1s"])?;
+        ensure!(waits.status.code() == Some(7), "{waits:?}");
+        lb1.json(&["server", "drain", "192.0.2.21", "--yes", "--move", "--wait=20s"])?;
+        clients.iter_mut().try_for_each(|client| client.wait_end(LIMIT).map(drop))
+    })
+}

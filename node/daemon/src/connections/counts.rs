@@ -61,6 +61,9 @@ pub struct ServerCount {
     pub connections: u64,
     /// The node sends no new clients there: the server is drained, or no longer configured.
     pub drained: bool,
+    /// The service no longer has a server at this address: the configuration or DNS has changed.
+    #[serde(default)]
+    pub removed: bool,
 }
 
 /// The response to [`CountsQuery`].

@@ -17,11 +17,12 @@ use super::types::EXAMINED_MAX;
 use crate::context::NodeContext;
 use crate::forward::{self, ForwardState, number};
 
-/// Lists at most `limit` of the selected connections. Blocks on the kernel.
+/// Lists at most `limit` of the selected connections; with `to`, only those to that address. Blocks on the kernel.
 pub(super) fn list(
     node: &NodeContext,
     forward: &ForwardState,
     which: &ConnectionFilter,
+    to: Option<SocketAddr>,
     limit: usize,
 ) -> Vec<(Counted, OpenConnection)> {
     let services = forward.services();
@@ -46,6 +47,7 @@ pub(super) fn list(
         services.of(connection).is_some_and(|service| {
             let server = servers.get(&(service.as_str(), connection.server)).map(|name| &**name);
             held.contains(&connection.service.ip())
+                && to.is_none_or(|to| to == connection.server)
                 && which.has(Some(number(connection)), connection.client, service, server)
         })
     };
@@ -76,9 +78,14 @@ pub(super) fn list(
     open.collect()
 }
 
-/// Resets the selected connections, and returns their number. Blocks for up to 1.4 s.
-pub(super) fn end(node: &NodeContext, forward: &ForwardState, which: &ConnectionFilter) -> io::Result<usize> {
-    let selected = list(node, forward, which, EXAMINED_MAX);
+/// Resets the connections that [`list`] selects, and returns how many were reached. Blocks for up to 1.4 s.
+pub(super) fn end(
+    node: &NodeContext,
+    forward: &ForwardState,
+    which: &ConnectionFilter,
+    to: Option<SocketAddr>,
+) -> io::Result<usize> {
+    let selected = list(node, forward, which, to, EXAMINED_MAX);
     if selected.is_empty() {
         return Ok(0);
     }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cygnet_traffic::plan::Admin;
-use cygnet_traffic::proxy::OpenConnection;
+use cygnet_traffic::proxy::{ConnectionFilter, OpenConnection};
 
 use crate::api::types::{ApiError, ErrorCode, on_a_witness};
 use crate::context::{NodeContext, Traffic};
@@ -58,8 +58,8 @@ impl OpenConnections {
                 silent.push(SilentNode { node: name.clone(), gap: Gap::Node, why });
                 BTreeMap::new()
             });
-            // The connections, and whether the server gets new ones.
-            let mut servers: BTreeMap<Upstream, (u64, bool)> = BTreeMap::new();
+            // The connections, and the operator's setting if the server is still configured.
+            let mut servers: BTreeMap<Upstream, (u64, Option<Admin>)> = BTreeMap::new();
             let mut direct = BTreeSet::new();
             for service in &traffic.workers.plan().services {
                 if service.settings.direct_return || service.direct.is_some() {
@@ -71,7 +71,7 @@ impl OpenConnections {
                         .inet()
                         .and_then(|at| forwarded.remove(&(service.name.to_string(), at)));
                     let upstream = Upstream::new(&service.name, &server.name, &server.address);
-                    servers.insert(upstream, (kernel.unwrap_or(0), server.admin == Admin::Ready));
+                    servers.insert(upstream, (kernel.unwrap_or(0), Some(server.admin)));
                 }
             }
             let proxied =
@@ -84,11 +84,12 @@ impl OpenConnections {
             for (upstream, connections) in proxied.chain(removed).chain(old) {
                 servers.entry(upstream).or_default().0 += connections;
             }
-            let servers = servers.into_iter().map(|(upstream, (connections, is_ready))| ServerCount {
+            let servers = servers.into_iter().map(|(upstream, (connections, admin))| ServerCount {
                 node: name.clone(),
                 upstream,
                 connections,
-                drained: !is_ready,
+                drained: admin != Some(Admin::Ready),
+                removed: admin.is_none(),
             });
             let servers: Vec<ServerCount> = servers.filter(|count| query.includes(count)).collect();
             direct.retain(|service| servers.iter().any(|count| count.upstream.service == *service));
@@ -99,6 +100,16 @@ impl OpenConnections {
             Counts { nodes: vec![name.clone()], servers, silent }
         };
         Traffic::blocking(self.traffic.as_ref(), count).await.unwrap_or_default()
+    }
+
+    /// Resets the connections that the kernel forwards to a server that is no longer configured, and returns their number.
+    pub(crate) async fn end_forwarded(&self, Upstream { service, address, .. }: &Upstream) -> usize {
+        let (node, forward) = (Arc::clone(&self.node), Arc::clone(&self.forward));
+        let which = ConnectionFilter { service: Some(service.clone()), ..ConnectionFilter::default() };
+        let Ok(server) = address.parse() else { return 0 };
+        let end = move |_: &Traffic| forwarded::end(&node, &forward, &which, Some(server));
+        // The connections stay counted after an error, so `drain --wait` reports them.
+        Traffic::blocking(self.traffic.as_ref(), end).await.and_then(Result::ok).unwrap_or(0)
     }
 }
 
@@ -118,7 +129,7 @@ impl ConnectionsApi for OpenConnections {
                 (Arc::clone(&self.node), Arc::clone(&self.forward), selection.which.clone());
             let list = move |traffic: &Traffic| {
                 let mut open = traffic.workers.list(&which, EXAMINED_MAX);
-                let forwarded = forwarded::list(&node, &forward, &which, EXAMINED_MAX - open.len());
+                let forwarded = forwarded::list(&node, &forward, &which, None, EXAMINED_MAX - open.len());
                 open.extend(forwarded.into_iter().map(|(_, open)| open));
                 open
             };
@@ -142,7 +153,7 @@ impl ConnectionsApi for OpenConnections {
         if in_this {
             let (node, forward, which) = (Arc::clone(&self.node), Arc::clone(&self.forward), selection.which);
             let end = move |traffic: &Traffic| {
-                (traffic.workers.close_matching(&which), forwarded::end(&node, &forward, &which))
+                (traffic.workers.close_matching(&which), forwarded::end(&node, &forward, &which, None))
             };
             let (proxied, forwarded) =
                 Traffic::blocking(self.traffic.as_ref(), end).await.ok_or_else(on_a_witness)?;

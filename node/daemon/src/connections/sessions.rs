@@ -1,13 +1,43 @@
-//! Ends the proxied sessions of a server, in this process and in the old ones that upgrades have left.
+//! Ends the proxied sessions of a server or service, in this process and in the old ones that upgrades have left.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use cygnet_config::model::Endpoint;
 use cygnet_traffic::plan::ServerState;
+use cygnet_traffic::proxy::ConnectionFilter;
 
 use super::counts::Upstream;
-use crate::context::Traffic;
+use crate::context::{NodeContext, Traffic};
 use crate::upgrade::OldProcesses;
+
+/// The time for the kernel to get the rules of a new configuration. Until then the proxy still accepts clients.
+const RULES_DELAY: Duration = Duration::from_secs(1);
+
+/// Closes the proxied connections of services that have changed to direct server return. Their packets no longer reach
+/// the proxy, so they would stay counted until their idle timeout. Runs until it is dropped.
+pub(crate) async fn close_bypassed(node: Arc<NodeContext>, sessions: Arc<Sessions>) {
+    let (mut running, mut before) = (node.running.clone(), BTreeSet::new());
+    loop {
+        let cluster = Arc::clone(&running.borrow_and_update().cluster);
+        let direct = cluster.services.iter().filter(|service| service.direct_return || service.dsr.is_some());
+        let direct: BTreeSet<String> = direct.map(|service| service.name.clone()).collect();
+        if !direct.is_subset(&before) {
+            tokio::time::sleep(RULES_DELAY).await;
+        }
+        // A rollback may have given the service back to the proxy meanwhile.
+        if Arc::ptr_eq(&node.running.borrow().cluster, &cluster) {
+            for service in direct.difference(&before) {
+                sessions.close_service(service).await;
+            }
+            before = direct;
+        }
+        if running.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
 
 pub(crate) struct Sessions {
     pub(crate) traffic: Arc<Traffic>,
@@ -39,6 +69,22 @@ impl Sessions {
             None => None,
         };
         here.unwrap_or(0) + self.old.close_server(upstream).await
+    }
+
+    /// Like [`Self::close_server`], for a server that the plan lacks.
+    pub(crate) async fn close_removed(&self, upstream: &Upstream) -> usize {
+        let in_use =
+            Traffic::blocking(Some(&self.traffic), |traffic| traffic.registry.servers_in_use()).await;
+        let state = in_use.into_iter().flatten().find_map(|(service, server, address, state)| {
+            (Upstream::new(&service, &server, &address) == *upstream).then_some(state)
+        });
+        self.close(state, upstream).await
+    }
+
+    async fn close_service(&self, service: &str) {
+        let filter = ConnectionFilter { service: Some(service.to_owned()), ..ConnectionFilter::default() };
+        self.old.end(&filter, None).await;
+        Traffic::blocking(Some(&self.traffic), move |traffic| traffic.workers.close_matching(&filter)).await;
     }
 
     /// Whether old processes had sessions of a server at their last count, at most half a second ago. Does not block.

@@ -19,7 +19,8 @@ use cygnet_traffic::plan::Admin as PlanAdmin;
 use tokio::task::JoinSet;
 
 use crate::api::types::{Admin, ApiError, ErrorCode};
-use crate::connections::counts::Counts;
+use crate::connections::OpenConnections;
+use crate::connections::counts::{Counts, CountsQuery, Upstream};
 use crate::connections::sessions::Sessions;
 use crate::context::{NodeContext, Traffic};
 use crate::reconciler::running::Running;
@@ -145,4 +146,36 @@ pub(crate) async fn close_sessions(node: Arc<NodeContext>, traffic: Arc<Traffic>
             else => return std::future::pending().await,
         }
     }
+}
+
+/// Ends the connections to machines that were drained with `--move` after they had left the configuration or DNS. No new
+/// ones can begin, so this only runs after a change, and while it finds some. Runs until it is dropped.
+pub(crate) async fn close_former_sessions(connections: Arc<OpenConnections>, sessions: Arc<Sessions>) {
+    let mut running = connections.node.running.clone();
+    loop {
+        let state = Arc::clone(&running.borrow_and_update().made_from);
+        let moves = |address| state.machines.get(address).is_some_and(|drain| drain.moves);
+        let mut closed = 0;
+        if state.machines.iter().any(|(_, drain)| drain.moves) {
+            let counts = connections.count_here(&CountsQuery::default()).await;
+            let removed = counts.servers.iter().filter(|count| count.removed).map(|count| &count.upstream);
+            for upstream in removed.filter(|upstream| upstream.machine().is_some_and(moves)) {
+                closed += close_former(&connections, &sessions, upstream).await;
+            }
+        }
+        tokio::select! {
+            Ok(()) = running.changed() => {}
+            () = tokio::time::sleep(POLL_INTERVAL), if closed > 0 => {}
+            else => return std::future::pending().await,
+        }
+    }
+}
+
+async fn close_former(connections: &OpenConnections, sessions: &Sessions, upstream: &Upstream) -> usize {
+    let closed = sessions.close_removed(upstream).await + connections.end_forwarded(upstream).await;
+    if closed > 0 {
+        let what = format!("{closed} connections to {} were closed", upstream.address);
+        connections.node.events.record(Severity::Info, &format!("service {}", upstream.service), what, MOVED);
+    }
+    closed
 }

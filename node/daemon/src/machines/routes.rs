@@ -14,17 +14,32 @@ use cygnet_ha::names::FirstNames;
 use super::types::{MachineFacts, MachineServer, MachineSet, SetMachine};
 use crate::api::types::{Admin, ApiError, ErrorCode};
 use crate::api::{ApiResult, AuditEntry, Body, Command, command};
+use crate::connections::counts::CountsQuery;
+use crate::connections::routes::ConnectionsApi;
 use crate::servers::routes::ServersApi;
 use crate::servers::types::ServerView;
 
-pub fn routes<A: ServersApi>(api: Arc<A>) -> Router {
-    Router::new().route("/v1/machines", post(set_machine::<A>)).with_state(api)
+pub fn routes<A: ServersApi, C: ConnectionsApi>(api: Arc<A>, connections: Arc<C>) -> Router {
+    Router::new().route("/v1/machines", post(set_machine::<A, C>)).with_state((api, connections))
 }
 
-async fn set_machine<A: ServersApi>(State(api): State<Arc<A>>, request: Body<SetMachine>) -> Response {
+async fn set_machine<A: ServersApi, C: ConnectionsApi>(
+    State((api, connections)): State<(Arc<A>, Arc<C>)>,
+    request: Body<SetMachine>,
+) -> Response {
     command(request, async |request: SetMachine| {
-        let drained = api.drained_machines();
-        let set = predict_effect(&api.servers()?, &drained, &request)?;
+        let (servers, drained) = (api.servers()?, api.drained_machines());
+        let address = match (find_machine(&servers, &drained, &request), request.machine.parse::<IpAddr>()) {
+            // A machine that has left the configuration or DNS may still have connections.
+            (Err(unknown), Ok(address)) => {
+                let query = CountsQuery { machine: Some(address), ..CountsQuery::default() };
+                (connections.counts(query).await.total() > 0)
+                    .then(|| address.to_canonical())
+                    .ok_or(unknown)?
+            }
+            (found, _) => found?,
+        };
+        let set = predict(&servers, &drained, &request, address);
         if set.changed && !request.dry_run {
             api.set_machine(set.address, SetMachine { machine: set.machine.clone(), ..request }).await?;
         }
@@ -46,12 +61,12 @@ impl Command for SetMachine {
 }
 
 /// Predicts the effect of a change. `drained` has the machines that are drained now.
-fn predict_effect(
+fn predict(
     servers: &[ServerView],
     drained: &[MachineFacts],
     request: &SetMachine,
-) -> ApiResult<MachineSet> {
-    let address = find_machine(servers, drained, request)?;
+    address: IpAddr,
+) -> MachineSet {
     let known = drained.iter().find(|machine| machine.address == address);
     let there = || servers.iter().filter(|server| machine_of(server) == Some(address));
     let changed = match (request.admin, known) {
@@ -68,7 +83,7 @@ fn predict_effect(
         there().filter(|server| server.is_usable()).map(|server| server.service.as_str()).collect();
     lost.retain(|service| !others.contains(service));
     lost.dedup();
-    Ok(MachineSet {
+    MachineSet {
         machine: known.map_or_else(|| shared_name(there(), address), |known| known.drain.machine.clone()),
         address,
         admin: request.admin,
@@ -79,7 +94,7 @@ fn predict_effect(
         } else {
             Vec::new()
         },
-    })
+    }
 }
 
 /// The address of the machine on which a server runs; `None`: it has a Unix socket, or no address yet.
@@ -152,6 +167,14 @@ mod tests {
     use super::*;
     use crate::machines::types::MachineDrain;
     use crate::tests::fake::server;
+
+    fn predict_effect(
+        servers: &[ServerView],
+        drained: &[MachineFacts],
+        request: &SetMachine,
+    ) -> ApiResult<MachineSet> {
+        Ok(predict(servers, drained, request, find_machine(servers, drained, request)?))
+    }
 
     fn servers() -> Vec<ServerView> {
         let at = |service: &str, name: &str, last: u8| ServerView {

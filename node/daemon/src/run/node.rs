@@ -190,7 +190,7 @@ impl Node {
             events::routes::routes(node.clone()),
             hooks::routes::routes(self.hooks.clone()),
             load::routes::routes(self.load.clone()),
-            machines::routes::routes(self.servers.clone()),
+            machines::routes::routes(self.servers.clone(), self.connections.clone()),
             self.metrics.clone().routes(),
             servers::routes::routes(self.servers.clone()),
             status::routes::routes(self.status.clone()),
@@ -260,7 +260,9 @@ impl Node {
         tasks.spawn(dns::watch(self.names.clone(), self.health.clone()));
         tasks.spawn(self.when_in_charge(hooks::watch(self.hooks.clone(), self.caught_up.subscribe())));
         tasks.spawn(hooks::store(self.hooks.clone()));
-        tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions));
+        tasks.spawn(connections::sessions::close_bypassed(node(), sessions.clone()));
+        tasks.spawn(machines::close_sessions(node(), traffic.clone(), sessions.clone()));
+        tasks.spawn(machines::close_former_sessions(self.connections.clone(), sessions));
         tasks.spawn(clients::rates::count_remote_clients(node(), traffic.clone()));
         tasks.spawn(clients::sticky::share_clients(traffic.clients.clone(), self.context.log.clone()));
         tasks

@@ -363,6 +363,7 @@ impl ConnectionsApi for FakeNode {
             upstream: Upstream::new(&server.service, &server.name, &server.address),
             connections: server.connections,
             drained: server.admin == Admin::Drain,
+            removed: false,
         };
         let servers = world.servers.iter().map(count).filter(|count| query.includes(count)).collect();
         let silent = world.elsewhere.iter().filter_map(|other| other.clone().err()).collect();
@@ -572,7 +573,7 @@ pub(crate) fn router(node: Shared) -> Router {
         configuration::routes::routes(Arc::clone(&node)),
         connections::routes::routes(Arc::clone(&node)),
         dashboard::routes(),
-        machines::routes::routes(Arc::clone(&node)),
+        machines::routes::routes(Arc::clone(&node), Arc::clone(&node)),
         servers::routes::routes(Arc::clone(&node)),
         switchover::routes::routes(Arc::clone(&node)),
         upgrade::routes::routes(move |request| ready(node.upgrade(request))),
