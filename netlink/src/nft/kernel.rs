@@ -1,6 +1,7 @@
 //! The connection to nf_tables, for the tables of one name.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io;
 
 use super::list::{list_tables, tables};
@@ -44,11 +45,16 @@ impl Kernel {
 
     /// The families that have our table.
     pub(crate) fn marked(&self) -> io::Result<Vec<Family>> {
-        let mut ours = Vec::new();
+        Ok(self.list_handles()?.into_keys().collect())
+    }
+
+    /// The handle of our table in each family that has one.
+    pub(crate) fn list_handles(&self) -> io::Result<BTreeMap<Family, u64>> {
+        let mut ours = BTreeMap::new();
         self.list(&list_tables(), |answers| {
             tables(answers, &mut |table| {
                 if (table.name, table.comment) == (self.table.name, self.table.mark) {
-                    ours.extend(Family::of(table.family));
+                    ours.extend(Family::of(table.family).map(|family| (family, table.handle)));
                 }
             })
         })?;

@@ -9,8 +9,9 @@ use crate::netfilter::HEADER;
 
 /// NFT_MSG_GETTABLE.
 pub(super) const GET_TABLE: u16 = 1;
-/// NFTA_TABLE_NAME and NFTA_TABLE_USERDATA.
+/// NFTA_TABLE_NAME, NFTA_TABLE_HANDLE and NFTA_TABLE_USERDATA.
 const TABLE_NAME: u16 = 1;
+const TABLE_HANDLE: u16 = 4;
 pub(crate) const TABLE_DATA: u16 = 6;
 /// NFTNL_UDATA_TABLE_COMMENT.
 const COMMENT: u8 = 0;
@@ -23,6 +24,8 @@ pub(crate) struct Listed<'b> {
     pub(crate) name: &'b str,
     /// Empty if the table has none.
     pub(crate) comment: &'b str,
+    /// The kernel never reuses a handle, so a reloaded copy of a table has another one.
+    pub(crate) handle: u64,
 }
 
 /// Encodes a comment as nft does: type, length, text with its terminating zero. At most 254 bytes.
@@ -50,10 +53,11 @@ pub(crate) fn tables(bytes: &[u8], each: &mut impl FnMut(Listed<'_>)) -> io::Res
 
 /// Parses `nfgenmsg`, then the attributes.
 fn table(body: &[u8]) -> Option<Listed<'_>> {
-    let mut table = Listed { family: *body.first()?, name: "", comment: "" };
+    let mut table = Listed { family: *body.first()?, name: "", comment: "", handle: 0 };
     for (kind, value) in attributes(body.get(HEADER - dump::HEADER..)?) {
         match kind {
             TABLE_NAME => table.name = text(value)?,
+            TABLE_HANDLE => table.handle = u64::from_be_bytes(*value.first_chunk()?),
             TABLE_DATA => table.comment = first_comment(value).unwrap_or_default(),
             _ => {}
         }

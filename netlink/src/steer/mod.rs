@@ -132,6 +132,8 @@ pub enum Handing {
 pub struct Steer {
     kernel: Kernel,
     parts: BTreeMap<(Part, IpAddr), Installed>,
+    /// The handles of the tables that this process has created.
+    handles: BTreeMap<Family, u64>,
     /// Tables were restored since [`Steer::was_restored`] was last called.
     restored: bool,
 }
@@ -158,7 +160,12 @@ impl Steer {
     }
 
     fn connect() -> io::Result<Self> {
-        Ok(Self { kernel: Kernel::connect(OURS)?, parts: BTreeMap::new(), restored: false })
+        Ok(Self {
+            kernel: Kernel::connect(OURS)?,
+            parts: BTreeMap::new(),
+            handles: BTreeMap::new(),
+            restored: false,
+        })
     }
 
     fn try_all(&mut self) -> io::Result<()> {

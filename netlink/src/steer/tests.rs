@@ -206,6 +206,29 @@ fn flushed_rules_are_restored_with_their_flows() {
 }
 
 #[test]
+fn a_saved_copy_of_our_tables_is_deleted_or_replaced_when_it_is_loaded() {
+    in_namespace(|| {
+        let mut steer = Steer::open().expect("nf_tables");
+        steer.suppress_syn_acks(address(VIP)).expect("installed");
+        steer.suppress_arp(address(VIP), address("192.0.2.2")).expect("installed");
+        let saved = format!("flush ruleset\n{}", listed());
+        let load = || assert!(std::process::Command::new("nft").arg(&saved).status().expect("nft").success());
+        steer.clear().expect("deleted");
+        load();
+        assert!(!steer.is_complete().expect("listed") && steer.restore().expect("deleted"));
+        assert_eq!(listed(), "");
+
+        load();
+        steer.suppress_resets(address(VIP)).expect("installed in spite of the copy");
+        let wanted = listed();
+        assert!(steer.is_complete().expect("listed") && !wanted.contains("still_"), "{wanted}");
+        load();
+        assert!(steer.restore().expect("replaced"));
+        assert_eq!(listed(), wanted);
+    });
+}
+
+#[test]
 fn twenty_thousand_flows_are_loaded_and_taken_out_in_a_moment() {
     const COUNT: u32 = 20_000;
     in_namespace(|| {

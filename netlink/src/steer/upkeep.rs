@@ -2,6 +2,9 @@
 //!
 //! Reloading a firewall usually deletes the rules of all programs first (`nft flush ruleset`), including
 //! ours. So each part remembers its contents, and is installed again if its table is missing.
+//!
+//! A ruleset that was saved during a move and is loaded later brings a stale copy of our tables. Its rules would drop the
+//! responses to new clients, so such a copy is deleted. Its handle gives it away.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -27,34 +30,37 @@ impl fmt::Debug for Installed {
 }
 
 impl Steer {
-    /// Whether all tables are still there. Takes some microseconds, also while the kernel changes the rules
+    /// Whether the kernel has exactly the tables that this process has created. Takes some microseconds, also while the kernel changes the rules
     /// of other programs.
     ///
     /// # Errors
     /// The kernel's.
     pub fn is_complete(&self) -> io::Result<bool> {
-        Ok(self.missing()?.is_empty())
+        Ok(self.find_wrong()?.is_empty())
     }
 
-    /// Restores the tables that another program has deleted, and returns whether there were any. Every change
-    /// calls this when something is missing.
+    /// Undoes what another program has done to our tables, and returns whether there was anything. A change that
+    /// fails calls this.
     ///
     /// # Errors
     /// The kernel's, or that a table of our name now belongs to another program.
     pub fn restore(&mut self) -> io::Result<bool> {
-        let missing = self.missing()?;
-        for family in &missing {
-            let mut batch = Batch::new(OURS);
-            new_table(&mut batch, *family);
-            self.kernel.apply(&batch.finish())?;
-            if let Err(error) = self.reinstall(*family) {
-                // A table with only some of its parts would count as complete.
-                self.kernel.delete([*family])?;
-                return Err(error);
+        let wrong = self.find_wrong()?;
+        for &family in &wrong {
+            self.kernel.delete(self.kernel.marked()?.into_iter().filter(|marked| *marked == family))?;
+            if self.has_any(family, None) {
+                let mut batch = Batch::new(OURS);
+                new_table(&mut batch, family);
+                self.kernel.apply(&batch.finish())?;
+                if let Err(error) = self.reinstall(family).and_then(|()| self.record_handle(family)) {
+                    // A table with only some of its parts would count as complete.
+                    self.kernel.delete([family])?;
+                    return Err(error);
+                }
             }
             self.restored = true;
         }
-        Ok(!missing.is_empty())
+        Ok(!wrong.is_empty())
     }
 
     /// Whether tables were restored since the last call.
@@ -62,15 +68,20 @@ impl Steer {
         std::mem::take(&mut self.restored)
     }
 
-    /// The families whose table another program has deleted.
-    fn missing(&self) -> io::Result<BTreeSet<Family>> {
-        let mut families: BTreeSet<Family> =
-            self.parts.keys().map(|(part, address)| part.family(*address)).collect();
-        if !families.is_empty() {
-            let there = self.kernel.marked()?;
-            families.retain(|family| !there.contains(family));
-        }
-        Ok(families)
+    /// The families whose table is missing, or is a stale copy.
+    fn find_wrong(&self) -> io::Result<BTreeSet<Family>> {
+        let found = self.kernel.list_handles()?;
+        let needed = self.parts.keys().map(|(part, address)| part.family(*address));
+        let is_ours = |family: &Family| {
+            self.has_any(*family, None)
+                && found.get(family).is_some_and(|it| self.handles.get(family) == Some(it))
+        };
+        Ok(needed.chain(found.keys().copied()).filter(|family| !is_ours(family)).collect())
+    }
+
+    fn record_handle(&mut self, family: Family) -> io::Result<()> {
+        self.handles.extend(self.kernel.list_handles()?.remove_entry(&family));
+        Ok(())
     }
 
     /// Installs all parts of a family in an empty table.
@@ -103,7 +114,8 @@ impl Steer {
         rules: impl Fn(&mut Batch) + Send + 'static,
     ) -> io::Result<()> {
         let (family, mut batch) = (part.family(address), Batch::new(OURS));
-        if !self.has_any(family, None) {
+        let is_first = !self.has_any(family, None);
+        if is_first {
             // If another program has a table of our name, the batch fails: such a table must neither be
             // shared nor deleted.
             new_table(&mut batch, family);
@@ -118,7 +130,7 @@ impl Steer {
         rules(&mut batch);
         self.commit(batch)?;
         self.parts.insert((part, address), Installed { rules: Box::new(rules), flows: BTreeSet::new() });
-        Ok(())
+        if is_first { self.record_handle(family) } else { Ok(()) }
     }
 
     /// Removes a part, and the table with the last one.
@@ -160,10 +172,15 @@ impl Steer {
         self.retry_restored(|it| it.kernel.apply(&batch))
     }
 
-    /// Runs `act` once more if it failed because another program had deleted our table.
+    /// Runs `act` once more if it failed because another program had deleted or replaced our table.
     pub(super) fn retry_restored<T>(&mut self, act: impl Fn(&Self) -> io::Result<T>) -> io::Result<T> {
         match act(self) {
-            Err(error) if error.raw_os_error() == Some(libc::ENOENT) && self.restore()? => act(self),
+            Err(error)
+                if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists)
+                    && self.restore()? =>
+            {
+                act(self)
+            }
             done => done,
         }
     }

@@ -247,7 +247,7 @@ impl Driver {
         if let Rules::Here(steer) = &mut self.steering.rules
             && steer.was_restored()
         {
-            let what = "another program has deleted our rules, and they were laid again";
+            let what = "another program had changed the rules for moves, and they were restored";
             let why = "reloading a firewall deletes the rules of all programs (`nft flush ruleset`); \
                        connections that went on after a move may have broken";
             self.events.record(Severity::Warning, "vip", what, why);
