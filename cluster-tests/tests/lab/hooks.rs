@@ -187,3 +187,18 @@ fn a_stopping_node_runs_its_own_hooks_and_their_children_survive() -> Result<()>
         holds_for(Duration::from_secs(3), "lb2 does not run it", || Ok(is_alone()))
     })
 }
+
+#[test]
+fn a_node_that_starts_drained_runs_its_local_hook_with_down() -> Result<()> {
+    enter::lab(|| {
+        let mut all = CygnetPair::start(&ClusterSettings::default())?;
+        let script = format!("[ $own = 1 ] || echo $CYGNET_EVENT_KIND >> {}", file("hook.log").display());
+        let more = shell_hook("local", "events = [\"active\", \"standby\", \"down\"]\nlocal = true", &script);
+        all.node("lb2")?.apply(&ClusterSettings { more, ..ClusterSettings::default() }.text())?;
+        all.node("lb2")?.json(&["node", "drain", "--yes"])?;
+        written(&["down"])?;
+        all.node_mut("lb2")?.kill()?;
+        all.restart("lb2")?;
+        written(&["down", "down"])
+    })
+}

@@ -69,7 +69,9 @@ impl Station {
         if self.node.succeeds.as_ref().is_some_and(|held| held.contains(&settings.name)) {
             holder.succeed();
         }
-        Router::new(id, holder)
+        let mut router = Router::new(id, holder);
+        router.is_unreported = self.node.succeeds.is_none();
+        router
     }
 
     /// Notifies every holder whether this node can serve.

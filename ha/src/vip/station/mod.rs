@@ -195,6 +195,7 @@ impl Station {
     fn update(&mut self, now: Time) {
         self.looked = now;
         self.routers.iter_mut().for_each(|router| router.timeout(now, &mut self.node));
+        self.routers.iter_mut().for_each(|router| router.report_initial_role(now, &mut self.node));
         self.rejoin_after_pause(now);
         self.check_reachability(now);
         self.routers.retain(|router| !router.is_over());

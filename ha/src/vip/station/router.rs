@@ -27,6 +27,9 @@ use cygnet_netlink::wire::Message;
 /// to apply them.
 const RULES_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A router that has not joined the election by then reports the role `down`. Local hooks need a role after each start.
+const START_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The event that the next action waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Waits {
@@ -61,6 +64,8 @@ pub(crate) struct Router {
     /// The last reported role, and the role when the last actions finished.
     reported_role: Role,
     acted_as: Role,
+    /// No role has been reported yet, by this process or an earlier one that it succeeds.
+    pub(super) is_unreported: bool,
     /// The addresses that are registered with the guard.
     guarded: Vec<IpAddr>,
     actions: VecDeque<Action>,
@@ -87,6 +92,7 @@ impl Router {
             transfers: Transfers::new(settings.drain_policy),
             reported_role: Role::Down,
             acted_as: Role::Down,
+            is_unreported: false,
             guarded: Vec::new(),
             actions: VecDeque::new(),
             waits: Waits::Nothing,
@@ -303,6 +309,16 @@ impl Router {
         // A loser's repeated claim must not direct switches back here. A resignation is recognised by its MAC.
         let claims = self.holder.role() == Role::Active || resigns(&advert);
         node.order(Order::Send { router: self.id, advert, claims });
+    }
+
+    /// Reports the role of a router that stays down after its start, such as that of a drained node.
+    pub(super) fn report_initial_role(&mut self, now: Time, node: &mut Node) {
+        self.is_unreported &= self.holder.role() == Role::Down && !self.leaving;
+        if self.is_unreported && now.since(self.holder.since()) >= START_TIMEOUT {
+            self.is_unreported = false;
+            let (role, why) = (Role::Down.word(), self.holder.reason().to_owned());
+            node.emit_event_of_kind(Severity::Info, &self.subject, role, role.to_owned(), why);
+        }
     }
 
     fn report_role(&mut self, severity: Severity, what: String, why: String, node: &mut Node) {
