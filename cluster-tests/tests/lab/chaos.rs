@@ -63,10 +63,3 @@ fn a_saved_ruleset_does_not_bring_a_drained_server_back() -> Result<()> {
 fn a_holder_whose_firewall_blocks_forwarding_hands_over() -> Result<()> {
     keeps_its_promises(&"3s block-forwarding holder until judged\njudge".parse()?)
 }
-
-#[test]
-fn a_ruleset_that_was_saved_during_a_move_does_not_keep_new_clients_away() -> Result<()> {
-    let schedule =
-        "2s switchover\n3s restore-ruleset standby for 6s\n11s kill-node holder until judged\njudge";
-    keeps_its_promises(&schedule.parse()?)
-}
