@@ -103,7 +103,7 @@ impl EventLog {
         self.record_kind(severity, subject, "", what, why);
     }
 
-    /// Like [`EventLog::record`], for an event with a [`Event::kind`].
+    /// Like [`EventLog::record`], and also sets [`Event::kind`].
     pub fn record_kind(
         &self,
         severity: Severity,

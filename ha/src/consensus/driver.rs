@@ -56,7 +56,7 @@ pub(super) fn spawn(
     std::thread::Builder::new().name("cygnet-raft".to_owned()).spawn(move || {
         driver.run(&orders);
         driver.shared.ended.store(true, Ordering::Relaxed);
-        // Closes the database before the receiver resolves.
+        // Closes the database before signalling that the thread has ended.
         drop(driver);
         let _ = ended.send(());
     })?;

@@ -292,11 +292,11 @@ pub fn decode_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     within(kind, length, limit)
 }
 
-/// Like [`decode_header`], for the first frame of a connection. Its sender is not authenticated yet, so only a hello
-/// or a join request is accepted.
+/// Like [`decode_header`], for the first frame of a connection. Its sender is not authenticated yet, so only a hello or
+/// a join request may have a body.
 ///
 /// # Errors
-/// The frame is too long, or of another kind.
+/// The frame is too long, or is of another kind and not empty.
 pub fn decode_first_header(header: [u8; HEADER]) -> Result<(u8, usize), FrameError> {
     let (kind, length) = decode_header(header)?;
     let limit = match kind {

@@ -131,7 +131,7 @@ async fn dial(shared: &Shared, peer: &Peer, target: SocketAddr) -> io::Result<Li
     }
     let stream = timeout(HANDSHAKE_TIMEOUT, socket.connect(target)).await??;
     prepare(&stream)?;
-    // The peer's addresses are unknown before its first hello.
+    // The peer's addresses are unknown before its first hello, so several of our own also indicate several paths.
     if own.len().max(peer.paths.all().len()) > 1 {
         SockRef::from(&stream).set_tcp_user_timeout(Some(SILENT))?;
     }

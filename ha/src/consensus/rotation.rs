@@ -20,13 +20,14 @@ pub const TICKET_KEY_LIFE: Duration = Duration::from_secs(2 * 60 * 60);
 pub(crate) const ANNOUNCED_BEFORE: Duration = Duration::from_secs(10 * 60);
 
 /// Minimum time between announcing and using an urgent key: the first one, a late one, or one that an operator has
-/// requested. At twice the election timeout, every working node has it by then.
+/// requested. This is twice the longest election timeout, so every working node has the key by then.
 pub(crate) const SETTLED: Duration = Duration::from_secs(2);
 
 /// A key that is overdue by more than this is reported, because no node could replace it.
 pub(crate) const LATE: Duration = Duration::from_secs(10 * 60);
 
-/// A follower waits this much longer, and acts only if the leader cannot generate keys, such as a witness.
+/// A follower starts each step this much later than the leader would. It stands in for a leader that cannot generate
+/// keys, such as a witness.
 pub(crate) const FOLLOWER_DELAY: Duration = Duration::from_secs(10);
 
 /// The times of a rotation, ms.

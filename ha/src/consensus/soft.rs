@@ -138,7 +138,7 @@ impl SoftQueue {
         self.order.is_empty()
     }
 
-    /// Whether the queued records fill more than one entry.
+    /// Whether the queued records fill at least one whole entry.
     #[must_use]
     pub fn is_pressing(&self) -> bool {
         self.order.len() >= BATCH_RECORDS_MAX

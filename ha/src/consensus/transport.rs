@@ -327,7 +327,7 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
 pub(super) type DecodeHeader = fn([u8; HEADER]) -> Result<(u8, usize), FrameError>;
 
 /// Reads one frame; `None` if its kind is unknown. Memory grows with the received bytes, not with the length in the
-/// header. `header_timeout` is longer than a ping interval if the response needs a commit.
+/// header. `header_timeout` is a parameter because a join response waits for commits, and so takes longer than a ping.
 pub(super) async fn read_frame(
     stream: &mut Box<dyn Bytes>,
     header_of: DecodeHeader,

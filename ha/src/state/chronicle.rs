@@ -39,7 +39,7 @@ pub struct Remembered {
 pub struct Chronicle {
     newest: u64,
     events: VecDeque<Arc<Remembered>>,
-    /// For each node: its process ID, and its last recorded event. Duplicates are dropped by it.
+    /// For each node: the [`Remembered::life`] and sequence number of its last recorded event, to drop duplicates.
     heard: BTreeMap<u64, (u64, u64)>,
     census: Census,
 }

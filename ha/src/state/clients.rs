@@ -11,8 +11,8 @@ use lru::LruCache;
 /// 32 MiB and 4 to 8 MiB.
 const CLIENTS_INITIAL_LIMIT: usize = 262_144;
 
-/// The largest table of clients, used once the first is half full and every node supports it. 130 MiB, and 16 to 30
-/// MiB in a snapshot.
+/// The limit that replaces the initial one once the table is half full and every node supports it. A full table takes
+/// 130 MiB in memory, and 16 to 30 MiB in a snapshot.
 pub const CLIENTS_MAX: usize = 1 << 20;
 
 /// The name table is cleaned when it has grown beyond this and beyond twice what the last cleaning left.

@@ -78,7 +78,7 @@ pub struct Holder {
     /// Why this holder takes part no more.
     stopped: Option<&'static str>,
     places: Vec<AddressSlot>,
-    /// The addresses that other programs have put on this node.
+    /// The router's addresses that other programs have put on this node.
     found: Vec<Stray>,
     adding: Option<Pending>,
     add_retry: Option<Retry>,

@@ -255,8 +255,8 @@ pub struct VipView {
     #[serde(default)]
     pub moved: MovedView,
     /// Virtual addresses that are on this node without having been put there by this program, which does not remove
-    /// them. While another node holds the address both answer ARP for it; on the active node they stay behind when
-    /// the address moves.
+    /// them. While another node holds the address both answer ARP or NDP for it; on the active node they stay behind
+    /// when the address moves.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub strays: Vec<holder::Stray>,
 }

@@ -19,7 +19,7 @@ pub struct WireView {
     pub jitter_us: Option<u64>,
     /// The longest time between two advertisements, µs; 0 before the second.
     pub longest_us: Option<u64>,
-    /// The holder's advertisements that did not come in time.
+    /// The holder's advertisements that did not come in time, since it took the address.
     pub missed: u64,
     /// The hosts that have claimed the address by ARP or neighbour advertisement.
     pub answers: Vec<ClaimantView>,

@@ -27,7 +27,7 @@ impl Usage {
 pub struct Timeouts {
     /// An established TCP connection.
     pub established: Duration,
-    /// The timeout with unacknowledged data, retransmissions or a zero window.
+    /// An established TCP connection with unacknowledged data, retransmissions or a zero window.
     pub stalled: Duration,
     /// A half-closed TCP connection.
     pub close_wait: Duration,

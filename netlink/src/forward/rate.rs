@@ -16,7 +16,7 @@ const HOST6: [u8; 16] = [255, 255, 255, 255, 255, 255, 255, 255, 0, 0, 0, 0, 0, 
 pub struct Rate {
     /// The number of connections per period; more than 0.
     pub connections: u16,
-    /// within this time, of at least a millisecond and at most a week.
+    /// The period: at least a millisecond and at most a week.
     pub within: Duration,
 }
 

@@ -182,8 +182,8 @@ impl Watch {
         Input::Open
     }
 
-    /// Sends the resignations, once no address of the dead node answers ARP any more. Each is sent once: the peers
-    /// would miss an advertisement only a moment later anyway.
+    /// Sends the resignations, once no address of the dead node answers ARP or NDP any more. Each is sent once: the
+    /// peers would miss an advertisement only a moment later anyway.
     fn resign(&self) {
         for Resignation { interface, source, destination, payload, mac } in &self.state.resignations {
             let sent = match mac {

@@ -36,8 +36,8 @@ const SNAPSHOT_RETRY_TICKS: u64 = 200;
 /// Ticks for which a leader does not campaign after a quorum has contradicted its log: 10 s.
 const PASSIVE_TICKS: u64 = 200;
 
-/// The largest random step between two terms. Raft assumes that no term has two leaders, but after a restore the next
-/// term might be one that was used before.
+/// The largest random step between two terms. Raft takes two entries with the same index and term to be equal, which
+/// holds only while no term has two leaders. But after a restore the next term might be one that was used before.
 pub(super) const TERM_STEPS: u64 = 1 << 12;
 
 /// Two logs have different entries at a committed index.

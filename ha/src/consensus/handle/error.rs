@@ -38,7 +38,7 @@ pub enum ProposeError {
     /// The command exceeds a limit.
     #[error(transparent)]
     Invalid(#[from] CommandError),
-    /// The change timed out, although a quorum is reachable.
+    /// The change or read timed out, although a quorum is reachable.
     #[error("not agreed within {} s; look at the status of the nodes and try again{}", seconds.as_secs(),
         undecided_text(*undecided))]
     Timeout {

@@ -81,7 +81,7 @@ impl RedbStore {
             };
         }
         // The file has a temporary name until it is complete, so a power failure leaves no file rather than a damaged
-        // one.
+        // one. That is safe, because the node has not voted or acknowledged anything yet.
         let unfinished = state_dir.join(UNFINISHED_NAME);
         fs::remove_file(&unfinished)
             .or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })

@@ -95,8 +95,8 @@ fn has_virtual_address(snapshot: &Snapshot, index: Option<u32>, sources: &Source
 
 /// Chooses the IPv6 source: the interface's usable link-local address (RFC 9568 section 5.1.2.1), or a global one for
 /// peers beyond the link. The current source stays while it exists, because the peers identify this node by it.
-/// Otherwise the oldest is chosen, so that a restart finds the same; the kernel lists the newest first. Temporary
-/// addresses come last, followed by deprecated ones.
+/// Otherwise the oldest is chosen, so that a restart finds the same; the kernel lists the newest first. Deprecated
+/// addresses rank lower unless they are in use, and temporary ones lowest, even then.
 fn source_v6(
     snapshot: &Snapshot,
     index: u32,

@@ -187,7 +187,7 @@ impl Driver {
                 let answer = self.address_changed(done);
                 self.process_inputs(self.now(), answer);
                 if self.addresses.is_busy() && self.now() < planned {
-                    // Frames come in bulk, so the timers are not run after each.
+                    // More address changes are pending, so the timers and views are not updated after each one.
                     return ControlFlow::Continue(());
                 }
             }

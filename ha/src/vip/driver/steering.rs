@@ -297,8 +297,9 @@ impl Driver {
         }
     }
 
-    /// Closes the connections that a killed process has left. Their clients never responded, because the address
-    /// vanished. When it returns they would block clients that use the same port, and delay the next move.
+    /// Closes the connections that a killed process has left. Their clients could not acknowledge the close, because
+    /// the address vanished. When it returns, these connections would block clients that use the same port, and delay
+    /// the next move.
     pub(super) fn drop_orphans(&mut self, id: RouterId, snapshot: &Snapshot) {
         let Some(router) = self.station.router(id) else { return };
         let addresses = router.settings().addresses.clone();

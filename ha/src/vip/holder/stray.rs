@@ -1,7 +1,7 @@
 //! Virtual addresses on this node that this program has not put there: of a daemon that was killed, or from the network's settings.
 //!
-//! The kernel answers ARP for them beside the real holder. One with our mark is removed, and a /32 or /128 is adopted
-//! when this node becomes active. Any other may belong to another program, and is only reported.
+//! The kernel answers ARP or NDP for them beside the real holder. One with our mark is removed, and a /32 or /128 is
+//! adopted when this node becomes active. Any other may belong to another program, and is only reported.
 
 use std::net::IpAddr;
 
@@ -55,7 +55,7 @@ impl Holder {
     }
 
     /// The addresses that are on this node without this program, which does not remove them. While another node holds
-    /// the address both answer ARP for it; where this node holds it they stay behind when it moves.
+    /// the address both answer ARP or NDP for it; where this node holds it they stay behind when it moves.
     #[must_use]
     pub fn strays(&self) -> Vec<Stray> {
         if self.settings.mode == Mode::Watch || self.settings.priority == PRIORITY_OWNER {

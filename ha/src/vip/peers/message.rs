@@ -87,7 +87,7 @@ pub struct RouterStatus {
     /// The source of its adverts over IPv6, where it advertises over both families; else empty.
     #[prost(string, tag = "5")]
     pub second_source: String,
-    /// The router has handed the address over on request, and will not preempt.
+    /// The router will not preempt although it may be better, for instance after it has handed the address over.
     #[prost(bool, tag = "6")]
     pub stands_back: bool,
     /// The configured priority; 0 if unknown.

@@ -154,8 +154,8 @@ impl Peers {
         self.known.iter().filter_map(rival).collect()
     }
 
-    /// This node's view of its peers. `own`: the lowest priority that is configured here. `cut_off`: the cluster
-    /// link's interface is down.
+    /// This node's view of its peers. `own`: the lowest priority that is configured here. `cut_off`: the interfaces of
+    /// all cluster links are down.
     #[must_use]
     pub fn sight(&self, now: Time, own: u8, cut_off: bool) -> PeerView {
         let unheard = self.known.keys().any(|id| !self.is_fresh(now, *id));
@@ -175,8 +175,8 @@ impl Peers {
     }
 
     /// The reason to take over at once on this advert, if any: its priority signals that the sender cannot serve
-    /// ([`rank`]), and the cluster link to it is down. The best node that can serve more then takes the address,
-    /// preempting or not. `lost`: the number of services lost here. `own`: as in [`Peers::sight`].
+    /// ([`rank`]), and no recent status of it has arrived over the cluster link. The best node that can serve more then
+    /// takes the address, preempting or not. `lost`: the number of services lost here. `own`: as in [`Peers::sight`].
     #[must_use]
     pub fn relieves(
         &self,

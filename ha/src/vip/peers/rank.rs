@@ -25,7 +25,7 @@ use crate::vip::fitness::{BETTER_FOR, Change, Fitness, FitnessMonitor, Rival, WO
 /// Lost services are counted down from here, or from the lowest priority that is configured if that is lower still.
 pub const RANK_LOW: u8 = 10;
 
-/// Replaces [`WORSE_FOR`] if the cluster link's interface is down, which the peers see at the same moment.
+/// Replaces [`WORSE_FOR`] if the interfaces of all cluster links are down, which the peers see at the same moment.
 pub const CERTAIN_FOR: Duration = Duration::from_millis(500);
 
 /// A holder that cannot serve trusts a standby's improved fitness after this time.
@@ -41,7 +41,7 @@ pub struct PeerView {
     pub rivals: Vec<Rival>,
     /// A peer's status is stale, or there may be routers outside the cluster.
     pub unsure: bool,
-    /// The cluster link's interface is down.
+    /// The interfaces of all cluster links are down.
     pub certain: bool,
     /// The lowest priority that is configured on any node.
     pub lowest: u8,

@@ -300,7 +300,8 @@ impl Speaker {
         std::iter::once(Action::BecomeStandby(reason)).chain(claim).collect()
     }
 
-    /// Whether an equal has kept advertising for two intervals despite our adverts. One of the two has to give way.
+    /// Whether an equal has kept advertising for two intervals, because it ignores our adverts or does not receive
+    /// them. One of the two has to give way.
     fn insists(&mut self, now: Time, source: IpAddr) -> bool {
         let time_limit = self.interval() * 2;
         let State::Active(master) = &mut self.state else { return false };

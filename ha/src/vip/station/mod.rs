@@ -59,7 +59,7 @@ struct Node {
     readiness: Readiness,
     /// Identifies this process, and its guard's death notice.
     seal: Vec<u8>,
-    /// The cluster link's interface is down.
+    /// The interfaces of all cluster links are down.
     cut_off: bool,
     /// Why connections cannot survive a move; empty if they can.
     why_not_kept: String,

@@ -163,8 +163,8 @@ impl Station {
     /// cannot know whether the node that it yields to is still better.
     fn rank(&mut self, now: Time, hears: bool) {
         let node = &mut self.node;
-        // Cygnet nodes see from the priority that a peer cannot serve. Other hosts may not preempt unless it is
-        // demoted.
+        // Cygnet nodes see from the priority that a peer cannot serve. Other hosts may have preemption off, and then
+        // replace only a demoted Master.
         let demoted =
             hears && node.ranking.yields().is_some() || node.ranking.is_limited() && node.peers.is_empty();
         for router in &mut self.routers {

@@ -17,7 +17,7 @@ use crate::vip::peers::message::PeerMessage;
 use crate::vip::transfer::Wanted;
 use crate::vip::watch::WatchEvent;
 
-/// Identifies a virtual router within this process, also against an earlier one of the same name.
+/// Identifies a virtual router within this process. A later router of the same name gets a new ID.
 pub(crate) type RouterId = u64;
 
 /// Whether this node can serve, and why not.
@@ -65,7 +65,7 @@ pub(crate) enum Input {
     Seal(Vec<u8>),
     /// The services that this node cannot serve.
     Fitness(Fitness),
-    /// The cluster link's interface is down, or up again.
+    /// Whether the interfaces of all cluster links are down.
     CutOff(bool),
     /// Why connections cannot survive a move; empty if they can.
     Keeps { why_not: String },
@@ -153,8 +153,8 @@ pub(crate) struct Rules {
 pub(crate) enum Change {
     /// Adds the new rules, then removes the others.
     Wanted(Rules),
-    /// Changes the forwarded connections. `own`: this node's own connections are excluded; with `Some(true)`, as far
-    /// as they are known.
+    /// Changes the forwarded connections. If `own` is set, this node's own connections are excluded. A failure to list
+    /// them fails the change with `Some(false)`, and is ignored with `Some(true)`.
     Flows { add: Vec<Flow>, remove: Vec<Flow>, own: Option<bool> },
     /// Changes nothing, and queries the flows whose clients have reconnected here.
     Reconnected,

@@ -16,7 +16,7 @@ use crate::vip::{Mode, Role};
 #[derive(Default)]
 pub(super) struct Resets {
     withheld: bool,
-    /// A change is pending in the kernel; whether the previous one failed.
+    /// `Some` while a change is pending in the kernel; true if the previous change failed.
     asked: Option<bool>,
     /// The latest time until which resets are suppressed while the address is here.
     until: Option<Time>,
