@@ -22,7 +22,7 @@ pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 100));
 pub const VRID: u8 = 51;
 /// Where clients connect.
 pub const SERVICE: SocketAddr = SocketAddr::new(VIP, 80);
-/// The same servers over TLS, where a scenario has them ([`crate::peers::cygnet::secure`]).
+/// The address of the TLS service, in scenarios that have one ([`crate::peers::cygnet::secure`]).
 pub const SECURE: SocketAddr = SocketAddr::new(VIP, 443);
 /// The balancers, the preferred one first.
 pub const BALANCERS: [&str; 2] = ["lb1", "lb2"];

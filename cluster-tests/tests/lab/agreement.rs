@@ -69,7 +69,7 @@ impl Specification for Register {
             Operation::Put { text, version: Some(version) } => {
                 (current.is_none_or(|current| current + 1 == version), Some((version, text)))
             }
-            // The write is in no history, so it was not committed.
+            // No node's configuration history has the write, so it was not committed.
             Operation::Put { version: None, .. } => (true, *state),
         }
     }

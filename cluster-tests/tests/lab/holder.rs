@@ -18,7 +18,7 @@ const SLOW: Duration = Duration::from_millis(200);
 
 /// With fewer runs, beside other work, the scheduler alone can add this much: 186 ms were seen with a load of 14 on two CPUs.
 const BESIDE_OTHERS_MS: f64 = 400.0;
-fn every(interval_ms: u64) -> ClusterSettings {
+fn with_advert_interval(interval_ms: u64) -> ClusterSettings {
     ClusterSettings { interval_ms, ..ClusterSettings::default() }
 }
 
@@ -67,7 +67,7 @@ fn return_of_lb1(all: &mut CygnetPair) -> Result<()> {
 #[test]
 fn a_holder_killed_with_sigkill_is_replaced_at_once() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&every(1000))?;
+        let mut all = CygnetPair::start(&with_advert_interval(1000))?;
         let mut bar = Bar::new("killed with -9, advertisements every 1 s".to_owned(), 50.0);
         for _ in 0..runs() {
             bar.add(&all.measure(&mut [&mut |all| all.node_mut("lb1")?.kill()])?);
@@ -83,7 +83,7 @@ fn a_holder_killed_with_sigkill_is_replaced_at_once() -> Result<()> {
 #[test]
 fn an_unconfirmed_death_waits_for_the_protocol_timeout() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&every(100))?;
+        let mut all = CygnetPair::start(&with_advert_interval(100))?;
         // Three intervals, the skew of priority 100 (61 ms), and 20 ms for the machine.
         let mut bar = Bar::new("whole node silent, advertisements every 100 ms".to_owned(), 381.0);
         for _ in 0..runs() {
@@ -101,7 +101,7 @@ fn an_unconfirmed_death_waits_for_the_protocol_timeout() -> Result<()> {
 #[test]
 fn a_holder_reports_its_link_down_and_is_replaced_at_once() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&every(100))?;
+        let mut all = CygnetPair::start(&with_advert_interval(100))?;
         let mut bar = Bar::new("link of the holder down, advertisements every 100 ms".to_owned(), 100.0);
         for _ in 0..runs() {
             bar.add(&all.measure(&mut [&mut |all| all.pair.lab.link_down("lb1", FRONT)])?);
@@ -119,7 +119,7 @@ fn a_holder_reports_its_link_down_and_is_replaced_at_once() -> Result<()> {
 /// No request may fail: with every interval, there and back.
 fn planned(interval_ms: u64) -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&every(interval_ms))?;
+        let mut all = CygnetPair::start(&with_advert_interval(interval_ms))?;
         let (mut failed, mut slowest, mut requests) = (0, 0.0_f64, 0);
         let mut told = Vec::new();
         for _ in 0..runs() {
@@ -164,7 +164,7 @@ fn a_clean_stop_fails_no_request_with_ten_advertisements_a_second() -> Result<()
 #[test]
 fn a_holder_frozen_for_five_seconds_is_replaced_and_gives_way_when_it_wakes() -> Result<()> {
     enter::lab(|| {
-        let mut all = CygnetPair::start(&every(100))?;
+        let mut all = CygnetPair::start(&with_advert_interval(100))?;
         let mut bar = Bar::new("frozen for 5 s, advertisements every 100 ms".to_owned(), 450.0);
         let mut both = Vec::new();
         for _ in 0..runs() {
@@ -196,7 +196,7 @@ fn a_holder_frozen_for_five_seconds_is_replaced_and_gives_way_when_it_wakes() ->
 /// Splits the nodes so that both hold the address, then heals the split at several phases of their timers.
 fn split_brain(interval_ms: u64) -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&every(interval_ms))?;
+        let all = CygnetPair::start(&with_advert_interval(interval_ms))?;
         let (mut failed, mut requests) = (0, 0);
         for round in 0..2 * runs() as u64 {
             all.redundant()?;
@@ -252,7 +252,7 @@ fn servers_out_of_reach(all: &CygnetPair, node: &str, out: bool) -> Result<()> {
 #[test]
 fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&every(100))?;
+        let all = CygnetPair::start(&with_advert_interval(100))?;
         servers_out_of_reach(&all, "lb1", true)?;
         servers_out_of_reach(&all, "lb2", true)?;
         // Both notice within two rounds of 2 s; the holder would yield 3 s later.
@@ -275,7 +275,7 @@ fn a_holder_yields_only_if_the_other_node_still_reaches_the_servers() -> Result<
 #[test]
 fn a_switchover_lasts_although_the_preferred_standby_loses_its_servers_for_a_moment() -> Result<()> {
     enter::lab(|| {
-        let all = CygnetPair::start(&every(100))?;
+        let all = CygnetPair::start(&with_advert_interval(100))?;
         all.node("lb1")?.json(&["switchover", "--yes"])?;
         all.holder_is("lb2")?;
         for (is_blocked, event) in

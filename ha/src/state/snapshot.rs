@@ -86,22 +86,22 @@ struct Content {
     last_member: u64,
     #[prost(message, repeated, tag = "10")]
     tokens: Vec<Token>,
-    /// Format 2.
+    /// Since snapshot format 2.
     #[prost(message, optional, tag = "11")]
     unconfirmed: Option<WireUnconfirmed>,
-    /// Format 3.
+    /// Since snapshot format 3.
     #[prost(message, optional, tag = "12")]
     tickets: Option<WireTickets>,
-    /// Format 4.
+    /// Since snapshot format 4.
     #[prost(message, optional, tag = "13")]
     chronicle: Option<WireHistory>,
-    /// Format 5.
+    /// Since snapshot format 5.
     #[prost(message, optional, tag = "14")]
     certificates: Option<WireCertificates>,
-    /// Format 7.
+    /// Since snapshot format 7.
     #[prost(message, repeated, tag = "15")]
     host_names: Vec<NameResolution>,
-    /// Format 8.
+    /// Since snapshot format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,
 }
@@ -154,10 +154,10 @@ struct WireVersion {
     unix_ms: u64,
     #[prost(string, tag = "5")]
     comment: String,
-    /// Format 5.
+    /// Since snapshot format 5.
     #[prost(string, repeated, tag = "6")]
     certificates: Vec<String>,
-    /// Format 7.
+    /// Since snapshot format 7.
     #[prost(string, repeated, tag = "7")]
     names: Vec<String>,
 }

@@ -112,7 +112,7 @@ impl Group {
         match (members.iter().position(|member| is_active(&member)), behind) {
             (_, None) if self.gave_way.is_none() || moving => consent(members),
             (Some(active), behind) => {
-                let why = self.parts(now, members, behind, moving)?;
+                let why = self.reason_to_step_down(now, members, behind, moving)?;
                 Some((active, Step::StepDown(format!("its group {name} moves as one: {why}"))))
             }
             (None, None) => consent(members),
@@ -145,7 +145,7 @@ impl Group {
     }
 
     /// The reason why the Active members must step down now, if only some are Active.
-    fn parts(
+    fn reason_to_step_down(
         &self,
         now: Time,
         members: &[&Holder],

@@ -17,7 +17,7 @@ const ACCOUNT_BYTES_MAX: usize = 255;
 pub(super) fn roles(root: &Section<'_>, report: &mut Report<'_>) -> Option<Option<ApiRoles>> {
     let Some(section) = root.optional_table(report, "roles")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(ROLES));
-    Some(Some(lists(&section, report, grantee)))
+    Some(Some(parse_roles(&section, report, grantee)))
 }
 
 /// Reads `[remote]`. Without the table, the API is local only.
@@ -25,7 +25,7 @@ pub(super) fn remote(root: &Section<'_>, report: &mut Report<'_>) -> Option<Opti
     let Some(section) = root.optional_table(report, "remote")? else { return Some(None) };
     section.refuse_unknown(report, &keys::names(REMOTE));
     let listen = section.required(report, "listen", "\"10.0.0.1:7301\"", values::target);
-    let roles = lists(&section, report, certificate);
+    let roles = parse_roles(&section, report, certificate);
     if !section.has("operators") && !section.has("readers") {
         let remedy = "add operators = [\"anna\"], and make the certificate with `cygnet access create anna`";
         section.fault(report, "operators", Fault::new("the remote API has no operators or readers", remedy));
@@ -33,7 +33,7 @@ pub(super) fn remote(root: &Section<'_>, report: &mut Report<'_>) -> Option<Opti
     Some(Some(Remote { listen: listen?, roles }))
 }
 
-fn lists(
+fn parse_roles(
     section: &Section<'_>,
     report: &mut Report<'_>,
     grantee: fn(&DeValue<'_>) -> Result<Grantee, Fault>,

@@ -160,7 +160,7 @@ mod tests {
     use crate::pair::back_address;
 
     /// Whether `faults` may end a session of `service` that was opened at 10 s, worked at 50 s and failed at 51 s.
-    fn is_entitled(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
+    fn may_end_sessions(service: &str, faults: &[(Fact, u64, u64)]) -> bool {
         let service = SERVICES.into_iter().find(|known| known.name == service).unwrap();
         let peer = (if service.kernel { INSIDE.address } else { back_address("lb1") }, 1).into();
         let first = Response { machine: service.machines[0], peer, is_success: true };
@@ -174,13 +174,13 @@ mod tests {
 
     #[test]
     fn only_strong_evidence_against_its_own_server_ends_a_session() {
-        assert!(is_entitled("cache", &[(Fact::Dead("db1"), 50, 52)]));
-        assert!(is_entitled("api", &[(Fact::Frozen("web1"), 48, 52)]));
-        assert!(!is_entitled("site", &[(Fact::Frozen("web1"), 48, 52)]), "its on_down is keep");
-        assert!(!is_entitled("cache", &[(Fact::Dead("db1"), 20, 30)]), "that was long ago");
+        assert!(may_end_sessions("cache", &[(Fact::Dead("db1"), 50, 52)]));
+        assert!(may_end_sessions("api", &[(Fact::Frozen("web1"), 48, 52)]));
+        assert!(!may_end_sessions("site", &[(Fact::Frozen("web1"), 48, 52)]), "its on_down is keep");
+        assert!(!may_end_sessions("cache", &[(Fact::Dead("db1"), 20, 30)]), "that was long ago");
         for weak in [Fact::Dead("db2"), Fact::Full("db1"), Fact::Slow("db1"), Fact::Unreachable("lb1", "db1")]
         {
-            assert!(!is_entitled("cache", &[(weak, 45, 55)]), "{weak:?}");
+            assert!(!may_end_sessions("cache", &[(weak, 45, 55)]), "{weak:?}");
         }
     }
 
@@ -188,19 +188,19 @@ mod tests {
     fn a_proxied_session_needs_its_node_and_a_forwarded_one_either_node() {
         let (first, second) = ((Fact::NodeDown("lb1"), 50, 55), (Fact::NodeDown("lb2"), 50, 55));
         let moved = (Fact::Holds("lb2"), 50, 55);
-        assert!(is_entitled("api", &[first]));
-        assert!(!is_entitled("api", &[second]));
-        assert!(!is_entitled("api", &[moved, (Fact::Upgrading("lb1"), 50, 52)]));
-        assert!(is_entitled("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
-        assert!(!is_entitled("shop", &[first, moved]));
-        assert!(is_entitled("shop", &[first, second]));
+        assert!(may_end_sessions("api", &[first]));
+        assert!(!may_end_sessions("api", &[second]));
+        assert!(!may_end_sessions("api", &[moved, (Fact::Upgrading("lb1"), 50, 52)]));
+        assert!(may_end_sessions("api", &[moved, (Fact::Cut("lb1", FRONT), 49, 55)]));
+        assert!(!may_end_sessions("shop", &[first, moved]));
+        assert!(may_end_sessions("shop", &[first, second]));
     }
 
     #[test]
     fn a_flush_ends_only_sessions_that_need_the_rules_at_that_moment() {
-        assert!(is_entitled("shop", &[(Fact::Reloading("lb1"), 50, 50)]));
-        assert!(!is_entitled("shop", &[(Fact::Reloading("lb1"), 47, 47)]), "it has worked since");
-        assert!(!is_entitled("shop", &[(Fact::Reloading("lb2"), 50, 50)]));
-        assert!(!is_entitled("api", &[(Fact::Reloading("lb1"), 50, 50)]));
+        assert!(may_end_sessions("shop", &[(Fact::Reloading("lb1"), 50, 50)]));
+        assert!(!may_end_sessions("shop", &[(Fact::Reloading("lb1"), 47, 47)]), "it has worked since");
+        assert!(!may_end_sessions("shop", &[(Fact::Reloading("lb2"), 50, 50)]));
+        assert!(!may_end_sessions("api", &[(Fact::Reloading("lb1"), 50, 50)]));
     }
 }

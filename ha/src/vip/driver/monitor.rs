@@ -21,7 +21,7 @@ const RETRY: Duration = Duration::from_secs(1);
 pub(super) enum KernelUpdate {
     /// A snapshot, without routes.
     Picture {
-        /// The epoch in which the snapshot was begun; it may lack our later changes.
+        /// The epoch at the start of the snapshot. Our own changes of addresses in later epochs may be missing from it.
         epoch: u64,
         /// Links and addresses.
         snapshot: Snapshot,

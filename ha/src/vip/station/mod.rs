@@ -69,7 +69,7 @@ struct Node {
     succeeds: Option<BTreeSet<String>>,
     /// The orders for the driver.
     orders: Vec<Order>,
-    /// The views need an update.
+    /// The published state of the routers (`VipView`) is out of date.
     changed: bool,
     chance: u64,
 }

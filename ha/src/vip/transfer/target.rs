@@ -14,7 +14,7 @@ enum Step {
     Prepared,
     /// This node has or had the address, and forwards the old holder's flows.
     Taken,
-    /// The old holder keeps the address. The connections that it had forwarded are served here until they end.
+    /// The move was cancelled. This node still serves the new connections that the old holder had already sent to it.
     Straggling,
     Ended,
 }

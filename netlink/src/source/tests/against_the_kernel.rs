@@ -218,7 +218,7 @@ fn an_address_that_we_add_ourselves_never_becomes_the_kernels_choice() {
 }
 
 /// The source address of an unbound connection; `None`: it cannot be made.
-fn start_of_a_connection(target: IpAddr) -> Option<IpAddr> {
+fn kernel_source_address(target: IpAddr) -> Option<IpAddr> {
     let any: IpAddr = match target {
         IpAddr::V4(_) => Ipv4Addr::UNSPECIFIED.into(),
         IpAddr::V6(_) => Ipv6Addr::UNSPECIFIED.into(),
@@ -301,7 +301,7 @@ fn source_matches_the_kernels_choice_unless_that_is_virtual() {
             told(&[addresses, routes, rules].concat());
             let target = addr(target);
             // A link-local address cannot be the source for a target beyond the link.
-            let kernels = start_of_a_connection(target)
+            let kernels = kernel_source_address(target)
                 .filter(|own| !own.is_unspecified() && !crate::source::is_link_local(*own));
             let ours = choose(target, resolve_route, &interfaces(), &is_virtual);
             match kernels {

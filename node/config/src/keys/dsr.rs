@@ -33,7 +33,7 @@ pub(crate) const DSR: &[Key<Direct>] = keys! {
         show: |direct| if let DsrBinding::Vip(vip) = &direct.binding { vip.show() } else { None },
         default: Some("none; required unless `interface` is set");
 
-    /// The interface on which a standalone node forwards this service's frames, as an alternative to `vip`.
+    /// The interface on which a node without a `[[vip]]` receives this service's frames, and sends them on to the servers.
     /// Values: an interface name.
     /// Applies to: clusters with a single node.
     ///

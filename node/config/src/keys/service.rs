@@ -185,8 +185,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A new client is queued if the service is at its `max`, or if all its servers are at theirs. Whenever a connection ends, the client
     /// that has waited longest is connected. With HTTP, the end of a request is not enough: the connection must end.
     ///
-    /// A sticky client skips the queue while its server is below its `hard` limit. A client also overtakes an earlier one that may not use
-    /// the free server, because of the server's `acl` or because the service is `stubborn`.
+    /// Two kinds of client pass the queue. A sticky client goes to its server at once, up to that server's `hard` limit. And if a waiting
+    /// client may not use the free server, for instance because of the server's `acl`, the next client gets it.
     ///
     /// Each node has its own queue and counts its own connections. `cygnet status`, `cygnet server list` and the metric
     /// `cygnet_service_waiting` show how many clients wait.

@@ -6,7 +6,7 @@ use cygnet_ha::names::FirstNames;
 use crate::status::conditions::{Findings, note};
 use crate::status::{Facts, NameFacts, age};
 
-/// Adds host names that cannot be looked up. The servers are where they were, so this does not change the verdict.
+/// Adds host names that cannot be looked up. Their servers keep their last addresses, so this does not change the verdict.
 pub(crate) fn reasons(facts: &Facts, found: &mut Findings) {
     let reason = |names: &[&str], failing: &NameFacts| {
         let (names, age) = (FirstNames(names), age(failing.for_ms));

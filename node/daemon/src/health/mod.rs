@@ -158,7 +158,7 @@ impl Monitor {
     }
 
     /// Why a server without a health check cannot be reached; `None` if it can, or is not tested.
-    pub(crate) fn silence(&self, service: &str, server: &str) -> Option<Silence> {
+    pub(crate) fn connect_failure(&self, service: &str, server: &str) -> Option<Silence> {
         let servers = self.servers();
         let test =
             servers.server(service, server)?.test.as_ref().filter(|test| test.state() == State::Down)?;

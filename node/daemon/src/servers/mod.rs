@@ -93,7 +93,7 @@ impl Servers {
                     to_server: server.to_server,
                     to_client: server.to_client,
                     check: self.health.cluster_view(&peers, &service.name, &server.name),
-                    silence: self.health.silence(&service.name, &server.name),
+                    silence: self.health.connect_failure(&service.name, &server.name),
                     health: Some(decision.health),
                     backup: decision.cause == Cause::Backup,
                     machine: drained.get(&(&*service.name, &*server.name)).copied().map(machines::view),

@@ -152,7 +152,7 @@ fn server_problem(
         (Health::Down, _) => match check {
             Some(check) if check.is_down() => (true, check.describe(), check.remedy()),
             Some(_) => (true, format!("in an unknown role: {}", reason()), "cygnet events".to_owned()),
-            None => (true, servers.health.silence(service, &server.name)?.describe(), at_server()),
+            None => (true, servers.health.connect_failure(service, &server.name)?.describe(), at_server()),
         },
         (Health::Up | Health::Unchecked, _) => {
             let check = check.filter(|check| check.is_down_elsewhere() && decision.health == Health::Up)?;

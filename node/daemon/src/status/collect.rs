@@ -58,7 +58,7 @@ pub(crate) struct StatusCollector {
     pub(crate) forward: Arc<ForwardState>,
     pub(crate) connections: Arc<OpenConnections>,
     pub(crate) old: Arc<OldProcesses>,
-    /// `None` until this process announces conditions.
+    /// The conditions for which this process has raised alerts; `None` until it is in charge of alerts.
     pub(crate) conditions: watch::Receiver<Option<ConditionsReport>>,
 }
 

@@ -89,7 +89,7 @@ pub struct Status {
     pub summary: String,
     /// Why the verdict is not OK, the worst first.
     pub reasons: Vec<Reason>,
-    /// The reasons for programs: one entry for each kind and subject, where a reason may group many.
+    /// The machine-readable form of `reasons`: one entry for each kind and subject. One reason may cover many entries.
     #[serde(default)]
     pub conditions: Vec<Condition>,
     /// The data on which the verdict is based.
