@@ -237,9 +237,11 @@ impl Choice {
     ) -> Connected {
         lease.connected();
         let returned = !service.settings.quirks.fixed_blacklist && lease.server().clear_blacklisting();
-        if let (false, Some((sticky, id))) =
-            (service.settings.quirks.remembers_attempts, sticky_entry(service, server))
-        {
+        // While this connect was slow, another connection of the client may have moved it to another server.
+        let has_moved = self.client.remembered == Some(server)
+            && sticky_server(service, clients, self.client.name, unix).is_some_and(|now| now != server);
+        let binds = !service.settings.quirks.remembers_attempts && !has_moved;
+        if let Some((sticky, id)) = sticky_entry(service, server).filter(|_| binds) {
             clients.remember(service.id, self.client.name, id, unix, sticky.refresh);
         }
         Connected { returned, failed_over: self.attempts > 1 && self.first != Some(server) }

@@ -320,3 +320,16 @@ fn a_connection_that_timed_out_follows_the_server_that_its_client_has_found_mean
     let found = bench.connect(client(1), UNIX);
     assert_eq!(bench.next(&mut slow, UNIX).unwrap().server, found);
 }
+
+#[test]
+fn a_connect_that_completes_late_does_not_move_its_client_back() {
+    let bench = bench(sticky);
+    let first = bench.connect(client(1), UNIX);
+    let mut slow = bench.begin(client(1), UNIX);
+    let mut pick = bench.next(&mut slow, UNIX).unwrap();
+    bench.service.servers[first].state.set_admission(Admission::Closed);
+    let second = bench.connect(client(1), UNIX);
+    bench.service.servers[first].state.set_admission(Admission::Open);
+    slow.connected(&bench.service, &bench.clients, pick.server, &mut pick.lease, UNIX);
+    assert_eq!((pick.server, bench.connect(client(1), UNIX)), (first, second));
+}
