@@ -8,8 +8,9 @@ use anyhow::{Result, ensure};
 use super::service::{has_outage, has_server, members};
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time};
-use crate::chaos::topology::{DNS_REACTION, Name, Protocol, SERVICES, Service};
+use crate::chaos::topology::{DNS_REACTION, Name, Protocol, SERVICES, Service, other_balancer};
 use crate::chaos::world::hooks::{self, Event};
+use crate::pair::BALANCERS;
 
 pub(super) const ALERTS_FOLLOW: Promise = Promise {
     name: "alerts-follow",
@@ -140,6 +141,12 @@ fn alerts_follow(scene: &Scene<'_>) -> Result<()> {
             && is_flapping(&messages)
             && condition.causes(scene, scene.timeline.now.saturating_sub(FLAP_HOLD), scene.timeline.now) > 0
         {
+            continue;
+        }
+        // A lost node cannot know of the alert about itself, so the all-clear waits for the node that sent it.
+        let is_sender_down =
+            |node| BALANCERS.contains(&node) && scene.timeline.is(Fact::NodeDown(other_balancer(node)));
+        if !holds && matches!(condition, Condition::NodeLost(node) if is_sender_down(node)) {
             continue;
         }
         ensure!(

@@ -5,7 +5,7 @@ use anyhow::{Result, ensure};
 use super::{Class, Promise, Scene};
 use crate::chaos::history::{At, Fact, Span, Time, Timeline};
 use crate::chaos::topology::{
-    CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SLACK, other_balancer,
+    CONNTRACK_TIMEOUT, Name, Protocol, REACTION, SHORTEST_OUTAGE, SILENCE, SLACK, other_balancer,
 };
 use crate::chaos::world::clients::{Session, State};
 use crate::pair::{BACK, FRONT};
@@ -67,7 +67,10 @@ fn may_hang(timeline: &Timeline, session: &Session, time: Time) -> bool {
         let is_in_the_way =
             span.fact == Fact::Frozen(session.machine) || span.fact.drops_packets_of(session.machine);
         // TCP doubles its timeout, so the next retransmission may be as far away as the fault was long.
-        is_in_the_way && span.from.saturating_add(length.saturating_mul(2)).saturating_add(SLACK) >= time
+        let recovered = span.from.saturating_add(length.saturating_mul(2)).saturating_add(SLACK);
+        // The silence of a quiet session begins only when its request has passed the firewall.
+        let is_held_up = session.is_quiet && matches!(span.fact, Fact::Firewalled(_));
+        is_in_the_way && recovered.saturating_add(if is_held_up { SILENCE } else { Time::ZERO }) >= time
     };
     may_end(timeline, session, time) || timeline.around(session.worked, time, SLACK).any(delays)
 }
