@@ -8,7 +8,7 @@
 //!
 //! All rules are in tables named [`TABLE`], one per family; nothing else on the host is touched. A table is
 //! deleted with its last chain. [`Steer::clear`] deletes tables that an earlier process left, and
-//! [`Steer::restore`] creates those again that another program has deleted. A table of this name without our
+//! [`Steer::restore`] recreates deleted tables and deletes stale copies. A table of this name without our
 //! comment belongs to another program and is never changed. Each call is one nfnetlink transaction, which the
 //! kernel applies completely or not at all, within microseconds.
 //!

@@ -4,7 +4,7 @@
 //! ours. So each part remembers its contents, and is installed again if its table is missing.
 //!
 //! A ruleset that was saved during a move and is loaded later brings a stale copy of our tables. Its rules would drop the
-//! responses to new clients, so such a copy is deleted. Its handle gives it away.
+//! responses to new clients, so such a copy is deleted. It has another handle than our table.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -64,7 +64,7 @@ impl Rules {
 enum Job {
     /// Opens the table, which may have rules of an earlier process.
     Open,
-    /// Restores the rules that another program has deleted.
+    /// Restores the rules that another program has deleted, and deletes stale copies.
     Mend,
     Change {
         router: RouterId,
@@ -229,7 +229,7 @@ impl Driver {
         }
     }
 
-    /// Restores our rules if they are missing.
+    /// Restores our rules if they are missing, or if a saved ruleset has brought back a stale copy.
     pub(super) fn check_rules(&mut self) {
         let now = self.now();
         let Rules::Here(steer) = &self.steering.rules else { return };
