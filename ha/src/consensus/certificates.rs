@@ -69,7 +69,7 @@ impl Handle {
         self.propose(Kind::PutCertificate(PutCertificate { name, encrypted, replace, author, unix_ms })).await
     }
 
-    fn cipher(&self) -> Result<SecretCipher, ProposeError> {
+    pub(super) fn cipher(&self) -> Result<SecretCipher, ProposeError> {
         let Some(security) = &self.shared.settings.security else { return Err(ProposeError::NoSecret) };
         let current = security.current();
         let Some(signer) = &current.credentials.signer else { return Err(ProposeError::Locked) };

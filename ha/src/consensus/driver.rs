@@ -273,4 +273,7 @@ fn publish(shared: &Shared, state: &State) {
         level: state.level(),
     };
     shared.published.store(Arc::new(published));
+    shared
+        .acme
+        .send_if_modified(|known| !Arc::ptr_eq(&std::mem::replace(known, Arc::clone(state.acme())), known));
 }

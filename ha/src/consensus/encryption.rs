@@ -18,11 +18,13 @@ const TAG: usize = 16;
 /// The HKDF label, so that each purpose gets its own key.
 const TICKETS: &[u8] = b"cygnet session ticket keys 1";
 const CERTIFICATES: &[u8] = b"cygnet certificates 1";
+const ACME: &[u8] = b"cygnet acme 1";
 
 /// Encrypts and decrypts ticket keys, and certificates with their private keys.
 pub(super) struct SecretCipher {
     tickets: [u8; 32],
     certificates: [u8; 32],
+    acme: [u8; 32],
     cluster: String,
 }
 
@@ -42,7 +44,7 @@ impl SecretCipher {
             Ok::<_, ErrorStack>(key)
         };
         let (tickets, certificates) = (derive(TICKETS)?, derive(CERTIFICATES)?);
-        Ok(Self { tickets, certificates, cluster: cluster.to_owned() })
+        Ok(Self { tickets, certificates, acme: derive(ACME)?, cluster: cluster.to_owned() })
     }
 
     /// Encrypts a ticket key, with its number as associated data.
@@ -64,6 +66,16 @@ impl SecretCipher {
     /// Decrypts a certificate; `None` if it is damaged, or of another authority or name.
     pub(super) fn decrypt_certificate(&self, name: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
         decrypt(&self.certificates, &self.associated_data(CERTIFICATES, name.as_bytes()), encrypted)
+    }
+
+    /// Encrypts a private key of ACME, bound to the name of its record.
+    pub(super) fn encrypt_acme(&self, name: &str, secret: &[u8]) -> Result<Vec<u8>, ErrorStack> {
+        encrypt(&self.acme, &self.associated_data(ACME, name.as_bytes()), secret)
+    }
+
+    /// Decrypts such a key; `None` if it belongs to another record or cluster, or is damaged.
+    pub(super) fn decrypt_acme(&self, name: &str, encrypted: &[u8]) -> Option<Vec<u8>> {
+        decrypt(&self.acme, &self.associated_data(ACME, name.as_bytes()), encrypted)
     }
 
     fn associated_data(&self, purpose: &[u8], which: &[u8]) -> Vec<u8> {

@@ -92,7 +92,7 @@ pub const EVENTS_FLUSH_TIMEOUT: Duration = Duration::from_millis(300);
 pub const OUTBOX_FRAMES: usize = 1024;
 
 /// Maximum queued bytes for one peer: one snapshot and some appends.
-pub const OUTBOX_BYTES: usize = 64 * 1024 * 1024;
+pub const OUTBOX_BYTES: usize = 72 * 1024 * 1024;
 
 /// Maximum queued frames of the connection sync for one peer: eight in flight, and some acknowledgements.
 pub const OUTBOX_SYNC_FRAMES: usize = 32;
@@ -101,7 +101,7 @@ pub const OUTBOX_SYNC_FRAMES: usize = 32;
 pub const INBOX_INPUTS: usize = 1024;
 
 /// Maximum queued bytes for the raft thread.
-pub const INBOX_BYTES: usize = 64 * 1024 * 1024;
+pub const INBOX_BYTES: usize = 72 * 1024 * 1024;
 
 /// Interval of pings on an idle connection. A peer's reachability is judged by them.
 pub const PING_EVERY: Duration = Duration::from_millis(200);

@@ -23,6 +23,7 @@
 //! - Each node counts down a configuration on trial by its own clock (`countdown`). The leader then proposes the return, which
 //!   names the version, so that a second proposal does nothing.
 
+mod acme;
 pub mod authority;
 mod certificates;
 mod check;

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
 use serde::{Deserialize, Serialize};
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc, oneshot, watch};
 
 use super::core::{Begin, Core};
 use super::frame::Frame;
@@ -27,7 +27,8 @@ use super::store::redb::RedbStore;
 use crate::clock::unix_ms;
 use crate::events::EventLog;
 use crate::state::{
-    Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, Kind, MemberRecord, Members, Servers,
+    AcmeRecords, Certificates, Chronicle, ClientRecord, Configuration, FEATURE_LEVEL, Kind, MemberRecord,
+    Members, Servers,
 };
 use crate::time::{Time, milliseconds};
 
@@ -186,6 +187,7 @@ pub(super) struct Shared {
     pub(super) last: AtomicU64,
     pub(super) view: ArcSwap<CoreView>,
     pub(super) published: ArcSwap<Published>,
+    pub(super) acme: watch::Sender<Arc<AcmeRecords>>,
     offered: Mutex<OfferedRecords>,
     pub(super) soft_signalled: AtomicBool,
     /// A service on this node terminates TLS.
@@ -230,6 +232,7 @@ impl Shared {
             last: AtomicU64::new(0),
             view: ArcSwap::default(),
             published: ArcSwap::default(),
+            acme: watch::Sender::default(),
             offered: Mutex::new(OfferedRecords::default()),
             soft_signalled: AtomicBool::new(false),
             tickets_wanted: AtomicBool::new(false),

@@ -61,6 +61,8 @@ kinds! {
     FailingHook = "failing-hook", Some(Alert);
     /// The log of connections cannot be written.
     LogUnwritable = "log-unwritable", Some(Alert);
+    /// An ACME certificate could not be obtained, renewed, or passed to the other nodes.
+    RenewalFailed = "renewal-failed", Some(Alert);
     /// A service lacks servers, or a replica or a spare server has failed.
     ServerFailed = "server-failed", Some(Warning);
     /// A node cannot serve a service that another one serves.
@@ -93,6 +95,8 @@ kinds! {
     StateConflict = "state-conflict", None;
     /// A certificate expires soon, or has expired.
     CertificateExpiry = "certificate-expiry", None;
+    /// A service waits for its first ACME certificate.
+    CertificateMissing = "certificate-missing", None;
     /// New certificate files cannot be loaded.
     CertificateUnusable = "certificate-unusable", None;
     /// The nodes have different certificates for a service.

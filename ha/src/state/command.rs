@@ -11,6 +11,7 @@ use std::sync::Arc;
 use prost::Message;
 use serde::{Deserialize, Serialize};
 
+use super::acme::PutAcme;
 use super::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use super::chronicle::{BATCH_EVENTS_MAX, TEXT_MAX, WireEvent};
 use super::clients::ClientRecord;
@@ -31,7 +32,11 @@ use super::servers::Admin;
 /// 10: host names of servers, and their addresses ([`NAMES_LEVEL`]).
 /// 11: machines that are drained in all services ([`MACHINES_LEVEL`]).
 /// 12: fair eviction from the history of events ([`HISTORY_LEVEL`]); more than 128 addresses of a host name ([`LARGE_POOLS_LEVEL`]).
-pub const FEATURE_LEVEL: u32 = 12;
+/// 13: the records of ACME ([`ACME_LEVEL`]).
+pub const FEATURE_LEVEL: u32 = 13;
+
+/// From this level on the log has the accounts, orders and certificates of ACME.
+pub const ACME_LEVEL: u32 = 13;
 
 /// Events in an entry of this level evict those of the most frequent kind from a full history, instead of the oldest.
 pub const HISTORY_LEVEL: u32 = 12;
@@ -74,7 +79,7 @@ pub struct Command {
     /// The command itself.
     #[prost(
         oneof = "Kind",
-        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28"
+        tags = "10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24, 25, 26, 27, 28, 29"
     )]
     pub kind: Option<Kind>,
 }
@@ -150,6 +155,9 @@ pub enum Kind {
     /// A machine is drained in all services, or made ready (level 11).
     #[prost(message, tag = "28")]
     SetMachine(SetMachine),
+    /// A record of ACME is written or deleted (level 13).
+    #[prost(message, tag = "29")]
+    PutAcme(PutAcme),
 }
 
 /// A member's new listening addresses.
@@ -505,6 +513,7 @@ impl Command {
             Some(Kind::SetAddresses(set)) => check_addresses(&set.addresses),
             Some(Kind::SetNames(set)) => set.check(),
             Some(Kind::SetMachine(set)) => set.check(),
+            Some(Kind::PutAcme(put)) => put.check(),
             Some(
                 Kind::RemoveMember(_) | Kind::PromoteMember(_) | Kind::UseTicketKey(_) | Kind::MoreClients(_),
             ) => Ok(()),
@@ -524,6 +533,7 @@ impl Kind {
     #[must_use]
     pub fn level(&self) -> u32 {
         match self {
+            Self::PutAcme(_) => ACME_LEVEL,
             Self::SetMachine(_) => MACHINES_LEVEL,
             Self::SetNames(set) => set.level(),
             Self::PutConfig(put) if !put.names.is_empty() => NAMES_LEVEL,

@@ -3,6 +3,7 @@
 //! [`State::apply`] is deterministic: no clock, no I/O, no randomness. Two nodes that applied the same entries have
 //! equal states.
 
+pub mod acme;
 pub mod certificates;
 pub mod chronicle;
 pub mod clients;
@@ -22,12 +23,13 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+pub use acme::{AcmeRecord, AcmeRecords, PutAcme};
 pub use certificates::{Certificates, EncryptedCertificate};
 pub use chronicle::{Chronicle, Remembered, WireEvent};
 pub use clients::{CLIENTS_MAX, ClientRecord, Clients};
 pub use command::{
-    ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit, Command,
-    CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind,
+    ACME_LEVEL, ADDRESSES_LEVEL, AddMember, AdoptMembers, AnnounceTicketKey, ClientBatch, ClientLimit,
+    Command, CommandError, ConfirmConfig, CreateToken, EventBatch, FEATURE_LEVEL, HISTORY_LEVEL, Kind,
     LARGE_POOLS_LEVEL, MACHINES_LEVEL, MemberAddresses, MemberId, NAMES_LEVEL, Origin, PutCertificate,
     PutConfig, READS_LEVEL, RemoveCertificate, ReturnConfig, SetServer, UseTicketKey,
 };
@@ -58,6 +60,8 @@ pub struct State {
     certificates: Arc<Certificates>,
     /// Shared with readers, and copied on write.
     names: Arc<Names>,
+    /// Shared with readers, and copied on write.
+    acme: Arc<AcmeRecords>,
     machines: Machines,
     results: VecDeque<(Origin, Result<u64, Refusal>)>,
 }
@@ -114,6 +118,11 @@ pub enum Outcome {
     },
     /// The stored certificates have changed.
     Certificates {
+        /// The configuration version at that moment.
+        version: u64,
+    },
+    /// A record of ACME has changed.
+    Acme {
         /// The configuration version at that moment.
         version: u64,
     },
@@ -299,6 +308,16 @@ pub enum Refusal {
         certificates::CERTIFICATES_MAX
     )]
     TooManyCertificates,
+    /// Another node has written the record since it was read.
+    #[error("another node has changed the ACME record meanwhile")]
+    AcmeConflict,
+    /// The ACME records have reached their limit.
+    #[error(
+        "the ACME certificates have reached the limit of {} records or {} MiB; those of removed sites are deleted when they expire",
+        acme::ACME_RECORDS_MAX,
+        acme::ACME_BYTES_MAX >> 20
+    )]
+    AcmeFull,
     /// The member is a voter already.
     #[error("{name} is a voter already")]
     VoterAlready {
@@ -348,6 +367,7 @@ impl State {
     #[must_use]
     pub fn level(&self) -> u32 {
         match (self.configuration.unconfirmed(), self.members.is_empty()) {
+            _ if self.acme.revision() > 0 => ACME_LEVEL,
             _ if self.chronicle.has_gaps() => HISTORY_LEVEL,
             _ if self.names.level() == LARGE_POOLS_LEVEL => LARGE_POOLS_LEVEL,
             _ if !self.machines.is_empty() => MACHINES_LEVEL,
@@ -403,6 +423,12 @@ impl State {
     #[must_use]
     pub fn certificates(&self) -> &Arc<Certificates> {
         &self.certificates
+    }
+
+    /// The accounts, orders and certificates of ACME.
+    #[must_use]
+    pub fn acme(&self) -> &Arc<AcmeRecords> {
+        &self.acme
     }
 
     /// Whether it has host names, which versions before [`NAMES_LEVEL`] do not know.
@@ -547,6 +573,7 @@ impl State {
                 let used = self.configuration.names_certificate(&remove.name);
                 Arc::make_mut(&mut self.certificates).remove(remove, used).map(certificates)
             }
+            Kind::PutAcme(put) => Arc::make_mut(&mut self.acme).put(put).map(|()| Outcome::Acme { version }),
             Kind::SetNames(set) => {
                 let needed = |name: &str| self.configuration.needs_name(name);
                 Arc::make_mut(&mut self.names).set(set, needed);
@@ -595,6 +622,7 @@ impl Outcome {
             | Self::Server { version }
             | Self::Members { version }
             | Self::Certificates { version }
+            | Self::Acme { version }
             | Self::Names { version }
             | Self::TicketKeyAnnounced { version, .. }
             | Self::TicketKeyUsed { version, .. } => Some(Ok(*version)),

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use prost::Message;
 
+use super::acme::{AcmeRecords, WireAcme};
 use super::certificates::{Certificates, WireCertificates};
 use super::chronicle::{Chronicle, WireHistory};
 use super::command::{Dictionary, Origin, WireClientRecord};
@@ -36,7 +37,9 @@ const FORMAT_ADDRESSES: u32 = 6;
 /// Adds host names of servers.
 const FORMAT_NAMES: u32 = 7;
 /// Adds drained machines.
-const FORMAT: u32 = 8;
+const FORMAT_MACHINES: u32 = 8;
+/// Adds the records of ACME.
+const FORMAT: u32 = 9;
 const HEADER: usize = 24;
 
 /// Why bytes are not a snapshot.
@@ -104,6 +107,9 @@ struct Content {
     /// Since snapshot format 8.
     #[prost(message, repeated, tag = "16")]
     machines: Vec<SetMachine>,
+    /// Format 9.
+    #[prost(message, optional, tag = "17")]
+    acme: Option<WireAcme>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -196,7 +202,8 @@ impl State {
         let sum = checksum(&bytes[HEADER..]);
         bytes[0..4].copy_from_slice(MAGIC);
         let format = match (&content.tickets, &content.unconfirmed) {
-            _ if !content.machines.is_empty() => FORMAT,
+            _ if content.acme.is_some() => FORMAT,
+            _ if !content.machines.is_empty() => FORMAT_MACHINES,
             _ if self.has_names() => FORMAT_NAMES,
             _ if content.members.iter().any(|member| !member.more.is_empty()) => FORMAT_ADDRESSES,
             _ if content.certificates.is_some() => FORMAT_CERTIFICATES,
@@ -260,6 +267,7 @@ impl State {
             certificates: (!self.certificates.is_empty()).then(|| self.certificates.to_wire()),
             host_names: self.names.to_wire(),
             machines: self.machines.to_wire(),
+            acme: (self.acme.revision() > 0).then(|| self.acme.to_wire()),
         }
     }
 
@@ -307,6 +315,9 @@ impl State {
         state.names = Arc::new(names);
         if !content.machines.iter().all(|machine| state.machines.set(machine)) {
             return Err(wrong("too many drained machines"));
+        }
+        if let Some(acme) = content.acme {
+            state.acme = Arc::new(AcmeRecords::from_wire(acme).ok_or_else(|| wrong("the ACME records"))?);
         }
         if content.results.len() > RESULTS_KEPT {
             return Err(wrong("too many results"));

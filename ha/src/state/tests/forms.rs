@@ -2,6 +2,7 @@
 //! nodes.
 
 use super::*;
+use crate::state::acme::{ACME_BYTES_MAX, ACME_RECORD_BYTES_MAX, ACME_RECORDS_MAX};
 use crate::state::certificates::{CERTIFICATES_MAX, ENCRYPTED_CERTIFICATE_MAX};
 use crate::state::chronicle::{BATCH_EVENTS_MAX, HISTORY_EVENTS_MAX, TEXT_MAX};
 use crate::state::command::NAME_MAX;
@@ -127,6 +128,7 @@ fn name(kind: &Kind) -> &'static str {
         Kind::SetAddresses(_) => "set-addresses",
         Kind::SetNames(_) => "set-names",
         Kind::SetMachine(_) => "set-machine",
+        Kind::PutAcme(_) => "put-acme",
     }
 }
 
@@ -274,6 +276,9 @@ fn limits_that_affect_replicated_state_are_stable() {
         ("LARGE_POOL_MAX", LARGE_POOL_MAX, 1024),
         ("BATCH_NAMES_MAX", BATCH_NAMES_MAX, 32),
         ("HOST_MAX", HOST_MAX, 255),
+        ("ACME_RECORDS_MAX", ACME_RECORDS_MAX, 4096),
+        ("ACME_RECORD_BYTES_MAX", ACME_RECORD_BYTES_MAX, 131_072),
+        ("ACME_BYTES_MAX", ACME_BYTES_MAX, 8_388_608),
     ];
     for (name, today, before) in limits {
         assert_eq!(today, before, "{name} is part of what the log means: see above before you change it");

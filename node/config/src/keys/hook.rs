@@ -38,7 +38,7 @@ pub(crate) const HOOK: &[Key<Hook>] = keys! {
     /// - The name of a condition, which is a lasting problem that `cygnet status` reports. The hook runs once when the problem begins,
     ///   and once when it ends. docs/operation.md explains each condition: `"no-server"`, `"service-down"`,
     ///   `"two-primaries"`, `"queue-full"`, `"cannot-connect"`, `"node-lost"`, `"no-holder"`, `"two-holders"`, `"failing-hook"`,
-    ///   `"log-unwritable"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
+    ///   `"log-unwritable"`, `"renewal-failed"`, `"server-failed"`, `"cannot-serve"`, `"name-unresolved"`, `"link-lost"` or `"table-full"`.
     ///
     ///     events = ["active", "server-down", "alert"]
     events = events, required: Some("[\"active\"]"), in_diff: InDiff::Always;
@@ -139,6 +139,7 @@ words! {
         "two-holders" = Self::Condition(ConditionKind::TwoHolders),
         "failing-hook" = Self::Condition(ConditionKind::FailingHook),
         "log-unwritable" = Self::Condition(ConditionKind::LogUnwritable),
+        "renewal-failed" = Self::Condition(ConditionKind::RenewalFailed),
         "server-failed" = Self::Condition(ConditionKind::ServerFailed),
         "cannot-serve" = Self::Condition(ConditionKind::CannotServe),
         "name-unresolved" = Self::Condition(ConditionKind::NameUnresolved),
@@ -147,7 +148,7 @@ words! {
 }
 
 /// A list of 1 to `most` values, each read by `one`.
-fn list<T>(
+pub(super) fn list<T>(
     value: &DeValue<'_>,
     most: usize,
     remedy: &str,
@@ -172,7 +173,11 @@ fn about(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 }
 
 fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
-    let remedy = "write command = [\"/etc/cygnet/notify.sh\", \"ARGUMENT\"]";
+    command_like(value, "write command = [\"/etc/cygnet/notify.sh\", \"ARGUMENT\"]")
+}
+
+/// Parses a program with its arguments. `remedy` has an example for the key.
+pub(super) fn command_like(value: &DeValue<'_>, remedy: &str) -> Result<Vec<String>, Fault> {
     let argument = |one: &DeValue<'_>| match one.as_str() {
         // An argument may be empty.
         Some(text) if text.len() <= ARGUMENT_BYTES_MAX && !text.contains('\0') => Ok(text.to_owned()),
@@ -193,7 +198,7 @@ fn command(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
 }
 
 /// Prints a command. Unlike `Show`, this keeps empty arguments.
-fn arguments(command: &[String]) -> Option<Value> {
+pub(super) fn arguments(command: &[String]) -> Option<Value> {
     let all: Vec<Value> = command.iter().map(|argument| argument.as_str().into()).collect();
     (!all.is_empty()).then_some(Value::Array(all))
 }
