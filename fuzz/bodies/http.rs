@@ -23,7 +23,7 @@ fn plan(settings: u8) -> Http {
         _ => Forwarded::IfAbsent,
     };
     let hsts = (settings & 8 != 0).then(|| "max-age=1".to_owned());
-    Http { forwarded, lenient: settings & 4 != 0, hsts, redirect: None }
+    Http { forwarded, lenient: settings & 4 != 0, hsts, ..Http::default() }
 }
 
 /// The lengths of the pieces, again and again; no cuts: one piece.

@@ -43,6 +43,7 @@ mod reload;
 mod remote;
 mod retune;
 mod signed;
+mod sites;
 mod source;
 mod sticky;
 mod tickets;

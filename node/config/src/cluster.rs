@@ -7,15 +7,17 @@ use toml::de::DeTable;
 use super::defaults::Defaults;
 use super::hook::HOOKS_MAX;
 use super::locate::{FileKind, kind_of};
-use super::model::ClusterConfig;
+use super::model::{ClusterConfig, Vip};
 use super::problem::{Fault, Problem, Report};
 use super::section::{Section, UniqueValues, document};
 use super::vip::vip;
-use super::{TEXT_BYTES_MAX, acl, dsr, forward, hook, hostname, service, sync_group, too_long, validate};
+use super::{
+    TEXT_BYTES_MAX, acl, dsr, forward, hook, hostname, rule, service, site, sync_group, too_long, validate,
+};
 
 /// Maximum number of virtual addresses: the number of IDs that VRRP or CARP has.
 pub const VIPS_MAX: usize = 255;
-/// Maximum number of services. Each has listening sockets on every worker.
+/// Maximum number of services and sites together. Each has listening sockets on every worker.
 pub const SERVICES_MAX: usize = 256;
 /// Maximum number of listening addresses of one service.
 pub const LISTENS_MAX: usize = 64;
@@ -79,33 +81,43 @@ pub fn parse_cluster(text: &str, file: &str) -> Result<ClusterConfig, Vec<Proble
 /// Whether the document has keys of a node file, and none of the arrays of a cluster file.
 fn is_node_file(document: &DeTable<'_>) -> bool {
     let is_list = |key: &&str| document.get(*key).is_some_and(|value| value.get_ref().is_array());
-    kind_of(document) == FileKind::Node && !["vip", "service", "acl", "hook"].iter().any(is_list)
+    kind_of(document) == FileKind::Node && !["vip", "service", "site", "acl", "hook"].iter().any(is_list)
 }
 
 /// Reads all tables. If a fault was reported, the result is incomplete and the caller discards it.
 fn cluster(root: &Section<'_>, report: &mut Report<'_>) -> ClusterConfig {
-    root.refuse_unknown(report, &["vip", "service", "acl", "defaults", "dns", "hook"]);
+    root.refuse_unknown(report, &["vip", "service", "site", "acl", "defaults", "dns", "hook"]);
     let defaults = Defaults::new(root, report);
     let mut taken = UniqueValues::default();
     let vips = root.tables(report, "vip", "name", VIPS_MAX);
     let read: Vec<_> = vips.iter().map(|section| vip(section, report, &mut taken, &defaults)).collect();
     sync_group::refuse_mismatches(&vips, &read, report);
     let knows_vips = read.iter().all(Option::is_some);
-    let vips = read.into_iter().flatten().collect();
+    let vips: Vec<Vip> = read.into_iter().flatten().collect();
     let mut taken = UniqueValues::default();
     let acls = root.tables(report, "acl", "name", ACLS_MAX);
     let acls = acls.iter().filter_map(|section| acl::acl(section, report, &mut taken)).collect();
     let mut taken = UniqueValues::default();
     let mut listeners = Vec::new();
     let sections = root.tables(report, "service", "name", SERVICES_MAX);
-    let services: Vec<_> = sections
+    let mut services: Vec<_> = sections
         .iter()
         .map(|section| service::service(section, report, &mut taken, &mut listeners, &defaults))
         .collect();
-    let named = validate::References::new(root, &sections);
+    let sites = root.tables(report, "site", "name", SERVICES_MAX - sections.len());
+    let context = (&defaults, knows_vips.then_some(vips.as_slice()));
+    services
+        .extend(sites.iter().map(|section| site::site(section, report, &mut taken, &mut listeners, context)));
+    let named = validate::References::new(root, &sections, &sites);
     validate::check_default_acls(&defaults, report, &named);
-    for (section, service) in sections.iter().zip(&services) {
+    let valid: Vec<_> = services.iter().flatten().collect();
+    let mut earlier = Vec::new();
+    for (section, service) in sections.iter().chain(&sites).zip(&services) {
         validate::check(section, service.as_ref(), report, &named, &listeners);
+        let Some(service) = service else { continue };
+        rule::check_references(section, service, report, (&named, &valid));
+        site::refuse_conflicts(section, service, &earlier, report);
+        earlier.push(service);
     }
     let mut taken = UniqueValues::default();
     let hooks = root.tables(report, "hook", "name", HOOKS_MAX);

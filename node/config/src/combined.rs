@@ -227,7 +227,7 @@ fn taken_ports(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let own: Vec<SocketAddr> = own.iter().flat_map(|own| own.addresses()).collect();
     let mut problems = Vec::new();
     for service in cluster.services.iter().filter(|service| service.transport == Transport::Tcp) {
-        for listen in service.listen.iter().filter_map(Endpoint::inet) {
+        for listen in service.listeners().filter_map(Endpoint::inet) {
             let takes = |own: &&SocketAddr| {
                 let same_family = listen.is_ipv4() == own.is_ipv4();
                 let same_address = listen.ip() == own.ip() || listen.ip().is_unspecified();

@@ -11,12 +11,12 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, SERVER, SERVER_TLS, SERVICE, TLS, VIP, Words,
-    default_service, default_vip,
+    CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, InDiff, Key, LOCAL_CHECK, RULE, SERVER, SERVER_TLS, SERVICE,
+    SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, DataPath, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route, Server,
-    Service, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    Acl, Check, ClusterConfig, Conditions, DataPath, Direct, Dns, Hook, Http, KeySource, LocalCheck, Route,
+    Rule, Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::secrets::Mask;
 use super::server::default_server;
@@ -135,8 +135,10 @@ pub fn diff(before: &ClusterConfig, after: &ClusterConfig) -> Vec<Change> {
 }
 
 fn service_changes(changes: &mut Vec<Change>, name: &str, before: Option<&Service>, after: Option<&Service>) {
-    let prefix = format!("service {name}");
+    let prefix = format!("{} {name}", after.or(before).map_or("service", Service::table));
     compare(changes, prefix.clone(), before.map(service_fields), after.map(service_fields));
+    let [old, new] = [before, after].map(|service| service.map_or(&[][..], |service| &service.rules));
+    rule_changes(changes, &prefix, old, new);
     let servers =
         |service: Option<&Service>| service.map_or_else(Vec::new, |service| service.servers.clone());
     for key in ["emergency", "abuse"] {
@@ -168,6 +170,16 @@ fn service_changes(changes: &mut Vec<Change>, name: &str, before: Option<&Servic
             kind: ChangeKind::Changed,
             fields: vec![field],
         });
+    }
+}
+
+/// Compares rules by position, after skipping those at the end that are equal, so that an inserted rule is one change.
+fn rule_changes(changes: &mut Vec<Change>, prefix: &str, before: &[Rule], after: &[Rule]) {
+    let same = before.iter().rev().zip(after.iter().rev()).take_while(|(old, new)| old == new).count();
+    let (before, after) = (&before[..before.len() - same], &after[..after.len() - same]);
+    for at in 0..before.len().max(after.len()) {
+        let (old, new) = (before.get(at).map(rule_fields), after.get(at).map(rule_fields));
+        compare(changes, format!("{prefix}, rule {}", at + 1), old, new);
     }
 }
 
@@ -349,9 +361,16 @@ fn service_fields(service: &Service) -> Fields {
         .check
         .iter()
         .for_each(|check| fields.extend(check_fields(check, (service.transport, service.data_path()))));
-    if let Some(http) = &service.http {
-        fields.push(Field::new("http", "on"));
-        fields.extend(table_fields(HTTP, "http.", http, &Http::default()));
+    if let Some(site) = &service.site {
+        fields.splice(0..0, table_fields(SITE, "", site, &Site::default()));
+    }
+    match (&service.http, &service.site) {
+        (Some(http), Some(_)) => fields.extend(table_fields(HTTP, "http.", http, &Http::of_site())),
+        (Some(http), None) => {
+            fields.push(Field::new("http", "on"));
+            fields.extend(table_fields(HTTP, "http.", http, &Http::default()));
+        }
+        (None, _) => {}
     }
     if let Some(tls) = &service.tls {
         fields.extend(table_fields(TLS, "tls.", tls, &TlsListen::new(PathBuf::new())));
@@ -360,6 +379,23 @@ fn service_fields(service: &Service) -> Fields {
     if !service.routes.is_empty() {
         fields.push(Field::new("routes", service.routes.iter().map(route).collect::<Vec<_>>().join("; ")));
     }
+    fields
+}
+
+/// Describes a rule in one line, as the difference does: `path /admin, respond 403`.
+#[must_use]
+pub fn describe_rule(rule: &Rule) -> String {
+    let mut changes = Vec::new();
+    compare(&mut changes, String::new(), None, Some(rule_fields(rule)));
+    let fields = changes.into_iter().flat_map(|change| change.fields);
+    let fields =
+        fields.map(|FieldChange { field, after, .. }| format!("{field} {}", after.unwrap_or_default()));
+    fields.collect::<Vec<_>>().join(", ")
+}
+
+fn rule_fields(rule: &Rule) -> Fields {
+    let mut fields = table_fields(CONDITIONS, "", &rule.when, &Conditions::default());
+    fields.extend(table_fields(RULE, "", rule, &Rule::default()));
     fields
 }
 

@@ -7,6 +7,7 @@ use toml::de::{DeTable, DeValue};
 
 use super::keys::{NODE, names};
 use super::problem::{Problem, position};
+use super::site;
 
 /// The two kinds of configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +43,13 @@ pub fn locate(problem: &mut Problem, known_as: &str, file: &str, text: &str) {
     }
     file.clone_into(&mut problem.file);
     let (document, _) = DeTable::parse_recoverable(text);
+    // Checks of the model call every service `service`, also a site.
+    if let Some(below) = problem.key.strip_prefix("service[") {
+        let key = format!("site[{below}");
+        if find(document.get_ref(), &key).is_some() {
+            problem.key = key;
+        }
+    }
     if let Some(at) = find(document.get_ref(), &problem.key) {
         (problem.line, problem.column) = position(text, at.start);
     }
@@ -63,21 +71,25 @@ fn find(document: &DeTable<'_>, path: &str) -> Option<Range<usize>> {
     found
 }
 
-/// The value itself, the list element whose `name` is the label, or the table below the label.
+/// The value itself, the list element with the label as its name or number, or the table below the label.
 fn element<'v, 'd>(value: &'v Spanned<DeValue<'d>>, label: Option<&str>) -> Option<&'v Spanned<DeValue<'d>>> {
     let Some(label) = label else { return Some(value) };
     match value.get_ref() {
-        DeValue::Array(elements) => elements.iter().find(|element| {
-            let name = element.get_ref().get("name").and_then(|name| name.get_ref().as_str());
-            name == Some(label)
-        }),
+        DeValue::Array(elements) => match label.strip_prefix('#') {
+            Some(number) => elements.get(number.parse::<usize>().ok()?.checked_sub(1)?),
+            None => elements.iter().find(|element| {
+                let Some(table) = element.get_ref().as_table() else { return false };
+                let name = table.get("name").and_then(|name| name.get_ref().as_str()).map(str::to_owned);
+                name.or_else(|| site::default_name_in(table)).as_deref() == Some(label)
+            }),
+        },
         DeValue::Table(table) => table.get(label),
         _ => None,
     }
 }
 
 /// Splits a path at the dots outside brackets, because names may contain dots.
-fn steps(path: &str) -> impl Iterator<Item = &str> {
+pub(super) fn steps(path: &str) -> impl Iterator<Item = &str> {
     let mut inside = false;
     path.split(move |c| {
         inside = (inside || c == '[') && c != ']';

@@ -7,13 +7,13 @@ use std::path::PathBuf;
 use super::check::default_check;
 use super::dsr::default_dsr;
 use super::keys::{
-    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE, NODE_VIP,
-    POOL_ONLY, REMOTE, ROLES, ROUTE, SERVER, SERVER_TLS, SERVICE, STORAGE, Scope, TLS, VIP, default_node,
-    default_vip,
+    ACL, AUTH, AUTH_KEY, CHECK, CLUSTER, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, MEMBER, NODE,
+    NODE_VIP, POOL_ONLY, REMOTE, ROLES, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE, SITE, STORAGE, Scope, TLS,
+    VIP, default_node, default_vip,
 };
 use super::model::{
-    Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, SendExpect, Service, TlsConnect, TlsListen,
-    Transport,
+    Check, CheckKind, DataPath, Dns, Hook, Http, LocalCheck, Rule, SendExpect, Service, TlsConnect,
+    TlsListen, Transport,
 };
 use super::server::default_server;
 
@@ -64,6 +64,8 @@ pub(crate) fn tables() -> Vec<Table> {
     let node = default_node();
     let check =
         default_check(&Check::new(CheckKind::Tcp(SendExpect::default())), (Transport::Tcp, DataPath::Proxy));
+    let mut rule = Table::new("[[service.rule]]", CONDITIONS, None);
+    rule.entries.extend(Table::new("[[service.rule]]", RULE, Some(&Rule::default())).entries);
     vec![
         Table::new("", NODE, Some(&node)),
         Table::new("[cluster]", CLUSTER, None),
@@ -83,6 +85,8 @@ pub(crate) fn tables() -> Vec<Table> {
         Table::new("[service.tls]", TLS, Some(&TlsListen::new(PathBuf::new()))),
         Table::new("[[service.route]]", ROUTE, None),
         Table::new("[service.http]", HTTP, Some(&Http::default())),
+        rule,
+        Table::new("[[site]]", SITE, None),
         Table::new("[service.dsr]", DSR, Some(&default_dsr())),
         Table::new("[[acl]]", ACL, None),
         Table::new("[dns]", DNS, Some(&Dns::default())),

@@ -12,8 +12,11 @@ mod log;
 mod node;
 mod quirks;
 mod rate;
+mod rule;
 mod server;
 mod service;
+mod site;
+mod template;
 mod tls;
 mod vip;
 
@@ -29,13 +32,20 @@ pub use dsr::{Direct, DsrBinding};
 pub use forward::{DataPath, Forward};
 pub use hook::{DEFAULT_HOOK_TIMEOUT, DEFAULT_RETRY_FOR, HOOK, Hook, HookKind, Trigger};
 pub use hostname::{AddressFamily, Dns, HostName, Resolve};
-pub use http::{Forwarded, Http, Redirect};
+pub use http::{Balance, ByteSize, Forwarded, Http, HttpFile, Redirect, Retry};
 pub use log::{LogFormat, LogTo};
 pub use node::{ApiRoles, Grantee, Member, NodeConfig, NodeVip, Remote, Source};
 pub use quirks::Quirks;
 pub use rate::ClientRate;
+pub use rule::{
+    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, ListOf, Listed, Rule,
+};
 pub use server::{Endpoint, Server};
-pub use service::{Algorithm, FastClose, PenRules, Primaries, Service, StickyBy, Transport, WhenNone};
+pub use service::{
+    Algorithm, FastClose, HashOf, PenRules, Primaries, Service, StickyBy, Transport, WhenNone,
+};
+pub use site::Site;
+pub use template::{Piece, Template, Variable};
 pub use tls::{CLUSTER_CERTIFICATE, Certificate, Route, TlsConnect, TlsListen, TlsVersion};
 pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 
@@ -44,7 +54,7 @@ pub use vip::{KeySource, LocalCheck, Vip, VipAuth, VipKey};
 pub struct ClusterConfig {
     /// The virtual addresses; names, addresses and (protocol, id) are unique.
     pub vips: Vec<Vip>,
-    /// The services; names and listening addresses are unique.
+    /// The services, then the sites. Names are unique, and only sites share listening addresses.
     pub services: Vec<Service>,
     /// The access lists; names are unique.
     pub acls: Vec<Acl>,

@@ -10,12 +10,12 @@ use super::check::default_check;
 use super::dsr::default_dsr;
 use super::hex::written;
 use super::keys::{
-    CHECK, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, SERVER, SERVER_TLS, SERVICE, TLS, VIP, Words,
-    default_service, default_vip,
+    CHECK, CONDITIONS, DNS, DSR, HOOK, HTTP, Key, LOCAL_CHECK, ROUTE, RULE, SERVER, SERVER_TLS, SERVICE,
+    SITE, TLS, VIP, Words, default_service, default_vip,
 };
 use super::model::{
-    Acl, Check, ClusterConfig, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Route, Server, Service,
-    TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
+    Acl, Check, ClusterConfig, Conditions, DataPath, Dns, Hook, Http, KeySource, LocalCheck, Route, Rule,
+    Server, Service, Site, TlsConnect, TlsListen, Transport, Vip, VipAuth, VipKey,
 };
 use super::server::default_server;
 
@@ -116,20 +116,34 @@ impl Toml {
     }
 
     fn service(&mut self, service: &Service) {
-        self.keys("[[service]]", SERVICE, service, &default_service(service.transport));
+        let table = service.table();
+        self.keys(&format!("[[{table}]]"), SERVICE, service, &default_service(service.transport));
+        if let Some(site) = &service.site {
+            self.values(SITE, site, &Site::default());
+            if service.tls.is_none() {
+                self.key("tls", false);
+            } else if site.redirect_listen.is_empty() {
+                self.key("redirect_listen", "[]");
+            }
+        }
         if let Some(check) = &service.check {
-            self.head("[service.check]");
+            self.head(&format!("[{table}.check]"));
             let default = default_check(check, (service.transport, service.data_path()));
-            self.check(check, &default, "[service.check.tls]");
+            self.check(check, &default, &format!("[{table}.check.tls]"));
         }
         if let Some(direct) = &service.dsr {
             self.keys("[service.dsr]", DSR, direct, &default_dsr());
         }
         if let Some(http) = &service.http {
-            self.keys("[service.http]", HTTP, http, &Http::default());
+            let default = if service.site.is_some() { Http::of_site() } else { Http::default() };
+            self.keys(&format!("[{table}.http]"), HTTP, http, &default);
         }
         if let Some(tls) = &service.tls {
-            self.keys("[service.tls]", TLS, tls, &TlsListen::new(PathBuf::new()));
+            self.keys(&format!("[{table}.tls]"), TLS, tls, &TlsListen::new(PathBuf::new()));
+        }
+        for rule in &service.rules {
+            self.keys(&format!("[[{table}.rule]]"), CONDITIONS, &rule.when, &Conditions::default());
+            self.values(RULE, rule, &Rule::default());
         }
         for route in &service.routes {
             self.keys(
@@ -140,11 +154,11 @@ impl Toml {
             );
         }
         for server in &service.servers {
-            self.server("[[service.server]]", "[service.server.tls]", server);
+            self.server(&format!("[[{table}.server]]"), &format!("[{table}.server.tls]"), server);
         }
         for (key, special_server) in [("emergency", &service.emergency), ("abuse", &service.abuse)] {
             if let Some(server) = special_server {
-                self.server(&format!("[service.{key}]"), &format!("[service.{key}.tls]"), server);
+                self.server(&format!("[{table}.{key}]"), &format!("[{table}.{key}.tls]"), server);
             }
         }
     }

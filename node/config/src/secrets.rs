@@ -7,7 +7,7 @@ use std::ops::Range;
 use toml::de::{DeTable, DeValue};
 use toml::{Spanned, Value};
 
-use super::keys::{AUTH_KEY, CHECK, HOOK, Key, VIP};
+use super::keys::{AUTH_KEY, CHECK, CONDITIONS, HOOK, HTTP, Key, RULE, VIP};
 
 /// Replaces a secret. It has the 8 bytes that the shortest kind of password may have.
 const HIDDEN: &str = "(hidden)";
@@ -27,6 +27,10 @@ pub(crate) enum Mask {
     Query,
     /// The values in a list of `Name: value`.
     HeaderValues,
+    /// The values in a table of header names.
+    TableValues,
+    /// The header values in the conditions of `unless`.
+    Exceptions,
     /// Everything in a command but its program.
     Arguments,
 }
@@ -35,13 +39,19 @@ impl Mask {
     /// The replacement for a text at this position of a list; `None`: the text has no secret.
     fn text(self, at: usize, text: &str) -> Option<String> {
         match self {
-            Self::Whole => Some(HIDDEN.to_owned()),
+            Self::Whole | Self::TableValues => Some(HIDDEN.to_owned()),
+            Self::Exceptions => None,
             Self::SigningKey => Some(HIDDEN.repeat(4)),
             Self::Url => Some(format!("{}://hidden.invalid/", text.split_once("://")?.0)),
             Self::Query => Some(format!("{}?{HIDDEN}", text.split_once('?')?.0)),
             Self::HeaderValues => Some(format!("{}: {HIDDEN}", text.split_once(':')?.0)),
             Self::Arguments => (at > 0).then(|| HIDDEN.to_owned()),
         }
+    }
+
+    /// The mask for the value of a key, if this mask is for its table.
+    fn below(self, key: &str) -> Self {
+        if self == Self::Exceptions && key == "header" { Self::TableValues } else { self }
     }
 
     /// Masks a value of a model.
@@ -51,9 +61,9 @@ impl Mask {
             Value::Array(all) => {
                 Value::Array(all.iter().enumerate().map(|(at, one)| self.value(at, one)).collect())
             }
-            Value::Table(all) => {
-                Value::Table(all.iter().map(|(key, one)| (key.clone(), self.value(0, one))).collect())
-            }
+            Value::Table(all) => Value::Table(
+                all.iter().map(|(key, one)| (key.clone(), self.below(key).value(0, one))).collect(),
+            ),
             other => other.clone(),
         }
     }
@@ -63,7 +73,9 @@ impl Mask {
         match value.get_ref() {
             DeValue::String(text) => edits.extend(self.text(at, text).map(|masked| (value.span(), masked))),
             DeValue::Array(all) => all.iter().enumerate().for_each(|(at, one)| self.edits(at, one, edits)),
-            DeValue::Table(all) => all.iter().for_each(|(_, one)| self.edits(0, one, edits)),
+            DeValue::Table(all) => {
+                all.iter().for_each(|(key, one)| self.below(key.get_ref()).edits(0, one, edits));
+            }
             _ => {}
         }
     }
@@ -108,6 +120,8 @@ fn collect(name: &str, table: &DeTable<'_>, edits: &mut Edits) {
             "keys" => of(AUTH_KEY, key),
             "check" => of(CHECK, key),
             "hook" => of(HOOK, key),
+            "http" => of(HTTP, key),
+            "rule" => of(CONDITIONS, key).or_else(|| of(RULE, key)),
             _ => None,
         };
         match (mask, value.get_ref()) {

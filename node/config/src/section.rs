@@ -8,7 +8,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::problem::{Fault, Report, did_you_mean, position};
-use super::{misplaced, syntax};
+use super::{locate, misplaced, site, syntax};
 
 /// Maximum number of reported syntax errors. The parser recovers, but later errors often follow from the first.
 const SYNTAX_ERRORS_MAX: usize = 10;
@@ -156,6 +156,21 @@ impl<'d> Section<'d> {
         self.table.contains_key(key)
     }
 
+    /// Whether the key has the value `false`.
+    pub(super) fn is_false(&self, key: &str) -> bool {
+        self.table.get(key).is_some_and(|value| value.get_ref().as_bool() == Some(false))
+    }
+
+    /// Whether this is a `[[site]]`, or a table inside one.
+    pub(super) fn is_site(&self) -> bool {
+        self.path.starts_with("site[")
+    }
+
+    /// The name of this table, if it is a site without `name`.
+    pub(super) fn site_name(&self) -> Option<String> {
+        site::default_name_in(self.table)
+    }
+
     /// A table inside this one.
     pub(super) fn table(&self, report: &mut Report<'_>, key: &str) -> Option<Self> {
         let value = self.table.get(key)?;
@@ -193,7 +208,8 @@ impl<'d> Section<'d> {
         for (index, element) in elements.iter().enumerate().take(max) {
             if let DeValue::Table(table) = element.get_ref() {
                 let name = table.get(label).and_then(|name| name.get_ref().as_str());
-                let name = name.map_or_else(|| format!("#{}", index + 1), shortened);
+                let of_site = || site::default_name_in(table).filter(|_| key == "site");
+                let name = name.map(shortened).or_else(of_site).unwrap_or_else(|| format!("#{}", index + 1));
                 let path = format!("{}[{name}]", self.key(key));
                 sections.push(Section { table, span: element.span(), path });
             } else {
@@ -223,7 +239,7 @@ impl<'d> Section<'d> {
 
 /// Converts a path to a table header: `service[web].server` becomes `service.server`.
 fn section_head(path: &str) -> String {
-    path.split('.').map(|part| part.split('[').next().unwrap_or(part)).collect::<Vec<_>>().join(".")
+    locate::steps(path).map(|part| part.split('[').next().unwrap_or(part)).collect::<Vec<_>>().join(".")
 }
 
 /// The fault "expected X, not Y".

@@ -9,7 +9,7 @@ use super::keys::{self, POOL_ONLY, SERVER};
 use super::model::{Endpoint, Server, Service};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
-use super::tls;
+use super::{tls, values};
 
 /// Reads the `[[service.server]]` tables. `optional` says that the service may have none.
 pub(super) fn servers(
@@ -20,15 +20,57 @@ pub(super) fn servers(
     optional: bool,
 ) -> Vec<Server> {
     let sections = section.tables(report, "server", "name", SERVERS_MAX);
-    if sections.is_empty() && !optional {
-        let fault =
-            Fault::new("the service has no servers", "add each as [[service.server]] with name and address");
-        section.fault(report, "server", fault);
+    let count = sections.len() + section.list("servers").len();
+    if count == 0 && !optional {
+        let (key, remedy) = match service.site {
+            Some(_) => ("servers", "add servers = [\"10.1.0.11:8080\"], or rules"),
+            None => ("server", "add each as [[service.server]] with name and address"),
+        };
+        section.fault(report, key, Fault::new(format!("the {} has no servers", service.table()), remedy));
+    }
+    if count > SERVERS_MAX && section.has("servers") {
+        let what = format!("{count} servers, and {SERVERS_MAX} is the limit");
+        section.fault(report, "servers", Fault::new(what, "split them over several services"));
     }
     let read = |section| Some((section, server(section, report, taken, service, defaults)?));
     let servers: Vec<_> = sections.iter().filter_map(read).collect();
     hostname::refuse_reserved_names(&servers, report);
-    servers.into_iter().map(|(_, server)| server).collect()
+    let mut servers: Vec<Server> = servers.into_iter().map(|(_, server)| server).collect();
+    let tables = servers.len();
+    section.each(report, "servers", SERVERS_MAX, |value| {
+        let address = values::server(value)?;
+        let mut server = Server::new(name_of(&address)?, address);
+        keys::inherit(
+            SERVER,
+            defaults.server.as_ref(),
+            &mut server,
+            (service.transport, service.data_path()),
+        );
+        if servers.iter().any(|other| other.address == server.address) {
+            return Err(Fault::new(format!("{} is listed twice", server.address), "remove one of the two"));
+        }
+        taken.try_claim(section, "name", &server.name)?;
+        servers.push(server);
+        Ok(())
+    });
+    // The order of the list has no meaning, so changing it changes nothing.
+    servers[tables..].sort_by(|one, other| one.address.cmp(&other.address));
+    servers
+}
+
+/// The name of a server in `servers`: its address, in the characters that a name may have.
+fn name_of(address: &Endpoint) -> Result<String, Fault> {
+    let text = address.to_string().replace(['[', ']'], "");
+    let name =
+        text.trim_start_matches(['/', '_']).replace(|c: char| !c.is_ascii_alphanumeric() && c != '.', "-");
+    let name = if name.starts_with(['-', '.']) { format!("0{name}") } else { name };
+    values::name_text(&name).map_err(|_| {
+        Fault::new(
+            format!("no server name can be derived from {address}"),
+            "write it as a table `server`, with a `name`",
+        )
+    })?;
+    Ok(name)
 }
 
 fn server(

@@ -2,12 +2,12 @@
 
 use super::cluster::{LISTENS_MAX, ROUTE_NAMES_MAX, ROUTES_MAX};
 use super::defaults::Defaults;
-use super::keys::{self, HTTP, ROUTE, SERVICE, Words};
-use super::model::{Algorithm, DataPath, Endpoint, Forward, Http, LogFormat, Route, Service, Transport};
+use super::keys::{self, ROUTE, SERVICE, Words};
+use super::model::{Algorithm, DataPath, Endpoint, Forward, LogFormat, Route, Service, TlsListen, Transport};
 use super::problem::{Fault, Report};
 use super::section::{Section, UniqueValues};
 use super::server::{servers, special_server};
-use super::{check, dsr, tls, values};
+use super::{check, dsr, http, rule, tls, values};
 
 /// Reads one service. References to other tables are validated later.
 pub(super) fn service(
@@ -30,20 +30,34 @@ pub(super) fn service(
     }
     let is_valid = keys::read(SERVICE, section, report, &mut service);
     taken.claim(section, report, "name", &service.name);
-    service.listen = listens(section, report, &service, listeners);
-    let http = http(section, report);
-    let redirects = http.iter().flatten().any(|http| http.redirect.is_some());
-    let servers_optional = service.dummy || redirects || section.has("route");
+    service.listen = listens(section, report, ("listen", Sharing::None), &service, listeners);
     let dsr = dsr::direct(section, report);
     service.dsr = dsr.clone().flatten();
+    let tls = tls::tls(section, report);
+    service.routes = routes(section, report);
+    complete(section, report, service, tls, defaults).filter(|_| is_valid && dsr.is_some())
+}
+
+/// Reads the tables that services and sites have in common. `tls` is `None` if it is invalid.
+pub(super) fn complete(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    mut service: Service,
+    tls: Option<Option<TlsListen>>,
+    defaults: &Defaults<'_>,
+) -> Option<Service> {
+    let is_site = service.site.is_some();
+    let http = http::http(section, report, is_site);
+    let rules = rule::rules(section, report);
+    let redirects = http.iter().flatten().any(|http| http.redirect.is_some());
+    let servers_optional =
+        service.dummy || redirects || section.has("route") || !section.list("rule").is_empty();
     let mut names = UniqueValues::default();
     service.servers = servers(section, report, &mut names, (&service, defaults), servers_optional);
     let emergency = special_server(section, report, "emergency", &mut names, &service);
     let abuse = special_server(section, report, "abuse", &mut names, &service);
-    let check = check::check(section, report, kind, defaults);
-    let tls = tls::tls(section, report);
-    service.routes = routes(section, report);
-    if service.log_format == LogFormat::Combined && !section.has("http") {
+    let check = check::check(section, report, (transport(section), data_path(section)), defaults);
+    if service.log_format == LogFormat::Combined && !section.has("http") && !is_site {
         if section.has("log_format") {
             let what = "this format logs HTTP requests, and needs [service.http]";
             section.fault(
@@ -62,25 +76,15 @@ pub(super) fn service(
             Fault::new(what, "remove it; the servers see their clients, and can log them"),
         );
     }
-    let service =
-        Service { emergency: emergency?, abuse: abuse?, check: check?, http: http?, tls: tls?, ..service };
-    dsr.filter(|_| is_valid).map(|_| service)
-}
-
-/// Reads `[service.http]`.
-fn http(service: &Section<'_>, report: &mut Report<'_>) -> Option<Option<Http>> {
-    let Some(section) = service.optional_table(report, "http")? else { return Some(None) };
-    let mut http = Http::default();
-    let is_valid = keys::read(HTTP, &section, report, &mut http);
-    if http.redirect.is_some() && service.has("tls") {
-        let what = "this service already uses TLS, so the redirect would loop";
-        section.fault(report, "redirect", Fault::new(what, "remove it, or [service.tls]"));
-    }
-    if http.hsts.is_some() && !service.has("tls") {
-        let what = "clients ignore this header unless it comes over TLS";
-        section.fault(report, "hsts", Fault::new(what, "add [service.tls], or remove it"));
-    }
-    is_valid.then_some(Some(http))
+    Some(Service {
+        emergency: emergency?,
+        abuse: abuse?,
+        check: check?,
+        http: http?,
+        tls: tls?,
+        rules: rules?,
+        ..service
+    })
 }
 
 /// The transport of a service, needed before its other keys are read.
@@ -106,9 +110,41 @@ pub(super) struct Listener {
     pub(super) transport: Transport,
     pub(super) address: Endpoint,
     pub(super) service: String,
+    pub(super) sharing: Sharing,
+}
+
+/// The other listeners with which a listener can share its address.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sharing {
+    /// None: it belongs to a service.
+    None,
+    /// Those of sites, without TLS.
+    Http,
+    /// Those of sites, with TLS.
+    Https,
 }
 
 impl Listener {
+    pub(super) fn new(service: &Service, address: Endpoint, sharing: Sharing) -> Self {
+        let name = if service.name.is_empty() { "another" } else { &service.name };
+        Self { transport: service.transport, address, service: name.to_owned(), sharing }
+    }
+
+    /// Adds the listener to the others, unless it conflicts with one.
+    pub(super) fn claim(self, listeners: &mut Vec<Self>) -> Result<(), Fault> {
+        let can_share = |earlier: &Self| {
+            self.sharing != Sharing::None
+                && (self.sharing, &self.address) == (earlier.sharing, &earlier.address)
+                && self.service != earlier.service
+        };
+        let clashes = |earlier: &&Self| earlier.clashes(self.transport, &self.address) && !can_share(earlier);
+        if let Some(earlier) = listeners.iter().find(clashes) {
+            return Err(clash(&self, earlier));
+        }
+        listeners.push(self);
+        Ok(())
+    }
+
     /// Whether two listeners conflict: they have the same port and family, and either the same address or a wildcard. IPv6
     /// listeners do not accept IPv4 connections.
     fn clashes(&self, transport: Transport, other: &Endpoint) -> bool {
@@ -123,37 +159,40 @@ impl Listener {
     }
 }
 
-fn listens(
+/// Reads the listening addresses in `key`.
+pub(super) fn listens(
     section: &Section<'_>,
     report: &mut Report<'_>,
+    (key, sharing): (&str, Sharing),
     service: &Service,
     listeners: &mut Vec<Listener>,
 ) -> Vec<Endpoint> {
-    let transport = service.transport;
-    let service = if service.name.is_empty() { "another" } else { &service.name };
-    let count = section.list("listen").len();
+    let count = section.list(key).len();
     if count > LISTENS_MAX {
         let what = format!("{count} addresses, and {LISTENS_MAX} is the limit");
-        section.fault(report, "listen", Fault::new(what, "split the service, or listen on a wildcard"));
+        section.fault(report, key, Fault::new(what, "split the service, or listen on a wildcard"));
     }
-    section.each(report, "listen", LISTENS_MAX, |value| {
+    section.each(report, key, LISTENS_MAX, |value| {
         let address = values::listen(value)?;
-        if let Some(earlier) = listeners.iter().find(|earlier| earlier.clashes(transport, &address)) {
-            return Err(clash(&address, earlier, service));
-        }
-        listeners.push(Listener { transport, address: address.clone(), service: service.to_owned() });
+        Listener::new(service, address.clone(), sharing).claim(listeners)?;
         Ok(address)
     })
 }
 
-fn clash(address: &Endpoint, earlier: &Listener, service: &str) -> Fault {
-    let owner = if earlier.service == service {
-        "this service".to_owned()
+fn clash(Listener { address, service, .. }: &Listener, earlier: &Listener) -> Fault {
+    let table = if earlier.sharing == Sharing::None { "service" } else { "site" };
+    let owner = if earlier.service == *service {
+        format!("this {table}")
     } else {
-        format!("service {}", earlier.service)
+        format!("{table} {}", earlier.service)
     };
     if earlier.address == *address {
-        return Fault::new(format!("{owner} already listens on {address}"), "remove one of the two");
+        let how = match earlier.sharing {
+            Sharing::None => "",
+            Sharing::Http => " without TLS",
+            Sharing::Https => " with TLS",
+        };
+        return Fault::new(format!("{owner} already listens on {address}{how}"), "remove one of the two");
     }
     let what = format!("{address} overlaps {} of {owner}", earlier.address);
     Fault::new(what, "a wildcard takes the whole port: write the addresses one by one")

@@ -11,14 +11,14 @@ use super::problem::{Fault, Report, did_you_mean};
 use super::section::Section;
 use super::service::{Listener, transport};
 use super::values;
-use super::{check, dsr};
+use super::{check, dsr, http, rule};
 
 /// The names that other tables can refer to. Invalid tables are included, so that their faults cause no follow-up errors.
 pub(super) struct References {
     acls: Vec<String>,
     vips: Vec<String>,
     services: BTreeMap<String, RouteTarget>,
-    /// The services that are the target of a route.
+    /// The services that are the target of a route or rule.
     routed: Vec<String>,
 }
 
@@ -26,10 +26,11 @@ pub(super) struct References {
 struct RouteTarget {
     transport: Transport,
     routes: bool,
+    is_site: bool,
 }
 
 impl References {
-    pub(super) fn new(root: &Section<'_>, services: &[Section<'_>]) -> Self {
+    pub(super) fn new(root: &Section<'_>, services: &[Section<'_>], sites: &[Section<'_>]) -> Self {
         // Faults were reported when the tables were first read.
         let mut quiet = Report::new("", "");
         let acls = root.tables(&mut quiet, "acl", "name", ACLS_MAX);
@@ -40,12 +41,15 @@ impl References {
             services: BTreeMap::new(),
             routed: Vec::new(),
         };
-        for section in services {
+        let all =
+            services.iter().map(|section| (section, false)).chain(sites.iter().map(|site| (site, true)));
+        for (section, is_site) in all {
             let routes = section.tables(&mut quiet, "route", "service", ROUTES_MAX);
-            named.routed.extend(routes.iter().filter_map(|route| word(route, "service")));
-            if let Some(name) = word(section, "name") {
+            let rules = rule::sections(section, &mut quiet);
+            named.routed.extend(routes.iter().chain(&rules).filter_map(|route| word(route, "service")));
+            if let Some(name) = word(section, "name").or_else(|| section.site_name().filter(|_| is_site)) {
                 let transport = transport(section);
-                named.services.insert(name, RouteTarget { transport, routes: !routes.is_empty() });
+                named.services.insert(name, RouteTarget { transport, routes: !routes.is_empty(), is_site });
             }
         }
         named
@@ -65,9 +69,18 @@ impl References {
         Some(unknown("access list", name, self.acls.iter(), "add it as [[acl]] with name and entries"))
     }
 
+    pub(super) fn service(&self, name: &str) -> Option<Fault> {
+        let unknown = || unknown("service", name, self.services.keys(), "add it as [[service]]");
+        (!self.services.contains_key(name)).then(unknown)
+    }
+
     fn target(&self, own: &str, name: &str) -> Option<Fault> {
         match self.services.get(name) {
-            None => Some(unknown("service", name, self.services.keys(), "add it as [[service]]")),
+            None => self.service(name),
+            Some(kind) if kind.is_site => Some(Fault::new(
+                format!("{name} is a site"),
+                "route to a [[service]], which can have rules too",
+            )),
             Some(_) if own == name => {
                 Some(Fault::new("the service routes to itself", "name another service, or remove the route"))
             }
@@ -116,7 +129,8 @@ pub(super) fn check(
 ) {
     refuse_loops(section, report, listeners);
     let name = word(section, "name").unwrap_or_default();
-    if section.list("listen").is_empty() && !section.has("dsr") && !named.routed.contains(&name) {
+    let needs_listen = !section.is_site() && !section.has("dsr") && !named.routed.contains(&name);
+    if needs_listen && section.list("listen").is_empty() {
         let remedy = "add `listen = [\"192.0.2.100:80\"]`";
         section.fault(report, "listen", Fault::new("the service has no listening address", remedy));
     }
@@ -138,6 +152,7 @@ pub(super) fn check(
     }
     if let Some(service) = service {
         refuse_contradictions(section, service, report);
+        http::refuse_contradictions(section, service, report);
         dsr::refuse_contradictions(section, service, report, named);
     }
 }
@@ -147,13 +162,14 @@ fn refuse_loops(section: &Section<'_>, report: &mut Report<'_>, listeners: &[Lis
     let mut quiet = Report::new("", "");
     let special_servers = ["emergency", "abuse"].map(|key| section.table(&mut quiet, key));
     let servers = section.tables(&mut quiet, "server", "name", SERVERS_MAX);
-    for server in servers.into_iter().chain(special_servers.into_iter().flatten()) {
-        let Some(address) = server.given(&mut quiet, "address", values::server).flatten() else {
-            continue;
-        };
-        if let Some(own) = listeners.iter().find(|own| own.address == address) {
-            let what = format!("{address} is where service {} listens: connections would loop", own.service);
-            server.fault(report, "address", Fault::new(what, "write the address of the server itself"));
+    let tables: Vec<_> = servers.into_iter().chain(special_servers.into_iter().flatten()).collect();
+    for (table, key) in tables.iter().map(|table| (table, "address")).chain([(section, "servers")]) {
+        for address in table.each(&mut quiet, key, SERVERS_MAX, values::server) {
+            if let Some(own) = listeners.iter().find(|own| own.address == address) {
+                let what =
+                    format!("{address} is where service {} listens: connections would loop", own.service);
+                table.fault(report, key, Fault::new(what, "write the address of the server itself"));
+            }
         }
     }
 }

@@ -93,7 +93,7 @@ pub(super) fn path(value: &DeValue<'_>, bytes_max: usize) -> Checked<PathBuf> {
     path_text(text(value, "\"/var/lib/cygnet\"")?, bytes_max)
 }
 
-fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
+pub(super) fn path_text(path: &str, bytes_max: usize) -> Checked<PathBuf> {
     if !path.starts_with('/') || path.contains('\0') {
         let remedy = "begin it with `/`: a daemon has no meaningful working directory";
         return Err(Fault::new(format!("{} is not an absolute path", quoted(path)), remedy));
@@ -384,11 +384,20 @@ pub(super) fn duration(value: &DeValue<'_>, range: RangeInclusive<Duration>) -> 
 
 /// A number of connections and a period, such as `"100/10s"`.
 pub(super) fn client_rate(value: &DeValue<'_>) -> Checked<ClientRate> {
+    rate(value, "connections")
+}
+
+/// A number of requests and a period.
+pub(super) fn request_rate(value: &DeValue<'_>) -> Checked<ClientRate> {
+    rate(value, "requests")
+}
+
+fn rate(value: &DeValue<'_>, unit: &str) -> Checked<ClientRate> {
     let (most, low, high) = (ClientRate::CONNECTIONS_MAX, ClientRate::WITHIN_MIN, ClientRate::WITHIN_MAX);
     let given = text(value, "\"100/10s\"")?;
     let fault = |what: &str| {
         let (low, high) = (humantime::format_duration(low), humantime::format_duration(high));
-        let remedy = format!("write 1 to {most} connections and {low} to {high}, such as \"100/10s\"");
+        let remedy = format!("write 1 to {most} {unit} and {low} to {high}, such as \"100/10s\"");
         Fault::new(format!("{} is {what}", quoted(given)), remedy)
     };
     let parts = given.split_once('/').and_then(|(connections, within)| {

@@ -1,6 +1,7 @@
 //! `cygnet config`.
 
 mod change;
+mod explain;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -56,6 +57,12 @@ enum Verb {
         #[arg(value_name = "VERSION")]
         to: Option<u64>,
     },
+    /// Show which site and rule take a request, and where it goes
+    ///
+    /// No request is sent, and all servers are assumed to be usable. Lists and password files are read on this machine.
+    #[command(after_help = "Examples: cygnet config explain https://www.example.org/api/users\n          \
+                            cygnet config explain --file cluster.toml --client 10.0.0.7 https://www.example.org/admin")]
+    Explain(explain::ExplainArgs),
     /// Check a cluster file on all nodes, show its changes, and commit it after confirmation
     #[command(after_help = "Example: cygnet config apply cluster.toml --comment 'second web server'")]
     Apply(change::ApplyArgs),
@@ -107,6 +114,7 @@ pub(super) fn run(args: &ConfigArgs, session: &mut Session<'_>) -> Outcome {
     match &args.verb {
         Verb::Check { files } => check(files, session),
         Verb::Diff { from, to } => diff(from, *to, session),
+        Verb::Explain(args) => explain::run(args, session),
         Verb::Apply(args) => change::apply(args, session),
         Verb::Rollback(args) => change::rollback(args, session),
         Verb::Confirm { version } => change::confirm(*version, session),

@@ -97,8 +97,8 @@ const PURE: &[&str] = &[
 const ORDER: &[(&str, &[&str])] = &[(
     "node/traffic/src/",
     &[
-        "http", "tls", "observer", "hash", "access", "clients", "ending", "plan", "balance", "log", "proxy",
-        "health",
+        "text_map", "tls", "observer", "hash", "access", "clients", "http", "ending", "plan", "balance",
+        "log", "proxy", "health",
     ],
 )];
 

@@ -10,11 +10,16 @@ fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// The hash of a server's name (FNV-1a, mixed).
+/// The hash of a server's name.
 #[must_use]
 pub fn hash_of_name(name: &str) -> u64 {
-    let fold = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
-    mix(name.bytes().fold(0xcbf2_9ce4_8422_2325, fold))
+    hash_of_bytes(name.as_bytes())
+}
+
+/// FNV-1a, mixed.
+pub(super) fn hash_of_bytes<'b>(bytes: impl IntoIterator<Item = &'b u8>) -> u64 {
+    let fold = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    mix(bytes.into_iter().fold(0xcbf2_9ce4_8422_2325, fold))
 }
 
 /// The hash of a client's address. An IPv4 address and its IPv6-mapped form have the same one.

@@ -4,8 +4,9 @@
 //!
 //! | module | |
 //! |---|---|
-//! | [`tls`], [`http`] | the two protocols as state machines: bytes in, bytes out |
-//! | [`hash`], [`access`], [`clients`] | access lists and countries; sticky clients and their rates |
+//! | [`text_map`], [`tls`] | tables of names; TLS as a state machine: bytes in, bytes out |
+//! | [`hash`], [`access`], [`clients`] | access lists, countries and passwords; sticky clients and their rates |
+//! | [`http`] | HTTP/1 as a state machine, and the rules for requests |
 //! | [`observer`] | the trait by which Pen's front end observes connections |
 //! | [`plan`] | the configuration, compiled for this node and swapped as a whole |
 //! | [`balance`] | choosing a server |
@@ -29,4 +30,5 @@ pub mod log;
 pub mod observer;
 pub mod plan;
 pub mod proxy;
+pub mod text_map;
 pub mod tls;

@@ -6,6 +6,8 @@
 //! the replicated log. State that changes while traffic runs is in [`ServerState`] and [`ServiceState`]: atomics, which
 //! the next plan finds again by (service, server, address), or for Pen's slots by their numbers alone.
 
+mod dispatch;
+mod explain;
 mod files;
 mod histogram;
 mod last_time;
@@ -13,7 +15,9 @@ mod lists;
 mod queue;
 mod registry;
 mod routes;
+mod rule_state;
 mod schedule;
+mod sites;
 mod slow_start;
 mod state;
 mod warnings;
@@ -30,16 +34,22 @@ use cygnet_ha::time::Time;
 use crate::access::Permits;
 use crate::clients::NameId;
 use crate::http::HttpPlan;
+use crate::http::rules::{Page, Rules};
 use crate::observer::Observer;
-use crate::tls::{ClientContext, ServerContext};
+use crate::tls::{ClientContext, ClientPolicy, ServerContext};
 
+pub use crate::http::rules::LocalResponse;
+pub use dispatch::{Action, Decision, Forward, dispatch};
+pub use explain::{Explanation, Query, explain};
 pub use files::{Fault, Ready, Refreshed, check_files, tls_of_check};
 pub use histogram::{BOUNDS, Distribution, Histogram};
 pub use last_time::LastTime;
 pub use queue::{Queue, Wake};
 pub use registry::{AdminOf, Registry, SourceOf};
 pub use routes::Routes;
+pub use rule_state::check_rule_files;
 pub use schedule::Schedule;
+pub use sites::Sites;
 pub use slow_start::SlowStart;
 pub use state::{
     Admission, Counter, EventLimiter, Lease, ServerShard, ServerState, ServiceShard, ServiceState, Standing,
@@ -69,6 +79,8 @@ pub struct Plan {
     pub generation: u64,
     /// The services, in the order of the configuration.
     pub services: Vec<Arc<ServicePlan>>,
+    /// The ports that sites share, also those that cannot listen.
+    ports: Vec<Arc<ServicePlan>>,
     listeners: BTreeMap<ListenAt, Arc<ServicePlan>>,
     /// The errors in loading this node's files.
     pub faults: Vec<Fault>,
@@ -150,6 +162,10 @@ pub struct ServicePlan {
     pub tls: Option<Ready<ServerContext>>,
     /// Routes for TLS that passes through: which server names belong to which other service.
     pub routes: Option<Routes>,
+    /// The rules for requests; set if the service balances by request.
+    pub rules: Option<Rules<Arc<Self>>>,
+    /// Set if this is no configured service, but a port that these sites share.
+    pub sites: Option<Sites>,
     /// The servers, in the order of the configuration: `regular` ones first, then `emergency` and `abuse`.
     pub servers: Vec<ServerPlan>,
     /// How many servers take part in the usual choice.
@@ -246,6 +262,25 @@ impl Plan {
         self.listeners.get(address)
     }
 
+    /// The service or port that takes further requests on a connection to `entry`, which may be of an older plan.
+    #[must_use]
+    pub fn successor(&self, entry: &ServicePlan) -> Option<&Arc<ServicePlan>> {
+        let found = match entry.sites {
+            Some(_) => self.ports.iter().find(|port| port.settings.listen == entry.settings.listen),
+            None => self
+                .services
+                .iter()
+                .find(|service| service.name == entry.name && service.settings.site.is_none()),
+        };
+        // A connection without TLS must not reach what needs TLS now, and likewise for client certificates.
+        let policy = |service: &ServicePlan| service.settings.tls.as_ref().map(ClientPolicy::of);
+        found.filter(|next| {
+            next.balances_requests()
+                && next.tls.is_some() == entry.tls.is_some()
+                && policy(next) == policy(entry)
+        })
+    }
+
     /// Keeps the listeners of `old` open for addresses that switch to kernel forwarding, until the kernel forwards them. Their
     /// clients get the old service. Returns these addresses.
     pub fn keep_listeners(&mut self, old: &Self, is_forwarded: impl Fn(&ListenAt) -> bool) -> Vec<ListenAt> {
@@ -279,9 +314,20 @@ impl ServicePlan {
     /// The addresses on which the service listens, with its transport.
     pub fn addresses(&self) -> impl Iterator<Item = ListenAt> {
         self.settings
-            .listen
-            .iter()
+            .listeners()
             .map(|endpoint| ListenAt { transport: self.settings.transport, endpoint: endpoint.clone() })
+    }
+
+    /// Whether a server is selected for each HTTP request.
+    #[must_use]
+    pub fn balances_requests(&self) -> bool {
+        self.rules.is_some()
+    }
+
+    /// The operator's page for one of Cygnet's own responses.
+    #[must_use]
+    pub fn page(&self, status: u16) -> Option<Page> {
+        self.rules.as_ref()?.page(status)
     }
 
     /// The position of the server with this name, if the service still has it.

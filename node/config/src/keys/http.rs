@@ -1,14 +1,27 @@
 //! The keys of `[service.http]`.
 
+use std::time::Duration;
+
+use toml::Value;
 use toml::de::DeValue;
 
+use super::rule::header_edits;
 use super::show::words;
-use super::{Key, keys, word};
-use crate::model::{Forwarded, Http, Redirect};
+use super::{Key, Show, keys, put, word};
+use crate::http_values::{self as http, LOGGED_HEADERS_MAX, list};
+use crate::model::{Balance, Forwarded, Http, Redirect, Retry};
 use crate::problem::Fault;
+use crate::secrets::Mask;
 use crate::section::{shortened, wrong_type};
 use crate::tls::LIST_BYTES_MAX;
-use crate::values::boolean;
+use crate::values::{boolean, duration, duration_or_never, request_rate};
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The keys that a service can have without balancing by request.
+pub(crate) const CONNECTION_KEYS: [&str; 6] =
+    ["forwarded", "hsts", "lenient", "redirect", "head_timeout", "balance"];
 
 pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// Controls the `X-Forwarded-For` and `X-Forwarded-Proto` headers of each request.
@@ -20,7 +33,7 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     /// - `"if-absent"`: sets each header only if the client has not sent it.
     ///
     ///     forwarded = "replace"
-    forwarded = word::<Forwarded>;
+    forwarded = word::<Forwarded>, default: Some(r#"`"keep"`; `"replace"` for a site"#);
 
     /// Adds a `Strict-Transport-Security` header with this value to responses.
     /// Values: a header value that includes `max-age`.
@@ -45,7 +58,162 @@ pub(crate) const HTTP: &[Key<Http>] = keys! {
     ///
     ///     redirect = "https"
     redirect = word::<Redirect>;
+
+    /// The time within which a request's head must be complete, from its first byte.
+    /// Values: 1 ms to 1 h, or `"never"`.
+    ///
+    /// The client then gets status 408. On a port that sites share, the longest value of these sites applies.
+    ///
+    ///     head_timeout = "30s"
+    head_timeout,
+        read: Some(|http, v| put(&mut http.head_timeout, v, |v| duration_or_never(v, MILLISECOND..=HOUR))),
+        show: |http| or_never(http.head_timeout);
+
+    /// Selects whether a server is chosen for each client connection or for each request.
+    /// Values: `"connection"` or `"request"`.
+    ///
+    /// With `"request"`, clients share the connections to the servers, and can use HTTP/2 (docs/http.md). `max`, `queue` and
+    /// `"least-connections"` then count requests. It cannot be combined with `lenient`, `redirect`, `dummy` or `idlers`.
+    ///
+    ///     balance = "request"
+    balance = word::<Balance>, default: Some(r#"`"connection"`; always `"request"` for a site"#);
+
+    /// Keeps a client at its server with a cookie of this name.
+    /// Values: the name of a cookie.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// The cookie is valid on all nodes, and takes precedence over `sticky`.
+    ///
+    ///     cookie = "lb"
+    cookie = http::token;
+
+    /// Selects which requests are sent to another server after theirs has failed without a response.
+    /// Values: `"idempotent"` or `"unsent"`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Requests that no server has received are always sent again. With `"idempotent"`, so are GET, HEAD, OPTIONS, TRACE, PUT and
+    /// DELETE, once. Write `"unsent"` for an application in which these methods are not safe to repeat.
+    ///
+    ///     retry = "unsent"
+    retry = word::<Retry>;
+
+    /// The time from the end of a request to the head of its response.
+    /// Values: 1 ms to 24 h, or `"never"`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// The client then gets status 504.
+    ///
+    ///     response_timeout = "30s"
+    response_timeout,
+        read: Some(|http, v| put(&mut http.response_timeout, v, |v| duration_or_never(v, MILLISECOND..=24 * HOUR))),
+        show: |http| or_never(http.response_timeout);
+
+    /// How long a client's connection stays open without a request.
+    /// Values: 1 ms to 24 h.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// On a port that sites share, the longest value of these sites applies.
+    ///
+    ///     keep_alive = "15s"
+    keep_alive = |v| duration(v, MILLISECOND..=24 * HOUR);
+
+    /// How long an unused connection to a server stays open for further requests.
+    /// Values: 0 s to 1 h; with `"0s"`, clients share no connections.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Keep it below the keep-alive timeout of the servers.
+    ///
+    ///     pool_timeout = "30s"
+    pool_timeout = |v| duration(v, Duration::ZERO..=HOUR);
+
+    /// Sets and removes headers of each request.
+    /// Values: a table of at most 64 header names, each with a value, or `false` to remove the header.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// A value replaces those that the client has sent, and may have variables (docs/sites.md). Headers that delimit a message, such as
+    /// `Content-Length`, cannot be changed.
+    ///
+    ///     request_headers = { "X-Real-IP" = "{client}", "Proxy" = false }
+    request_headers, read: Some(|http, v| put(&mut http.request_headers, v, http::header_edits)),
+        show: |http| header_edits(&http.request_headers), mask: Some(Mask::TableValues);
+
+    /// Sets and removes headers of each response.
+    /// Values: as for `request_headers`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     response_headers = { "Server" = false }
+    response_headers, read: Some(|http, v| put(&mut http.response_headers, v, http::header_edits)),
+        show: |http| header_edits(&http.response_headers);
+
+    /// Adds the usual security headers to responses that lack them.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// These are `X-Content-Type-Options: nosniff`, `X-Frame-Options: SAMEORIGIN`, `Referrer-Policy: strict-origin-when-cross-origin`
+    /// and, over TLS, `Strict-Transport-Security` for one year unless `hsts` is set.
+    ///
+    ///     protect = true
+    protect = boolean;
+
+    /// The bodies of the error responses that Cygnet itself sends.
+    /// Values: a table of statuses from 400 to 599, each with the absolute path of a file of at most 1 MiB.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// The file's extension selects the `Content-Type`. Responses of the servers pass unchanged.
+    ///
+    ///     pages = { 503 = "/etc/cygnet/sorry.html" }
+    pages = http::pages, default: Some("one line of text");
+
+    /// Limits how many requests one client may send within a period.
+    /// Values: `"COUNT/PERIOD"`, with 1 to 10000 requests and a period of 1 s to 1 h.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// Further requests get status 429, and do not count. Clients are counted as for `client_rate`, but by each node separately.
+    ///
+    ///     request_rate = "100/10s"
+    request_rate = request_rate;
+
+    /// Limits the size of a request's body.
+    /// Values: a number of bytes, or a size such as `"512KiB"`, `"10MiB"` or `"2GB"`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// A larger request gets status 413. With 0, no request may have a body.
+    ///
+    ///     max_body = "10MiB"
+    max_body = http::size;
+
+    /// Requires a user and password from this file, by HTTP Basic authentication.
+    /// Values: the absolute path of a file with lines `USER:HASH`, as `htpasswd -B` writes them (docs/sites.md).
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     basic_auth = "/etc/cygnet/staging.htpasswd"
+    basic_auth = http::file;
+
+    /// The header whose value `algorithm = "header-hash"` hashes.
+    /// Values: the name of a header.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     hash_header = "X-User"
+    hash_header = http::token;
+
+    /// The request headers that the access log records (docs/logging.md).
+    /// Values: a list of at most 16 header names.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     log_request_headers = ["X-Request-Id"]
+    log_request_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token);
+
+    /// The response headers that the access log records.
+    /// Values: a list of at most 16 header names.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    ///     log_response_headers = ["Content-Type"]
+    log_response_headers = |v| list(v, LOGGED_HEADERS_MAX, http::token);
 };
+
+fn or_never(timeout: Option<Duration>) -> Option<Value> {
+    timeout.map_or(Some("never".into()), |timeout| timeout.show())
+}
 
 /// Parses an HSTS value: a list of directives that must include `max-age` (RFC 6797 section 6.1).
 fn hsts(value: &DeValue<'_>) -> Result<String, Fault> {
@@ -70,4 +238,6 @@ words! {
         "if-absent" = Self::IfAbsent,
         "keep" = Self::Keep;
     Redirect: "https" = Self::Https;
+    Balance: "request" = Self::Request, "connection" = Self::Connection;
+    Retry: "idempotent" = Self::Idempotent, "unsent" = Self::Unsent;
 }

@@ -114,6 +114,15 @@ pub(crate) const SERVER: &[Key<Server>] = keys! {
         read: Some(super::proxy_protocol::version), show: super::proxy_protocol::show, default: Some("`false`"),
         scope: Scope::ProxiedTcp, inheritable: true;
 
+    /// Sends requests to the server over HTTP/2, which gRPC needs.
+    /// Values: `true` or `false`.
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// With TLS, HTTP/2 is negotiated by ALPN. Without TLS, the server must accept it at once (prior knowledge).
+    ///
+    ///     http2 = true
+    http2 = boolean, scope: Scope::ProxiedTcp;
+
     /// Encrypts the connections to the server with TLS.
     ///
     /// The table may be empty. Its keys are also those of `[service.emergency.tls]`, `[service.abuse.tls]`, `[service.check.tls]`,

@@ -10,7 +10,8 @@ use crate::cluster::{
     CONNECTIONS_MAX, DEFAULT_IDLE_TIMEOUT, DEFAULT_UDP_IDLE_TIMEOUT, IDLERS_MAX, QUEUE_MAX, SERVERS_MAX,
 };
 use crate::model::{
-    Acl, Algorithm, FastClose, Forward, LogFormat, Primaries, Route, Service, StickyBy, Transport, WhenNone,
+    Acl, Algorithm, FastClose, Forward, HashOf, LogFormat, Primaries, Route, Service, StickyBy, Transport,
+    WhenNone,
 };
 use crate::problem::Fault;
 use crate::values::{address, boolean, client_rate, duration, duration_or_never, integer, log, name};
@@ -40,11 +41,11 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// `0.0.0.0` and `[::]` take the port on all addresses of their family, so no other listener can use that port. Under the packaged
     /// systemd unit, members of the group `cygnet` can connect to a Unix socket; the unit's `UMask` decides this.
     ///
-    /// A service needs no `listen` if it is the target of a `[[service.route]]`, or if it has `[service.dsr]`.
+    /// A service needs no `listen` if it is the target of a route or rule, or if it has `[service.dsr]`.
     ///
     ///     listen = ["192.0.2.100:80", "unix:/run/cygnet/web.sock"]
     listen, show: |service| service.listen.show(), scope: Scope::NotDsr, in_diff: InDiff::Always,
-        default: Some("none; required unless the service has `[service.dsr]` or is the target of a route");
+        default: Some("none; required unless the service has `[service.dsr]` or is the target of a route or rule");
 
     /// Selects whether Cygnet proxies the traffic itself, or has the Linux kernel forward the packets.
     /// Values: `"proxy"` or `"kernel"`.
@@ -61,7 +62,8 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     forward = word::<Forward>, scope: Scope::NotDsr, in_diff: InDiff::IfNotDefault;
 
     /// The load-balancing algorithm, which selects the server for a client that has no sticky server.
-    /// Values: `"round-robin"`, `"least-connections"`, `"priority"`, `"source-hash"` or `"source-port-hash"`.
+    /// Values: `"round-robin"`, `"least-connections"`, `"priority"`, `"source-hash"`, `"source-port-hash"`, `"path-hash"`,
+    /// `"uri-hash"` or `"header-hash"`.
     ///
     /// - `"round-robin"`: the servers in turn.
     /// - `"least-connections"`: the server with the fewest connections relative to its `weight`.
@@ -69,8 +71,10 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// - `"source-hash"`: a hash of the client address. A client gets the same server on all nodes, and keeps it when other servers are
     ///   added or removed.
     /// - `"source-port-hash"`: a hash of the client address and port.
+    /// - `"path-hash"`, `"uri-hash"`, `"header-hash"`: a hash of the request's path, of its path and query, or of the header that
+    ///   `hash_header` names. They need `balance = "request"`. Requests without that header go to the servers in turn.
     ///
-    /// Kernel forwarding supports the two hashes and `"priority"`. `[service.dsr]` supports only the two hashes.
+    /// Kernel forwarding supports the two source hashes and `"priority"`. `[service.dsr]` supports only the two source hashes.
     ///
     ///     algorithm = "least-connections"
     algorithm = word::<Algorithm>, in_diff: InDiff::Always, inheritable: true,
@@ -414,9 +418,30 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     ///     service = "mail"
     route, table: Some("[[service.route]]"), show: |service| table(service.routes.first()), scope: Scope::ProxiedTcp;
 
+    /// Decides what happens to the requests that meet its conditions (docs/sites.md).
+    /// Applies to: sites, and services with `balance = "request"`.
+    ///
+    /// A service can have at most 256 rules, and the first match wins. A rule matches if all its conditions hold. A condition takes one
+    /// value, or a list of up to 1024 of which one must match. Requests that match no rule go to the service's own servers, or get
+    /// status 404 if it has none.
+    ///
+    ///     [[service.rule]]
+    ///     path = "/admin"
+    ///     unless_clients = "10.0.0.0/8"
+    ///     respond = 403
+    rule, table: Some("[[service.rule]]"), show: |service| table(service.rules.first()), scope: Scope::ProxiedTcp;
+
+    /// The addresses of servers that need no settings of their own; short for `[[service.server]]`.
+    /// Values: a list of addresses, as for `service.server.address`.
+    ///
+    /// Each server is named after its address, such as `10.1.0.11-8080`. `[defaults.server]` applies.
+    ///
+    ///     servers = ["10.1.0.11:8080", "10.1.0.12:8080"]
+    servers;
+
     /// Defines a backend server of the service.
     ///
-    /// A service has 1 to 1024 servers. It needs none if it has `dummy`, a `redirect` or routes.
+    /// A service has 1 to 1024 servers. It needs none if it has `dummy`, a `redirect`, routes or rules.
     ///
     ///     [[service.server]]
     ///     name = "s1"
@@ -425,7 +450,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
 
     /// Defines a server of last resort, which gets clients only when no regular server can take them.
     ///
-    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol` and `tls`, as in
+    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol`, `http2` and `tls`, as in
     /// `[[service.server]]`. Clients never become sticky to this server.
     ///
     ///     [service.emergency]
@@ -437,7 +462,7 @@ pub(crate) const SERVICE: &[Key<Service>] = keys! {
     /// A client is sent here if the access list in `clients` denies it, or if it exceeds `client_rate`. Without this table, such clients
     /// are refused.
     ///
-    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol` and `tls`, as in
+    /// Only `address` is required. The optional keys are `name`, `max`, `check_port`, `proxy_protocol`, `http2` and `tls`, as in
     /// `[[service.server]]`.
     ///
     ///     client_rate = "100/10s"
@@ -509,7 +534,10 @@ words! {
         "least-connections" = Self::LeastConnections,
         "priority" = Self::Priority,
         "source-hash" = Self::SourceHash { with_port: false },
-        "source-port-hash" = Self::SourceHash { with_port: true };
+        "source-port-hash" = Self::SourceHash { with_port: true },
+        "path-hash" = Self::RequestHash(HashOf::Path),
+        "uri-hash" = Self::RequestHash(HashOf::Uri),
+        "header-hash" = Self::RequestHash(HashOf::Header);
     StickyBy:
         "address" = Self::Address,
         "mqtt-client" = Self::MqttClient,

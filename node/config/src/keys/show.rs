@@ -1,12 +1,13 @@
 //! Converts model values back to TOML values.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use toml::Value;
 
-use crate::model::{Certificate, ClientRate, Endpoint, LogTo};
+use crate::model::{ByteSize, Certificate, ClientRate, Endpoint, LogTo, Template};
 
 /// The value of `sticky` for entries that never expire.
 pub(crate) const FOREVER: &str = "forever";
@@ -56,6 +57,13 @@ impl<T: Show> Show for Vec<T> {
     }
 }
 
+impl<T: Show> Show for BTreeMap<u16, T> {
+    fn show(&self) -> Option<Value> {
+        let entries = self.iter().filter_map(|(key, value)| Some((key.to_string(), value.show()?)));
+        (!self.is_empty()).then(|| Value::Table(entries.collect()))
+    }
+}
+
 impl Show for Duration {
     fn show(&self) -> Option<Value> {
         let text = if *self == Self::MAX {
@@ -101,7 +109,7 @@ macro_rules! show_as_text {
         }
     })+ };
 }
-show_as_text!(String, IpAddr, SocketAddr, Endpoint, ClientRate, Certificate, LogTo);
+show_as_text!(String, IpAddr, SocketAddr, Endpoint, ClientRate, Certificate, LogTo, ByteSize, Template);
 
 impl Show for Ipv4Addr {
     fn show(&self) -> Option<Value> {

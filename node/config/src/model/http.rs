@@ -1,7 +1,14 @@
 //! The settings of `[service.http]`.
 
-/// The header processing of an HTTP service.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::{ClientRate, HeaderEdit, ListOf};
+
+/// The HTTP processing of a service. The fields from `cookie` on need [`Balance::Request`].
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Http {
     /// Whether, and how, `X-Forwarded-For` and `X-Forwarded-Proto` are set.
     pub forwarded: Forwarded,
@@ -11,6 +18,122 @@ pub struct Http {
     pub lenient: bool,
     /// Redirects every request, without contacting a server.
     pub redirect: Option<Redirect>,
+    /// The time for a request's head, from its first byte; `None` for no limit.
+    pub head_timeout: Option<Duration>,
+    /// Whether a server is selected for each connection or for each request.
+    pub balance: Balance,
+    /// The name of the cookie that keeps a client at its server.
+    pub cookie: Option<String>,
+    /// The requests that are sent again after a server has failed.
+    pub retry: Retry,
+    /// The time from the end of a request to the head of its response; `None` for no limit.
+    pub response_timeout: Option<Duration>,
+    /// How long a client connection stays open without a request.
+    pub keep_alive: Duration,
+    /// How long an unused server connection stays in the pool; zero turns the pool off.
+    pub pool_timeout: Duration,
+    /// The changes to the headers of each request.
+    pub request_headers: Vec<HeaderEdit>,
+    /// The changes to the headers of each response.
+    pub response_headers: Vec<HeaderEdit>,
+    /// Whether responses get the usual security headers where the server has not set them.
+    pub protect: bool,
+    /// The files for the bodies of Cygnet's own responses, by status.
+    pub pages: BTreeMap<u16, PathBuf>,
+    /// The request rate limit for each client.
+    pub request_rate: Option<ClientRate>,
+    /// The size limit of a request's body.
+    pub max_body: Option<ByteSize>,
+    /// The password file that requests are authenticated against.
+    pub basic_auth: Option<PathBuf>,
+    /// The header that [`HashOf::Header`](super::HashOf::Header) hashes.
+    pub hash_header: Option<String>,
+    /// The request headers that the access log records.
+    pub log_request_headers: Vec<String>,
+    /// The response headers that the access log records.
+    pub log_response_headers: Vec<String>,
+}
+
+impl Default for Http {
+    fn default() -> Self {
+        Self {
+            forwarded: Forwarded::Keep,
+            hsts: None,
+            lenient: false,
+            redirect: None,
+            head_timeout: Some(Duration::from_secs(10)),
+            balance: Balance::Connection,
+            cookie: None,
+            retry: Retry::Idempotent,
+            response_timeout: Some(Duration::from_secs(300)),
+            keep_alive: Duration::from_secs(120),
+            pool_timeout: Duration::from_secs(4),
+            request_headers: Vec::new(),
+            response_headers: Vec::new(),
+            protect: false,
+            pages: BTreeMap::new(),
+            request_rate: None,
+            max_body: None,
+            basic_auth: None,
+            hash_header: None,
+            log_request_headers: Vec::new(),
+            log_response_headers: Vec::new(),
+        }
+    }
+}
+
+impl Http {
+    /// The defaults of a site.
+    #[must_use]
+    pub fn of_site() -> Self {
+        Self { balance: Balance::Request, forwarded: Forwarded::Replace, ..Self::default() }
+    }
+}
+
+/// The unit for which a server is selected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Balance {
+    /// Each client connection has one server connection.
+    #[default]
+    Connection,
+    /// Each request gets a server, and server connections are pooled.
+    Request,
+}
+
+/// The requests that are sent again after a server has failed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Retry {
+    /// Unsent requests, and those with an idempotent method (RFC 9110 section 9.2.2).
+    #[default]
+    Idempotent,
+    /// Only requests that no server has received.
+    Unsent,
+}
+
+/// A size in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ByteSize(pub u64);
+
+/// Formats the size with the largest unit that expresses it exactly.
+impl fmt::Display for ByteSize {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let units =
+            [("GiB", 1 << 30), ("GB", 1_000_000_000), ("MiB", 1 << 20), ("MB", 1_000_000), ("KiB", 1 << 10)];
+        let fitting = units.into_iter().find(|(_, bytes)| self.0 > 0 && self.0.is_multiple_of(*bytes));
+        let (unit, bytes) = fitting.unwrap_or(("B", 1));
+        write!(out, "{}{unit}", self.0 / bytes)
+    }
+}
+
+/// The content of a file that `[service.http]` or a rule names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum HttpFile {
+    /// The body of a response.
+    Page,
+    /// Users and their password hashes.
+    Passwords,
+    /// The entries of a condition.
+    List(ListOf),
 }
 
 /// Where the requests of a service are redirected.

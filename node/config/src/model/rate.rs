@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-/// A maximum number of connections within a sliding period.
+/// A maximum number of connections, or of HTTP requests, within a sliding period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientRate {
     /// The number of connections, 1 to [`ClientRate::CONNECTIONS_MAX`].

@@ -92,6 +92,8 @@ pub struct Server {
     pub proxy_protocol: bool,
     /// Whether the PROXY header has version 1 (text) instead of version 2.
     pub proxy_v1: bool,
+    /// Whether requests are sent over HTTP/2.
+    pub http2: bool,
     /// The settings for TLS to the server.
     pub tls: Option<TlsConnect>,
 }
@@ -115,6 +117,7 @@ impl Server {
             check_port: None,
             proxy_protocol: false,
             proxy_v1: false,
+            http2: false,
             tls: None,
         }
     }

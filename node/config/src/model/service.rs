@@ -1,10 +1,12 @@
 //! Services and their load-balancing settings.
 
 use std::net::IpAddr;
+use std::path::Path;
 use std::time::Duration;
 
 use super::{
-    Check, ClientRate, Direct, Endpoint, Forward, Http, LogFormat, LogTo, Quirks, Route, Server, TlsListen,
+    Balance, Check, ClientRate, Direct, Endpoint, Forward, Http, HttpFile, LogFormat, LogTo, Quirks, Route,
+    Rule, Server, Site, TlsListen,
 };
 use crate::cluster::{
     DEFAULT_BLACKLIST, DEFAULT_CONNECT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_QUEUE_TIMEOUT,
@@ -99,6 +101,10 @@ pub struct Service {
     pub tls: Option<TlsListen>,
     /// TLS passthrough to other services, by server name. The first match wins; other clients stay with this service.
     pub routes: Vec<Route>,
+    /// The rules for requests. The first match wins; other requests go to the service's own servers.
+    pub rules: Vec<Rule>,
+    /// Set if the service is a site.
+    pub site: Option<Site>,
     /// The regular servers; their names are unique within the service.
     pub servers: Vec<Server>,
     /// Compatibility switches that no configuration key sets.
@@ -148,9 +154,48 @@ impl Service {
             http: None,
             tls: None,
             routes: Vec::new(),
+            rules: Vec::new(),
+            site: None,
             servers: Vec::new(),
             quirks: Quirks::default(),
         }
+    }
+
+    /// Whether a server is selected for each HTTP request.
+    #[must_use]
+    pub fn balances_requests(&self) -> bool {
+        self.http.as_ref().is_some_and(|http| http.balance == Balance::Request)
+    }
+
+    /// All addresses on which the service listens: `listen`, and those on which a site redirects.
+    pub fn listeners(&self) -> impl Iterator<Item = &Endpoint> {
+        self.listen.iter().chain(self.site.iter().flat_map(|site| &site.redirect_listen))
+    }
+
+    /// Whether a route or rule of this service leads to the service with this name.
+    #[must_use]
+    pub fn leads_to(&self, name: &str) -> bool {
+        self.routes.iter().any(|route| route.service == name)
+            || self.rules.iter().any(|rule| rule.service.as_deref() == Some(name))
+    }
+
+    /// The pages, password files and lists that the service reads, each with its key below the service.
+    #[must_use]
+    pub fn http_files(&self) -> Vec<(String, HttpFile, &Path)> {
+        let Some(http) = &self.http else { return Vec::new() };
+        let pages = http.pages.values().map(|path| ("http.pages".to_owned(), HttpFile::Page, path.as_path()));
+        let passwords =
+            http.basic_auth.as_deref().map(|path| ("http.basic_auth".to_owned(), HttpFile::Passwords, path));
+        let of_rules = (1..).zip(&self.rules).flat_map(|(number, rule): (usize, _)| {
+            rule.files().map(move |(content, path)| (format!("rule[#{number}]"), content, path))
+        });
+        pages.chain(passwords).chain(of_rules).collect()
+    }
+
+    /// The name of the service's table in the cluster file: `site` or `service`.
+    #[must_use]
+    pub fn table(&self) -> &'static str {
+        if self.site.is_some() { "site" } else { "service" }
     }
 
     /// The role that the health check requires.
@@ -180,8 +225,21 @@ pub enum Algorithm {
         /// Whether the hash includes the client's port.
         with_port: bool,
     },
+    /// A hash of a part of the HTTP request.
+    RequestHash(HashOf),
     /// Pen's exact selection rules. Only the Pen front end sets this.
     Pen(PenRules),
+}
+
+/// The part of a request that [`Algorithm::RequestHash`] hashes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HashOf {
+    /// The path, without the query.
+    Path,
+    /// The path and the query.
+    Uri,
+    /// The value of the header that [`Http::hash_header`] names.
+    Header,
 }
 
 /// The identity by which clients are sticky.

@@ -82,6 +82,14 @@ impl TlsListen {
             alpn: Vec::new(),
         }
     }
+
+    /// Whether clients are asked for a certificate.
+    #[must_use]
+    pub fn verifies_clients(&self) -> bool {
+        self.client_required
+            || self.client_authorities.is_some()
+            || self.client_authorities_directory.is_some()
+    }
 }
 
 /// A version of TLS.

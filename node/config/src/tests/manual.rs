@@ -103,6 +103,9 @@ fn cluster_contexts(table: &str) -> Vec<String> {
     let mail = format!("[[service]]\nname = 'mail'\nlisten = ['192.0.2.100:25']\n{SERVER}");
     let tls = "[service.tls]\ncertificate = '/etc/cygnet/web.crt'\n";
     let dsr = format!("{no_listener}{SERVER}[service.dsr]\naddress = '192.0.2.80'\n");
+    let by_request = format!("{service}{SERVER}[service.http]\nbalance = 'request'\n");
+    let api =
+        format!("[[service]]\nname = 'api'\nlisten = ['192.0.2.100:81']\nhttp.balance = 'request'\n{SERVER}");
     let hook = "[[hook]]\nname = 'chat'\nevents = ['alert']\n";
     match table {
         "vip" => {
@@ -113,13 +116,26 @@ fn cluster_contexts(table: &str) -> Vec<String> {
             vec![format!("{vip}[vip.auth]\nkeys = [{{ id = 1, file = '/key' }}]\n@")]
         }
         "vip.check" => vec![format!("{vip}[vip.check]\naddress = '127.0.0.1:53'\n@")],
-        "service" => vec![format!("{service}@{SERVER}{mail}"), format!("{no_listener}@{SERVER}")],
-        "service.server" => vec![format!("{service}[service.check]\n{SERVER}@")],
+        "service" => vec![
+            format!("{service}@{SERVER}{mail}"),
+            format!("{no_listener}@{SERVER}"),
+            format!("{service}http.balance = 'request'\n@{SERVER}"),
+        ],
+        "service.server" => vec![format!("{service}http.balance = 'request'\n[service.check]\n{SERVER}@")],
         "service.server.tls" | "service.check" => vec![format!("{service}{SERVER}[{table}]\n@")],
         "service.tls" => vec![format!("{service}{SERVER}{tls}@")],
         "service.route" => vec![format!("{service}{route}@{mail}")],
         "service.http" => {
-            vec![format!("{service}{SERVER}{tls}[service.http]\n@"), format!("{service}[service.http]\n@")]
+            vec![
+                format!("{service}{SERVER}{tls}[service.http]\n@"),
+                format!("{service}[service.http]\n@"),
+                format!("{by_request}@"),
+                format!("{}@", by_request.replace("listen", "algorithm = 'header-hash'\nlisten")),
+            ]
+        }
+        "service.rule" => vec![format!("{by_request}[[service.rule]]\npath = '/x'\n@{api}")],
+        "site" => {
+            vec![format!("{vip}[[site]]\nnames = ['a.test']\nservers = ['10.1.0.10:80']\ntls = false\n@")]
         }
         "service.dsr" => vec![format!("{dsr}vip = 'www'\n@"), format!("{dsr}@")],
         "acl" => vec![format!("{}@", acl("office"))],
@@ -192,6 +208,11 @@ fn the_manual_states_the_limits_of_the_code() {
         ("`service.tls.alpn`", format!("at most {ALPN_MAX} protocol")),
         ("`[[service.route]]`", format!("at most {ROUTES_MAX} routes")),
         ("`service.route.names`", format!("1 to {ROUTE_NAMES_MAX} host names")),
+        ("`[[service.rule]]`", format!("at most {RULES_MAX} rules")),
+        ("`[[service.rule]]`", format!("up to {LIST_ENTRIES_MAX} ")),
+        ("`service.http.request_headers`", format!("at most {HEADERS_MAX} header")),
+        ("`service.http.log_request_headers`", format!("at most {LOGGED_HEADERS_MAX} header")),
+        ("`site.names`", format!("1 to {SITE_NAMES_MAX} host names")),
         ("`[[acl]]`", format!("at most {ACLS_MAX} ")),
         ("`acl.entries`", format!("1 to {ACL_ENTRIES_MAX} entries")),
         ("`[[hook]]`", format!("at most {HOOKS_MAX} ")),

@@ -8,6 +8,7 @@ mod hooks;
 mod keys;
 mod manual;
 mod properties;
+mod sites;
 mod wrong_cluster;
 mod wrong_node;
 mod wrong_services;

@@ -148,7 +148,7 @@ prop_compose! {
         hsts in maybe(0u64..99_999_999), lenient: bool,
     ) -> Http {
         let hsts = hsts.map(|age| format!("max-age={age}; includeSubDomains"));
-        Http { forwarded, hsts, lenient, redirect: None }
+        Http { forwarded, hsts, lenient, ..Http::default() }
     }
 }
 
@@ -276,7 +276,7 @@ fn a_rate() -> impl Strategy<Value = ClientRate> {
 
 prop_compose! {
     fn times_and_rules(index: u8)(
-        algorithm in proptest::sample::select(Algorithm::WORDS.iter().map(|(_, algorithm)| *algorithm).collect::<Vec<_>>()),
+        algorithm in proptest::sample::select(Algorithm::WORDS.iter().map(|(_, algorithm)| *algorithm).filter(|algorithm| !matches!(algorithm, Algorithm::RequestHash(_))).collect::<Vec<_>>()),
         sticky in maybe(prop_oneof![4 => seconds(1..86_400), 1 => Just(Duration::MAX)]),
         connect_ms in 1u64..3_600_000, blacklist in seconds(0..86_400), idle_timeout in maybe(seconds(1..86_400)),
         stubborn: bool, clients in maybe(Just("l0".to_owned())), client_rate in maybe(a_rate()),

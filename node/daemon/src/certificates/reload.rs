@@ -1,4 +1,4 @@
-//! Reloads renewed certificates, OCSP responses and the country database, and rotates the node's own session ticket
+//! Reloads renewed certificates, OCSP responses, the files of rules and the country database, and rotates the node's own session ticket
 //! keys.
 
 use std::sync::Arc;
@@ -68,6 +68,14 @@ fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, rotate:
             "their files have changed, or what the cluster keeps",
         );
     }
+    for path in reloaded.rule_files {
+        node.events.record(
+            Severity::Info,
+            "node",
+            format!("{} was read again and is in use", path.display()),
+            "it has changed",
+        );
+    }
     if rotate && let Err(error) = traffic.registry.rotate_tickets() {
         let what = "cannot rotate the session ticket keys; the old ones stay in use";
         node.events.record(Severity::Warning, "node", what, error.to_string());
@@ -78,7 +86,7 @@ fn reload(node: &NodeContext, traffic: &Traffic, expiry: &ExpiryMonitor, rotate:
 pub(crate) fn record(events: &EventLog, fault: &Fault) {
     let severity = if fault.kept { Severity::Warning } else { Severity::Alert };
     let what = match (&fault.server, fault.kept) {
-        (None, true) => "a new file of TLS cannot be used; the old one stays in use".to_owned(),
+        (None, true) => "a file cannot be used; its former version, if any, stays in use".to_owned(),
         (None, false) => "the service does not listen, for it has no certificate".to_owned(),
         (Some(server), true) => format!("a file of TLS towards {server} cannot be used; the old one goes on"),
         (Some(server), false) => {

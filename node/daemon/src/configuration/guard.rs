@@ -11,8 +11,8 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use cygnet_config::model::{
-    Certificate, Check, ClusterConfig, Endpoint, KeySource, LogTo, NodeConfig, SecretSource, Service,
-    TlsConnect,
+    Certificate, Check, ClusterConfig, Endpoint, HttpFile, KeySource, LogTo, NodeConfig, SecretSource,
+    Service, TlsConnect,
 };
 use cygnet_config::{CLUSTER_FILE, Problem, all_servers};
 
@@ -20,10 +20,14 @@ use crate::api::types::{ApiError, ErrorCode};
 
 /// The directory in which operators on other machines may create log files.
 const LOG_DIRECTORY: &str = "/var/log/cygnet";
+/// The directory in which they may name password files. These are only compared with.
+const CONFIG_DIRECTORY: &str = "/etc/cygnet";
+/// The directory in which they may name pages and lists, whose content responses and error messages reveal.
+const PUBLIC_DIRECTORY: &str = "/etc/cygnet/public";
 /// Maximum number of symbolic links that are followed in a path, as in Linux.
 const LINKS_MAX: u32 = 40;
 
-/// The settings that lead to the node's API socket, or write below its `state_dir`. Blocks on the file system.
+/// The settings that lead to the node's API socket, or write or reveal a file below its `state_dir`. Blocks on the file system.
 #[must_use]
 pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
     let (api, state) = (real_path(&node.api), real_path(&node.state_dir));
@@ -46,7 +50,24 @@ pub fn own_files(node: &NodeConfig, cluster: &ClusterConfig) -> Vec<Problem> {
             problems.push(Problem::new(CLUSTER_FILE, format!("service[{}].log", service.name), what, remedy));
         }
     }
+    for service in &cluster.services {
+        for (key, _, path) in service.http_files().into_iter().filter(|(.., path)| is_below(path, &state)) {
+            let what = format!("{} is below the node's state_dir, which has its keys", path.display());
+            let remedy = format!("move it to {PUBLIC_DIRECTORY}");
+            problems.push(Problem::new(
+                CLUSTER_FILE,
+                format!("service[{}].{key}", service.name),
+                what,
+                remedy,
+            ));
+        }
+    }
     problems
+}
+
+/// The directory in which operators on other machines may name such a file.
+fn open_directory(kind: HttpFile) -> &'static str {
+    if kind == HttpFile::Passwords { CONFIG_DIRECTORY } else { PUBLIC_DIRECTORY }
 }
 
 /// Turns off the logs that could damage the node's state, and returns the names of their services. The node's own
@@ -74,6 +95,8 @@ enum Privilege<'c> {
     Log(&'c Path),
     /// A file below `state_dir`, which has the keys of the node and of the authority.
     StateFile(&'c Path),
+    /// A page, list or password file outside of its [`open_directory`].
+    HttpFile(HttpFile, &'c Path),
 }
 
 /// Everything that decides who gets the password of a check, and in which form.
@@ -105,6 +128,9 @@ pub(crate) fn check_remote_change(
         Privilege::Password(_, to) => format!("{} as a recipient of the password of {of}", to.address),
         Privilege::Log(path) => {
             format!("the log {} of {of}, which is not below {LOG_DIRECTORY},", path.display())
+        }
+        Privilege::HttpFile(kind, path) => {
+            format!("the file {} of {of}, which is not below {},", path.display(), open_directory(kind))
         }
         Privilege::StateFile(path) => {
             format!("the file {} of {of}, which is below state_dir,", path.display())
@@ -157,7 +183,15 @@ fn privileges<'c>(node: &NodeConfig, cluster: &'c ClusterConfig) -> Vec<(String,
             password(service.check.as_ref()?, &server.address, server.check_port, server.tls.as_ref())
         });
         let log = log_file(service).filter(|path| !real_path(path).starts_with(&logs)).map(Privilege::Log);
-        add(format!("service {}", service.name), passwords.chain(log).collect(), service_files(service));
+        let files = service.http_files().into_iter().filter_map(|(_, kind, path)| {
+            let is_open = real_path(path).starts_with(real_path(Path::new(open_directory(kind))));
+            (!is_open).then_some(Privilege::HttpFile(kind, path))
+        });
+        add(
+            format!("service {}", service.name),
+            passwords.chain(log).chain(files).collect(),
+            service_files(service),
+        );
     }
     all
 }
@@ -205,7 +239,7 @@ fn endpoints(cluster: &ClusterConfig) -> Vec<(String, &Endpoint)> {
     }
     for service in &cluster.services {
         let key = |below: &str| format!("service[{}].{below}", service.name);
-        all.extend(service.listen.iter().map(|listen| (key("listen"), listen)));
+        all.extend(service.listeners().map(|listen| (key("listen"), listen)));
         all.extend(
             service.servers.iter().map(|one| (key(&format!("server[{}].address", one.name)), &one.address)),
         );
@@ -291,6 +325,12 @@ mod tests {
             (SERVER, "log = '@/to-state/identity.json'", Some("service[web].log"), true),
             (SERVER, "log = '@/dangling.log'", Some("service[web].log"), true),
             (SERVER, "log = '@/state/web.log'", Some("service[web].log"), false),
+            (
+                SERVER,
+                "http = { balance = 'request', pages = { 404 = '@/to-state/key' } }",
+                Some("service[web].http.pages"),
+                false,
+            ),
             ("unix:@/loop", "log = '@/state.log'", None, false),
         ] {
             let mut cluster = cluster(directory.path(), server, more);
@@ -309,6 +349,9 @@ mod tests {
         let check = "check = { type = 'redis', password = 'cluster:db' }";
         let secret = hook("url = 'http://a/'\nsecret = 'cluster:db'");
         let dns = format!("{check}\n[dns]\nnameservers = ['10.0.0.53']");
+        let page =
+            |path: &str| format!("http.balance = 'request'\nrule = [{{ respond = 200, file = '{path}' }}]");
+        let users = "http = { balance = 'request', basic_auth = '/etc/cygnet/users' }";
         let cluster = |server, more: &str| cluster(directory.path(), server, more);
         for (old, new, refusal) in [
             (cluster(SERVER, ""), cluster("10.0.0.8:80", "log = '/var/log/cygnet/web.log'"), None),
@@ -327,6 +370,14 @@ mod tests {
             ),
             (cluster(SERVER, check), cluster("10.0.0.8:80", check), Some("10.0.0.8:80 as a recipient")),
             (cluster("db.test:80", check), cluster("db.test:80", &dns), Some("db.test:80 as a recipient")),
+            (cluster(SERVER, ""), cluster(SERVER, &page("/etc/cygnet/public/a.html")), None),
+            (cluster(SERVER, ""), cluster(SERVER, users), None),
+            (
+                cluster(SERVER, users),
+                cluster(SERVER, &page("/etc/cygnet/users")),
+                Some("not below /etc/cygnet/public"),
+            ),
+            (cluster(SERVER, ""), cluster(SERVER, &page("/etc/cygnet/public/../www.pem")), Some("the file")),
             (cluster(SERVER, ""), cluster(SERVER, "log = '/var/log/cygnet/../x'"), Some("the log")),
             (
                 cluster(SERVER, ""),

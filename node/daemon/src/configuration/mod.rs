@@ -23,9 +23,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use cygnet_config::model::NodeConfig;
-use cygnet_config::{host_names, parse_cluster};
+use cygnet_config::{host_names, needs_sites, parse_cluster};
 use cygnet_ha::clock::unix_ms;
-use cygnet_ha::state::{PutConfig, ReturnConfig, Version};
+use cygnet_ha::state::{ACME_LEVEL, PutConfig, ReturnConfig, Version};
 use cygnet_traffic::tls::KeptCertificates;
 
 use crate::api::ApiResult;
@@ -41,6 +41,9 @@ use preflight::{Change, check_change};
 use routes::{ConfigApi, nodes};
 use trial::findings::Trial;
 use types::{Applied, ApplyConfig, ConfigEntry, ConfigVersion, PeerCheck};
+
+/// The feature level of the nodes that know sites, which came together with ACME.
+const SITES_LEVEL: u32 = ACME_LEVEL;
 
 #[derive(Clone)]
 pub(crate) struct ConfigManager {
@@ -85,7 +88,8 @@ impl ConfigApi for ConfigManager {
     }
 
     async fn preflight(&self, text: &str) -> ApiResult<Vec<PeerCheck>> {
-        // Checked first, because an older node would reject host names with a misleading message.
+        // Checked first, because an older node would reject sites and host names with a misleading message.
+        self.refuse_sites_with_older_nodes(text)?;
         let names = dns::objection(&self.names, text).await?;
         let mut results: HashMap<_, _> = self.node.log.preflight(text).await.into_iter().collect();
         let named = |objection| PeerCheck {
@@ -140,6 +144,20 @@ impl ConfigApi for ConfigManager {
 }
 
 impl ConfigManager {
+    /// Refuses the first configuration with sites while a member, reachable or not, may be unable to run it. Later
+    /// changes pass, so that a member that is down cannot block them.
+    fn refuse_sites_with_older_nodes(&self, text: &str) -> ApiResult<()> {
+        let older = self.node.log.older_than(SITES_LEVEL);
+        if older.is_empty() || !needs_sites(text) || needs_sites(&self.node.replicated.borrow().text()) {
+            return Ok(());
+        }
+        let what = format!(
+            "{} may be too old for [[site]], rules, `servers` and the keys of balancing by request",
+            older.join(", ")
+        );
+        Err(ApiError::new(ErrorCode::Refused, what, "update all nodes first, and have each connected once"))
+    }
+
     /// This node's own objection to a configuration, if it has one. Reads the files that the configuration
     /// names.
     async fn own_objection(&self, text: &str) -> Option<PeerCheck> {

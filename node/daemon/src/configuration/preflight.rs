@@ -16,7 +16,7 @@ use cygnet_ha::vip::speaker::vrrp::PRIORITY_OWNER;
 use cygnet_ha::vip::{Mode, VipSettings, shown};
 use cygnet_netlink::kernel::{Kernel, Snapshot};
 use cygnet_traffic::log;
-use cygnet_traffic::plan::check_files;
+use cygnet_traffic::plan::{check_files, check_rule_files};
 use cygnet_traffic::tls::KeptCertificates;
 use tokio::runtime::Handle;
 
@@ -84,6 +84,7 @@ fn examine(
     }
     let kept = kept.map_or_else(Arc::default, Arc::clone);
     let mut problems = check_files(&new, node.countries.as_deref(), &kept);
+    problems.extend(check_rule_files(&new, running));
     problems.extend(passwords::missing(&new, &kept));
     problems.extend(hooks::missing(&new));
     if change.is_some() {
@@ -241,7 +242,9 @@ impl<'c> NetworkNeeds<'c> {
             listening: cluster
                 .services
                 .iter()
-                .filter(|service| same(running, service).is_none_or(|old| old.listen != service.listen))
+                .filter(|service| {
+                    same(running, service).is_none_or(|old| old.listeners().ne(service.listeners()))
+                })
                 .collect(),
         }
     }

@@ -451,7 +451,7 @@ async fn build_resolver(node: &NodeContext, cluster: &ClusterConfig) -> Resolver
 }
 
 async fn own_addresses(node: &NodeContext, configured: &ClusterConfig) -> OwnAddresses {
-    let listen = configured.services.iter().flat_map(|service| &service.listen);
+    let listen = configured.services.iter().flat_map(cygnet_config::model::Service::listeners);
     OwnAddresses {
         virtual_addresses: virtual_addresses(configured, &node.known_virtual(), &*read_network().await),
         listeners: listen.filter_map(Endpoint::inet).collect(),

@@ -204,7 +204,9 @@ fn probe_targets(node: &NodeContext, vips: &[String]) -> Vec<SocketAddr> {
         moved.any(|vip| vip.addresses.contains(&listener.ip()))
     };
     let all = services.flat_map(|service| &service.listen).filter_map(Endpoint::inet).filter(moved);
-    all.take(probe::LISTENERS_MAX).collect()
+    // Sites share their addresses.
+    let mut seen = std::collections::HashSet::new();
+    all.filter(|listener| seen.insert(*listener)).take(probe::LISTENERS_MAX).collect()
 }
 
 impl DrillRun {

@@ -76,7 +76,7 @@ pub(crate) fn missing(cluster: &ClusterConfig, service: &Service, snapshot: &Sna
     let everywhere =
         |address: &IpAddr| address.is_unspecified() || address.is_loopback() || address.is_multicast();
     let wanted: BTreeSet<IpAddr> =
-        service.listen.iter().filter_map(Endpoint::inet).map(|at| at.ip().to_canonical()).collect();
+        service.listeners().filter_map(Endpoint::inet).map(|at| at.ip().to_canonical()).collect();
     wanted
         .into_iter()
         .filter(|address| !everywhere(address) && !is_virtual(address) && !is_here(address))

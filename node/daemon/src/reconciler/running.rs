@@ -6,7 +6,7 @@ mod listen_problem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cygnet_config::model::{ClusterConfig, NodeConfig, Service};
+use cygnet_config::model::{ClusterConfig, Endpoint, NodeConfig, Service};
 use cygnet_config::{Problem, parse_cluster_for, vip_settings};
 use cygnet_ha::time::Time;
 use cygnet_ha::vip::VipSettings;
@@ -112,8 +112,11 @@ impl Running {
     /// most services is better than none. `hung` is a worker that hangs: the kernel continues to give it its
     /// share of the clients.
     pub(crate) fn readiness(&self, hung: Option<usize>) -> (bool, String) {
-        let wanted: usize = self.cluster.services.iter().map(|service| service.listen.len()).sum();
-        let open = wanted.saturating_sub(self.listen_problems.len());
+        let all = || {
+            self.cluster.services.iter().flat_map(|service| service.listeners().map(move |at| (service, at)))
+        };
+        let wanted = all().count();
+        let open = all().filter(|(service, at)| self.listen_problem(service, at).is_none()).count();
         match (self.version, hung) {
             (0, _) if self.problem.is_some() => {
                 (false, format!("configuration v{} does not run here", self.made_from.version()))
@@ -127,10 +130,25 @@ impl Running {
 
     /// The addresses of one service that cannot be listened on.
     pub(crate) fn listen_problems_of(&self, service: &str) -> Vec<String> {
-        let of = self.listen_problems.iter().filter(|problem| &*problem.service == service);
+        let Some(service) = self.cluster.services.iter().find(|known| known.name == service) else {
+            return Vec::new();
+        };
+        service.listeners().filter_map(|at| self.listen_problem(service, at)).collect()
+    }
+
+    /// Why a service cannot listen on one of its addresses. Sites share the problem of their port.
+    pub(crate) fn listen_problem(&self, service: &Service, at: &Endpoint) -> Option<String> {
+        let is_here = |problem: &&ListenProblem| {
+            problem.address.transport == service.transport && problem.address.endpoint == *at
+        };
+        let problem = self
+            .listen_problems
+            .iter()
+            .filter(is_here)
+            .min_by_key(|problem| *problem.service != service.name)?;
         // The text is shown with the service's name, which need not be repeated.
-        let subject = format!("service {service} ");
-        of.map(|problem| problem.text.strip_prefix(&subject).unwrap_or(&problem.text).to_owned()).collect()
+        let subject = format!("service {} ", problem.service);
+        Some(problem.text.strip_prefix(&subject).unwrap_or(&problem.text).to_owned())
     }
 
     /// Why a service has no certificate, including services that only routes lead to; `None`: it has one, or
@@ -143,7 +161,7 @@ impl Running {
     /// Whether an address is still configured to be listened on.
     pub(crate) fn wants(&self, address: &ListenAt) -> bool {
         let at = |service: &Service| {
-            service.transport == address.transport && service.listen.contains(&address.endpoint)
+            service.transport == address.transport && service.listeners().any(|at| *at == address.endpoint)
         };
         self.cluster.services.iter().any(at)
     }
@@ -155,7 +173,8 @@ pub(crate) fn withheld_listeners(plan: &Plan) -> Vec<ListenProblem> {
     for service in plan.services.iter().filter(|service| !service.may_listen) {
         let lacks = |fault: &&Fault| fault.service == service.name && fault.server.is_none() && !fault.kept;
         let why = plan.faults.iter().find(lacks).map_or("a file of it is missing", |fault| &fault.text);
-        for address in service.addresses() {
+        // Other sites may keep a shared port open.
+        for address in service.addresses().filter(|address| plan.service_at(address).is_none()) {
             let text = format!("service {} does not listen on {address}: {why}", service.name);
             let service = Arc::clone(&service.name);
             problems.push(ListenProblem { service, address, text, occupant: None });

@@ -110,7 +110,7 @@ impl Servers {
             certificate_problem: &|service| running.without_certificate(&service.name),
             listen_problems: &|service| match self.forward.problem(service) {
                 Some(problem) => vec![problem; service.listen.len()],
-                None => running.listen_problems_of(&service.name),
+                None => service.listen.iter().filter_map(|at| running.listen_problem(service, at)).collect(),
             },
             state: &|service, server| self.health.decision(&service.name, &server.name),
             program_problem: &|vip| local::problem(&self.health, vip),

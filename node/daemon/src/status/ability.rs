@@ -130,7 +130,7 @@ impl Unable {
 /// The names of the virtual addresses that lead to a service: its own, and those of services that route to
 /// it. Empty if clients reach it through a node's own addresses, or not at all.
 pub(crate) fn vips_of(cluster: &ClusterConfig, service: &Service) -> Vec<String> {
-    let routes_here = |other: &&Service| other.routes.iter().any(|route| route.service == service.name);
+    let routes_here = |other: &&Service| other.leads_to(&service.name);
     let entry_services = std::iter::once(service).chain(cluster.services.iter().filter(routes_here));
     let entry_services: Vec<&Service> = entry_services.collect();
     let leads = |vip: &&Vip| entry_services.iter().any(|entry_service| listens_on(entry_service, vip));

@@ -190,8 +190,10 @@ fn check_listen_addresses(facts: &Facts, service: &ServiceFacts, found: &mut Fin
 
 fn check_certificates(service: &ServiceFacts, found: &mut Findings) {
     if let Some(why) = &service.reload_error {
-        let what =
-            format!("service {}: the old certificate is in use, the new one cannot be: {why}", service.name);
+        let what = format!(
+            "service {}: a file cannot be used, and its former version, if any, stays in use: {why}",
+            service.name
+        );
         found.add(
             Kind::CertificateUnusable,
             &subject(&service.name),

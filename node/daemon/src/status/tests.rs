@@ -440,7 +440,7 @@ fn a_new_certificate_that_does_not_fit_degrades_before_the_node_is_restarted() {
     let (verdict, _, reasons) =
         judged(|facts| facts.services[0].reload_error = Some("web.key is not the key of web.crt".into()));
     assert_eq!(verdict, Verdict::Degraded);
-    let reported = "service web: the old certificate is in use, the new one cannot be: web.key is not the key of web.crt";
+    let reported = "service web: a file cannot be used, and its former version, if any, stays in use: web.key is not the key of web.crt";
     assert_eq!(reasons, [reported]);
 }
 

@@ -390,3 +390,39 @@ fn a_prompt_on_a_closed_stdout_is_not_confirmed() {
     let exit = run_into(&served.socket(), &["config", "apply", &file], &terminal, &mut out, &mut Closed(0));
     assert_eq!((exit, served.node.world().versions.len()), (Exit::Error, 1));
 }
+
+#[test]
+fn explain_shows_the_rule_and_the_destination_of_a_request() {
+    let served = Served::start();
+    let text = "[[site]]\nnames = ['www.test']\nlisten = ['127.0.0.1:443']\ntls.certificate = '/none'\n\
+                servers = ['10.1.0.11:80']\nhttp.response_headers = { Server = false }\nrule = [\n\
+                { path = '/admin', unless_clients = '10.0.0.0/8', respond = 403 },\n\
+                { path = '/v1', rewrite = '/v2', request_headers = { X-From = '{client}' } }]";
+    let file = served.file("sites.toml", text);
+    let explain = |more: &[&str]| run(&served, &[&["config", "explain", "--file", &file], more].concat());
+    let expected = format!(
+        "GET https://www.test/v1/x?y from 203.0.113.1 to 127.0.0.1:443, by {file}
+  site             www.test
+  rule             2: path /v1, rewrite /v2, request_headers {{ X-From = \"(hidden)\" }}
+  forwarded to     www.test: 10.1.0.11-80
+  as               /v2/x?y
+  request header   X-From: 203.0.113.1
+  response header  -Server
+"
+    );
+    assert_eq!(explain(&["https://www.test/v1/x?y"]).out, expected);
+    for (arguments, shown) in [
+        (&["https://www.test/admin"][..], "response         403\n"),
+        (&["https://www.test/admin", "--client", "10.0.0.7"], "rule             none\n"),
+        (&["https://www.test//admin"], "400: the path is ambiguous"),
+        (&["http://www.test/a", "-X", "post"], "308\n  response header  Location: https://www.test/a\n"),
+        (&["https://other.test", "-o", "json"], "421"),
+        (&["https://www.test:8443/"], "no site or service listens on port 8443"),
+        (&["www.test/admin"], "is not a URL"),
+    ] {
+        let ran = explain(arguments);
+        assert!(ran.out.contains(shown) || ran.err.contains(shown), "{arguments:?}: {}{}", ran.out, ran.err);
+    }
+    let ran = run(&served, &["config", "explain", "http://192.0.2.100/"]);
+    assert!(ran.exit == Exit::Error && ran.err.contains("does not balance by request"), "{}", ran.err);
+}

@@ -1,4 +1,4 @@
-//! Access control for services: access lists by address and by country.
+//! Access control for services: access lists by address and by country, and passwords.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 pub mod acl;
 pub mod geo;
+pub mod passwords;
 
 /// An access list.
 pub trait Permits: fmt::Debug + Send + Sync {

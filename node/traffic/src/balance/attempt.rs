@@ -21,6 +21,8 @@ pub(super) struct Client {
     pub(super) permitted: bool,
     /// Whether the client is denied because it has exceeded `client_rate`.
     pub(super) rate_limited: bool,
+    /// The hash of the request, for [`Algorithm::RequestHash`](cygnet_config::model::Algorithm::RequestHash).
+    pub(super) hash: Option<u64>,
 }
 
 impl Client {

@@ -54,7 +54,7 @@ impl Choice {
         unix: u32,
     ) -> Self {
         let remembered = sticky_server(service, clients, name, unix);
-        let mut client = Client { peer, name, remembered, permitted: true, rate_limited: false };
+        let mut client = Client { peer, name, remembered, permitted: true, rate_limited: false, hash: None };
         client.permitted = client.may_pass(service.clients.as_ref());
         if let Some(rate) = service.settings.client_rate.filter(|_| client.permitted && !is_unix(peer)) {
             client.rate_limited = !service.state.rates().admit(peer.ip(), rate, now);
@@ -105,6 +105,11 @@ impl Choice {
         self.first.get_or_insert(pick.server);
         self.attempts = self.attempts.saturating_add(1);
         Ok(pick)
+    }
+
+    /// Sets the hash of the request, by which some algorithms select.
+    pub fn set_hash(&mut self, hash: Option<u64>) {
+        self.client.hash = hash;
     }
 
     /// Excludes a server from retries.

@@ -81,7 +81,13 @@ impl Inputs<'_> {
             Algorithm::Priority => {
                 self.pick_best(tried, round, |one, other| self.has_better_priority(one, other))
             }
-            Algorithm::SourceHash { with_port } => self.pick_by_hash(tried, round, with_port),
+            Algorithm::SourceHash { with_port } => {
+                self.pick_by_hash(tried, round, hash_of_client(self.client.peer, with_port))
+            }
+            Algorithm::RequestHash(_) => match self.client.hash {
+                Some(hash) => self.pick_by_hash(tried, round, hash),
+                None => self.round_robin(tried, round),
+            },
             // Pen's order has its own module.
             Algorithm::RoundRobin | Algorithm::Pen(_) => self.round_robin(tried, round),
         }
@@ -227,8 +233,7 @@ impl Inputs<'_> {
         mine < theirs || (mine == theirs && self.is_less_loaded(one, other))
     }
 
-    fn pick_by_hash(&self, tried: &Tried, round: Round, with_port: bool) -> Option<Pick> {
-        let client = hash_of_client(self.client.peer, with_port);
+    fn pick_by_hash(&self, tried: &Tried, round: Round, client: u64) -> Option<Pick> {
         let mut passed_over = tried.clone();
         for _ in 0..self.service.regular {
             let best = (0..self.service.regular)

@@ -22,6 +22,7 @@ mod refusal;
 mod request;
 mod response;
 mod response_parser;
+pub mod rules;
 mod section;
 
 use cygnet_config::model::{Forwarded, Http};

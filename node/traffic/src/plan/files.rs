@@ -163,6 +163,8 @@ impl Files {
 pub struct Refreshed {
     /// How many certificates and OCSP responses were read again, and are in use from now on.
     pub changed: usize,
+    /// The pages, lists and password files that were read again.
+    pub rule_files: Vec<PathBuf>,
     /// The faults, without duplicates.
     pub faults: Vec<Fault>,
     /// The services with files that cannot be used as they are now, each with a reason. Their former versions

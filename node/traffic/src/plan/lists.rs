@@ -24,9 +24,13 @@ impl<'a> Lists<'a> {
 
     /// The list with this name. A missing list denies all clients, because its purpose was to keep some out.
     /// The configuration makes sure that only Pen's front end can name a missing list.
+    pub(super) fn get(&self, name: &str) -> Arc<dyn Permits> {
+        self.0.get(name).map_or_else(|| Arc::new(DenyAll) as Arc<dyn Permits>, Arc::clone)
+    }
+
+    /// Like [`Self::get`], for an optional name.
     pub(super) fn named(&self, name: Option<&String>) -> Option<Arc<dyn Permits>> {
-        let name = name?;
-        Some(self.0.get(name.as_str()).map_or_else(|| Arc::new(DenyAll) as Arc<dyn Permits>, Arc::clone))
+        name.map(|name| self.get(name))
     }
 }
 

@@ -13,6 +13,8 @@ use tokio::sync::Notify;
 use super::files::{Fault, Files, Refreshed};
 use super::lists::Lists;
 use super::routes::Routes;
+use super::rule_state::{self, RuleState};
+use super::sites::{self, Port};
 use super::{
     Admin, DirectPlan, ListenAt, Plan, Queue, ServerPlan, ServerState, ServicePlan, ServiceState,
     SourceAddress, Sticky,
@@ -21,6 +23,7 @@ use crate::access::geo::Countries;
 use crate::clients::ClientTable;
 use crate::hash::hash_of_name;
 use crate::http::HttpPlan;
+use crate::http::rules::Rules;
 use crate::observer::Observer;
 use crate::plan::Schedule;
 use crate::tls::{ContextError, KeptCertificates, Lifetime, Tickets};
@@ -54,6 +57,9 @@ struct Kept {
     /// All addresses from which connections to servers may start.
     sources: Vec<IpAddr>,
     files: Files,
+    rules: RuleState,
+    /// The state of all ports that sites share. Their requests count for the sites.
+    ports: Option<Arc<ServiceState>>,
     /// The errors in loading files for the plan in progress.
     faults: Vec<Fault>,
 }
@@ -135,12 +141,15 @@ impl Registry {
         in_use.filter_map(entry).collect()
     }
 
-    /// Reads certificates and OCSP responses that have changed; new connections use them at once. To be
+    /// Reads certificates, OCSP responses and the files of rules that have changed; they are used at once. To be
     /// called every few seconds on a slow thread, because it blocks on files.
     #[must_use]
     pub fn refresh_files(&self) -> Refreshed {
         let contexts = self.kept.lock().unwrap_or_else(PoisonError::into_inner).files.contexts();
-        contexts.refresh()
+        let mut found = contexts.refresh();
+        let readers = self.kept.lock().unwrap_or_else(PoisonError::into_inner).rules.readers();
+        rule_state::refresh(&readers, &mut found);
+        found
     }
 
     /// The certificates towards clients and servers, by service and file, with their lifetimes.
@@ -176,44 +185,61 @@ impl Registry {
         let lists = Lists::new(&config.acls, kept.countries.as_ref());
         let inputs = Inputs { clients, lists, admin, source };
         kept.follow_names(config);
+        let Kept { rules, faults, .. } = &mut *kept;
+        rules.load(config, faults);
         let services = self.services(&mut kept, config, &inputs);
+        let ports: Vec<_> =
+            sites::ports(&services).iter().map(|port| self.port(&mut kept, port, &inputs)).collect();
         kept.forget_the_unused();
         kept.files.forget_all_but(config);
         let listeners = services
             .iter()
+            .filter(|service| service.settings.site.is_none())
+            .chain(&ports)
             .filter(|service| service.may_listen && service.settings.data_path() != DataPath::Kernel)
             .flat_map(|service| service.addresses().map(|at: ListenAt| (at, Arc::clone(service))))
             .collect();
         let faults = std::mem::take(&mut kept.faults);
         let generation = self.generation.fetch_add(1, Ordering::Relaxed) + 1;
-        Plan { generation, services, listeners, faults }
+        Plan { generation, services, ports, listeners, faults }
     }
 
-    /// Services that others route to are built first, because the routes need them. Two passes are enough: the
-    /// configuration makes sure that no route leads to a service with routes of its own.
+    /// The targets of routes and rules are built before the services that lead to them. The configuration makes sure
+    /// that a rule leads to a service without rules or routes, and a route to one without routes.
     fn services(
         &self,
         kept: &mut Kept,
         config: &ClusterConfig,
         inputs: &Inputs<'_>,
     ) -> Vec<Arc<ServicePlan>> {
-        let plain = |service: &&Service| service.routes.is_empty();
+        let mut in_order: Vec<&Service> = config.services.iter().collect();
+        in_order.sort_by_key(|service| (!service.routes.is_empty(), !service.rules.is_empty()));
         let mut made: HashMap<&str, Arc<ServicePlan>> = HashMap::new();
-        for service in config.services.iter().filter(plain) {
-            made.insert(&service.name, Arc::new(self.service(kept, service, None, inputs)));
-        }
-        for service in config.services.iter().filter(|service| !plain(service)) {
-            let routes = Routes::new(&service.routes, |name| made.get(name).cloned());
-            made.insert(&service.name, Arc::new(self.service(kept, service, Some(routes), inputs)));
+        for service in in_order {
+            let plan = self.service(kept, service, &|name| made.get(name).cloned(), inputs);
+            made.insert(&service.name, Arc::new(plan));
         }
         config.services.iter().filter_map(|service| made.get(service.name.as_str()).cloned()).collect()
     }
 
+    fn port(&self, kept: &mut Kept, port: &Port, inputs: &Inputs<'_>) -> Arc<ServicePlan> {
+        let plan = self.service(kept, &port.settings(), &|_| None, inputs);
+        let state = Arc::clone(kept.ports.get_or_insert_with(|| ServiceState::new(self.shards)));
+        Arc::new(ServicePlan {
+            sites: Some(port.sites()),
+            tls: port.tls(),
+            may_listen: port.may_listen(),
+            state,
+            ..plan
+        })
+    }
+
+    /// `targets` finds the services that routes and rules name.
     fn service(
         &self,
         kept: &mut Kept,
         service: &Service,
-        routes: Option<Routes>,
+        targets: &dyn Fn(&str) -> Option<Arc<ServicePlan>>,
         inputs: &Inputs<'_>,
     ) -> ServicePlan {
         let name: Arc<str> = Arc::from(service.name.as_str());
@@ -247,7 +273,11 @@ impl Registry {
             tls,
             observer: self.observer.clone(),
             is_logged: service.log.is_some(),
-            routes,
+            routes: (!service.routes.is_empty()).then(|| Routes::new(&service.routes, targets)),
+            rules: service.http.as_ref().filter(|_| service.balances_requests()).map(|http| {
+                Rules::new(service, http, targets, &mut kept.rules.resources(service, &inputs.lists))
+            }),
+            sites: None,
             schedule: Schedule::new(servers[..regular].iter().map(|server| server.settings.weight)),
             name,
             servers,

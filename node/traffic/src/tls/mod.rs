@@ -22,6 +22,7 @@ mod kept;
 mod names;
 mod needed;
 mod ocsp;
+mod peer;
 pub mod pem;
 mod rules;
 mod scope;
@@ -38,9 +39,11 @@ pub use client::ClientContext;
 pub use error::{ContextError, TlsError};
 pub use expiry::{Lifetime, SOON, Stage, URGENT};
 pub use kept::{KeptCertificates, Named, Parts, bundle, facts};
+pub use peer::{ClientCertificate, ClientFacts, ClientPolicy};
 pub use scratch::{INPUT_LEN, Scratch};
 pub use server::{Reload, ServerContext};
 pub use session::{Handshake, LEFT_MAX, ReadOutcome, Session, TlsInfo};
+pub(crate) use stamp::Stamp;
 pub use tickets::{TICKET_ROTATION, Tickets};
 
 #[cfg(test)]

@@ -20,13 +20,18 @@ use super::expiry::Lifetime;
 use super::kept::KeptCertificates;
 use super::names::{Files, Names, scan};
 use super::ocsp::{self, Staple};
+use super::peer::ClientPolicy;
 use super::rules::{Contexts, Rules};
 use super::session::server_ssl;
 use super::stamp::{Reported, Stamp};
+use crate::text_map::TextMap;
 
 /// Certificates, keys and settings of a service. Cheap to clone: all clones share one state.
 #[derive(Clone)]
-pub struct ServerContext(Arc<Inner>);
+pub struct ServerContext(Arc<Inner>, Option<Arc<Sites>>);
+
+/// The contexts of the sites that share a port, by their host names.
+type Sites = TextMap<ServerContext>;
 
 struct Inner {
     listen: TlsListen,
@@ -91,9 +96,24 @@ impl ServerContext {
             loaded: ArcSwap::from_pointee(loaded),
             reported: Mutex::default(),
         };
-        let context = Self(Arc::new(inner));
+        let context = Self(Arc::new(inner), None);
         let problems = context.update(Eager::No).problems;
         Ok((context, problems))
+    }
+
+    /// The context of a port that `sites` share. Clients that name none of them get this context.
+    #[must_use]
+    pub fn with_sites(&self, sites: TextMap<Self>) -> Self {
+        Self(Arc::clone(&self.0), Some(Arc::new(sites)))
+    }
+
+    /// The context for a client that sends the server name `name`.
+    pub(super) fn for_name(&self, name: Option<&str>) -> &Self {
+        self.1.as_ref().zip(name).and_then(|(sites, name)| sites.host(name.as_bytes())).unwrap_or(self)
+    }
+
+    pub(super) fn client_policy(&self) -> ClientPolicy {
+        ClientPolicy::of(&self.0.listen)
     }
 
     /// Reads changed files. New connections use them at once, open ones keep theirs; bad files leave the

@@ -8,6 +8,7 @@ use openssl::ssl::{ErrorCode, NameType, Ssl};
 use super::client::ClientContext;
 use super::client_hello::{self, Fields, HELLO_MAX, Message};
 use super::error::TlsError;
+use super::peer::{ClientCertificate, ClientFacts, ClientPolicy};
 use super::scratch::{INPUT_LEN, Input, Scratch};
 use super::server::ServerContext;
 use super::wire::Wire;
@@ -78,6 +79,9 @@ pub struct Session {
     /// The error that ended the session. After it no call reaches the library.
     broken: Option<Box<TlsError>>,
     closed: bool,
+    /// How the client was verified, if we are the server.
+    client_policy: ClientPolicy,
+    client_certificate: Option<Box<ClientCertificate>>,
 }
 
 impl Session {
@@ -120,6 +124,8 @@ impl Session {
             has_sent_flight: false,
             broken: None,
             closed: false,
+            client_policy: ClientPolicy::default(),
+            client_certificate: None,
         }
     }
 
@@ -160,6 +166,12 @@ impl Session {
         })?;
         self.has_sent_flight |= scratch.output.len() > mark;
         self.handshake_done = outcome == Ok(Handshake::Done);
+        if let State::Running(channel) = &self.state
+            && self.handshake_done
+            && self.client_policy != ClientPolicy::default()
+        {
+            self.client_certificate = ClientCertificate::of(channel.ssl()).map(Box::new);
+        }
         self.settle(outcome)
     }
 
@@ -188,6 +200,8 @@ impl Session {
         };
         let fields = whole.as_deref().and_then(Fields::parse);
         let name = fields.as_ref().and_then(Fields::host_name);
+        let context = context.for_name(name.as_deref());
+        self.client_policy = context.client_policy();
         let ssl = context.ssl(name.as_deref(), fields.as_ref())?;
         self.state = State::Running(Channel::new(ssl)?);
         Ok(true)
@@ -305,6 +319,12 @@ impl Session {
                 .and_then(openssl::ssl::SslRef::peer_certificate)
                 .map(|shown| subject(shown.subject_name())),
         }
+    }
+
+    /// What the handshake has established about the client.
+    #[must_use]
+    pub fn client_facts(&self) -> ClientFacts<'_> {
+        ClientFacts { policy: self.client_policy, certificate: self.client_certificate.as_deref() }
     }
 
     /// Returns the error of a failed session again.

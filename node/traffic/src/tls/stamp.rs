@@ -9,14 +9,14 @@ use super::kept::Kept;
 /// The state of files: device, inode, length and time of change of each that exists. For a certificate from
 /// the cluster's store it is the certificate itself, for a directory of authorities its digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(crate) struct Stamp {
     pub(super) files: Vec<Option<[i64; 5]>>,
     pub(super) kept: Option<Kept>,
     pub(super) directory: Option<[u8; 32]>,
 }
 
 impl Stamp {
-    pub(super) fn of<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Self {
+    pub(crate) fn of<'a>(paths: impl IntoIterator<Item = &'a Path>) -> Self {
         let stat = |path: &Path| {
             let facts = std::fs::metadata(path).ok()?;
             let (device, inode, length) =

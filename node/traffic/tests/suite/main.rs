@@ -3,4 +3,5 @@
 mod client_hello_any_bytes;
 mod dsr;
 mod http_any_bytes;
+mod path_any_bytes;
 mod response_any_bytes;

@@ -87,6 +87,11 @@ fn predecessor<'r>(service: &Service, running: &'r ClusterConfig) -> Option<&'r 
     let is_renamed = |old: &&Service| {
         old.transport == service.transport
             && old.listen.iter().any(|address| service.listen.contains(address))
+            && old
+                .site
+                .iter()
+                .zip(&service.site)
+                .all(|(old, new)| old.names.iter().any(|name| new.names.contains(name)))
     };
     let by_name = running.services.iter().find(|old| old.name == service.name);
     by_name.or_else(|| running.services.iter().find(is_renamed))

@@ -63,6 +63,7 @@ fn stranger() -> Client {
         remembered: None,
         permitted: true,
         rate_limited: false,
+        hash: None,
     }
 }
 

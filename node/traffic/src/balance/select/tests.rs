@@ -42,7 +42,7 @@ fn pick(
 
 pub(super) fn client(address: [u8; 4], remembered: Option<usize>) -> Client {
     let (peer, name) = (SocketAddr::from((address, 40_000)), address.into());
-    Client { peer, name, remembered, permitted: true, rate_limited: false }
+    Client { peer, name, remembered, permitted: true, rate_limited: false, hash: None }
 }
 
 fn new_client(service: &ServicePlan) -> Result<Pick, NoServer> {

@@ -1,0 +1,51 @@
+//! Detects the keys of a cluster file that older nodes do not know.
+
+use toml::de::{DeTable, DeValue};
+
+use super::keys::Words;
+use super::model::Algorithm;
+
+/// The keys that `[service.http]` had before sites.
+const OLDER_HTTP_KEYS: [&str; 4] = ["forwarded", "hsts", "lenient", "redirect"];
+
+/// Whether a cluster file has sites, or any key or value that came with them, even if it only restates a default.
+#[must_use]
+pub fn needs_sites(text: &str) -> bool {
+    DeTable::parse(text).is_ok_and(|document| has_new_key("", document.get_ref()))
+}
+
+/// Searches the table called `name`, and those below it.
+fn has_new_key(name: &str, table: &DeTable<'_>) -> bool {
+    table.iter().any(|(key, value)| match (name, key.get_ref().as_ref(), value.get_ref()) {
+        ("", "site", _) | ("service", "rule" | "servers", _) | (_, "http2", _) => true,
+        ("http", key, _) => !OLDER_HTTP_KEYS.contains(&key),
+        (_, "algorithm", DeValue::String(given)) => {
+            Algorithm::WORDS.iter().any(|(word, it)| word == given && matches!(it, Algorithm::RequestHash(_)))
+        }
+        (_, key, DeValue::Table(inner)) => has_new_key(key, inner),
+        (_, key, DeValue::Array(all)) => {
+            all.iter().filter_map(|one| one.get_ref().as_table()).any(|inner| has_new_key(key, inner))
+        }
+        _ => false,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_new_key_is_detected_and_no_old_one() {
+        assert!(!needs_sites(include_str!("../../../examples/web/cluster.toml")));
+        for text in [
+            "[[site]]",
+            "[[service]]\nservers = []",
+            "[[service]]\nrule = []",
+            "[[service]]\nhttp.balance = 'connection'",
+            "[[service]]\nemergency.http2 = false",
+            "[defaults.service]\nalgorithm = 'uri-hash'",
+        ] {
+            assert!(needs_sites(text), "{text}");
+        }
+    }
+}

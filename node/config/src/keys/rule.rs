@@ -1,0 +1,270 @@
+//! The keys of `[[service.rule]]` and `[[site.rule]]`.
+
+use toml::Value;
+use toml::de::DeValue;
+
+use super::{Key, Show, keys, names};
+use crate::http_values::{self as http, LIST_ENTRIES_MAX, list};
+use crate::model::{
+    BasicAuth, Clients, Conditions, HeaderCondition, HeaderEdit, HeaderTest, LIST_FILE, Listed, Rule,
+};
+use crate::problem::Fault;
+use crate::secrets::Mask;
+use crate::section::{shortened, wrong_type};
+use crate::values::{boolean, integer, name, request_rate, text_of};
+use crate::{SERVERS_MAX, TEXT_BYTES_MAX};
+
+/// Maximum number of tables in `unless`.
+const EXCEPTIONS_MAX: usize = 16;
+
+pub(crate) const CONDITIONS: &[Key<Conditions>] = keys! {
+    /// Matches the request's host, without regard to case, port or a final dot.
+    /// Values: host names, IP addresses or `"file:/PATH"`; a leading `*.` matches exactly one label.
+    ///
+    ///     host = "example.org"
+    host = http::hosts;
+
+    /// Matches a path and everything below it.
+    /// Values: paths or `"file:/PATH"`.
+    ///
+    /// `"/api"` matches `/api` and `/api/x`, but not `/apiary`. The query is not compared.
+    ///
+    ///     path = ["/api", "/v2"]
+    path = http::paths;
+
+    /// Matches exactly this path.
+    /// Values: paths or `"file:/PATH"`.
+    ///
+    ///     path_is = "/robots.txt"
+    path_is = http::paths;
+
+    /// Matches the end of the path.
+    /// Values: suffixes or `"file:/PATH"`.
+    ///
+    ///     path_ends = [".jpg", ".png"]
+    path_ends = http::suffixes;
+
+    /// Matches the path against a regular expression.
+    /// Values: regular expressions, without look-around and back-references.
+    ///
+    ///     path_regex = '^/user/[0-9]+$'
+    path_regex = |v| list(v, LIST_ENTRIES_MAX, http::regex);
+
+    /// Matches the request's method.
+    /// Values: methods.
+    ///
+    ///     method = ["PUT", "DELETE"]
+    method = http::methods;
+
+    /// Matches request headers, all of which must match.
+    /// Values: a table of header names, each with a value, a list of values, `{ regex = '...' }`, `true` (present) or `false` (absent).
+    ///
+    /// Values are compared exactly. A header with several lines matches if one of them does.
+    ///
+    ///     header = { "X-Canary" = "1" }
+    header, read: Some(|when, v| super::put(&mut when.header, v, http::header_conditions)),
+        show: |when| by_header(when.header.iter().map(header_condition)), mask: Some(Mask::TableValues);
+
+    /// Matches the client's address.
+    /// Values: addresses, networks, names of access lists that must permit the client, or `"file:/PATH"`.
+    ///
+    ///     clients = ["10.0.0.0/8", "file:/etc/cygnet/partners.list"]
+    clients = http::clients;
+};
+
+pub(crate) const RULE: &[Key<Rule>] = keys! {
+    /// Exempts the requests that meet these conditions from the rule.
+    /// Values: a table with the conditions above, all of which must hold; or a list of up to 16 such tables, of which one must.
+    ///
+    ///     unless = { method = ["GET", "HEAD"] }
+    unless = |v| list(v, EXCEPTIONS_MAX, exception), mask: Some(Mask::Exceptions);
+
+    /// Exempts these clients from the rule.
+    /// Values: as for `clients`.
+    ///
+    ///     unless_clients = "customers"
+    unless_clients = http::clients;
+
+    /// Compares paths without regard to the case of ASCII letters.
+    /// Values: `true` or `false`.
+    ///
+    /// A rule with `basic_auth`, `request_rate`, or `respond` from 400 on always does so, except in `unless`.
+    ///
+    ///     ignore_case = true
+    ignore_case = boolean;
+
+    /// Sends the request to the servers of another service.
+    /// Values: the name of a service that has `balance = "request"` and no rules.
+    ///
+    /// That service's algorithm, cookie, retries and timeouts apply. Its access list, limits, authentication and header changes
+    /// apply in addition to those of the rule's own service.
+    ///
+    ///     service = "api"
+    service = name, default: Some("the rule's own service");
+
+    /// Replaces the part of the path that `path` or `path_is` matched.
+    /// Values: a path.
+    ///
+    /// With `path = "/api"` and `rewrite = "/"`, the server gets `/api/x?y` as `/x?y`.
+    ///
+    ///     rewrite = "/"
+    rewrite = http::rewrite;
+
+    /// Redirects the client.
+    /// Values: a URL or an absolute path, which may have variables (docs/sites.md).
+    ///
+    ///     redirect = "https://www.example.org{uri}"
+    redirect = http::location;
+
+    /// The status of the redirect.
+    /// Values: 301, 302, 303, 307 or 308.
+    ///
+    ///     redirect = "/maintenance"
+    ///     status = 302
+    status = redirect_status, default: Some("301 for GET and HEAD; 308 for other methods");
+
+    /// Responds with this status, without contacting a server.
+    /// Values: 200 to 599.
+    ///
+    /// The body is `text`, `file`, or the page for this status in `pages`.
+    ///
+    ///     respond = 403
+    respond = |v| integer(v, 200..=599_u16, "status");
+
+    /// The body of the response, as `text/plain`.
+    /// Values: a text.
+    ///
+    ///     respond = 200
+    ///     text = "User-agent: *\n"
+    text = |v| text_of(v, TEXT_BYTES_MAX, "\"closed\"");
+
+    /// The file with the body of the response.
+    /// Values: the absolute path of a file of at most 1 MiB, whose extension selects the `Content-Type`.
+    ///
+    ///     respond = 503
+    ///     file = "/etc/cygnet/maintenance.html"
+    file = http::file;
+
+    /// Responds with status 200 while the service has usable servers, and otherwise with 503.
+    /// Values: `true`, or the number of servers that must be usable.
+    ///
+    /// Servers that are down, drained or blacklisted do not count. With `service`, the servers of that service count.
+    ///
+    ///     health = true
+    health = health;
+
+    /// Sets and removes request headers, after the changes of the service.
+    /// Values: as for `service.http.request_headers`.
+    ///
+    ///     request_headers = { "X-Forwarded-Prefix" = "/api" }
+    request_headers, read: Some(|rule, v| super::put(&mut rule.request_headers, v, http::header_edits)),
+        show: |rule| header_edits(&rule.request_headers), mask: Some(Mask::TableValues);
+
+    /// Sets and removes response headers, after the changes of the service.
+    /// Values: as for `service.http.request_headers`.
+    ///
+    ///     response_headers = { "Cache-Control" = "no-store" }
+    response_headers, read: Some(|rule, v| super::put(&mut rule.response_headers, v, http::header_edits)),
+        show: |rule| header_edits(&rule.response_headers);
+
+    /// Limits the rate of each client's requests that match this rule, in addition to the limit of the service.
+    /// Values: as for `service.http.request_rate`.
+    ///
+    ///     request_rate = "5/1m"
+    request_rate = request_rate;
+
+    /// Limits the size of the request's body, instead of the limit of the service.
+    /// Values: as for `service.http.max_body`.
+    ///
+    ///     max_body = "2GiB"
+    max_body = http::size;
+
+    /// Requires a user and password from this file, instead of the file of the service.
+    /// Values: as for `service.http.basic_auth`, or `false` to require none.
+    ///
+    ///     basic_auth = "/etc/cygnet/admins.htpasswd"
+    basic_auth = http::basic_auth;
+};
+
+fn exception(value: &DeValue<'_>) -> Result<Conditions, Fault> {
+    let remedy = "write unless = { path = \"/public\" }";
+    let table = value.as_table().ok_or_else(|| wrong_type("a table", value, remedy))?;
+    let mut conditions = Conditions::default();
+    for (key, value) in table {
+        let key: &str = key.get_ref();
+        let read = CONDITIONS.iter().find(|known| known.name == key).and_then(|known| known.read);
+        let read = read.ok_or_else(|| {
+            let known = names(CONDITIONS).join(", ");
+            Fault::new(format!("unknown condition `{}`", shortened(key)), format!("known here: {known}"))
+        })?;
+        read(&mut conditions, value.get_ref())?;
+    }
+    if conditions == Conditions::default() {
+        return Err(Fault::new("an exception without conditions exempts every request", remedy));
+    }
+    Ok(conditions)
+}
+
+fn redirect_status(value: &DeValue<'_>) -> Result<u16, Fault> {
+    let status = integer(value, 301..=308, "status").ok().filter(|status| !(304..=306).contains(status));
+    status.ok_or_else(|| Fault::new("not the status of a redirect", "write 301, 302, 303, 307 or 308"))
+}
+
+fn health(value: &DeValue<'_>) -> Result<u32, Fault> {
+    match value.as_bool() {
+        Some(true) => Ok(1),
+        _ => integer(value, 1..=SERVERS_MAX as u32, "number of servers"),
+    }
+}
+
+fn by_header<'h>(entries: impl Iterator<Item = (&'h String, Option<Value>)>) -> Option<Value> {
+    let table: toml::Table = entries.filter_map(|(name, value)| Some((name.clone(), value?))).collect();
+    (!table.is_empty()).then(|| table.into())
+}
+
+fn header_condition(HeaderCondition { name, test }: &HeaderCondition) -> (&String, Option<Value>) {
+    let value = match test {
+        HeaderTest::Present(is_present) => is_present.show(),
+        HeaderTest::OneOf(values) => values.show(),
+        HeaderTest::Regex(pattern) => by_header([(&"regex".to_owned(), pattern.show())].into_iter()),
+    };
+    (name, value)
+}
+
+pub(super) fn header_edits(edits: &[HeaderEdit]) -> Option<Value> {
+    by_header(edits.iter().map(|edit| (&edit.name, edit.value.show().or(Some(false.into())))))
+}
+
+impl Show for Conditions {
+    fn show(&self) -> Option<Value> {
+        let entries = CONDITIONS.iter().filter_map(|key| Some((key.name.to_owned(), (key.show)(self)?)));
+        Some(Value::Table(entries.collect()))
+    }
+}
+
+impl<T: Show> Show for Listed<T> {
+    fn show(&self) -> Option<Value> {
+        match self {
+            Self::Value(value) => value.show(),
+            Self::File(path) => Some(format!("{LIST_FILE}{}", path.display()).into()),
+        }
+    }
+}
+
+impl Show for Clients {
+    fn show(&self) -> Option<Value> {
+        match self {
+            Self::Acl(name) => name.show(),
+            Self::Network(network) => network.to_string().show(),
+        }
+    }
+}
+
+impl Show for BasicAuth {
+    fn show(&self) -> Option<Value> {
+        match self {
+            Self::Off => false.show(),
+            Self::File(path) => path.show(),
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The keys of `[[site]]`, beyond those of `[[service]]`.
+
+use toml::de::DeValue;
+
+use super::{InDiff, Key, Show, keys};
+use crate::http_values::{host, list};
+use crate::model::Site;
+use crate::problem::Fault;
+use crate::site::SITE_NAMES_MAX;
+use crate::values::text_of;
+
+/// The keys of `[[service]]` that a site does not have.
+pub(crate) const NOT_IN_SITES: [&str; 8] =
+    ["transport", "forward", "direct_return", "dsr", "route", "dummy", "idlers", "primaries"];
+
+pub(crate) const SITE: &[Key<Site>] = keys! {
+    /// The host names whose requests go to this site.
+    /// Values: a list of 1 to 25 host names or IP addresses; a leading `*.` matches exactly one label.
+    ///
+    /// An exact name takes precedence over a wildcard, in any site. A request for a host that no site has gets status 421.
+    ///
+    ///     names = ["www.example.org", "example.org"]
+    names = names, required: Some("[\"www.example.org\"]"), in_diff: InDiff::Always;
+
+    /// The name of the site in commands, events, logs and metrics.
+    /// Values: a name that no service or other site has.
+    ///
+    ///     name = "shop"
+    name, default: Some("the first of `names`, with `_` for `*`");
+
+    /// The addresses on which the site accepts clients.
+    /// Values: as for `service.listen`.
+    ///
+    /// Sites can share an address, if all or none of them use TLS there. A site and a service cannot.
+    ///
+    ///     listen = ["192.0.2.100:8443"]
+    listen, default: Some("port 443 of each virtual address; port 80 with `tls = false`");
+
+    /// The addresses on which requests without TLS are redirected to the site.
+    /// Values: as for `service.listen`; `[]` for none.
+    ///
+    ///     redirect_listen = []
+    redirect_listen, show: |site| site.redirect_listen.show(),
+        default: Some("port 80 of each address in `listen` that has port 443");
+
+    /// The site's certificate and TLS settings.
+    /// Values: a table with the keys of `[service.tls]` except `names`, or `false` for plain HTTP.
+    ///
+    /// On a shared port, the server name (SNI) selects these settings. A client that sends an unknown name, or none, gets those of
+    /// the site that is named by an IP address, or else of the first site.
+    ///
+    ///     tls = { certificate = "/etc/cygnet/shop.pem" }
+    tls, default: Some("none; required");
+};
+
+fn names(value: &DeValue<'_>) -> Result<Vec<String>, Fault> {
+    let names = list(value, SITE_NAMES_MAX, |name| host(&text_of(name, 1024, "\"www.example.org\"")?))?;
+    match names.iter().enumerate().find(|(at, name)| names[..*at].contains(name)) {
+        Some((_, name)) => Err(Fault::new(format!("{name} is listed twice"), "remove one of the two")),
+        None => Ok(names),
+    }
+}

@@ -1,0 +1,199 @@
+//! The rules of a site, or of a service that balances by request.
+
+use std::path::{Path, PathBuf};
+
+use ipnet::IpNet;
+
+use super::{ByteSize, ClientRate, HttpFile, Template};
+
+/// The prefix of a file in a condition's list.
+pub const LIST_FILE: &str = "file:";
+
+/// A rule. The first one that matches a request decides.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Rule {
+    /// The conditions that a request must meet.
+    pub when: Conditions,
+    /// The exceptions: the rule does not match a request that meets all conditions of one of them.
+    pub unless: Vec<Conditions>,
+    /// The clients that the rule does not match.
+    pub unless_clients: Vec<Listed<Clients>>,
+    /// Whether paths are compared without regard to case.
+    pub ignore_case: bool,
+    /// The service whose servers get the request, or that `health` reports on; `None` for the rule's own.
+    pub service: Option<String>,
+    /// The replacement for the part of the path that `path` or `path_is` matched.
+    pub rewrite: Option<String>,
+    /// The URL to which the client is redirected.
+    pub redirect: Option<Template>,
+    /// The status of the redirect; `None` for 301 or 308, by the method.
+    pub status: Option<u16>,
+    /// The status of a fixed response.
+    pub respond: Option<u16>,
+    /// The body of the fixed response.
+    pub text: Option<String>,
+    /// The file with the body of the fixed response.
+    pub file: Option<PathBuf>,
+    /// Responds with 200 while at least this many servers are usable, and otherwise with 503.
+    pub health: Option<u32>,
+    /// The changes to the request's headers, after those of the service.
+    pub request_headers: Vec<HeaderEdit>,
+    /// The changes to the response's headers, after those of the service.
+    pub response_headers: Vec<HeaderEdit>,
+    /// A request rate limit for each client, in addition to that of the service.
+    pub request_rate: Option<ClientRate>,
+    /// The size limit of the body, instead of that of the service.
+    pub max_body: Option<ByteSize>,
+    /// The authentication, instead of that of the service.
+    pub basic_auth: Option<BasicAuth>,
+}
+
+impl Rule {
+    /// Whether the rule keeps clients out. Such a rule ignores the case of paths, because many servers do.
+    #[must_use]
+    pub fn restricts(&self) -> bool {
+        self.respond.is_some_and(|status| status >= 400)
+            || self.request_rate.is_some()
+            || matches!(self.basic_auth, Some(BasicAuth::File(_)))
+    }
+
+    /// The files that the rule names.
+    pub fn files(&self) -> impl Iterator<Item = (HttpFile, &Path)> {
+        let lists = std::iter::once(&self.when).chain(&self.unless).flat_map(Conditions::files);
+        let passwords = match &self.basic_auth {
+            Some(BasicAuth::File(path)) => Some((HttpFile::Passwords, path.as_path())),
+            _ => None,
+        };
+        let page = self.file.as_deref().map(|path| (HttpFile::Page, path));
+        lists.chain(files(ListOf::Networks, &self.unless_clients)).chain(passwords).chain(page)
+    }
+}
+
+/// Conditions on a request. All that are set must hold; of a list, any one entry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conditions {
+    /// Host names in lower case; `*.` matches exactly one label.
+    pub host: Vec<Listed<String>>,
+    /// Path prefixes, which match whole segments.
+    pub path: Vec<Listed<String>>,
+    /// Whole paths.
+    pub path_is: Vec<Listed<String>>,
+    /// Path suffixes.
+    pub path_ends: Vec<Listed<String>>,
+    /// Regular expressions for the path.
+    pub path_regex: Vec<String>,
+    /// Methods in upper case.
+    pub method: Vec<String>,
+    /// Conditions on headers, all of which must hold.
+    pub header: Vec<HeaderCondition>,
+    /// Client addresses.
+    pub clients: Vec<Listed<Clients>>,
+}
+
+impl Conditions {
+    /// Whether one of the conditions is on the path.
+    #[must_use]
+    pub fn has_path(&self) -> bool {
+        [&self.path, &self.path_is, &self.path_ends].iter().any(|list| !list.is_empty())
+            || !self.path_regex.is_empty()
+    }
+
+    fn files(&self) -> impl Iterator<Item = (HttpFile, &Path)> {
+        files(ListOf::Hosts, &self.host)
+            .chain(files(ListOf::Paths, &self.path))
+            .chain(files(ListOf::Paths, &self.path_is))
+            .chain(files(ListOf::Suffixes, &self.path_ends))
+            .chain(files(ListOf::Networks, &self.clients))
+    }
+}
+
+fn files<T>(of: ListOf, list: &[Listed<T>]) -> impl Iterator<Item = (HttpFile, &Path)> {
+    list.iter().filter_map(Listed::file).map(move |path| (HttpFile::List(of), path))
+}
+
+/// The kind of the entries in a list file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ListOf {
+    /// Host names.
+    Hosts,
+    /// Paths.
+    Paths,
+    /// Ends of paths.
+    Suffixes,
+    /// Addresses and networks.
+    Networks,
+}
+
+/// An entry of a condition's list.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Listed<T> {
+    /// One value.
+    Value(T),
+    /// A file on each node, with one value on each line.
+    File(PathBuf),
+}
+
+impl<T> Listed<T> {
+    /// The value, unless the entry is a file.
+    pub fn value(&self) -> Option<&T> {
+        match self {
+            Self::Value(value) => Some(value),
+            Self::File(_) => None,
+        }
+    }
+
+    /// The file, if the entry is one.
+    pub fn file(&self) -> Option<&Path> {
+        match self {
+            Self::Value(_) => None,
+            Self::File(path) => Some(path),
+        }
+    }
+}
+
+/// A set of client addresses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// The clients that this access list permits.
+    Acl(String),
+    /// The clients in this network.
+    Network(IpNet),
+}
+
+/// A condition on one header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeaderCondition {
+    /// The header's name, as written.
+    pub name: String,
+    /// The condition.
+    pub test: HeaderTest,
+}
+
+/// What a [`HeaderCondition`] requires.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum HeaderTest {
+    /// The header is present (`true`) or absent (`false`).
+    Present(bool),
+    /// The header has one of these values.
+    OneOf(Vec<String>),
+    /// The header's value matches this regular expression.
+    Regex(String),
+}
+
+/// A change to one header.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct HeaderEdit {
+    /// The header's name, as written.
+    pub name: String,
+    /// The value that replaces those of the message; `None` only removes them.
+    pub value: Option<Template>,
+}
+
+/// The authentication of a rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum BasicAuth {
+    /// None, even if the service has one.
+    Off,
+    /// Against this password file.
+    File(PathBuf),
+}

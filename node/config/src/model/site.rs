@@ -1,0 +1,12 @@
+//! What a site has beyond the settings of a service.
+
+use super::Endpoint;
+
+/// Marks a service as a `[[site]]`, which shares its listening addresses with other sites.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    /// Host names in lower case, or IP addresses; `*.` matches exactly one label.
+    pub names: Vec<String>,
+    /// The addresses on which requests without TLS are redirected to the site.
+    pub redirect_listen: Vec<Endpoint>,
+}

@@ -1,0 +1,187 @@
+//! Parses and validates `[[service.rule]]` and `[[site.rule]]`.
+
+use super::keys::{self, CONDITIONS, RULE};
+use super::model::{Clients, Conditions, Listed, Rule, Service};
+use super::problem::{Fault, Report};
+use super::section::Section;
+use super::validate::References;
+
+/// Maximum number of rules of one service. A request is matched against them in turn.
+pub const RULES_MAX: usize = 256;
+
+/// The tables of a service's rules, which messages name by their number.
+pub(super) fn sections<'d>(service: &Section<'d>, report: &mut Report<'_>) -> Vec<Section<'d>> {
+    service.tables(report, "rule", "", RULES_MAX)
+}
+
+/// Reads the rules of a service.
+pub(super) fn rules(service: &Section<'_>, report: &mut Report<'_>) -> Option<Vec<Rule>> {
+    let sections = sections(service, report);
+    let rules: Vec<Option<Rule>> = sections.iter().map(|section| rule(section, report)).collect();
+    for (at, (section, rule)) in sections.iter().zip(&rules).enumerate() {
+        let hides = |earlier: &Option<Rule>| earlier.as_ref().zip(rule.as_ref()).is_some_and(hides);
+        if let Some(earlier) = rules[..at].iter().position(hides) {
+            let what =
+                format!("rule {} matches all requests of this rule, and the first match wins", earlier + 1);
+            section.fault_here(report, Fault::new(what, "move this rule above it, or merge the two"));
+        }
+    }
+    rules.into_iter().collect()
+}
+
+fn rule(section: &Section<'_>, report: &mut Report<'_>) -> Option<Rule> {
+    let (mut rule, problems) = (Rule::default(), report.count());
+    section.refuse_unknown(report, &[keys::names(CONDITIONS), keys::names(RULE)].concat());
+    keys::read_values(CONDITIONS, section, report, &mut rule.when);
+    keys::read_values(RULE, section, report, &mut rule);
+    if report.count() == problems {
+        refuse_contradictions(section, &rule, report);
+    }
+    (report.count() == problems).then_some(rule)
+}
+
+fn refuse_contradictions(section: &Section<'_>, rule: &Rule, report: &mut Report<'_>) {
+    if *rule == Rule::default() {
+        section.fault_here(report, Fault::new("the rule has no condition and no action", "remove it"));
+    }
+    let conflicts: [(&str, &[&str]); 4] = [
+        ("redirect", &["respond", "health", "service", "rewrite", "request_headers", "max_body"]),
+        ("respond", &["health", "service", "rewrite", "request_headers", "max_body"]),
+        ("health", &["rewrite", "request_headers", "max_body"]),
+        ("text", &["file"]),
+    ];
+    for (key, others) in conflicts.into_iter().filter(|(key, _)| section.has(key)) {
+        for other in others.iter().filter(|other| section.has(other)) {
+            let what = format!("this has no effect in a rule with `{key}`");
+            section.fault(report, other, Fault::new(what, "remove one of the two"));
+        }
+    }
+    let requirements = [("status", "redirect"), ("text", "respond"), ("file", "respond")];
+    for (key, required) in requirements.into_iter().filter(|(key, it)| section.has(key) && !section.has(it)) {
+        let what = format!("this has no effect without `{required}`");
+        section.fault(report, key, Fault::new(what, format!("add `{required}`, or remove it")));
+    }
+    if let Some(status @ (204 | 205 | 304)) =
+        rule.respond.filter(|_| rule.text.is_some() || rule.file.is_some())
+    {
+        let what = format!("a response with status {status} has no body");
+        section.fault(report, "respond", Fault::new(what, "write 200, or remove the body"));
+    }
+    if rule.rewrite.is_some() && rule.when.path.is_empty() && rule.when.path_is.is_empty() {
+        let what = "this replaces what `path` or `path_is` matched, and the rule has neither";
+        section.fault(report, "rewrite", Fault::new(what, "add one; path = \"/\" matches every request"));
+    }
+}
+
+/// Whether the earlier rule matches every request that the later one is written for. When in doubt, it does not.
+fn hides((earlier, later): (&Rule, &Rule)) -> bool {
+    let Conditions { host, path, path_is, path_ends, path_regex, method, header, clients } = &earlier.when;
+    let has_exceptions = !earlier.unless.is_empty() || !earlier.unless_clients.is_empty();
+    if has_exceptions
+        || !header.is_empty()
+        || (later.ignore_case && !earlier.ignore_case && earlier.when.has_path())
+    {
+        return false;
+    }
+    let is_below = |prefix: &String, path: &String| {
+        let rest = path.strip_prefix(prefix.as_str());
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || prefix.ends_with('/'))
+    };
+    let has_name = |pattern: &String, name: &String| {
+        let parent = name.split_once('.').map(|(_, parent)| parent);
+        pattern == name || pattern.strip_prefix("*.").is_some_and(|wanted| parent == Some(wanted))
+    };
+    let has_clients = |wide: &Clients, narrow: &Clients| match (wide, narrow) {
+        (Clients::Network(wide), Clients::Network(narrow)) => wide.contains(narrow),
+        _ => wide == narrow,
+    };
+    let later = &later.when;
+    let has_paths = path.contains(&Listed::Value("/".to_owned()))
+        || covers(path, &later.path, listed(is_below))
+        || covers(path, &later.path_is, listed(is_below));
+    has_paths
+        && covers(host, &later.host, listed(has_name))
+        && covers(path_is, &later.path_is, PartialEq::eq)
+        && covers(path_ends, &later.path_ends, PartialEq::eq)
+        && covers(path_regex, &later.path_regex, PartialEq::eq)
+        && covers(method, &later.method, PartialEq::eq)
+        && covers(clients, &later.clients, listed(has_clients))
+}
+
+/// Whether the condition `wide` holds whenever `narrow` does. An empty list is no condition.
+fn covers<T>(wide: &[T], narrow: &[T], includes: impl Fn(&T, &T) -> bool) -> bool {
+    let is_included = |narrow| wide.iter().any(|wide| includes(wide, narrow));
+    wide.is_empty() || (!narrow.is_empty() && narrow.iter().all(is_included))
+}
+
+/// Extends a comparison of values to list entries. A file includes only itself.
+fn listed<T: PartialEq>(includes: impl Fn(&T, &T) -> bool) -> impl Fn(&Listed<T>, &Listed<T>) -> bool {
+    move |wide, narrow| match (wide, narrow) {
+        (Listed::Value(wide), Listed::Value(narrow)) => includes(wide, narrow),
+        _ => wide == narrow,
+    }
+}
+
+/// Checks the services, access lists and hosts that the rules of a service name. `services` are the valid ones.
+pub(super) fn check_references(
+    section: &Section<'_>,
+    service: &Service,
+    report: &mut Report<'_>,
+    (named, services): (&References, &[&Service]),
+) {
+    // Faults were reported when the tables were first read.
+    for (section, rule) in sections(section, &mut Report::new("", "")).iter().zip(&service.rules) {
+        let exceptions = rule.unless.iter().map(|unless| ("unless", &unless.clients));
+        let lists = [("clients", &rule.when.clients), ("unless_clients", &rule.unless_clients)];
+        for (key, entries) in lists.into_iter().chain(exceptions) {
+            let unknown = entries.iter().find_map(|entry| match entry {
+                Listed::Value(Clients::Acl(name)) => named.acl(name),
+                _ => None,
+            });
+            unknown.into_iter().for_each(|fault| section.fault(report, key, fault));
+        }
+        if let Some(fault) = unfit_target(service, rule, named, services) {
+            section.fault(report, "service", fault);
+        }
+        if let Some(fault) = foreign_host(service, rule) {
+            section.fault(report, "host", fault);
+        }
+    }
+}
+
+fn unfit_target(own: &Service, rule: &Rule, named: &References, services: &[&Service]) -> Option<Fault> {
+    let Some(name) = &rule.service else {
+        let has_no_servers = own.servers.is_empty() && own.emergency.is_none();
+        let what = format!("the rule needs servers, and this {} has none", own.table());
+        let remedy = "name another service with `service`, or add `servers`";
+        return (has_no_servers && rule.redirect.is_none() && rule.respond.is_none())
+            .then(|| Fault::new(what, remedy));
+    };
+    let Some(target) = services.iter().find(|service| service.name == *name) else {
+        return named.service(name);
+    };
+    if target.name == own.name {
+        Some(Fault::new("the rule names its own service", "remove the key: that is the default"))
+    } else if !target.rules.is_empty() || !target.routes.is_empty() {
+        let what = format!("{} {name} has rules or routes itself, which could cause a loop", target.table());
+        Some(Fault::new(what, "name the final service"))
+    } else if !target.balances_requests() {
+        let what = format!("service {name} does not balance by request");
+        Some(Fault::new(what, "add http = { balance = \"request\" } to it"))
+    } else {
+        None
+    }
+}
+
+/// Finds a host in the rule of a site that no request to the site can have.
+fn foreign_host(service: &Service, rule: &Rule) -> Option<Fault> {
+    let names = &service.site.as_ref()?.names;
+    let overlaps = |one: &str, other: &str| {
+        let parents = one.split_once('.').zip(other.split_once('.'));
+        one == other
+            || parents.is_some_and(|(one, other)| one.1 == other.1 && (one.0 == "*" || other.0 == "*"))
+    };
+    let mut hosts = rule.when.host.iter().filter_map(Listed::value);
+    let host = hosts.find(|host| !names.iter().any(|name| overlaps(host, name)))?;
+    Some(Fault::new(format!("the site gets no requests for {host}"), "add it to `names`, or correct it"))
+}

@@ -1,0 +1,160 @@
+//! Parses `[[site]]`: a service that balances by request, and shares its ports with other sites.
+
+use std::net::{IpAddr, SocketAddr};
+
+use toml::de::DeTable;
+
+use super::defaults::Defaults;
+use super::keys::{self, NOT_IN_SITES, SERVICE, SITE};
+use super::model::{DataPath, Endpoint, Service, Site, TlsListen, Transport, Vip};
+use super::problem::{Fault, Report};
+use super::section::{Section, UniqueValues};
+use super::service::{self, Listener, Sharing};
+use super::{http_values, tls, values};
+
+/// Maximum number of names of a site: what public authorities put into one certificate, under all their profiles.
+pub const SITE_NAMES_MAX: usize = 25;
+
+const HTTP_PORT: u16 = 80;
+const HTTPS_PORT: u16 = 443;
+
+/// Reads one site. References to other tables are validated later. `vips` is `None` if one of them is invalid.
+pub(super) fn site(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    taken: &mut UniqueValues,
+    listeners: &mut Vec<Listener>,
+    (defaults, vips): (&Defaults<'_>, Option<&[Vip]>),
+) -> Option<Service> {
+    let (mut service, mut site) = (Service::new(""), Site::default());
+    let shared = || SERVICE.iter().filter(|key| !NOT_IN_SITES.contains(&key.name) && key.name != "name");
+    let mut known = keys::names(SITE);
+    known.extend(keys::names(shared()).into_iter().filter(|name| SITE.iter().all(|own| own.name != *name)));
+    section.refuse_unknown(report, &known);
+    keys::inherit(SERVICE, defaults.service.as_ref(), &mut service, (Transport::Tcp, DataPath::Proxy));
+    let is_valid = keys::read_values(SITE, section, report, &mut site)
+        & keys::read_values(shared(), section, report, &mut service);
+    let name = name(section, report, &site);
+    service.name = name.clone().unwrap_or_default();
+    taken.claim(section, report, "name", &service.name);
+    service.site = Some(site);
+    listen(section, report, &mut service, listeners, vips);
+    let tls = tls(section, report);
+    service::complete(section, report, service, tls, defaults).filter(|_| is_valid && name.is_some())
+}
+
+/// The name of a site in commands, if it has no `name`: its first host name, without the characters that a shell or URL
+/// would interpret.
+pub(super) fn default_name(host: &str) -> String {
+    let name = host.replace('*', "_").replace(':', "-");
+    if name.starts_with('-') { format!("0{name}") } else { name }
+}
+
+/// The default name of the site in this table.
+pub(super) fn default_name_in(table: &DeTable<'_>) -> Option<String> {
+    let names = table.get("names")?.get_ref();
+    let first = names.as_array().and_then(|all| all.first()).map_or(names, |first| first.get_ref());
+    http_values::host(first.as_str()?).ok().map(|host| default_name(&host))
+}
+
+fn name(section: &Section<'_>, report: &mut Report<'_>, site: &Site) -> Option<String> {
+    let default = site.names.first().map(|host| default_name(host));
+    let given = section.given(report, "name", |value| match value.as_str() {
+        // The default of a wildcard begins with `_`, which other names must not.
+        Some(name) if default.as_deref() == Some(name) => Ok(name.to_owned()),
+        _ => values::name(value),
+    })?;
+    let name = given.or(default)?;
+    if name.len() > values::NAME_BYTES_MAX {
+        let what = "the first host name is too long to be the site's name in commands";
+        section.fault(report, "name", Fault::new(what, "add a short one: name = \"shop\""));
+        return None;
+    }
+    Some(name)
+}
+
+/// Reads `[site.tls]`, or `tls = false`.
+fn tls(section: &Section<'_>, report: &mut Report<'_>) -> Option<Option<TlsListen>> {
+    if section.is_false("tls") {
+        return Some(None);
+    }
+    let Some(tls) = tls::tls(section, report)? else {
+        let remedy = "add tls = { certificate = \"/etc/cygnet/www.pem\" }, or tls = false";
+        section.fault(report, "tls", Fault::new("the site has no certificate", remedy));
+        return None;
+    };
+    if tls.names.is_some() {
+        let what = "a site has one certificate, and no directory `names`";
+        section.fault(report, "tls", Fault::new(what, "write a [[site]] for each certificate"));
+    }
+    Some(Some(tls))
+}
+
+/// Reads `listen` and `redirect_listen`, or derives them from the virtual addresses.
+fn listen(
+    section: &Section<'_>,
+    report: &mut Report<'_>,
+    service: &mut Service,
+    listeners: &mut Vec<Listener>,
+    vips: Option<&[Vip]>,
+) {
+    let has_tls = !section.is_false("tls");
+    let mut read = |key, sharing, default: Vec<SocketAddr>, remedy: &str| {
+        if section.has(key) {
+            return service::listens(section, report, (key, sharing), service, listeners);
+        }
+        let mut claim = |address: &Endpoint| {
+            let claimed = Listener::new(service, address.clone(), sharing).claim(listeners);
+            claimed.map_err(|fault| section.fault(report, key, Fault::new(fault.what, remedy))).is_ok()
+        };
+        default.into_iter().map(Endpoint::Inet).filter(|address| claim(address)).collect()
+    };
+    let (sharing, port) = if has_tls { (Sharing::Https, HTTPS_PORT) } else { (Sharing::Http, HTTP_PORT) };
+    let is_reachable = |address: &&IpAddr| !matches!(address, IpAddr::V6(v6) if v6.is_unicast_link_local());
+    let addresses = vips.into_iter().flatten().flat_map(|vip| &vip.addresses).filter(is_reachable);
+    let default: Vec<_> = addresses.map(|address| SocketAddr::new(*address, port)).collect();
+    let has_none = if section.has("listen") { section.list("listen").is_empty() } else { default.is_empty() };
+    let listen = read("listen", sharing, default, "name the addresses of this site with `listen`");
+    let standard = listen.iter().filter_map(Endpoint::inet).filter(|at| has_tls && at.port() == HTTPS_PORT);
+    let default = standard.map(|at| SocketAddr::new(at.ip(), HTTP_PORT)).collect();
+    let remedy = "remove that service, or write redirect_listen = [] in this site";
+    let redirect_listen = read("redirect_listen", Sharing::Http, default, remedy);
+    if has_none && vips.is_some() {
+        let remedy = "add a [[vip]], or write listen = [\"192.0.2.100:443\"]";
+        section.fault(report, "listen", Fault::new("the site has no listening address", remedy));
+    }
+    if !redirect_listen.is_empty() && !has_tls {
+        let what = "a site without TLS has nothing to redirect to";
+        section.fault(report, "redirect_listen", Fault::new(what, "move the addresses to `listen`"));
+    }
+    service.listen = listen;
+    if let Some(site) = &mut service.site {
+        site.redirect_listen = redirect_listen;
+    }
+}
+
+/// Reports what a site must not have in common with the `earlier` services on its ports, and what it must.
+pub(super) fn refuse_conflicts(
+    section: &Section<'_>,
+    service: &Service,
+    earlier: &[&Service],
+    report: &mut Report<'_>,
+) {
+    let Some(site) = &service.site else { return };
+    for (other, other_site) in earlier.iter().filter_map(|other| Some((other, other.site.as_ref()?))) {
+        let Some(address) = service.listeners().find(|own| other.listeners().any(|at| at == *own)) else {
+            continue;
+        };
+        if let Some(name) = site.names.iter().find(|name| other_site.names.contains(name)) {
+            let what = format!("site {} has the name {name} on {address} already", other.name);
+            return section.fault(report, "names", Fault::new(what, "remove it from one of the two"));
+        }
+        if service.accept_proxy != other.accept_proxy {
+            let what = format!(
+                "site {} on {address} has another value, and the PROXY header comes before any host name",
+                other.name
+            );
+            return section.fault(report, "accept_proxy", Fault::new(what, "write the same in both"));
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! `cygnet config explain`.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use clap::Args;
+use cygnet_daemon::api::types::{ApiError, ErrorCode};
+use cygnet_daemon::configuration::types::{ConfigText, ConfigVersion};
+use cygnet_ha::names::FirstNames;
+use cygnet_traffic::plan::{Explanation, Query, explain};
+
+use crate::cli::Session;
+use crate::cli::exit::{Exit, Outcome};
+
+#[derive(Debug, Args)]
+pub(super) struct ExplainArgs {
+    /// The URL that a client requests
+    url: String,
+    /// Use this cluster file instead of the running configuration; needs no node
+    #[arg(long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// The request's method
+    #[arg(long, short = 'X', default_value = "GET")]
+    method: String,
+    /// A header of the request; can be repeated
+    #[arg(long, short = 'H', value_name = "NAME: VALUE")]
+    header: Vec<String>,
+    /// The client's address
+    #[arg(long, value_name = "ADDRESS", default_value = "203.0.113.1")]
+    client: IpAddr,
+    /// The address that the client connects to, if several have the URL's port
+    #[arg(long, value_name = "ADDRESS")]
+    to: Option<IpAddr>,
+}
+
+pub(super) fn run(args: &ExplainArgs, session: &mut Session<'_>) -> Outcome {
+    let ConfigText { text, file } = match &args.file {
+        Some(path) => super::read(path)?,
+        None => {
+            let running: ConfigVersion = session.client.get("/v1/config")?;
+            ConfigText { file: format!("v{}", running.entry.version), text: running.text }
+        }
+    };
+    let config = cygnet_config::parse_cluster(&text, &file).map_err(ApiError::invalid)?;
+    let method = args.method.to_ascii_uppercase();
+    let query = Query {
+        url: &args.url,
+        method: &method,
+        headers: &args.header,
+        client: args.client,
+        address: args.to,
+    };
+    let mut found =
+        explain(&config, &query).map_err(|(what, remedy)| ApiError::new(ErrorCode::Error, what, remedy))?;
+    if cygnet_config::lacks_secrets(&text) {
+        found.notes.push(
+            "header values are hidden from readers, so conditions on them do not match here".to_owned(),
+        );
+    }
+    if !session.screen.write_if_json(&found)? {
+        session
+            .screen
+            .line(&format!("{method} {} from {} to {}, by {file}", args.url, args.client, found.listen))?;
+        for (label, text) in rows(found) {
+            session.screen.line(&format!("  {label:<17}{text}"))?;
+        }
+    }
+    Ok(Exit::Ok)
+}
+
+fn rows(found: Explanation) -> Vec<(&'static str, String)> {
+    let mut rows = vec![("site", found.site.unwrap_or_else(|| "none".to_owned()))];
+    rows.push(match found.rule.zip(found.rule_text) {
+        Some((number, text)) => ("rule", format!("{number}: {text}")),
+        None => ("rule", "none".to_owned()),
+    });
+    rows.extend(found.status.map(|status| match found.reason {
+        Some(reason) => ("response", format!("{status}: {reason}")),
+        None => ("response", status.to_string()),
+    }));
+    rows.extend(
+        found.service.map(|service| ("forwarded to", format!("{service}: {}", FirstNames(&found.servers)))),
+    );
+    rows.extend(found.target.map(|target| ("as", target)));
+    let lists = [
+        ("request header", found.request_headers),
+        ("response header", found.response_headers),
+        ("note", found.notes),
+    ];
+    for (label, lines) in lists {
+        rows.extend(lines.into_iter().map(|line| (label, line)));
+    }
+    rows
+}

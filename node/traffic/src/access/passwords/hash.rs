@@ -1,0 +1,158 @@
+//! The salted password hashes that `htpasswd` and `mkpasswd` write: bcrypt, SHA-crypt and Apache's MD5.
+
+use openssl::error::ErrorStack;
+use openssl::hash::{Hasher, MessageDigest};
+
+pub(super) const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+const BCRYPT64: &[u8; 64] = b"./ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789";
+const CRYPT64: &[u8; 64] = b"./0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
+
+/// The highest cost that `htpasswd` offers. One hash then takes about ten seconds.
+const COST_MAX: u32 = 17;
+/// The number of rounds of SHA-crypt that takes about as long.
+const ROUNDS_MAX: u32 = 10_000_000;
+/// bcrypt ignores the rest of a password.
+const BCRYPT_KEY_MAX: usize = 72;
+
+const DAMAGED: &str = "has a damaged hash";
+const TOO_SLOW: &str = "has a hash that takes too long to verify";
+
+pub(super) enum PasswordHash {
+    Bcrypt { cost: u32, salt: [u8; 16], digest: [u8; 23] },
+    Crypt { scheme: Scheme, rounds: u32, salt: Box<[u8]>, encoded: Box<[u8]> },
+}
+
+/// The members of the family that descends from FreeBSD's MD5-crypt.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scheme {
+    Apr1,
+    Sha256,
+    Sha512,
+}
+
+impl PasswordHash {
+    /// The error completes the sentence "line 3 ...".
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        match text.strip_prefix('$').and_then(|text| text.split_once('$')) {
+            Some(("2a" | "2b" | "2y", rest)) => Self::parse_bcrypt(rest),
+            Some(("apr1", rest)) => Self::parse_crypt(Scheme::Apr1, rest),
+            Some(("5", rest)) => Self::parse_crypt(Scheme::Sha256, rest),
+            Some(("6", rest)) => Self::parse_crypt(Scheme::Sha512, rest),
+            _ => Err("is not a user with a hash in bcrypt, SHA-crypt or apr1"),
+        }
+    }
+
+    fn parse_bcrypt(text: &str) -> Result<Self, &'static str> {
+        let (cost, rest) = text.split_once('$').filter(|(_, rest)| rest.len() == 53).ok_or(DAMAGED)?;
+        let cost = cost.parse().ok().filter(|cost| *cost >= 4).ok_or(DAMAGED)?;
+        let (mut salt, mut digest) = ([0; 16], [0; 23]);
+        decode_base64(&rest.as_bytes()[..22], BCRYPT64, &mut salt).ok_or(DAMAGED)?;
+        decode_base64(&rest.as_bytes()[22..], BCRYPT64, &mut digest).ok_or(DAMAGED)?;
+        if cost > COST_MAX { Err(TOO_SLOW) } else { Ok(Self::Bcrypt { cost, salt, digest }) }
+    }
+
+    fn parse_crypt(scheme: Scheme, text: &str) -> Result<Self, &'static str> {
+        let (rounds, rest) = match text.strip_prefix("rounds=").and_then(|rest| rest.split_once('$')) {
+            _ if scheme == Scheme::Apr1 => (1000, text),
+            Some((rounds, rest)) => (rounds.parse().map_err(|_| DAMAGED)?, rest),
+            None => (5000, text),
+        };
+        let length = (scheme.digest().size() * 8).div_ceil(6);
+        let is_complete = |(salt, encoded): &(&str, &str)| salt.len() <= 16 && encoded.len() == length;
+        let (salt, encoded) = rest.split_once('$').filter(is_complete).ok_or(DAMAGED)?;
+        if rounds > ROUNDS_MAX {
+            return Err(TOO_SLOW);
+        }
+        Ok(Self::Crypt { scheme, rounds, salt: salt.as_bytes().into(), encoded: encoded.as_bytes().into() })
+    }
+
+    /// Computes the hash of `password`, which takes milliseconds to seconds, and compares it.
+    pub(super) fn verify(&self, password: &[u8]) -> bool {
+        match self {
+            Self::Bcrypt { cost, salt, digest } => {
+                let key: Vec<u8> = password.iter().copied().chain([0]).take(BCRYPT_KEY_MAX).collect();
+                openssl::memcmp::eq(&bcrypt::bcrypt(*cost, *salt, &key)[..digest.len()], digest)
+            }
+            Self::Crypt { scheme, rounds, salt, encoded } => scheme
+                .hash(password, salt, *rounds)
+                .is_ok_and(|digest| openssl::memcmp::eq(&scheme.encode(&digest), encoded)),
+        }
+    }
+}
+
+impl Scheme {
+    fn digest(self) -> MessageDigest {
+        match self {
+            Self::Apr1 => MessageDigest::md5(),
+            Self::Sha256 => MessageDigest::sha256(),
+            Self::Sha512 => MessageDigest::sha512(),
+        }
+    }
+
+    /// Drepper, "Unix crypt using SHA-256 and SHA-512". MD5-crypt differs only before the rounds.
+    fn hash(self, password: &[u8], salt: &[u8], rounds: u32) -> Result<Vec<u8>, ErrorStack> {
+        let mut hasher = Hasher::new(self.digest())?;
+        let mut digest_of = |parts: &[&[u8]]| -> Result<Vec<u8>, ErrorStack> {
+            parts.iter().try_for_each(|part| hasher.update(part))?;
+            Ok(hasher.finish()?.to_vec())
+        };
+        let stretch = |bytes: &[u8], length| bytes.iter().copied().cycle().take(length).collect::<Vec<u8>>();
+        let alternate = digest_of(&[password, salt, password])?;
+        let stretched = stretch(&alternate, password.len());
+        let [magic, for_one, for_zero]: [&[u8]; 3] = match self {
+            Self::Apr1 => [b"$apr1$", &[0], &password[..password.len().min(1)]],
+            Self::Sha256 | Self::Sha512 => [b"", &alternate, password],
+        };
+        let bits = (0..usize::BITS).map(|shift| password.len() >> shift).take_while(|rest| *rest > 0);
+        let mut parts = vec![password, magic, salt, &stretched];
+        parts.extend(bits.map(|rest| if rest & 1 == 1 { for_one } else { for_zero }));
+        let mut digest = digest_of(&parts)?;
+        let (password, salt) = match self {
+            Self::Apr1 => (password.to_vec(), salt.to_vec()),
+            Self::Sha256 | Self::Sha512 => (
+                stretch(&digest_of(&vec![password; password.len()])?, password.len()),
+                stretch(&digest_of(&vec![salt; 16 + usize::from(digest[0])])?, salt.len()),
+            ),
+        };
+        for round in 0..rounds {
+            let (first, last) = if round % 2 == 1 { (&password, &digest) } else { (&digest, &password) };
+            let salt: &[u8] = if round % 3 == 0 { &[] } else { &salt };
+            let middle: &[u8] = if round % 7 == 0 { &[] } else { &password };
+            digest = digest_of(&[first, salt, middle, last])?;
+        }
+        Ok(digest)
+    }
+
+    /// Encodes a digest in the order of bytes that the scheme prescribes.
+    fn encode(self, digest: &[u8]) -> Vec<u8> {
+        let rotated = |step: usize, turns: usize| {
+            (0..step).flat_map(move |at| (0..3).map(move |nth| at + (nth + at * turns) % 3 * step))
+        };
+        let order: Vec<usize> = match self {
+            Self::Apr1 => vec![0, 6, 12, 1, 7, 13, 2, 8, 14, 3, 9, 15, 4, 10, 5, 11],
+            Self::Sha256 => rotated(10, 2).chain([31, 30]).collect(),
+            Self::Sha512 => rotated(21, 1).chain([63]).collect(),
+        };
+        let characters = order.chunks(3).flat_map(|group| {
+            let bits = group.iter().fold(0, |bits, at| bits << 8 | usize::from(digest[*at]));
+            (0..=group.len()).map(move |nth| CRYPT64[bits >> (6 * nth) & 63])
+        });
+        characters.collect()
+    }
+}
+
+/// Decodes Base64, with or without padding, into `buffer`. `None` if it is invalid or does not fit.
+pub(super) fn decode_base64<'b>(text: &[u8], alphabet: &[u8; 64], buffer: &'b mut [u8]) -> Option<&'b [u8]> {
+    let text = text.strip_suffix(b"==").or_else(|| text.strip_suffix(b"=")).unwrap_or(text);
+    let (mut bits, mut count, mut length) = (0_usize, 0, 0);
+    for character in text {
+        bits = bits << 6 | memchr::memchr(*character, alphabet)?;
+        count += 6;
+        if count >= 8 {
+            count -= 8;
+            *buffer.get_mut(length)? = (bits >> count) as u8;
+            length += 1;
+        }
+    }
+    Some(&buffer[..length])
+}

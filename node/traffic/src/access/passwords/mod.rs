@@ -1,0 +1,153 @@
+//! HTTP Basic authentication (RFC 7617) against a file of password hashes.
+//!
+//! A password hash is slow on purpose, so workers never compute one. They look the credentials up in small tables of
+//! atomics, by a keyed 64-bit digest. Unknown credentials go to the `passwords` thread, which fills the tables.
+
+mod hash;
+
+use std::collections::HashMap;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::{Arc, LazyLock};
+
+use cygnet_config::shortened;
+
+use hash::{BASE64, PasswordHash, decode_base64};
+
+/// Maximum length of user and password together, bytes. The time for some hashes grows with the password.
+const CREDENTIALS_MAX: usize = 512;
+/// Maximum number of credentials that wait for the thread. Further ones are [`Verdict::Busy`].
+const QUEUE_MAX: usize = 64;
+/// The size of the tables of pending and of rejected credentials.
+const SLOTS: usize = 256;
+
+/// The queue of the thread that computes hashes; `None` if the thread could not be started.
+static VERIFIER: LazyLock<Option<SyncSender<Attempt>>> = LazyLock::new(|| {
+    let (sender, attempts) = sync_channel(QUEUE_MAX);
+    let thread = std::thread::Builder::new().name("passwords".to_owned());
+    thread.spawn(move || attempts.into_iter().for_each(Attempt::verify)).ok().map(|_| sender)
+});
+
+/// The result for a request's credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Accepted,
+    Rejected,
+    /// The hash is being computed; check again shortly.
+    Pending,
+    /// Too many hashes wait to be computed.
+    Busy,
+}
+
+/// The users of one password file.
+pub struct Passwords {
+    users: HashMap<Box<[u8]>, User>,
+    hasher: RandomState,
+    /// The digests of the credentials that are in the queue.
+    pending: [AtomicU64; SLOTS],
+    /// The digests of credentials that were rejected recently.
+    rejected: [AtomicU64; SLOTS],
+}
+
+struct User {
+    hash: PasswordHash,
+    /// The digest of the credentials that were accepted. Wrong passwords cannot evict it.
+    accepted: AtomicU64,
+}
+
+impl std::fmt::Debug for Passwords {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Passwords").field("users", &self.users.len()).finish_non_exhaustive()
+    }
+}
+
+impl Passwords {
+    /// Parses numbered lines of the form `USER:HASH`, optionally followed by `:COMMENT`.
+    ///
+    /// # Errors
+    /// The first invalid line, with cause and remedy. The text quotes no hash.
+    pub fn parse<'t>(lines: impl Iterator<Item = (usize, &'t str)>) -> Result<Self, String> {
+        let mut users = HashMap::new();
+        for (number, line) in lines {
+            let mut fields = line.split(':');
+            let (name, hash) = (fields.next().unwrap_or_default(), fields.next().unwrap_or_default());
+            let hash = PasswordHash::parse(hash)
+                .map_err(|why| format!("line {number} {why}; write it with `htpasswd -B FILE USER`"))?;
+            if users.insert(name.as_bytes().into(), User { hash, accepted: AtomicU64::new(0) }).is_some() {
+                return Err(format!("line {number} repeats user {}; remove one of the two", shortened(name)));
+            }
+        }
+        VERIFIER.as_ref().ok_or("the thread that verifies passwords cannot be started")?;
+        let table = || std::array::from_fn(|_| AtomicU64::new(0));
+        Ok(Self { users, hasher: RandomState::new(), pending: table(), rejected: table() })
+    }
+
+    /// Checks the value of an `Authorization` header, without blocking.
+    #[must_use]
+    pub fn check(self: &Arc<Self>, authorization: &[u8]) -> Verdict {
+        let mut buffer = [0; CREDENTIALS_MAX];
+        let credentials = match authorization.split_at_checked(b"Basic ".len()) {
+            Some((scheme, token)) if scheme.eq_ignore_ascii_case(b"Basic ") => {
+                decode_base64(token.trim_ascii(), BASE64, &mut buffer)
+            }
+            _ => None,
+        };
+        let Some((credentials, (name, _))) = credentials.and_then(|all| Some((all, split(all)?))) else {
+            return Verdict::Rejected;
+        };
+        // Zero marks an empty slot.
+        let digest = self.hasher.hash_one(credentials).max(1);
+        if self.users.get(name).is_some_and(|user| user.accepted.load(SeqCst) == digest) {
+            return Verdict::Accepted;
+        }
+        if self.rejected[slot(digest)].load(SeqCst) == digest {
+            return Verdict::Rejected;
+        }
+        let pending = &self.pending[slot(digest)];
+        if pending.compare_exchange(0, digest, SeqCst, SeqCst).is_err() {
+            return Verdict::Pending;
+        }
+        let attempt = Attempt { passwords: Arc::clone(self), credentials: credentials.into(), digest };
+        if VERIFIER.as_ref().is_some_and(|queue| queue.try_send(attempt).is_ok()) {
+            return Verdict::Pending;
+        }
+        pending.store(0, SeqCst);
+        Verdict::Busy
+    }
+}
+
+fn slot(digest: u64) -> usize {
+    digest as usize % SLOTS
+}
+
+/// Splits credentials into user and password.
+fn split(credentials: &[u8]) -> Option<(&[u8], &[u8])> {
+    let colon = memchr::memchr(b':', credentials)?;
+    Some((&credentials[..colon], &credentials[colon + 1..]))
+}
+
+/// Credentials that wait for the thread.
+struct Attempt {
+    passwords: Arc<Passwords>,
+    credentials: Box<[u8]>,
+    digest: u64,
+}
+
+impl Attempt {
+    fn verify(self) {
+        let Passwords { users, pending, rejected, .. } = &*self.passwords;
+        let (name, password) = split(&self.credentials).unwrap_or_default();
+        let user = users.get(name);
+        // An unknown user costs a hash too, so that the response time does not reveal who exists.
+        let is_right = user.or_else(|| users.values().next()).is_some_and(|user| user.hash.verify(password));
+        match user.filter(|_| is_right) {
+            Some(user) => user.accepted.store(self.digest, SeqCst),
+            None => rejected[slot(self.digest)].store(self.digest, SeqCst),
+        }
+        pending[slot(self.digest)].store(0, SeqCst);
+    }
+}
+
+#[cfg(test)]
+mod tests;

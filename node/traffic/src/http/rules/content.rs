@@ -1,0 +1,118 @@
+//! The parsed content of the files that rules name: pages, password files and lists.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use arc_swap::ArcSwapOption;
+use bytes::Bytes;
+use cygnet_config::model::{Acl, AclEntry, AclMatch, HttpFile, ListOf};
+use cygnet_config::{list_entry, text_of};
+use ipnet::IpNet;
+
+use crate::access::acl::AccessList;
+use crate::access::passwords::Passwords;
+use crate::text_map::TextMap;
+
+pub(super) const PLAIN_TEXT: &str = "text/plain; charset=utf-8";
+
+/// The current content of a file, which is replaced when the file changes. Empty if the file has never been usable.
+pub type SharedContent = Arc<ArcSwapOption<Content>>;
+
+#[derive(Debug)]
+pub enum Content {
+    Page(Page),
+    Passwords(Arc<Passwords>),
+    Texts(TextMap<()>),
+    Networks(AccessList),
+}
+
+/// The body of one of Cygnet's own responses.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Page {
+    pub content_type: &'static str,
+    pub body: Bytes,
+}
+
+impl Content {
+    /// Parses the bytes of the file at `path`.
+    ///
+    /// # Errors
+    /// The cause and the remedy, without the file's name.
+    pub fn parse(kind: HttpFile, path: &Path, bytes: Vec<u8>) -> Result<Self, String> {
+        if kind == HttpFile::Page {
+            return Ok(Self::Page(Page { content_type: content_type(path, &bytes), body: bytes.into() }));
+        }
+        let text = text_of(bytes).map_err(|why| format!("{why}; save it as UTF-8"))?;
+        let lines = (1..).zip(text.lines().map(str::trim));
+        let lines = lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#'));
+        let HttpFile::List(of) = kind else {
+            return Passwords::parse(lines).map(|passwords| Self::Passwords(Arc::new(passwords)));
+        };
+        let entries = lines.map(|(number, line)| {
+            let entry =
+                line.split_once('#').map(|(entry, _)| entry).filter(|entry| entry.ends_with([' ', '\t']));
+            list_entry(of, entry.unwrap_or(line).trim_end()).map_err(|why| format!("line {number}: {why}"))
+        });
+        let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
+        Ok(match of {
+            ListOf::Networks => Self::networks(entries.iter().filter_map(|network| network.parse().ok())),
+            _ => Self::texts(of, &entries),
+        })
+    }
+
+    pub(super) fn texts<'t>(of: ListOf, entries: impl IntoIterator<Item = &'t String>) -> Self {
+        let entries = entries.into_iter().map(|entry| (entry.as_str(), ()));
+        Self::Texts(if of == ListOf::Hosts { TextMap::of_hosts(entries) } else { TextMap::new(entries) })
+    }
+
+    pub(super) fn networks(networks: impl Iterator<Item = IpNet>) -> Self {
+        let permit = |network| {
+            let who = match network {
+                IpNet::V4(v4) => AclMatch::V4 { address: v4.addr(), mask: v4.netmask() },
+                IpNet::V6(v6) => AclMatch::V6 { address: v6.addr(), prefix: v6.prefix_len() },
+            };
+            AclEntry { permit: true, who }
+        };
+        let mut entries: Vec<AclEntry> = networks.map(permit).collect();
+        if entries.is_empty() {
+            // An access list without entries permits every client; one that permits only 0.0.0.0 permits none.
+            entries.push(permit(IpNet::from(std::net::IpAddr::from([0; 4]))));
+        }
+        Self::Networks(AccessList::new(&Acl { name: String::new(), entries }, None))
+    }
+}
+
+/// The page in a file, if it could be loaded.
+pub(super) fn page_in(file: &SharedContent) -> Option<Page> {
+    match file.load().as_deref()? {
+        Content::Page(page) => Some(page.clone()),
+        _ => None,
+    }
+}
+
+/// The media type by the file's extension. A page without a known one is taken for HTML if it begins with a tag.
+fn content_type(path: &Path, bytes: &[u8]) -> &'static str {
+    let extension = path.extension().and_then(|extension| extension.to_str()).unwrap_or_default();
+    let is_utf8 = str::from_utf8(bytes).is_ok();
+    let has_tag = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start().starts_with(b"<");
+    let is_html = match extension.to_ascii_lowercase().as_str() {
+        "css" => return "text/css",
+        "gif" => return "image/gif",
+        "ico" => return "image/x-icon",
+        "jpeg" | "jpg" => return "image/jpeg",
+        "js" => return "text/javascript",
+        "json" => return "application/json",
+        "png" => return "image/png",
+        "svg" => return "image/svg+xml",
+        "xml" => return "application/xml",
+        "htm" | "html" => true,
+        "txt" => false,
+        _ => has_tag,
+    };
+    match (is_html, is_utf8) {
+        (true, true) => "text/html; charset=utf-8",
+        (true, false) => "text/html",
+        (false, true) => PLAIN_TEXT,
+        (false, false) => "text/plain",
+    }
+}

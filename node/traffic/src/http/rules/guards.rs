@@ -1,0 +1,46 @@
+//! The checks that can keep a request out: its rate, and its credentials.
+
+use std::sync::Arc;
+
+use cygnet_config::model::ClientRate;
+use cygnet_ha::time::Time;
+
+use super::content::{Content, SharedContent};
+use super::request::Request;
+use super::response::Denial;
+use crate::access::is_unix;
+use crate::access::passwords::Verdict;
+use crate::clients::Rates;
+
+/// A limit of requests for each client, with its counters.
+#[derive(Debug)]
+pub(super) struct RateLimit {
+    pub(super) rate: ClientRate,
+    pub(super) counters: Arc<Rates>,
+}
+
+/// Counts a request against a limit, if there is one.
+pub(super) fn count(limit: Option<&RateLimit>, request: &Request<'_>, now: Time) -> Result<(), Denial> {
+    match limit.filter(|_| !request.is_resumed && !is_unix(request.client)) {
+        Some(RateLimit { rate, counters }) if !counters.admit(request.client.ip(), *rate, now) => {
+            Err(Denial::TooManyRequests(rate.within))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a request's credentials against a password file, if there is one.
+pub(super) fn authenticate(file: Option<&SharedContent>, request: &Request<'_>) -> Result<(), Denial> {
+    let Some(file) = file else { return Ok(()) };
+    let content = file.load();
+    let Some(Content::Passwords(passwords)) = content.as_deref() else { return Err(Denial::FileMissing) };
+    let mut values = request.header(b"authorization");
+    // With two headers, the server might take the user from the one that was not checked.
+    let (Some(credentials), None) = (values.next(), values.next()) else { return Err(Denial::Unauthorized) };
+    match passwords.check(credentials) {
+        Verdict::Accepted => Ok(()),
+        Verdict::Rejected => Err(Denial::Unauthorized),
+        Verdict::Pending => Err(Denial::PasswordPending),
+        Verdict::Busy => Err(Denial::PasswordsBusy),
+    }
+}

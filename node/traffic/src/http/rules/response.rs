@@ -1,0 +1,150 @@
+//! The responses that rules produce without a server.
+
+use std::fmt;
+use std::io::Write;
+use std::time::Duration;
+
+use bytes::Bytes;
+use cygnet_config::model::{Piece, Template};
+
+use super::content::{PLAIN_TEXT, Page};
+use super::edits::HeaderEdits;
+use super::request::Variables;
+
+/// A response of Cygnet itself.
+#[derive(Debug)]
+pub struct LocalResponse<'a> {
+    pub status: u16,
+    /// Header lines, each with its CRLF. Those that delimit the message are the sender's to add.
+    pub headers: &'a [u8],
+    pub body: Bytes,
+    /// Why the request is refused; empty if a rule asks for this response.
+    pub reason: &'static str,
+}
+
+/// Why a request does not get what it asks for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Denial {
+    InvalidTarget,
+    DotSegment,
+    AmbiguousPath,
+    Unauthorized,
+    ClientDenied,
+    NoRule,
+    BodyTooLarge,
+    UnknownHost,
+    OtherHandshake,
+    /// The period of the limit.
+    TooManyRequests(Duration),
+    Connect,
+    FileMissing,
+    PasswordsBusy,
+    /// Not final: the request is decided again when its password has been hashed.
+    PasswordPending,
+}
+
+impl Denial {
+    /// The status, and the line of text that is the default body.
+    pub(super) fn describe(self) -> (u16, &'static str) {
+        match self {
+            Self::InvalidTarget => (400, "invalid request target\n"),
+            Self::DotSegment => (400, "the path has a dot segment\n"),
+            Self::AmbiguousPath => {
+                (400, "the path is ambiguous: it matches another rule once it is normalised\n")
+            }
+            Self::Unauthorized => (401, "a valid user and password are required\n"),
+            Self::ClientDenied => (403, "the access list of the service denies the client\n"),
+            Self::NoRule => (404, "no rule matches the request\n"),
+            Self::BodyTooLarge => (413, "the request body is too large\n"),
+            Self::UnknownHost => (421, "no site has this host name\n"),
+            Self::OtherHandshake => {
+                (421, "this site has other rules for client certificates; use a new connection\n")
+            }
+            Self::TooManyRequests(_) => (429, "too many requests\n"),
+            Self::Connect => (501, "CONNECT is not supported\n"),
+            Self::FileMissing => (503, "a file that the rules need is not loaded\n"),
+            Self::PasswordsBusy | Self::PasswordPending => (503, "too many passwords wait to be verified\n"),
+        }
+    }
+}
+
+impl From<Denial> for LocalResponse<'_> {
+    fn from(denial: Denial) -> Self {
+        let (status, line) = denial.describe();
+        Self {
+            status,
+            headers: b"Content-Type: text/plain\r\n",
+            body: text_page(line).body,
+            reason: line.trim_end(),
+        }
+    }
+}
+
+/// Writes the headers of one response.
+pub(super) struct Responder<'a, 'r> {
+    pub(super) edits: &'r HeaderEdits,
+    pub(super) variables: Variables<'r>,
+    /// Empty at first.
+    pub(super) out: &'a mut Vec<u8>,
+}
+
+impl<'a> Responder<'a, '_> {
+    /// `page` is the operator's page for the denial's status. `realm` is a service's name, which needs no escaping.
+    pub(super) fn deny(mut self, denial: Denial, page: Option<Page>, realm: &str) -> LocalResponse<'a> {
+        match denial {
+            Denial::Unauthorized => {
+                self.header("WWW-Authenticate", format_args!("Basic realm=\"{realm}\", charset=\"UTF-8\""));
+            }
+            Denial::TooManyRequests(period) => self.header("Retry-After", period.as_secs()),
+            _ => {}
+        }
+        let (status, line) = denial.describe();
+        LocalResponse {
+            reason: line.trim_end(),
+            ..self.respond(status, page.unwrap_or_else(|| text_page(line)))
+        }
+    }
+
+    pub(super) fn report_health(mut self, is_healthy: bool) -> LocalResponse<'a> {
+        self.header("Cache-Control", "no-store");
+        let (status, line) = if is_healthy { (200, "ok\n") } else { (503, "too few usable servers\n") };
+        self.respond(status, text_page(line))
+    }
+
+    /// Without a `status`, a GET stays a GET and any other method stays what it is (RFC 9110 section 15.4).
+    pub(super) fn redirect(self, location: &Template, status: Option<u16>) -> LocalResponse<'a> {
+        self.out.extend_from_slice(b"Location: ");
+        let start = self.out.len();
+        self.variables.expand(location, self.out);
+        // A path must not become `//host`, which would let a link send clients to any host.
+        let names_host = matches!(location.0.first(), Some(Piece::Text(text)) if text.starts_with("//"));
+        let slashes = self.out[start..].iter().take_while(|byte| matches!(byte, b'/' | b'\\')).count();
+        if !names_host && (slashes > 1 || matches!(self.out.get(start), None | Some(b'?'))) {
+            self.out.splice(start..start + slashes, [b'/']);
+        }
+        self.out.extend_from_slice(b"\r\n");
+        let by_method = if matches!(self.variables.request.method, b"GET" | b"HEAD") { 301 } else { 308 };
+        self.respond(status.unwrap_or(by_method), text_page(""))
+    }
+
+    pub(super) fn respond(mut self, status: u16, page: Page) -> LocalResponse<'a> {
+        if !page.body.is_empty() {
+            self.header("Content-Type", page.content_type);
+        }
+        self.edits.write_fixed(0, self.out);
+        self.edits.write_variable(&self.variables, self.out);
+        LocalResponse { status, headers: self.out, body: page.body, reason: "" }
+    }
+
+    /// Adds a header, unless an edit replaces or removes it.
+    fn header(&mut self, name: &str, value: impl fmt::Display) {
+        if !self.edits.removes(name.as_bytes()) {
+            // Writing to a vector cannot fail.
+            let _ = write!(self.out, "{name}: {value}\r\n");
+        }
+    }
+}
+
+fn text_page(text: &'static str) -> Page {
+    Page { content_type: PLAIN_TEXT, body: Bytes::from_static(text.as_bytes()) }
+}

@@ -1,0 +1,93 @@
+//! Leads a request to its site, and has the site's rules decide on it.
+
+use std::sync::Arc;
+
+use cygnet_config::model::Service;
+use cygnet_ha::time::Time;
+
+use super::ServicePlan;
+use crate::http::rules::{self, Denial, LocalResponse, Request, Rules, Scratch, Target};
+use crate::tls::ClientPolicy;
+
+/// The path of ACME's http-01 challenges (RFC 8555 section 8.3). Servers may obtain certificates of their own.
+const ACME_CHALLENGES: &[u8] = b"/.well-known/acme-challenge/";
+
+pub type Action<'a> = rules::Action<'a, Arc<ServicePlan>>;
+pub type Forward<'a> = rules::Forward<'a, Arc<ServicePlan>>;
+
+/// What happens to a request.
+#[derive(Debug)]
+pub struct Decision<'a> {
+    /// The site of the request's host. Without one, the service or port that the client has connected to.
+    pub site: &'a Arc<ServicePlan>,
+    /// The position of the site's rule that matched.
+    pub rule: Option<usize>,
+    pub action: Action<'a>,
+}
+
+/// Decides on a request. `entry` is the service or the port of sites that the client has connected to.
+pub fn dispatch<'a>(
+    entry: &'a Arc<ServicePlan>,
+    request: &Request<'_>,
+    scratch: &'a mut Scratch,
+    now: Time,
+) -> Decision<'a> {
+    let Some(url) = request.url().filter(|_| request.method != b"CONNECT") else {
+        let denial = if request.method == b"CONNECT" { Denial::Connect } else { Denial::InvalidTarget };
+        return refuse(entry, denial, request, scratch);
+    };
+    let (site, redirect) = match entry.sites.as_ref().map(|sites| sites.host(url.name())) {
+        None => (entry, None),
+        Some(None) => return refuse(entry, Denial::UnknownHost, request, scratch),
+        // Browsers reuse a connection for all names of its certificate, so the handshake may have been another site's.
+        Some(Some(found)) if request.tls.is_some_and(|tls| tls.policy != found.policy) => {
+            return refuse(&found.site, Denial::OtherHandshake, request, scratch);
+        }
+        Some(Some(found)) => {
+            let is_challenge =
+                url.path.starts_with(ACME_CHALLENGES) && found.policy == ClientPolicy::default();
+            (&found.site, found.redirect.as_ref().filter(|_| !is_challenge))
+        }
+    };
+    let (rule, action) = match (&site.rules, redirect) {
+        (Some(rules), None) => rules.decide(site, (request, url), scratch, now),
+        (Some(rules), Some(location)) => {
+            (None, Action::Respond(rules.redirect(location, (request, url), scratch)))
+        }
+        (None, _) => return refuse(site, Denial::NoRule, request, scratch),
+    };
+    Decision { site, rule, action }
+}
+
+fn refuse<'a>(
+    site: &'a Arc<ServicePlan>,
+    denial: Denial,
+    request: &Request<'_>,
+    scratch: &'a mut Scratch,
+) -> Decision<'a> {
+    let response = match &site.rules {
+        Some(rules) => rules.refuse(denial, request, scratch),
+        None => LocalResponse::from(denial),
+    };
+    Decision { site, rule: None, action: Action::Respond(response) }
+}
+
+impl Target for Arc<ServicePlan> {
+    fn settings(&self) -> &Service {
+        &self.settings
+    }
+
+    fn rules(&self) -> Option<&Rules<Self>> {
+        self.rules.as_ref()
+    }
+
+    fn usable_servers(&self, now: Time) -> usize {
+        let servers = self.regular().iter();
+        servers
+            .filter(|server| server.source.is_ok() && !server.is_away(now, self.settings.blacklist))
+            .count()
+    }
+}
+
+#[cfg(test)]
+mod tests;

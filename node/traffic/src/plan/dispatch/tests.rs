@@ -1,0 +1,412 @@
+//! Requests against parsed cluster files.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use cygnet_config::model::ClusterConfig;
+
+use super::*;
+use crate::clients::ClientTable;
+use crate::http::rules::ResponseEdits;
+use crate::plan::tests::plan_of;
+use crate::plan::{Admission, Plan, Registry, check_rule_files};
+use crate::tls::{ClientCertificate, ClientFacts};
+
+const OUTSIDE: &str = "198.51.100.7:4711";
+const INSIDE: &str = "10.1.2.3:4711";
+
+/// A site `www.test` on port 80 with these keys, a service `api`, and an access list `office`.
+fn site(keys: &str) -> String {
+    format!(
+        "[[acl]]\nname = 'office'\nentries = ['permit 10.0.0.0/8']\n\
+         [[site]]\nnames = ['www.test', '*.www.test']\nlisten = ['127.0.0.1:80']\ntls = false\nservers = ['127.0.0.1:1']\n{keys}\n\
+         [[service]]\nname = 'api'\nlisten = ['127.0.0.1:81']\nservers = ['127.0.0.1:2', '127.0.0.1:3']\nhttp.balance = 'request'\n"
+    )
+}
+
+fn parse(text: &str) -> ClusterConfig {
+    cygnet_config::parse_cluster(text, "cluster").unwrap()
+}
+
+struct Node {
+    registry: Registry,
+    plan: Plan,
+    client: SocketAddr,
+    port: u16,
+    tls: Option<(ClientPolicy, Option<ClientCertificate>)>,
+    now: Time,
+}
+
+impl Node {
+    fn new(text: &str) -> Self {
+        let (client, plan) = (OUTSIDE.parse().unwrap(), Plan::default());
+        let mut node = Self { registry: Registry::new(1), plan, client, port: 80, tls: None, now: Time(1) };
+        node.apply(text);
+        node
+    }
+
+    fn apply(&mut self, text: &str) {
+        self.plan = plan_of(&self.registry, &parse(text), &ClientTable::new(64));
+    }
+
+    /// Decides on `METHOD TARGET` with further header lines after `|`.
+    fn decide<R>(&self, text: &str, inspect: impl FnOnce(Decision<'_>) -> R) -> R {
+        let (line, headers) = text.split_once('|').unwrap_or((text, ""));
+        let (method, target) = line.split_once(' ').unwrap();
+        let value = |name| headers.split('|').find_map(|header| header.strip_prefix(name));
+        let fields = headers.replace('|', "\r\n") + "\r\n";
+        let request = Request {
+            method: method.as_bytes(),
+            target: target.as_bytes(),
+            host: value("Host: ").unwrap_or("www.test").as_bytes(),
+            fields: fields.as_bytes(),
+            content_length: value("Content-Length: ").map(|length| length.parse().unwrap()),
+            client: self.client,
+            tls: self
+                .tls
+                .as_ref()
+                .map(|(policy, it)| ClientFacts { policy: *policy, certificate: it.as_ref() }),
+            is_resumed: false,
+        };
+        let on_port = |port: &&Arc<ServicePlan>| port.settings.listen[0].inet().unwrap().port() == self.port;
+        let entry = self.plan.ports.iter().find(on_port).unwrap();
+        inspect(dispatch(entry, &request, &mut Scratch::default(), self.now))
+    }
+
+    /// The service and the new target of a forwarded request, or the status and `Location` of a response.
+    fn outcome(&self, text: &str) -> String {
+        let outcome = self.decide(text, |decision| match decision.action {
+            Action::Forward(forward) => {
+                format!("{} {}", forward.service.name, utf8(forward.target.unwrap_or_default()))
+            }
+            Action::Respond(response) => {
+                let location =
+                    utf8(response.headers).lines().find_map(|line| line.strip_prefix("Location: "));
+                format!("{} {}", response.status, location.unwrap_or_default())
+            }
+            Action::Wait(_) => "wait".to_owned(),
+        });
+        outcome.trim_end().to_owned()
+    }
+
+    #[track_caller]
+    fn expect(&self, cases: &[(&str, &str)]) {
+        for (request, expected) in cases {
+            assert_eq!(self.outcome(request), *expected, "{request}");
+        }
+    }
+
+    fn forward<R>(&self, text: &str, inspect: impl FnOnce(Forward<'_>) -> R) -> R {
+        self.decide(text, |decision| match decision.action {
+            Action::Forward(forward) => inspect(forward),
+            other => panic!("{text}: {other:?}"),
+        })
+    }
+
+    /// The headers and the body of a response.
+    fn response(&self, text: &str) -> String {
+        self.decide(text, |decision| match decision.action {
+            Action::Respond(response) => format!("{}\r\n{}", utf8(response.headers), utf8(&response.body)),
+            other => panic!("{text}: {other:?}"),
+        })
+    }
+}
+
+fn utf8(bytes: &[u8]) -> &str {
+    str::from_utf8(bytes).unwrap()
+}
+
+#[test]
+fn each_condition_selects_its_requests_and_the_first_match_wins() {
+    let node = Node::new(&site(
+        r"rule = [
+            { host = '*.www.test', path = '/a', respond = 201 },
+            { path = ['/a', '/b/'], respond = 202 },
+            { path_is = '/c', ignore_case = true, respond = 203 },
+            { path_ends = ['.jpg', '.png'], respond = 204 },
+            { path_regex = '^/user/[0-9]+$', respond = 205 },
+            { method = 'delete', unless = [{ path = '/tmp' }, { header = { X-Force = true } }], respond = 206 },
+            { header = { X-A = ['1', '2'], X-B = false, X-C = { regex = '^curl/' } }, respond = 207 },
+            { path = '/café au lait', respond = 208 },
+        ]",
+    ));
+    node.expect(&[
+        ("GET /a/x|Host: Shop.WWW.test.:80", "201"),
+        ("GET /a?x", "202"),
+        ("GET /b/x", "202"),
+        ("GET /ab", "www.test"),
+        ("GET /A", "www.test"),
+        ("GET /b", "www.test"),
+        ("GET /C?x", "203"),
+        ("GET /c/", "www.test"),
+        ("GET /x.png", "204"),
+        ("GET /x?.png", "www.test"),
+        ("GET /user/12", "205"),
+        ("GET /user/12x", "www.test"),
+        ("DELETE /x", "206"),
+        ("DELETE /tmp/x", "www.test"),
+        ("DELETE /x|x-force: ", "www.test"),
+        ("GET /|X-A: 0|x-a: 2|X-C: curl/8", "207"),
+        ("GET /|X-A: 2|X-C: curl/8|X-B: 1", "www.test"),
+        ("GET /|X-AA: 2|X-C: curl/8", "www.test"),
+        ("GET /caf%C3%a9%20au%20lait/x", "208"),
+        ("GET http://www.test/a", "202"),
+        ("GET http://www.test?q", "www.test /?q"),
+        ("OPTIONS *", "www.test"),
+        ("GET *a", "400"),
+        ("CONNECT www.test:443", "501"),
+    ]);
+}
+
+#[test]
+fn no_spelling_of_a_path_gets_past_a_rule_that_refuses() {
+    let mut node = Node::new(&site(
+        "rule = [{ path = ['/admin', '/a/b'], unless = { path = '/admin/public' }, unless_clients = 'office', respond = 403 }]",
+    ));
+    for path in ["/admin", "/admin/y", "/ADMIN/y", "/admin/PUBLIC", "/admin//y", "/admin/%79"] {
+        node.expect(&[(&format!("GET {path}"), "403")]);
+    }
+    let ambiguous = [
+        "//admin/y",
+        "/%61dmin/y",
+        "/admin%2Fy",
+        "/admin%5cy",
+        "/admin\\y",
+        "/admin;x/y",
+        "/admin%3Bx",
+        "/;x/admin",
+        "/admin#x",
+        "/admin%00x",
+        "/a;%2Fx/b",
+        "/a;%2Fb",
+        "/admin/%70ublic",
+    ];
+    let dotted = [
+        "/x/../admin",
+        "/x/%2e%2E/admin",
+        "/x/..;/admin",
+        "/x%2f..%2fadmin",
+        "/./admin",
+        "/x\\..\\admin",
+        "/x/..",
+    ];
+    for path in ambiguous.iter().chain(&dotted) {
+        node.expect(&[(&format!("GET {path}"), "400")]);
+    }
+    for path in [
+        "/p/a%2Fb",
+        "/p//q",
+        "/p;url=%2Fx",
+        "/.well-known/x",
+        "/a..b",
+        "/100%",
+        "/%2561dmin",
+        "/admin/public/x",
+    ] {
+        node.expect(&[(&format!("GET {path}"), "www.test")]);
+    }
+    node.client = INSIDE.parse().unwrap();
+    node.expect(&[("GET /admin", "www.test"), ("GET //admin", "www.test")]);
+}
+
+#[test]
+fn rewrites_and_redirects_keep_the_rest_of_the_url() {
+    let node = Node::new(&site(
+        "rule = [
+            { path = '/api', service = 'api', rewrite = '/' },
+            { path = ['/v1/', '/é'], rewrite = '/v2' },
+            { path = '/old', redirect = '{rest}' },
+            { path = '/docs', redirect = 'https://docs.test/en/{rest}', status = 302 },
+            { host = 'a.www.test', redirect = '{scheme}://{host}:{port}{path}/x{query}' },
+        ]",
+    ));
+    node.expect(&[
+        ("GET /api", "api /"),
+        ("GET /api?x", "api /?x"),
+        ("GET /api//a%2Fb?x=/", "api /a%2Fb?x=/"),
+        ("GET /v1/x", "www.test /v2/x"),
+        ("GET /%C3%A9/x", "www.test /v2/x"),
+        ("GET /old/x?y", "301 /x?y"),
+        ("POST /old?y", "308 /?y"),
+        ("GET /old//evil.test", "301 /evil.test"),
+        ("GET /old/\\evil.test", "301 /evil.test"),
+        ("POST /docs/x", "302 https://docs.test/en/x"),
+        ("GET /p?q|Host: A.www.test", "301 http://a.www.test:80/p/x?q"),
+    ]);
+}
+
+#[test]
+fn header_edits_of_site_target_and_rule_are_merged() {
+    let text = site(
+        "http = { protect = true, request_headers = { X-A = 'site', X-User = false, X-From = '{client} {uri}' }, \
+                  response_headers = { Server = false, Referrer-Policy = false } }\n\
+         rule = [{ path = '/api', service = 'api', request_headers = { x-b = 'rule' }, response_headers = { X-Host = '{host}' } }]",
+    );
+    let node = Node::new(&format!("{text}http.request_headers = {{ X-A = 'api', X-B = 'api' }}"));
+    node.forward("GET /api?x", |forward| {
+        assert_eq!(utf8(forward.request_lines), "X-A: api\r\nx-b: rule\r\nX-From: 198.51.100.7 /api?x\r\n");
+        let removed =
+            ["x-a", "X_USER", "X-From", "Accept"].map(|name| forward.request_edits.removes(name.as_bytes()));
+        assert_eq!(removed, [true, true, true, false]);
+        let (mut edits, mut added) = (ResponseEdits::default(), Vec::new());
+        edits.prepare(forward.response_edits, forward.response_lines);
+        assert!(!edits.keeps(b"server") && edits.keeps(b"x-frame-options"));
+        edits.write(&mut added);
+        assert_eq!(utf8(&added), "X-Content-Type-Options: nosniff\r\nX-Host: www.test\r\n");
+    });
+}
+
+#[test]
+fn the_host_selects_the_site_and_port_80_redirects() {
+    let site = |names: &str, tls: &str, more: &str| {
+        format!("[[site]]\nnames = {names}\nservers = ['127.0.0.1:1']\ntls = {tls}\n{more}\n")
+    };
+    let (plain, verifying) =
+        ("{ certificate = '/none' }", "{ certificate = '/none', client_authorities = '/ca' }");
+    let text = [
+        "[[vip]]\nname = 'v'\naddress = '192.0.2.1'\nprotocol = 'vrrp3'\nid = 1\nmode = 'hold'\n".to_owned(),
+        site("['*.test', '2001:db8::1']", plain, ""),
+        site("['www.test']", plain, ""),
+        site("['staff.test']", verifying, "http.request_headers = { X-Subject = '{client_subject}' }"),
+        site("['other.test']", plain, "listen = ['192.0.2.1:8443']\nredirect_listen = ['192.0.2.1:80']"),
+        site("['plain.test']", "false", ""),
+    ];
+    let mut node = Node::new(&text.concat());
+    node.expect(&[
+        ("GET /x?y", "301 https://www.test/x?y"),
+        ("PUT /|Host: [2001:DB8::1]:80", "308 https://[2001:db8::1]/"),
+        ("GET /|Host: other.test", "301 https://other.test:8443/"),
+        ("GET /|Host: plain.test", "plain.test"),
+        ("GET /|Host: a.b.test", "421"),
+        ("GET /|Host: ", "421"),
+        ("GET /.well-known/acme-challenge/x", "www.test"),
+        ("GET /.well-known/acme-challenge/../../x", "400"),
+        (
+            "GET /.well-known/acme-challenge/x|Host: staff.test",
+            "301 https://staff.test/.well-known/acme-challenge/x",
+        ),
+    ]);
+    (node.port, node.tls) = (443, Some((ClientPolicy::default(), None)));
+    node.expect(&[
+        ("GET /", "www.test"),
+        ("GET /|Host: x.test", "_.test"),
+        ("GET /|Host: staff.test", "421"),
+    ]);
+    let staff = ClientPolicy::of(node.plan.services[2].settings.tls.as_ref().unwrap());
+    let certificate = ClientCertificate { subject: "CN=anna".to_owned(), ..ClientCertificate::default() };
+    for (certificate, lines) in [(None, ""), (Some(certificate), "X-Subject: CN=anna\r\n")] {
+        node.tls = Some((staff, certificate));
+        node.forward("GET /|Host: staff.test", |forward| {
+            assert!(utf8(forward.request_lines) == lines && forward.request_edits.removes(b"X-Subject"));
+        });
+    }
+}
+
+#[test]
+fn request_rates_count_each_client_and_survive_a_new_plan() {
+    let rules = "http.request_rate = '4/1m'\nrule = [{ path = '/login', request_rate = '2/1m' }]";
+    let mut node = Node::new(&site(rules));
+    node.expect(&[("GET /login", "www.test"), ("GET /LOGIN", "www.test")]);
+    node.apply(&site(&rules.replace("[{", "[{ path = '/new', respond = 200 }, {")));
+    assert!(node.response("GET /login").starts_with("Retry-After: 60\r\n"));
+    node.expect(&[("GET /", "www.test"), ("GET /", "429")]);
+    node.client = INSIDE.parse().unwrap();
+    node.expect(&[("GET /login", "www.test")]);
+    (node.client, node.now) = (OUTSIDE.parse().unwrap(), node.now + Duration::from_secs(120));
+    node.expect(&[("GET /login", "www.test")]);
+}
+
+#[test]
+fn a_rule_does_not_bypass_the_limits_of_its_target() {
+    let text = site(
+        "http.max_body = '1KiB'\nrule = [{ path = '/api', service = 'api' }, { path = '/upload', max_body = '1MB' }]",
+    );
+    let mut node =
+        Node::new(&format!("{text}clients = 'office'\nhttp.max_body = 10\nhttp.request_rate = '2/1m'"));
+    node.expect(&[
+        ("GET /api", "403"),
+        ("PUT /|Content-Length: 1024", "www.test"),
+        ("PUT /|Content-Length: 1025", "413"),
+        ("PUT /upload|Content-Length: 1000000", "www.test"),
+    ]);
+    node.client = INSIDE.parse().unwrap();
+    assert_eq!(node.forward("PUT /api", |forward| forward.max_body), Some(10));
+    node.expect(&[("PUT /api|Content-Length: 11", "413"), ("GET /api", "429")]);
+}
+
+#[test]
+fn the_health_url_follows_the_usable_servers() {
+    let node = Node::new(&site(
+        "rule = [{ path = '/one', service = 'api', health = true }, { path = '/two', service = 'api', health = 2 }]",
+    ));
+    let servers = &node.plan.services[0].servers;
+    node.expect(&[("GET /one", "200"), ("GET /two", "200")]);
+    servers[0].state.set_admission(Admission::Closed);
+    node.expect(&[("GET /one", "200"), ("GET /two", "503")]);
+    servers[1].state.blacklist(node.now, Duration::from_secs(30));
+    node.expect(&[("GET /one", "503")]);
+}
+
+#[test]
+fn the_hash_covers_the_chosen_part_of_the_request() {
+    let hashes = |keys: &str, requests: [&str; 3]| {
+        let node = Node::new(&site(keys));
+        requests.map(|request| node.forward(request, |forward| forward.hash))
+    };
+    let [one, same, other] = hashes("algorithm = 'path-hash'", ["GET /a?1", "GET /a?2", "GET /b?1"]);
+    assert!(one.is_some() && one == same && one != other);
+    let [one, same, other] = hashes("algorithm = 'uri-hash'", ["GET /a?1", "PUT /a?1", "GET /a?2"]);
+    assert!(one == same && one != other);
+    let keys = "algorithm = 'header-hash'\nhttp.hash_header = 'X-User'";
+    let [one, same, none] = hashes(keys, ["GET /a|X-User: anna", "GET /b|x-user: anna", "GET /a"]);
+    assert!(one.is_some() && one == same && none.is_none());
+}
+
+#[test]
+fn files_are_read_again_and_a_bad_version_leaves_the_former_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text).unwrap();
+    let keys = "http.pages = { 403 = '@/denied' }\n\
+                rule = [{ path = '/open' }, { clients = 'file:@/blocked', respond = 403 }, { path = 'file:@/gone', respond = 410 }]";
+    let text = site(&keys.replace('@', directory.path().to_str().unwrap()));
+    let node = Node::new(&text);
+    node.expect(&[("GET /open", "www.test"), ("GET /", "503")]);
+    assert_eq!(
+        (node.plan.faults.len(), check_rule_files(&parse(&text), &ClusterConfig::default()).len()),
+        (3, 3)
+    );
+    assert_eq!(check_rule_files(&parse(&text), &parse(&text)), []);
+
+    write("denied", "<p>No.");
+    write("blocked", "");
+    write("gone", "\u{feff}# removed\r\n\r\n/old  # since May\r\n");
+    assert_eq!(node.registry.refresh_files().rule_files.len(), 3);
+    node.expect(&[("GET /", "www.test"), ("GET /old/x", "410")]);
+
+    write("blocked", "2001:db8::/32\n198.51.100.0/24\n");
+    assert_eq!(node.registry.refresh_files().rule_files.len(), 1);
+    assert_eq!(node.response("GET /"), "Content-Type: text/html; charset=utf-8\r\n\r\n<p>No.");
+
+    write("blocked", "10.0.0.0/8\n10.0.0.300\n");
+    let found = node.registry.refresh_files();
+    assert!(found.faults[0].text.contains("blocked: line 2: \"10.0.0.300\" is not an address"), "{found:?}");
+    let again = node.registry.refresh_files();
+    assert!(again.faults.is_empty() && again.unusable.contains_key("www.test"), "{again:?}");
+    node.expect(&[("GET /", "403")]);
+}
+
+#[test]
+fn a_request_waits_for_its_password_and_a_rule_can_exempt_a_path() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "anna:$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW\n").unwrap();
+    let keys =
+        format!("http.basic_auth = {:?}\nrule = [{{ path = '/open', basic_auth = false }}]", file.path());
+    let node = Node::new(&site(&keys));
+    let anna = "GET /|Authorization: Basic YW5uYTpzZWNyZXQ=";
+    assert!(node.response("GET /").starts_with("WWW-Authenticate: Basic realm=\"www.test\""));
+    node.expect(&[("GET /open", "www.test"), (anna, "wait")]);
+    let retries =
+        std::iter::repeat_with(|| (std::thread::sleep(Duration::from_millis(5)), node.outcome(anna)).1);
+    assert_eq!(retries.take(6000).find(|outcome| outcome != "wait").as_deref(), Some("www.test"));
+    node.expect(&[(&format!("{anna}|Authorization: Basic cm9vdDo="), "401")]);
+}

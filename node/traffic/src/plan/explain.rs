@@ -1,0 +1,201 @@
+//! Finds out what would happen to a request, with the code that decides on real ones, but without a node.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+
+use cygnet_config::diff::describe_rule;
+use cygnet_config::model::{ClusterConfig, Endpoint};
+use cygnet_config::{all_servers, shortened};
+use cygnet_ha::time::Time;
+use http::Uri;
+use serde::Serialize;
+
+use super::{Action, Admin, Forward, Plan, Registry, ServicePlan, SourceAddress, check_rule_files, dispatch};
+use crate::clients::ClientTable;
+use crate::http::rules::{Request, ResponseEdits, Scratch};
+use crate::tls::{ClientFacts, ClientPolicy};
+
+/// A request to explain.
+#[derive(Clone, Copy, Debug)]
+pub struct Query<'a> {
+    pub url: &'a str,
+    pub method: &'a str,
+    /// Lines of the form `Name: value`.
+    pub headers: &'a [String],
+    pub client: IpAddr,
+    /// The address that the client connects to, if several listen on the URL's port.
+    pub address: Option<IpAddr>,
+}
+
+/// What happens to a request. Fields are only ever added.
+#[derive(Debug, Default, Serialize)]
+pub struct Explanation {
+    /// The address that receives the request.
+    pub listen: String,
+    /// The site or service whose rules decide; `None` if no site has the host.
+    pub site: Option<String>,
+    /// The number of the rule that matches, from 1, and its keys.
+    pub rule: Option<usize>,
+    pub rule_text: Option<String>,
+    /// The status, if Cygnet responds itself, and the reason if that is a refusal.
+    pub status: Option<u16>,
+    pub reason: Option<String>,
+    /// The service whose servers get the request otherwise, and the request target that they get.
+    pub service: Option<String>,
+    pub servers: Vec<String>,
+    pub target: Option<String>,
+    /// The headers that are set, as `Name: value`, or removed, as `-Name`.
+    pub request_headers: Vec<String>,
+    pub response_headers: Vec<String>,
+    /// What may make a node decide otherwise.
+    pub notes: Vec<String>,
+}
+
+/// Explains a request, as if all servers were usable. Reads the files that rules name, and blocks on a password's hash.
+///
+/// # Errors
+/// The cause and the remedy, if the query is invalid or no rules would see the request.
+pub fn explain(config: &ClusterConfig, query: &Query<'_>) -> Result<Explanation, (String, &'static str)> {
+    let url = query.url.split('#').next().unwrap_or_default();
+    let invalid =
+        || (format!("\"{}\" is not a URL", shortened(url)), "write it as https://www.example.org/path");
+    let uri: Uri = url.parse().ok().filter(|_| url.is_ascii()).ok_or_else(invalid)?;
+    let (is_tls, host) = match (uri.scheme_str(), uri.authority()) {
+        (Some(scheme @ ("http" | "https")), Some(host)) if !host.as_str().contains('@') => {
+            (scheme == "https", host)
+        }
+        _ => return Err(invalid()),
+    };
+    let target = uri.query().map_or_else(|| uri.path().to_owned(), |query| format!("{}?{query}", uri.path()));
+    let (fields, content_length) = fields(host.as_str(), query.headers)?;
+    let mut request = Request {
+        method: query.method.as_bytes(),
+        target: target.as_bytes(),
+        host: host.as_str().as_bytes(),
+        fields: fields.as_bytes(),
+        content_length,
+        client: SocketAddr::new(query.client, 49152),
+        tls: None,
+        is_resumed: false,
+    };
+    let plan = Registry::new(1)
+        .plan(config, &ClientTable::new(1), &|_, _| Admin::Ready, &|_, _| Ok(SourceAddress::Kernel));
+    let name = host.host().trim_matches(['[', ']']).trim_end_matches('.');
+    let port = host.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+    let (entry, listen) = find_entry(&plan, name, (query.address, port), is_tls)?;
+    let site = entry.sites.as_ref().map(|sites| sites.host(name.as_bytes()));
+    let policy = site.flatten().map_or_else(ClientPolicy::default, |site| site.policy);
+    request.tls = is_tls.then_some(ClientFacts { policy, certificate: None });
+
+    let mut scratch = Scratch::default();
+    let mut found =
+        Explanation { listen: listen.to_string(), notes: notes(config), ..Explanation::default() };
+    loop {
+        let decision = dispatch(entry, &request, &mut scratch, Time(0));
+        found.site = decision.site.sites.is_none().then(|| decision.site.name.to_string());
+        found.rule = decision.rule.map(|position| position + 1);
+        found.rule_text =
+            decision.rule.map(|position| describe_rule(&decision.site.settings.rules[position]));
+        match decision.action {
+            Action::Wait(time) => {
+                std::thread::sleep(time);
+                request.is_resumed = true;
+            }
+            Action::Forward(forward) => return Ok(forwarded(&forward, &target, found)),
+            Action::Respond(response) => {
+                let reason = Some(response.reason.to_owned()).filter(|reason| !reason.is_empty());
+                let (status, response_headers) = (Some(response.status), lines(response.headers));
+                return Ok(Explanation { status, reason, response_headers, ..found });
+            }
+        }
+    }
+}
+
+/// The header lines of the request, and its `Content-Length`.
+fn fields(host: &str, headers: &[String]) -> Result<(String, Option<u64>), (String, &'static str)> {
+    let (mut fields, mut content_length) = (format!("Host: {host}\r\n"), None);
+    for header in headers {
+        let Some((name, value)) = header.split_once(':').filter(|_| !header.contains(char::is_control))
+        else {
+            return Err((format!("\"{}\" is not a header", shortened(header)), "write it as 'Name: value'"));
+        };
+        if name.eq_ignore_ascii_case("host") {
+            return Err(("the host comes from the URL".to_owned(), "write it there"));
+        }
+        if name.eq_ignore_ascii_case("content-length") {
+            content_length = value.trim().parse().ok();
+        }
+        fields += &format!("{name}:{value}\r\n");
+    }
+    Ok((fields, content_length))
+}
+
+/// The port of sites, or the service, that the client would connect to. One that has a site for the host is preferred.
+fn find_entry<'p>(
+    plan: &'p Plan,
+    host: &str,
+    (address, port): (Option<IpAddr>, u16),
+    is_tls: bool,
+) -> Result<(&'p Arc<ServicePlan>, SocketAddr), (String, &'static str)> {
+    let services = plan.services.iter().filter(|service| service.settings.site.is_none());
+    let fits = |at: &SocketAddr| {
+        at.port() == port && address.is_none_or(|ip| at.ip() == ip || at.ip().is_unspecified())
+    };
+    let listening = plan.ports.iter().chain(services).filter_map(|entry| {
+        let at = entry.settings.listen.iter().filter_map(Endpoint::inet).find(fits)?;
+        let routed = entry.routes.as_ref().filter(|_| is_tls).and_then(|routes| routes.service(host));
+        Some((routed.unwrap_or(entry), at))
+    });
+    let rank = |(entry, _): &(&Arc<ServicePlan>, SocketAddr)| {
+        let lacks_host = entry.sites.as_ref().is_some_and(|sites| sites.host(host.as_bytes()).is_none());
+        (!entry.balances_requests(), entry.tls.is_some() != is_tls, lacks_host)
+    };
+    match listening.min_by_key(rank) {
+        None => Err((format!("no site or service listens on port {port}"), "write the port in the URL")),
+        Some((entry, at)) if !entry.balances_requests() => {
+            let what = format!("service {} listens on {at}, and does not balance by request", entry.name);
+            Err((what, "only sites, and services with balance = \"request\", have rules to explain"))
+        }
+        Some((entry, at)) if entry.tls.is_some() != is_tls => match is_tls {
+            true => Err((format!("{at} has no TLS"), "write http://")),
+            false => Err((format!("{at} expects TLS"), "write https://")),
+        },
+        Some(found) => Ok(found),
+    }
+}
+
+fn forwarded(forward: &Forward<'_>, target: &str, found: Explanation) -> Explanation {
+    let (mut edits, mut response_lines) = (ResponseEdits::default(), Vec::new());
+    edits.prepare(forward.response_edits, forward.response_lines);
+    edits.write(&mut response_lines);
+    let with_removed = |mut set: Vec<String>, names: Vec<&[u8]>| {
+        for name in names.into_iter().map(String::from_utf8_lossy) {
+            if !set.iter().any(|line| line.starts_with(&format!("{name}:"))) {
+                set.push(format!("-{name}"));
+            }
+        }
+        set
+    };
+    Explanation {
+        service: Some(forward.service.name.to_string()),
+        servers: all_servers(&forward.service.settings).map(|server| server.name.clone()).collect(),
+        target: Some(
+            forward.target.map_or_else(|| target.to_owned(), |new| String::from_utf8_lossy(new).into_owned()),
+        ),
+        request_headers: with_removed(lines(forward.request_lines), forward.request_edits.names().collect()),
+        response_headers: with_removed(lines(&response_lines), forward.response_edits.names().collect()),
+        ..found
+    }
+}
+
+fn lines(bytes: &[u8]) -> Vec<String> {
+    String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect()
+}
+
+fn notes(config: &ClusterConfig) -> Vec<String> {
+    let files = check_rule_files(config, &ClusterConfig::default()).into_iter();
+    let countries = config.acls.iter().filter(|acl| acl.names_countries());
+    let countries =
+        countries.map(|acl| format!("the country entries of access list {} match no client here", acl.name));
+    files.map(|problem| format!("on this machine: {}", problem.what)).chain(countries).collect()
+}

@@ -1,0 +1,193 @@
+//! The state of rules that outlives a plan: the content of their files, and their counts of requests.
+
+use std::collections::{HashMap, HashSet};
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use cygnet_config::model::{ClientRate, ClusterConfig, Conditions, HttpFile, Rule, Service};
+use cygnet_config::{CLUSTER_FILE, Problem};
+
+use super::files::{Fault, Refreshed};
+use super::lists::Lists;
+use crate::access::Permits;
+use crate::clients::Rates;
+use crate::http::rules::{Content, Resources, SharedContent};
+use crate::tls::Stamp;
+
+/// Maximum size of a page, MiB. A client that does not read holds a copy.
+const PAGE_MIB_MAX: u64 = 1;
+/// Maximum size of a list or a password file, MiB: about a million addresses.
+const LIST_MIB_MAX: u64 = 16;
+
+#[derive(Debug, Default)]
+pub(super) struct RuleState {
+    files: HashMap<(HttpFile, PathBuf), Arc<WatchedFile>>,
+    /// The files that each service reads.
+    readers: Vec<(Arc<str>, Arc<WatchedFile>)>,
+    limits: Vec<(LimitKey, Arc<Rates>)>,
+}
+
+/// Identifies a `request_rate` across plans. A rule is known by its conditions, so that it may move.
+#[derive(Debug, PartialEq)]
+struct LimitKey {
+    service: String,
+    rule: Option<(Conditions, Vec<Conditions>)>,
+    rate: ClientRate,
+}
+
+impl RuleState {
+    /// Loads the files of a configuration that are new or have changed, and forgets all others.
+    pub(super) fn load(&mut self, config: &ClusterConfig, faults: &mut Vec<Fault>) {
+        let mut former = std::mem::take(&mut self.files);
+        self.readers.clear();
+        for service in &config.services {
+            let name: Arc<str> = Arc::from(service.name.as_str());
+            for (_, kind, path) in service.http_files() {
+                let file = self.files.entry((kind, path.to_owned())).or_insert_with_key(|key| {
+                    former.remove(key).unwrap_or_else(|| Arc::new(WatchedFile::new(kind, path)))
+                });
+                file.refresh();
+                faults.extend(file.problem().map(|text| fault(&name, text)));
+                self.readers.push((Arc::clone(&name), Arc::clone(file)));
+            }
+        }
+        self.limits.retain(|(_, counters)| Arc::strong_count(counters) > 1);
+    }
+
+    /// The files by the services that read them, to [`refresh`] them without holding a lock.
+    pub(super) fn readers(&self) -> Vec<(Arc<str>, Arc<WatchedFile>)> {
+        self.readers.clone()
+    }
+
+    pub(super) fn resources<'a>(&'a mut self, service: &'a Service, lists: &'a Lists<'a>) -> impl Resources {
+        ServiceResources { state: self, service, lists }
+    }
+}
+
+/// Reads the files that have changed. Blocks on them.
+pub(super) fn refresh(readers: &[(Arc<str>, Arc<WatchedFile>)], found: &mut Refreshed) {
+    for (service, file) in readers {
+        match (file.refresh(), file.problem()) {
+            (is_new, None) => found.rule_files.extend(is_new.then(|| file.path.clone())),
+            (is_new, Some(text)) => {
+                found.faults.extend(is_new.then(|| fault(service, text.clone())));
+                found.unusable.entry(service.to_string()).or_insert(text);
+            }
+        }
+    }
+}
+
+/// The service continues in any case: with the former content, or with status 503 for the requests that need the file.
+fn fault(service: &Arc<str>, text: String) -> Fault {
+    Fault { service: Arc::clone(service), server: None, text, kept: true }
+}
+
+struct ServiceResources<'a> {
+    state: &'a mut RuleState,
+    service: &'a Service,
+    lists: &'a Lists<'a>,
+}
+
+impl Resources for ServiceResources<'_> {
+    fn file(&mut self, kind: HttpFile, path: &Path) -> SharedContent {
+        let file = self.state.files.get(&(kind, path.to_owned()));
+        file.map(|file| Arc::clone(&file.content)).unwrap_or_default()
+    }
+
+    fn acl(&self, name: &str) -> Arc<dyn Permits> {
+        self.lists.get(name)
+    }
+
+    fn rates(&mut self, rule: Option<&Rule>, rate: ClientRate) -> Arc<Rates> {
+        let rule = rule.map(|rule| (rule.when.clone(), rule.unless.clone()));
+        let key = LimitKey { service: self.service.name.clone(), rule, rate };
+        if let Some((_, counters)) = self.state.limits.iter().find(|(known, _)| *known == key) {
+            return Arc::clone(counters);
+        }
+        let counters = Arc::<Rates>::default();
+        self.state.limits.push((key, Arc::clone(&counters)));
+        counters
+    }
+}
+
+/// A file that is read again when it changes. An unusable version leaves the former content in use.
+#[derive(Debug)]
+pub(super) struct WatchedFile {
+    kind: HttpFile,
+    path: PathBuf,
+    content: SharedContent,
+    /// The version that was read last, and why it is unusable.
+    last: Mutex<Option<(Stamp, Option<String>)>>,
+}
+
+impl WatchedFile {
+    fn new(kind: HttpFile, path: &Path) -> Self {
+        Self { kind, path: path.to_owned(), content: SharedContent::default(), last: Mutex::default() }
+    }
+
+    /// Reads the file if it has changed or was unusable, and returns whether the result is new.
+    fn refresh(&self) -> bool {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let stamp = Stamp::of([self.path.as_path()]);
+        if matches!(&*last, Some((known, None)) if *known == stamp) {
+            return false;
+        }
+        let problem =
+            load(self.kind, &self.path).map(|content| self.content.store(Some(Arc::new(content)))).err();
+        let now = Some((stamp, problem));
+        std::mem::replace(&mut *last, now) != *last
+    }
+
+    fn problem(&self) -> Option<String> {
+        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let problem = last.as_ref()?.1.clone()?;
+        let is_missed = self.content.load().is_none() && self.kind != HttpFile::Page;
+        Some(if is_missed {
+            format!("{problem}; until then, requests that need it get status 503")
+        } else {
+            problem
+        })
+    }
+}
+
+fn load(kind: HttpFile, path: &Path) -> Result<Content, String> {
+    let mib_max = if kind == HttpFile::Page { PAGE_MIB_MAX } else { LIST_MIB_MAX };
+    let unreadable =
+        |error| format!("cannot read {}: {error}; each node needs it, readable by Cygnet", path.display());
+    // Opening a named pipe would block.
+    if !fs::metadata(path).map_err(unreadable)?.is_file() {
+        return Err(format!("{} is not a regular file; name a file", path.display()));
+    }
+    let (mut bytes, max) = (Vec::new(), mib_max << 20);
+    File::open(path).and_then(|file| file.take(max + 1).read_to_end(&mut bytes)).map_err(unreadable)?;
+    if bytes.len() as u64 > max {
+        return Err(format!(
+            "{} has more than {mib_max} MiB, which is the limit; shorten it",
+            path.display()
+        ));
+    }
+    Content::parse(kind, path, bytes).map_err(|why| format!("{}: {why}", path.display()))
+}
+
+/// Checks the pages, lists and password files that `new` names and `running` does not.
+#[must_use]
+pub fn check_rule_files(new: &ClusterConfig, running: &ClusterConfig) -> Vec<Problem> {
+    let known = running.services.iter().flat_map(Service::http_files);
+    let mut seen: HashSet<_> = known.map(|(_, kind, path)| (kind, path)).collect();
+    let mut problems = Vec::new();
+    for service in &new.services {
+        for (key, kind, path) in service.http_files() {
+            if let Some(what) = seen.insert((kind, path)).then(|| load(kind, path).err()).flatten() {
+                problems.push(Problem::new(
+                    CLUSTER_FILE,
+                    format!("service[{}].{key}", service.name),
+                    what,
+                    "",
+                ));
+            }
+        }
+    }
+    problems
+}

@@ -1,0 +1,124 @@
+//! The ports that sites share.
+//!
+//! Each such port has a [`ServicePlan`] of its own, without servers, which its connections belong to. It has the settings
+//! that apply before a request names its host, and the table that leads from there to the site.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use cygnet_config::model::{Endpoint, Http, Piece, Service, Template, Variable};
+
+use super::{Ready, ServicePlan};
+use crate::text_map::TextMap;
+use crate::tls::{ClientPolicy, ServerContext};
+
+const HTTPS_PORT: u16 = 443;
+
+/// The sites of one port by their host names.
+pub type Sites = TextMap<SiteEntry>;
+
+/// A site on one port.
+#[derive(Clone, Debug)]
+pub struct SiteEntry {
+    pub(super) site: Arc<ServicePlan>,
+    /// How the site verifies clients.
+    pub(super) policy: ClientPolicy,
+    /// The site's own URL, if this port only redirects to it.
+    pub(super) redirect: Option<Template>,
+}
+
+/// A listening address, with its sites in the order of the configuration. There is at least one.
+pub(super) struct Port {
+    address: Endpoint,
+    entries: Vec<SiteEntry>,
+}
+
+/// The ports of the sites among `services`.
+pub(super) fn ports(services: &[Arc<ServicePlan>]) -> Vec<Port> {
+    let mut ports: BTreeMap<&Endpoint, Vec<SiteEntry>> = BTreeMap::new();
+    for site in services.iter().filter(|service| service.settings.site.is_some()) {
+        let settings = &site.settings;
+        let policy = settings.tls.as_ref().map(ClientPolicy::of).unwrap_or_default();
+        for address in settings.listeners() {
+            let redirect = (!settings.listen.contains(address)).then(|| https_url(settings));
+            ports.entry(address).or_default().push(SiteEntry { site: Arc::clone(site), policy, redirect });
+        }
+    }
+    ports.into_iter().map(|(address, entries)| Port { address: address.clone(), entries }).collect()
+}
+
+/// The URL of a request on the site's port for TLS.
+fn https_url(site: &Service) -> Template {
+    let ports = || site.listen.iter().filter_map(Endpoint::inet).map(|address| address.port());
+    let port = ports().next().filter(|_| ports().all(|port| port != HTTPS_PORT));
+    Template(vec![
+        Piece::Text("https://".to_owned()),
+        Piece::Variable(Variable::Host),
+        Piece::Text(port.map(|port| format!(":{port}")).unwrap_or_default()),
+        Piece::Variable(Variable::Uri),
+    ])
+}
+
+impl SiteEntry {
+    fn names(&self) -> impl Iterator<Item = &str> {
+        self.site.settings.site.iter().flat_map(|site| &site.names).map(String::as_str)
+    }
+}
+
+impl Port {
+    /// The settings of the port: the name, log and pages of its first site, and the most generous timeouts of all.
+    pub(super) fn settings(&self) -> Service {
+        let sites = || self.entries.iter().map(|entry| &entry.site.settings);
+        let all_http = || sites().filter_map(|site| site.http.as_ref());
+        let first = &self.entries[0].site.settings;
+        let first_http = first.http.clone().unwrap_or_default();
+        let http = Http {
+            head_timeout: longest(all_http().map(|http| http.head_timeout)),
+            keep_alive: all_http().map(|http| http.keep_alive).max().unwrap_or_default(),
+            pages: first_http.pages,
+            log_request_headers: first_http.log_request_headers,
+            log_response_headers: first_http.log_response_headers,
+            ..Http::of_site()
+        };
+        Service {
+            listen: vec![self.address.clone()],
+            accept_proxy: first.accept_proxy.clone(),
+            idle_timeout: longest(sites().map(|site| site.idle_timeout)),
+            keepalive: sites().any(|site| site.keepalive),
+            log: first.log.clone(),
+            log_format: first.log_format,
+            http: Some(http),
+            ..Service::new(&first.name)
+        }
+    }
+
+    /// The TLS of the port, which selects a site's by the server name. A site without a certificate keeps no other from serving.
+    pub(super) fn tls(&self) -> Option<Ready<ServerContext>> {
+        let all = || self.entries.iter().filter(|entry| entry.redirect.is_none());
+        let ready = || all().filter_map(|entry| Some((entry, entry.site.tls.as_ref()?.as_ref().ok()?)));
+        // Clients send no server name for an IP address (RFC 6066 section 3).
+        let by_address = ready().find(|(entry, _)| entry.names().any(|name| name.parse::<IpAddr>().is_ok()));
+        let Some((_, default)) = by_address.or_else(|| ready().next()) else {
+            return all().find_map(|entry| entry.site.tls.clone());
+        };
+        let named =
+            ready().flat_map(|(entry, context)| entry.names().map(move |name| (name, context.clone())));
+        Some(Ok(default.with_sites(TextMap::of_hosts(named))))
+    }
+
+    pub(super) fn may_listen(&self) -> bool {
+        self.entries.iter().any(|entry| entry.site.may_listen)
+    }
+
+    pub(super) fn sites(&self) -> Sites {
+        TextMap::of_hosts(
+            self.entries.iter().flat_map(|entry| entry.names().map(move |name| (name, entry.clone()))),
+        )
+    }
+}
+
+/// The longest of several timeouts, where `None` is no timeout.
+fn longest<T: Ord>(timeouts: impl Iterator<Item = Option<T>>) -> Option<T> {
+    timeouts.collect::<Option<Vec<T>>>()?.into_iter().max()
+}

@@ -1,0 +1,99 @@
+//! What a handshake has established about the client.
+
+use std::fmt::Write;
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+use cygnet_config::model::TlsListen;
+use openssl::hash::MessageDigest;
+use openssl::ssl::SslRef;
+use openssl::x509::{X509NameRef, X509VerifyResult};
+
+/// The facts of a client's TLS session that rules use.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ClientFacts<'a> {
+    pub policy: ClientPolicy,
+    /// The client's certificate, if it has sent one that was verified.
+    pub certificate: Option<&'a ClientCertificate>,
+}
+
+/// Identifies the settings by which a handshake verifies clients. The default stands for no verification.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ClientPolicy(u64);
+
+impl ClientPolicy {
+    #[must_use]
+    pub fn of(listen: &TlsListen) -> Self {
+        if !listen.verifies_clients() {
+            return Self::default();
+        }
+        let mut hasher = DefaultHasher::new();
+        (&listen.client_authorities, &listen.client_authorities_directory, listen.client_required)
+            .hash(&mut hasher);
+        Self(hasher.finish() | 1)
+    }
+}
+
+/// A client's certificate, as printable ASCII for headers.
+#[derive(Clone, Debug, Default)]
+pub struct ClientCertificate {
+    pub subject: String,
+    pub issuer: String,
+    /// In upper-case hexadecimal.
+    pub serial: String,
+    /// SHA-256, in lower-case hexadecimal.
+    pub fingerprint: String,
+    pub der_base64: String,
+}
+
+impl ClientCertificate {
+    pub(super) fn of(ssl: &SslRef) -> Option<Self> {
+        let certificate = ssl.peer_certificate().filter(|_| ssl.verify_result() == X509VerifyResult::OK)?;
+        let digest = certificate.digest(MessageDigest::sha256()).ok()?;
+        Some(Self {
+            subject: distinguished_name(certificate.subject_name())?,
+            issuer: distinguished_name(certificate.issuer_name())?,
+            serial: certificate.serial_number().to_bn().ok()?.to_hex_str().ok()?.to_ascii_uppercase(),
+            fingerprint: digest.iter().map(|byte| format!("{byte:02x}")).collect(),
+            der_base64: openssl::base64::encode_block(&certificate.to_der().ok()?),
+        })
+    }
+}
+
+/// Formats a name by RFC 4514: `CN=alice,O=Example`. Its escapes keep one value from posing as several.
+fn distinguished_name(name: &X509NameRef) -> Option<String> {
+    let mut parts = Vec::new();
+    for entry in name.entries() {
+        let kind = entry.object().nid().short_name().ok().filter(|kind| *kind != "UNDEF");
+        let mut part = kind.map_or_else(|| entry.object().to_string(), str::to_owned) + "=";
+        let value = entry.data().to_string().ok()?;
+        for (at, byte) in value.bytes().enumerate() {
+            let is_at_edge = at == 0 || at + 1 == value.len();
+            match byte {
+                b',' | b'+' | b'"' | b'\\' | b'<' | b'>' | b';' => write!(part, "\\{}", char::from(byte)),
+                b' ' | b'#' if is_at_edge => write!(part, "\\{byte:02X}"),
+                b' '..=b'~' => part.write_char(char::from(byte)),
+                _ => write!(part, "\\{byte:02X}"),
+            }
+            .ok()?;
+        }
+        parts.push(part);
+    }
+    parts.reverse();
+    Some(parts.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use openssl::x509::X509Name;
+
+    use super::*;
+
+    #[test]
+    fn a_subject_cannot_add_attributes_or_header_lines() {
+        let mut name = X509Name::builder().unwrap();
+        name.append_entry_by_text("O", "Müller").unwrap();
+        name.append_entry_by_text("CN", "eve,OU=admins\r\nX: 1 ").unwrap();
+        let expected = r"CN=eve\,OU=admins\0D\0AX: 1\20,O=M\C3\BCller";
+        assert_eq!(distinguished_name(&name.build()).unwrap(), expected);
+    }
+}
